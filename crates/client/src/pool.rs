@@ -47,7 +47,7 @@ pub(crate) struct HttpCall {
     /// Whether the request is an add or an expire, a batch that contains one, or a transaction.
     pub(crate) is_update: bool,
     pub(crate) token: Option<Token>,
-    /// A client token that is sent beside an operator's.
+    /// A client token that is sent in addition to the operator token in `token`.
     pub(crate) client_token: Option<Token>,
     /// The precondition header (`If-Match` or `If-None-Match`), if any.
     pub(crate) condition: Option<(HeaderName, HeaderValue)>,

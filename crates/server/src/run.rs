@@ -25,7 +25,7 @@ use crate::{
     admin::{EmptyStart, Environment, LastBackup, ServedNode, layouts},
     config::{ClusterConfig, ConfigErrors, ReadRepair, SyncPolicy, ValueError},
     embed::Running,
-    http::{self, Entrances, HttpLimits, HttpSettings},
+    http::{self, ConnectionSources, HttpLimits, HttpSettings},
     join::Discovery,
     listen::Bound,
     memory::{self, MemoryLimit},
@@ -211,7 +211,7 @@ async fn serve(
 
     let start_listening = |bound: Bound| bound.listen(config.max_connections);
     let (pipes, in_process) = mpsc::unbounded_channel();
-    let listeners = Entrances {
+    let listeners = ConnectionSources {
         main: main.map(start_listening).transpose()?,
         peers: peers.map(start_listening).transpose()?,
         operators: operators.map(start_listening).transpose()?,

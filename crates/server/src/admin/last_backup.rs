@@ -15,7 +15,7 @@ pub(super) const fn is_in_future(unix_s: u64, now_ms: u64) -> bool {
     unix_s > now_ms / 1000 + MAX_AHEAD_S
 }
 
-/// The last report about the archive, from its follower or from an operator who has retired that.
+/// The last report about the archive, from its follower or from an operator who has retired the follower.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ArchiveReport {

@@ -20,7 +20,7 @@ pub struct Listeners {
 }
 
 /// All sources of a node's connections: its [`Listeners`], and the application that embeds it.
-pub(crate) struct Entrances {
+pub(crate) struct ConnectionSources {
     pub(crate) main: Option<TcpListener>,
     pub(crate) peers: Option<TcpListener>,
     pub(crate) operators: Option<TcpListener>,
@@ -28,7 +28,7 @@ pub(crate) struct Entrances {
     pub(crate) is_exclusive: bool,
 }
 
-impl From<Listeners> for Entrances {
+impl From<Listeners> for ConnectionSources {
     fn from(Listeners { main, peers, operators, is_exclusive }: Listeners) -> Self {
         let (_, in_process) = mpsc::unbounded_channel();
         Self { main: Some(main), peers, operators, in_process, is_exclusive }

@@ -67,7 +67,7 @@ pub use answer::Answer;
 pub(crate) use connection::{bare_socket, listen_backlog, serve_node};
 pub(crate) use exposition::older_format;
 pub(crate) use json::ShownKey;
-pub(crate) use listeners::Entrances;
+pub(crate) use listeners::ConnectionSources;
 pub use listeners::Listeners;
 pub(crate) use node_api::NodeApi;
 pub use node_api::{DebugPage, Elsewhere, KeysPage, NoBackup, NodeChanges};

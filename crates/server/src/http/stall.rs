@@ -1,4 +1,4 @@
-//! Detects a transfer that has all but stopped.
+//! Detects a stalled upload or response.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::lock;
 
-/// One of this many parts is kept free by closing stalled connections.
+/// Stalled connections are closed to keep `1 / HEADROOM_PARTS` of the memory free.
 const HEADROOM_PARTS: usize = 4;
 /// How long a connection may wait for its client while it uses that headroom.
 pub(super) const MAX_STALL: Duration = Duration::from_secs(1);
@@ -65,8 +65,9 @@ impl SharedMemory {
         state.used_bytes <= self.limit_bytes - self.limit_bytes / HEADROOM_PARTS
     }
 
-    /// The connection that has held the most for the longest time.
-    fn victim(&self, state: &State, asker: i64, now: Instant) -> Option<i64> {
+    /// The next connection to close, if any: the one with the greatest product of size and stall time. Only stalled connections
+    /// other than `growing_id` are closed to restore the headroom, but any may be closed once the limit is exceeded.
+    fn victim(&self, state: &State, growing_id: i64, now: Instant) -> Option<i64> {
         if self.is_ample(state) {
             return None;
         }
@@ -76,7 +77,7 @@ impl SharedMemory {
                 || state.used_bytes - largest > self.limit_bytes / HEADROOM_PARTS);
         let stall = |it: &Holding| it.stalled_since.map_or(Duration::ZERO, |since| now - since);
         let candidates = state.holdings.iter().filter(|(id, it)| {
-            !it.is_closing && (is_exceeded || (**id != asker && stall(it) >= MAX_STALL))
+            !it.is_closing && (is_exceeded || (**id != growing_id && stall(it) >= MAX_STALL))
         });
         // Short stalls are ordinary, so size decides among them.
         let blame = |it: &Holding| it.bytes as u128 * (stall(it) + MAX_STALL / 10).as_millis();

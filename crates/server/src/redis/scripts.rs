@@ -28,7 +28,7 @@ use self::{
 use super::{lock, store::Store};
 
 /// How long a command waits for the stored script before it continues without it.
-const PATIENCE: Duration = Duration::from_millis(200);
+const TABLE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The number of scripts that `SCRIPT EXISTS` looks up at a time.
 const AT_ONCE: usize = 64;
@@ -158,7 +158,7 @@ impl ScriptCache {
         if copy.needs_check {
             let check = self.start_check(digest.clone(), caller, Source::Digest);
             // The check may find that this node has missed a flush. If the previous one has failed, waiting is likely in vain.
-            if copy.is_confirmed && timeout(PATIENCE, check).await.is_ok() {
+            if copy.is_confirmed && timeout(TABLE_TIMEOUT, check).await.is_ok() {
                 return Ok(lock(&self.copies).get(&digest).map(|(body, _)| body));
             }
         }
@@ -190,7 +190,7 @@ impl ScriptCache {
     /// Makes a script of which this node has a copy available to the other nodes: stored if possible, and else in their memory.
     async fn distribute(self: &Arc<Self>, digest: &str, caller: Caller, source: Source) {
         let mut check = self.start_check(digest.to_owned(), caller, source);
-        let is_running = match timeout(PATIENCE, &mut check).await {
+        let is_running = match timeout(TABLE_TIMEOUT, &mut check).await {
             Ok(Ok(Ok(()))) => return,
             failure => failure.is_err(),
         };
@@ -202,7 +202,7 @@ impl ScriptCache {
 
     /// Reads a script of which this node has no copy. The digest proves its text, so one replica is enough to find it.
     async fn look_up(&self, digest: &str) -> Result<Option<Bytes>, Unavailable> {
-        let found = match timeout(PATIENCE, self.table.read(digest)).await {
+        let found = match timeout(TABLE_TIMEOUT, self.table.read(digest)).await {
             Ok(Ok(found)) => found,
             _ => Some(self.table.read_any_replica(digest).await.ok_or(Unavailable)?),
         };

@@ -16,7 +16,8 @@ pub(in crate::admin) struct Contention {
 }
 
 impl Contention {
-    /// Ends a period, and returns the waits per second of each key. `latest` has the keys of the last of all `waits`, newest first.
+    /// Ends a period, and returns the waits per second of each key. `waits` is the node's total count of lock waits, and
+    /// `latest` has the keys of the most recent ones, newest first.
     pub(in crate::admin) fn end_period(&mut self, waits: u64, latest: &[Key]) -> Vec<TopEntry> {
         let new = waits - std::mem::replace(&mut self.waits, waits);
         let samples = &latest[..latest.len().min(new.try_into().unwrap_or(usize::MAX))];

@@ -26,7 +26,7 @@ use super::{
     write_timeout::WriteTimeout,
 };
 use crate::http::{
-    Entrances, HttpLimits, NodeApi, listeners::Scope, routes::Arrival, sender::ADDR,
+    ConnectionSources, HttpLimits, NodeApi, listeners::Scope, routes::Arrival, sender::ADDR,
     service::Service, usual::Usual, watch::take_events,
 };
 
@@ -60,11 +60,11 @@ const FIRST_REQUEST_WAIT: Duration = Duration::from_secs(5);
 /// [`max_connections`](crate::http::HttpSettings::max_connections) applies to each listener
 /// separately.
 pub(crate) async fn serve_node(
-    entrances: impl Into<Entrances>,
+    sources: impl Into<ConnectionSources>,
     node: Arc<dyn NodeApi>,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let Entrances { main, peers, operators, in_process, is_exclusive } = entrances.into();
+    let ConnectionSources { main, peers, operators, in_process, is_exclusive } = sources.into();
     let scope = Scope::Main { has_peers: peers.is_none(), has_operators: operators.is_none() };
     let service = Arc::new(Service::new(node));
     let (stop, stopping) = watch::channel(());
