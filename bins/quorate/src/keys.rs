@@ -167,12 +167,13 @@ pub(crate) fn delete(prefix: &OsStr, args: &DeleteArgs) -> Result<ExitCode> {
 }
 
 /// Deletes the import ledger, which lists hide. Otherwise an import into the emptied cluster would skip every key that an
-/// earlier import has written. The Redis databases 1 to 15 have not been emptied, and keep their markers.
+/// earlier import has written. The Redis databases 1 to 15 have not been emptied, and keep their markers and start times.
 async fn forget_imports(client: &Client) -> Result<()> {
     let (mut listed, mut items) = (client.list(LEDGER_PREFIX.as_bytes()), Vec::new());
     while let Some(key) = listed.next().await {
         let key = key?.key;
         let marked = key.as_bytes()[LEDGER_PREFIX.len()..].strip_prefix(b"redis/");
+        let marked = marked.map(|it| it.strip_prefix(b"started/").unwrap_or(it));
         if !matches!(marked, Some([b'1'..=b'9', ..])) {
             items.push(BatchItem::delete(key.as_bytes()));
         }
