@@ -22,8 +22,8 @@ use crate::{
     },
 };
 
-/// How long a follower may write after a check.
-const LEASE: Duration = Duration::from_millis(500);
+/// How long a follower may write after it has begun a check.
+const LEASE: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(in crate::redis) struct Turn {
@@ -69,10 +69,12 @@ impl Turn {
     /// Renews the lease until that fails. The caller must then cancel its writes.
     pub(in crate::redis) async fn keep(&self, client: &Client) -> MigrationError {
         loop {
+            // The response can wait for long, while a call to Redis blocks this task.
+            let asked_at = now();
             if let Err(error) = self.check(client).await {
                 return error;
             }
-            self.valid_until.send_replace(now() + LEASE);
+            self.valid_until.send_replace(asked_at + LEASE);
             sleep(CHECK_INTERVAL).await;
         }
     }
