@@ -36,7 +36,10 @@ fn secret_parts(argument: &str) -> impl Iterator<Item = (&str, &'static str)> {
     });
     // A URL without a host, such as `redis://:PASSWORD`, has no `@`.
     let rest = argument.find("://:").map(|start| &argument[start..]);
-    [(query, "pass=***"), (login, ":***@"), (rest, "://:***")]
+    // If a URL's password looks like parameters, replacing those first would leave its beginning.
+    let both = query.filter(|it| it.contains('@') && argument.contains("://"));
+    let both = both.and_then(|_| Some(&argument[argument.find(':')?..]));
+    [(both, ":***"), (query, "pass=***"), (login, ":***@"), (rest, "://:***")]
         .into_iter()
         .filter_map(|(part, hidden)| Some((part?, hidden)))
 }
@@ -50,6 +53,7 @@ mod tests {
         for (argument, expected) in [
             ("reddis://me:s/e@cret@host:1", "reddis:***@host:1"),
             ("redis:/:secret@host", "redis:***@host"),
+            ("reddis://me:my;secretpassword@host", "reddis:***"),
             (":secret@host", ":***@host"),
             ("rdis://host?password=secret", "rdis://host?pass=***"),
             ("passport:1,password=s@cret,ssl=False", "passport:1,pass=***"),
