@@ -103,6 +103,9 @@ impl SharedScripts {
     }
 
     fn add(&mut self, body: &[u8]) {
+        if OVERHEAD_BYTES + body.len() > MAX_BYTES {
+            return;
+        }
         let digest = Script::digest(body);
         // A copy, so that the script does not keep the whole buffer in which it arrived.
         match self.bodies.insert(digest.clone(), Bytes::copy_from_slice(body)) {
