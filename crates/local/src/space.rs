@@ -19,6 +19,8 @@ const HINT_MEMORY_BYTES: u64 = 32;
 const FRAME_BYTES: u64 = 64;
 /// More than a stripped record with the longest key.
 const SMALL_BYTES: u64 = 2 << 10;
+/// A step up to this size can finish a transaction however full the disk is.
+const MAX_FINAL_STEP_BYTES: u64 = 64 << 10;
 /// Room for a few writes of the largest size, which may be under way when the disk becomes full.
 const MIN_RESERVE_BYTES: u64 = 64 << 20;
 /// The node is measured again once it has written this much, or a sixteenth of its memory for keys.
@@ -30,6 +32,8 @@ pub(crate) struct Space {
     usage: Usage,
     /// Whether even the records of other replicas no longer fit.
     is_disk_closed: bool,
+    /// Whether large records still fit if they finish a transaction.
+    has_room_to_finish: bool,
     is_memory_closed: bool,
     written_bytes: u64,
     /// The state that the driver has seen.
@@ -98,8 +102,9 @@ impl DataDir {
                 Ok(())
             }
             // A lock must be released even on a full node, and its journal must decide that.
-            _ if !space.is_disk_closed
-                && is_short
+            _ if is_short
+                && (space.has_room_to_finish
+                    || payload_bytes(key, record) <= MAX_FINAL_STEP_BYTES)
                 && (record.is_journal() || self.store().is_unfinished(key)) =>
             {
                 Ok(())
@@ -133,7 +138,7 @@ impl DataDir {
     fn measure(&self, space: &mut Space) {
         let (store, usage) = (self.store().footprint(), &mut space.usage);
         space.written_bytes = 0;
-        usage.free_bytes = u64::MAX;
+        (usage.free_bytes, space.has_room_to_finish) = (u64::MAX, true);
         if let Some(disk) = self.fs.space(self.path()) {
             // Compaction copies up to a segment and writes a snapshot before it frees anything. Deletes and repair need room meanwhile.
             let reserve = (4 * store.segment_bytes + 3 * store.snapshot_bytes)
@@ -151,6 +156,7 @@ impl DataDir {
             self.store().set_disk_pressure(pressure);
             (usage.free_bytes, usage.shortage.disk) = (disk.free_bytes, fullness);
             space.is_disk_closed = free < reserve * 5 / 8;
+            space.has_room_to_finish = free >= reserve / 4;
         }
         usage.key_memory_bytes = store.index_bytes + self.hints().stats().hints * HINT_MEMORY_BYTES;
         usage.max_key_memory_bytes = space.max_key_memory_bytes;

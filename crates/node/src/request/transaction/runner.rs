@@ -136,14 +136,14 @@ impl Runner {
 
     /// Starts an attempt for waiting transactions from the age `from` on.
     fn start_attempt(&mut self, from: Timestamp, cx: &mut Context<'_>) {
-        let requests = self.waiting.next_attempt(from, &self.members);
-        // An attempt whose clients have timed out may be unable to finish, and must not use up the limit.
+        // An attempt whose clients have timed out may be unable to finish, and must not use up the limits.
         let is_awaited =
             |it: &&Finishing| it.requests.iter().any(|it| self.members.contains_key(it));
-        if requests.is_empty()
-            || self.locking.len() + self.finishing.values().filter(is_awaited).count()
-                >= MAX_ATTEMPTS
-        {
+        let finishing = || self.finishing.values().filter(is_awaited);
+        let has_large = self.locking.values().any(|id| self.running[id].is_large)
+            || finishing().any(|it| it.is_large);
+        let requests = self.waiting.next_attempt(from, !has_large, &self.members);
+        if requests.is_empty() || self.locking.len() + finishing().count() >= MAX_ATTEMPTS {
             return;
         }
         match self.journals.choose(cx) {

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// A step that has failed is repeated after this time, which grows with each failure.
+/// A step that has failed is repeated after this time, which grows with each failure. The maximum is per MiB of values.
 const MIN_DELAY: Duration = Duration::from_millis(1);
 const MAX_DELAY: Duration = Duration::from_millis(200);
 
@@ -91,7 +91,8 @@ impl<P> Steps<P> {
 
     /// Sends a failed step again after a pause. Call [`start`](Self::start) when its timer fires.
     pub(super) fn repeat(&mut self, mut step: OpenStep<P>, cx: &mut Context<'_>) {
-        let delay = MAX_DELAY.min(MIN_DELAY * 4_u32.pow(step.failures.min(8)));
+        let size_mib = u32::try_from(step.step.value_bytes() >> 20).unwrap_or(u32::MAX);
+        let delay = (MAX_DELAY * size_mib.max(1)).min(MIN_DELAY * 4_u32.pow(step.failures.min(8)));
         step.failures = step.failures.saturating_add(1);
         let id = cx.fresh_id();
         cx.set_timer(cx.now.instant + delay, Timer::Step(id));

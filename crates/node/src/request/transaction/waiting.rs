@@ -11,6 +11,9 @@ use crate::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, context::ids::IdMap};
 
 /// The maximum number of transactions in an attempt.
 const MAX_MEMBERS: usize = 256;
+/// Only one attempt at a time writes more than this. Once they hold their locks, attempts must be able to finish, even if the disks
+/// become full meanwhile.
+pub(super) const LARGE_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
@@ -48,7 +51,12 @@ impl Waiting {
     /// The transactions from the age `from` on that can form an attempt. They stay in the queue.
     ///
     /// A transaction waits while it shares a key with a running attempt, or with an earlier transaction that waits.
-    pub(super) fn next_attempt(&mut self, from: Timestamp, members: &IdMap<Member>) -> Vec<u64> {
+    pub(super) fn next_attempt(
+        &mut self,
+        from: Timestamp,
+        may_be_large: bool,
+        members: &IdMap<Member>,
+    ) -> Vec<u64> {
         let (mut chosen, mut keys) = (Vec::new(), BTreeSet::new());
         let (mut write_bytes, mut is_full) = (0, false);
         for request in self.requests.range(from..).map(|(_, request)| *request) {
@@ -63,6 +71,7 @@ impl Waiting {
                     && !member.runs_alone
                     && write_bytes + bytes <= MAX_TRANSACTION_BYTES
                     && keys.len() + new_keys() <= MAX_TRANSACTION_ITEMS);
+            let fits = fits && (may_be_large || write_bytes + bytes <= LARGE_BYTES);
             if fits && !member.keys.keys().any(|key| self.busy.contains(key)) {
                 chosen.push(request);
                 keys.extend(member.keys.keys());

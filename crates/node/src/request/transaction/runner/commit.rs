@@ -24,6 +24,7 @@ pub(super) struct Finishing {
     /// The transactions that wait for it.
     pub(super) requests: Vec<u64>,
     pub(super) holder: LockHolder,
+    pub(super) is_large: bool,
     /// The locks whose unlocks have not been sent yet.
     locks: BTreeMap<Key, Version>,
     /// The number of open unlocks with a write. The journal is in use until they have succeeded.
@@ -70,8 +71,15 @@ impl Runner {
             running.machine.locks().map(|(key, lock)| (key.clone(), lock)).collect();
         let with_lock = |(key, record)| LockedWrite { lock: locks[&key], key, record };
         let writes: Vec<LockedWrite> = writes.into_iter().map(with_lock).collect();
-        let finishing =
-            Finishing { requests, holder, locks, open_writes: 0, open_unlocks: 0, timeout };
+        let finishing = Finishing {
+            requests,
+            holder,
+            is_large: running.is_large,
+            locks,
+            open_writes: 0,
+            open_unlocks: 0,
+            timeout,
+        };
         self.finishing.insert(id, finishing);
         if writes.is_empty() {
             self.release_journal(journal.number, None, cx);
