@@ -94,6 +94,15 @@ impl Program {
 
     /// The keys that the transaction declares.
     pub(super) fn keys(&self) -> BTreeMap<Key, KeyUse> {
+        let mut keys = self.keys_of_body();
+        // The lock of an absent key would take the memory that its write is about to be denied, so such a key is read first.
+        for (key, _) in self.must_exist.iter().filter(|(_, why)| why.is_some()) {
+            keys.entry(key.clone()).and_modify(|it| it.writes = false);
+        }
+        keys
+    }
+
+    fn keys_of_body(&self) -> BTreeMap<Key, KeyUse> {
         match &self.body {
             Body::Items(items) => {
                 let mut keys = BTreeMap::<Key, KeyUse>::new();
