@@ -34,6 +34,8 @@ const UNRESPONSIVE_FOR: Duration = Duration::from_millis(250);
 const CUT_OFF_FOR: Duration = Duration::from_secs(1);
 /// An attempt that waits for no other one takes at most this many round trips.
 const ATTEMPT_ROUND_TRIPS: u32 = 10;
+/// How often the time for which a transaction may hold a lock is quadrupled.
+const MAX_PATIENCE_RISES: usize = 3;
 /// The number of released locks that are remembered.
 const RECENT_RELEASES: usize = 64;
 /// The pause after a failure, if no operation waits for the lock.
@@ -165,6 +167,16 @@ impl Resolver {
         (is_cut_off && !check.older_waits && cx.now.instant < until).then_some(until)
     }
 
+    /// How long a running holder may keep a lock. It gets more time whenever the same transaction comes back, because that may have a
+    /// long timeout, and be unable to finish sooner.
+    fn patience_with(&self, check: &Check, cx: &Context<'_>) -> Duration {
+        let transaction = |it: &Lock| (it.holder.journal.node, it.holder.age);
+        let earlier = self.released.iter().filter(|(key, lock)| {
+            *key == check.key && transaction(lock) == transaction(&check.lock)
+        });
+        earlier.take(MAX_PATIENCE_RISES).fold(cx.requests.timeout / 2, |time, _| 4 * time)
+    }
+
     /// Ends a check. The rounds of its key find out for themselves whether the lock is still there.
     fn end(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(mut check) = self.checks.remove(&id) else { return };
@@ -196,10 +208,11 @@ impl Resolver {
             return self.end(id, cx);
         }
         let is_gone = self.is_gone(holder, cx) || preference.is_unresponsive(holder);
+        let is_overdue = now >= check.since + self.patience_with(check, cx);
         let check = self.checks.get_mut(&id).expect("it exists");
         check.timer = None;
         check.ask_at = now + if is_awaited { PATIENCE } else { IDLE_RETRY };
-        if is_gone || now >= check.since + cx.requests.timeout / 2 {
+        if is_gone || is_overdue {
             return self.release(id, cx);
         }
         let (key, lock, older_waits) = (check.key.clone(), Box::new(check.lock), check.older_waits);
