@@ -146,6 +146,7 @@ pub enum WarningKind {
     DiskFull,
     MemoryFull,
     StuckLock,
+    OutdatedRelease,
     PurgeStalled,
     DiskLow,
     MemoryLow,

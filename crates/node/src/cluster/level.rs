@@ -146,6 +146,8 @@ pub(crate) struct ClusterLevel {
     /// Requests that get their response once the level is durable.
     waiting: Vec<Origin>,
     peers: BTreeMap<NodeId, (Levels, Instant)>,
+    /// The newest level of each peer that has last reported an earlier release. Unlike `peers`, this outlasts connections.
+    older: BTreeMap<NodeId, Level>,
     finishing: BTreeMap<u64, Finishing>,
 }
 
@@ -182,6 +184,15 @@ impl ClusterLevel {
     pub(crate) fn told(&mut self, peer: NodeId, levels: Levels, now: Instant) {
         self.peers.insert(peer, (levels, now));
         self.want(levels.reached);
+        match levels.newest < Level::NEWEST {
+            true => self.older.insert(peer, levels.newest),
+            false => self.older.remove(&peer),
+        };
+    }
+
+    /// The peers whose release does not support the cluster's level. They would misread its records, so they are treated as down.
+    pub(crate) fn outdated_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.older.iter().filter(|(_, newest)| **newest < self.reached()).map(|(peer, _)| *peer)
     }
 
     /// Forgets a peer's levels when a connection opens or closes: the peer may run another release now.
@@ -368,6 +379,17 @@ mod tests {
             assert_eq!(levels(own, &told, &mut surroundings), expected, "{told:?}");
         }
         assert_eq!(levels(new, &[("n2", new)], &mut surroundings), Level::OLDEST, "n3 is absent");
+    }
+
+    #[test]
+    fn a_peer_is_outdated_while_its_release_lacks_the_level_of_the_cluster() {
+        let (mut part, now) = (ClusterLevel::default(), Surroundings::new(3).now.instant);
+        part.start(Levels::new(Level::new(5), Level::OLDEST));
+        for (newest, outdated) in [(5, 0), (4, 1), (6, 0)] {
+            part.told(id("n2"), Levels { newest: Level::new(newest), ..OLD }, now);
+            part.parted(id("n2"));
+            assert_eq!(part.outdated_peers().count(), outdated);
+        }
     }
 
     #[test]

@@ -87,6 +87,12 @@ impl Node {
         self.environment.routing.is_disputed(node)
     }
 
+    /// The peers that are ignored, because their release does not support the cluster's level.
+    #[doc(hidden)]
+    pub fn outdated_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.level.outdated_peers()
+    }
+
     /// The facts that must precede this message on its connection.
     pub(crate) fn facts_for(&mut self, message: &PeerMessage, now: Now) -> Option<Facts> {
         let is_status =

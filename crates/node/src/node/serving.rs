@@ -35,6 +35,9 @@ impl Node {
         message: PeerMessage,
         now: Now,
     ) -> bool {
+        if self.level.outdated_peers().any(|it| it == from) {
+            return false;
+        }
         let own = self.environment.epoch.number;
         planted!(
             AnswersOfAnyEpoch,

@@ -91,10 +91,19 @@ impl View<'_> {
         let keys = if locks.len() == 1 { "1 key".into() } else { format!("{} keys", locks.len()) };
         let owners = self.node.ring().owners_of_key(oldest.journal.as_bytes());
         Some(format!(
-            "{} cannot release the transaction locks of {keys}, so atomic requests for them fail. The oldest is from {}, and needs a majority of {}. Start the nodes that are down.",
+            "{} cannot release the transaction locks of {keys}, so atomic requests for them fail. The oldest is from {}, and needs a majority of {}. Start the nodes that are down, or free their disks.",
             self.node.writer().node,
             oldest.holder,
             listed(owners.copied()),
+        ))
+    }
+
+    pub(super) fn outdated_peers(&self) -> Option<String> {
+        self.node.outdated_peers().next()?;
+        Some(format!(
+            "{} ignores {}, whose release does not support the cluster's level. Install the current release there.",
+            self.node.writer().node,
+            listed(self.node.outdated_peers()),
         ))
     }
 
