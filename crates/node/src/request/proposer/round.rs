@@ -69,6 +69,12 @@ impl Round {
         }
     }
 
+    /// The record of the previous attempt is freed, because the driver may have to wait for its memory.
+    pub(super) fn begin_attempt(&mut self, number: u32) {
+        self.attempt = Some(number);
+        self.evaluations.iter_mut().for_each(|it| it.record = None);
+    }
+
     pub(super) fn add(&mut self, evaluation: Evaluation) {
         self.evaluations.push(evaluation);
     }

@@ -99,7 +99,7 @@ impl Proposer {
         self.counters.operations += late.len() as u64;
         round.members.extend(&late);
         self.queues.sort(&mut round.members);
-        round.attempt = Some(id.1);
+        round.begin_attempt(id.1);
         let record = found.as_ref().map(|found| &found.payload);
         let results = swapping.stores_results.then(|| results_of(record, cx.epoch.floor));
         let attempt = Attempt {
