@@ -15,6 +15,7 @@ use crate::{
     Completion, Operation,
     family::script::UNDECLARED_KEY,
     multi_operation::{MAX_TRANSACTION_KEYS, MultiOperation},
+    unsupported::is_size_limit,
     workload::Workload,
 };
 
@@ -170,6 +171,7 @@ impl<T> Pipeline<T> {
         let TransactionBatch { operation, mut parts } = batch;
         self.transactions.running = None;
         let is_aborted = matches!(completion, Completion::Aborted(_));
+        let is_at_size_limit = matches!(&completion, Completion::Aborted(it) if is_size_limit(it));
         let is_rejected =
             |code| matches!(&completion, Completion::Rejected(it) if it.has_code(code));
         let (lacks_space, lacks_majority) = (is_rejected("OOM"), is_rejected("CLUSTERDOWN"));
@@ -185,7 +187,7 @@ impl<T> Pipeline<T> {
             _ if parts.len() > 1 && (is_aborted || lacks_space || lacks_majority) => {
                 parts.into_iter().for_each(|it| self.wait(Waiting { may_merge: false, ..it }));
             }
-            _ if (is_aborted && operation.may_split)
+            _ if (is_aborted && !is_at_size_limit && operation.may_split)
                 || (lacks_space && operation.may_split_for_space()) =>
             {
                 self.split(parts.remove(0));

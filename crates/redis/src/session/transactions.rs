@@ -1,5 +1,7 @@
 //! `WATCH` and `EXEC`, and the choice between a transaction and one operation per key.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_record::Key;
 
@@ -58,7 +60,8 @@ impl Session {
         host: &impl Host,
     ) -> Result<Action, Reply> {
         let (database, Watches { keys, settled }) = (self.database, &mut self.watches);
-        for name in command.keys() {
+        let mut seen = BTreeSet::new();
+        for name in command.keys().filter(|name| seen.insert(*name)) {
             if keys.len() > MAX_TRANSACTION_KEYS {
                 break;
             }
