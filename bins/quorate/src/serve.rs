@@ -216,7 +216,17 @@ fn join_as(args: &ServeArgs, config: &ClusterConfig) -> Result<Option<Address>> 
 fn join_info(member: &str, args: &ServeArgs, config: &ClusterConfig) -> Result<Option<JoinInfo>> {
     let dir = data_dir(args);
     nodes::block_on(async {
-        JoinInfo::for_start(&dir, member, args.id, config).await.map_err(|error| match error {
+        let mut info = JoinInfo::for_start(&dir, member, args.id, config).await;
+        // That member may have left since this node first joined.
+        let has_joined = config.node(args.id).is_some();
+        for other in config.nodes.iter().filter(|it| has_joined && it.id != args.id) {
+            if matches!(info, Err(JoinError::Request { .. })) {
+                let fetched =
+                    JoinInfo::fetch(&other.operated_at().to_string(), args.id, config).await;
+                info = fetched.map(Some).or(info);
+            }
+        }
+        info.map_err(|error| match error {
             JoinError::Settings(_) => Usage(format!("--join: {error}")).into(),
             JoinError::Request { .. } => anyhow::Error::new(error).context(
                 "--join must name a member that is up, because the data directory has no layout yet",
