@@ -120,6 +120,11 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
                 Zones::parse(&args.zone, &names, &hosts)?.for_grown_cluster(&hosts, &config);
             let new = &hosts.nodes[first_changed..];
             Authority::load(&directory)?.issue(new, &hosts, args.days)?;
+            if hosts.nodes_per_host() > 1 && config.sloppy {
+                warn(&format!(
+                    "both copies of a sloppy write can be on one host; first set \"sloppy\": false in {shown}/nodes.json"
+                ));
+            }
             steps += &steps::open_ports(&hosts, new);
             steps::join(&args.dir, &hosts, new, &zones, &config)
         }

@@ -265,7 +265,10 @@ impl Hosts {
         // The name of a proxy does not show from which address it connects.
         let proxy_ip = self.proxy.as_ref().filter(|host| host.parse::<IpAddr>().is_ok());
         let trusted = proxy_ip.map(|ip| format!("  \"trusted_proxies\": [\"{ip}\"],\n"));
+        // A fallback could be on the same host as the other copy of a write.
+        let sloppy = if self.nodes_per_host() > 1 { "  \"sloppy\": false,\n" } else { "" };
         include_str!("files/nodes.json.in")
+            .replace("{sloppy}\n", sloppy)
             .replace("{trusted_proxies}\n", &trusted.unwrap_or_default())
             .replace(
                 "{allowed_hosts}",
