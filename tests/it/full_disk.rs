@@ -77,6 +77,31 @@ fn p8_a_full_disk_can_be_emptied() {
 }
 
 #[test]
+fn transactions_finish_when_another_application_takes_the_reserve() {
+    let Ok(disk) = SmallDisk::mount(96).inspect_err(|reason| eprintln!("SKIPPED: {reason}")) else {
+        return;
+    };
+    let cluster = Cluster::of(1).redis().field("timeout_ms", 10_000).folder(disk.path()).start();
+    let (node, value) = (cluster.node("n1"), "v".repeat(8_000));
+    node.redis().expect("MSET a 1 b 1", "+OK");
+    std::thread::scope(|scope| {
+        for client in 0..8 {
+            let (mut redis, command) =
+                (node.redis(), format!("MSET a{client} {value} b{client} {value}"));
+            scope.spawn(move || assert!((0..20_000).any(|_| redis.run(&command).text != "OK")));
+        }
+        let space = rustix::fs::statvfs(disk.path()).unwrap();
+        let filler_bytes = space.f_bavail * space.f_frsize - (10 << 20);
+        let filler = fs::File::create(disk.path().join("filler")).unwrap();
+        rustix::fs::fallocate(filler, rustix::fs::FallocateFlags::empty(), 0, filler_bytes)
+            .unwrap();
+    });
+    eventually("no lock remains", PATIENCE, || {
+        node.json("/debug/persist")["unfinished_records"] == 0
+    });
+}
+
+#[test]
 fn p8_a_full_cluster_scans_on_every_node_and_renames() {
     let Ok(disk) = SmallDisk::mount(128).inspect_err(|reason| eprintln!("SKIPPED: {reason}"))
     else {

@@ -225,6 +225,7 @@ fn nodes_on_one_host_have_their_own_ports_and_share_its_zone_and_memory() {
     assert_eq!(node_fields(&files, "addr"), addrs);
     assert_eq!(node_fields(&files, "redis_addr"), ["", ":6380", "", ":6380"]);
     assert_eq!(node_fields(&files, "zone"), ["db1", "db1", "fd00::2", "fd00::2"]);
+    assert!(files.read("nodes.json").contains(r#""sloppy": false"#));
     assert_eq!(files.read("a/ids"), "a-1\na-2\n");
     assert!(files.read("a/a-2.env").ends_with("db1:9002\nQUORATE_SERVE_NODES_PER_HOST=2\n"));
     let proxy = files.read("proxy/haproxy.cfg");
@@ -243,6 +244,7 @@ fn zones_are_named_by_host_or_in_order_and_stay_text() {
     let added = files.init("add db2 db3 db4 --nodes-per-host 2 --zone db3=c");
     let zones = "--zone 'n2-2=\"$(b),n3-1=c,n3-2=c,n4-1=db4,n4-2=db4' ";
     assert!(added.stdout.contains(zones), "{added:?}");
+    assert!(added.stderr.contains("both copies of a sloppy write"), "{added:?}");
     assert!(added.stderr.contains("db4 becomes a zone of its own"), "{added:?}");
 }
 

@@ -184,3 +184,33 @@ fn assert_counters_reach(node: &Node, expected: &str) {
         }
     }
 }
+
+#[test]
+fn a_node_of_an_earlier_release_is_ignored_once_the_level_has_risen() {
+    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
+        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
+    };
+    if newest_level(start_release(&earlier).node("n1")) < 3 {
+        return; // this release does not report its levels
+    }
+    let mut cluster = Cluster::of(3).start();
+    eventually("the level rises", PATIENCE, || {
+        cluster.nodes().iter().all(|it| it.json("/admin/status")["level"] == newest_level(it))
+    });
+    cluster.node("n1").put("key", "value").expect_status(204);
+    cluster.kill("n3");
+    std::fs::remove_dir_all(cluster.node("n3").data_dir()).unwrap();
+    set_program(&mut cluster, "n3", Some(&earlier));
+    cluster.spawn("n3");
+    eventually("the status names n3", PATIENCE, || {
+        cluster.node("n1").json("/cluster")["summary"]["warnings"]
+            .to_string()
+            .contains("ignores n3")
+    });
+    assert_ne!(cluster.node("n3").get("key").status, 200);
+
+    cluster.kill("n3");
+    set_program(&mut cluster, "n3", None);
+    cluster.start("n3");
+    assert_eq!(cluster.node("n3").get("key").text(), "value");
+}

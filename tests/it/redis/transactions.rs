@@ -19,6 +19,16 @@ fn requests_with_several_keys_are_transactions() {
     a_script_takes_effect_once_however_late_it_finds_its_keys(&cluster);
 }
 
+#[test]
+fn a_simple_multi_is_aborted_at_a_size_limit() {
+    let cluster = cluster_of(1).field("max_value_bytes", 1_024).start();
+    let mut redis = cluster.node("n1").redis();
+    let large = "v".repeat(2_000);
+    let replies = ["MULTI", "SET a 1", &format!("SET b {large}"), "EXEC"].map(|it| redis.run(it));
+    redis.expect("EXISTS a b", ":0");
+    assert!(replies[3].items.is_empty(), "{}", replies[3]);
+}
+
 fn a_script_takes_effect_once_however_late_it_finds_its_keys(cluster: &Cluster) {
     const FOLLOW: &str = "redis.call('INCR',KEYS[1])redis.call('PUBLISH','news','ran')\
         return(redis.call('INCR',redis.call('GET',redis.call('GET','first'))))";

@@ -116,6 +116,23 @@ pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
     assert_eq!(found(cluster.execute(1, transaction([get(&quiet)]))), [true]);
 }
 
+/// An attempt takes longer than the default timeout, while another node keeps reading one of its keys.
+#[cfg(test)]
+pub(crate) fn reader_waits_for_a_slow_transaction(cluster: &mut Scripted) {
+    cluster.world.found_in_zones(3, 3, 3, Duration::from_millis(200));
+    cluster.wait_ms(10_000);
+    let [one, other] = ["one", "other"].map(|it| Key::new(it).expect("a short key"));
+    let request = cluster.world.submit(0, transaction([add(&one), add(&other)]));
+    for _ in 0..100 {
+        let mut read = ReadCommand::new(one.clone());
+        read.options.timeout = Some(Duration::from_secs(20));
+        cluster.world.submit(1, atomic(Command::Read(read)));
+        cluster.wait_ms(200);
+    }
+    let reply = cluster.reply_to(request);
+    assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+}
+
 /// One of two keys always has a value. Each read of a transaction finds its key absent, after the tombstone has been purged.
 pub(crate) fn values_come_and_go_between_reads(cluster: &mut Scripted) {
     values_come_and_go(cluster, get);
