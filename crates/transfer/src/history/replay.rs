@@ -54,9 +54,12 @@ pub(super) struct Replay {
 pub(super) struct KeyValues {
     pub(super) key: Key,
     pub(super) at: Vec<Vec<Sibling>>,
-    /// Whether the key was marked with [`Replay::add_listed`].
-    pub(super) is_listed: bool,
+    /// The earliest time with which the key was passed to [`Replay::mark`].
+    pub(super) marked_ms: Option<u64>,
 }
+
+/// A key with its state at every cut, and its [`KeyValues::marked_ms`].
+type KeyStates = (Key, Vec<KeyState>, Option<u64>);
 
 /// Iterates over the keys of a [`Replay`] in token order. Keys that were locked at a cut come last, so that the journals
 /// are read only once.
@@ -67,8 +70,8 @@ pub(super) struct States {
     journals: Option<Recording>,
     /// The locks at each cut.
     locks: Vec<OpenLocks>,
-    /// The locked keys, each with its state at every cut and its [`KeyValues::is_listed`].
-    locked: Vec<(Key, Vec<KeyState>, bool)>,
+    /// The keys that were locked at a cut.
+    locked: Vec<KeyStates>,
 }
 
 impl Replay {
@@ -149,10 +152,11 @@ impl Replay {
         }
     }
 
-    /// Marks a key, and includes it in the result even if it has no records. A restore marks the keys that the cluster
-    /// has now, and an undo those that were written after its second cut.
-    pub(super) fn add_listed(&mut self, key: &Key) -> io::Result<()> {
-        self.sorter.add(key, Part::Listed, &Record::tombstone(Version::buried(Timestamp::ZERO)))
+    /// Marks a key with a time, and includes it in the result even if it has no records. A restore marks the keys that the
+    /// cluster has now, and an undo those that were changed after its second cut.
+    pub(super) fn mark(&mut self, key: &Key, at_ms: u64) -> io::Result<()> {
+        let version = Version::buried(Timestamp::from_wall_ms(at_ms));
+        self.sorter.add(key, Part::Mark, &Record::tombstone(version))
     }
 
     pub(super) fn finish(self) -> Result<States, ArchiveError> {
@@ -167,39 +171,42 @@ impl Replay {
 impl States {
     pub(super) fn next(&mut self) -> Result<Option<KeyValues>, ArchiveError> {
         let next = self.next_states().map_err(scratch(&self.directory))?;
-        Ok(next.map(|(key, states, is_listed)| {
+        Ok(next.map(|(key, states, marked_ms)| {
             let mut at: Vec<_> = states.into_iter().map(KeyState::values).collect();
             // The ledger of imports refers to the versions of the original cluster, which a restore does not keep.
             at.iter_mut().for_each(|values| values.retain(|it| !is_ledger_data(&key, &it.value)));
-            KeyValues { key, at, is_listed }
+            KeyValues { key, at, marked_ms }
         }))
     }
 
-    fn next_states(&mut self) -> io::Result<Option<(Key, Vec<KeyState>, bool)>> {
+    fn next_states(&mut self) -> io::Result<Option<KeyStates>> {
         loop {
-            let (mut states, mut is_listed) = (vec![KeyState::default(); self.locks.len()], false);
+            let (mut states, mut marked_ms) = (vec![KeyState::default(); self.locks.len()], None);
             let key = self.sorted.next_key(|part, record| match part {
                 Part::Base => {
                     states.iter_mut().for_each(|it| it.base.extend(to_sibling(record.clone())))
                 }
-                Part::Listed => is_listed = true,
+                Part::Mark => {
+                    marked_ms =
+                        marked_ms.into_iter().chain([record.version.timestamp.wall_ms()]).min()
+                }
                 Part::Below(cut) => {
                     states[usize::from(cut)..].iter_mut().for_each(|it| it.add(record.clone()))
                 }
             })?;
             let Some(key) = key else { return self.next_locked() };
             if states.iter().all(|state| state.lock().is_none()) {
-                return Ok(Some((key, states, is_listed)));
+                return Ok(Some((key, states, marked_ms)));
             }
             for (locks, state) in self.locks.iter_mut().zip(&states) {
                 state.lock().into_iter().for_each(|lock| locks.add_lock(&lock));
             }
-            self.locked.push((key, states, is_listed));
+            self.locked.push((key, states, marked_ms));
         }
     }
 
-    fn next_locked(&mut self) -> io::Result<Option<(Key, Vec<KeyState>, bool)>> {
-        let Some((key, mut states, is_listed)) = self.locked.pop() else { return Ok(None) };
+    fn next_locked(&mut self) -> io::Result<Option<KeyStates>> {
+        let Some((key, mut states, marked_ms)) = self.locked.pop() else { return Ok(None) };
         if let Some(mut journals) = self.journals.take().map(|it| it.items()) {
             while let Some(encoded) = journals.next()? {
                 let (key, record) = decode(&encoded)?;
@@ -207,7 +214,7 @@ impl States {
             }
         }
         self.locks.iter().zip(&mut states).for_each(|(locks, state)| locks.resolve(&key, state));
-        Ok(Some((key, states, is_listed)))
+        Ok(Some((key, states, marked_ms)))
     }
 }
 

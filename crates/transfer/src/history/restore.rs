@@ -54,7 +54,7 @@ impl Restore {
             };
             for key in keys.iter().filter(|key| selection.contains(key) && is_data(key.as_bytes()))
             {
-                replay.add_listed(key).map_err(scratch(&replay.directory))?;
+                replay.mark(key, 0).map_err(scratch(&replay.directory))?;
             }
         }
         Ok(Self {
@@ -70,7 +70,7 @@ impl Restore {
     /// # Errors
     /// [`ArchiveError::Scratch`].
     pub fn next_entry(&mut self) -> Result<Option<Entry>, ArchiveError> {
-        while let Some(KeyValues { key, mut at, is_listed }) = self.states.next()? {
+        while let Some(KeyValues { key, mut at, marked_ms }) = self.states.next()? {
             let (mut values, now_ms) = (at.remove(0), self.clock.now_ms());
             let had_values = !values.is_empty();
             values.retain(|it| is_live(it, now_ms));
@@ -81,7 +81,7 @@ impl Restore {
                 Some((entry, version)) => {
                     return Ok(Some(Entry::from_line(&entry.to_line(&version)).unwrap_or(entry)));
                 }
-                None if is_listed => return Ok(Some(Entry::new(key, None, self.at))),
+                None if marked_ms.is_some() => return Ok(Some(Entry::new(key, None, self.at))),
                 None => {}
             }
         }

@@ -16,8 +16,8 @@ const RUN_BYTES: usize = 16 << 20;
 pub(super) enum Part {
     /// One of the key's values in the base.
     Base,
-    /// A placeholder that marks the key; see [`Replay::add_listed`](super::replay::Replay::add_listed).
-    Listed,
+    /// A placeholder that marks the key; see [`Replay::mark`](super::replay::Replay::mark).
+    Mark,
     /// A change between the previous cut and the one with this index. A run merges such records of a key into one.
     Below(u8),
 }
@@ -26,7 +26,7 @@ impl Part {
     const fn to_byte(self) -> u8 {
         match self {
             Self::Base => 0,
-            Self::Listed => 1,
+            Self::Mark => 1,
             Self::Below(cut) => 2 + cut,
         }
     }
@@ -34,7 +34,7 @@ impl Part {
     const fn from_byte(byte: u8) -> Self {
         match byte {
             0 => Self::Base,
-            1 => Self::Listed,
+            1 => Self::Mark,
             _ => Self::Below(byte - 2),
         }
     }

@@ -24,6 +24,8 @@ use crate::{
 /// The keys are read and written in steps of at most this many, or this size.
 const STEP_KEYS: usize = 128;
 const STEP_BYTES: usize = 8 << 20;
+/// The mark of a key that got a value after the period. One that was only deleted is marked with the time of that.
+const WRITTEN: u64 = 0;
 
 /// What an undo does, or would do, to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,8 +58,8 @@ struct Change {
     key: Key,
     before: Vec<Sibling>,
     after: Vec<Sibling>,
-    /// Whether the archive has a write of the key after that period. If the key is absent now, only this shows that it
-    /// was written and deleted again.
+    /// Whether the archive has a client's write or delete of the key after that period. If the key is absent now, only
+    /// this shows that its value has not simply expired.
     was_rewritten: bool,
 }
 
@@ -77,19 +79,21 @@ impl Undo {
         let (mut replay, plan) = Replay::load(archive, &[from_s, to_s], selection, progress)?;
         let (directory, mut listed) = (replay.directory.clone(), Ok(()));
         each_version(archive, selection, &(to_s..=u64::MAX), progress, |later| {
-            if !later.values.is_empty() && later.version.timestamp >= plan.cuts[1] {
-                listed = replay.add_listed(&later.key);
+            if later.version.timestamp >= plan.cuts[1] {
+                let at_ms = if later.values.is_empty() { later.at_ms } else { WRITTEN };
+                listed = replay.mark(&later.key, at_ms);
             }
             listed.is_ok()
         })?;
         listed.map_err(scratch(&directory))?;
         let (mut states, mut tape, mut keys) = (replay.finish()?, Tape::new(&directory), 0);
-        while let Some(KeyValues { key, mut at, is_listed: was_rewritten }) = states.next()? {
+        while let Some(KeyValues { key, mut at, marked_ms }) = states.next()? {
             let (after, before) = (at.remove(1), at.remove(0));
             let now_ms = clock.now_ms();
             if split_database(key.as_bytes()).is_some()
                 && digests(&before, now_ms) != digests(&after, now_ms)
             {
+                let was_rewritten = marked_ms.is_some_and(|it| is_client_change(it, &after));
                 Change { key, before, after, was_rewritten }
                     .write(&mut tape)
                     .map_err(scratch(&directory))?;
@@ -223,6 +227,11 @@ impl Change {
     }
 }
 
+/// Whether a client has caused a mark. A read also writes a tombstone, but only once the value has expired.
+fn is_client_change(marked_ms: u64, after: &[Sibling]) -> bool {
+    marked_ms == WRITTEN || after.iter().any(|it| is_live(it, marked_ms))
+}
+
 /// The sorted digests of the values that have not expired, for comparing states regardless of their versions.
 fn digests(values: &[Sibling], now_ms: u64) -> Vec<u64> {
     let mut digests: Vec<_> =
@@ -241,6 +250,13 @@ mod tests {
         let mut value = Sibling::new(format!("{time:016x}-n1.1").parse().unwrap(), text.into());
         value.expires_ms = expires_ms;
         value
+    }
+
+    #[test]
+    fn a_later_delete_is_a_conflict_if_it_precedes_the_expiry() {
+        let after = [value(2, "bad", Some(9))];
+        assert_eq!([WRITTEN, 8, 9].map(|it| is_client_change(it, &after)), [true, true, false]);
+        assert_eq!([WRITTEN, 8].map(|it| is_client_change(it, &[])), [true, false]);
     }
 
     #[test]
