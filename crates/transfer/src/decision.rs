@@ -53,6 +53,8 @@ pub(crate) enum Action {
 pub(crate) enum Policy {
     /// Entries always win.
     Overwrite,
+    /// Like `Overwrite`, but an entry that has expired deletes its key.
+    Restore,
     /// Newer values and clients' changes win. `started` is the cluster's time at the start of the
     /// import; a dry run that cannot write does not know it.
     Merge { started: Option<Timestamp> },
@@ -71,7 +73,7 @@ pub(crate) struct Facts<'a> {
 
 impl Facts<'_> {
     pub(crate) fn decide(&self, policy: Policy) -> (Action, Outcome) {
-        let Policy::Merge { started } = policy else { return self.overwrite() };
+        let Policy::Merge { started } = policy else { return self.overwrite(policy) };
         if self.is_unfinished() {
             return self.apply();
         }
@@ -140,9 +142,12 @@ impl Facts<'_> {
         Noted { expires_ms, intent: Some(intent), ..noted }
     }
 
-    fn overwrite(&self) -> (Action, Outcome) {
+    fn overwrite(&self, policy: Policy) -> (Action, Outcome) {
         match self.current {
-            _ if self.entry.has_expired(self.now_ms) => (Action::Skip, Outcome::Expired),
+            _ if self.entry.has_expired(self.now_ms) => match policy {
+                Policy::Restore => self.apply(),
+                _ => (Action::Skip, Outcome::Expired),
+            },
             Some(current) if current.equals_entry => (Action::Skip, Outcome::Kept),
             _ => self.apply(),
         }
@@ -195,7 +200,7 @@ impl Facts<'_> {
         let equal = self.current.filter(|current| current.equals_entry);
         let adopted = equal.map(|it| self.noted_as(State::Written(it.version.timestamp)));
         let state = match (policy, self.noted.map(|noted| noted.state)) {
-            (Policy::Overwrite, _) => return adopted,
+            (Policy::Overwrite | Policy::Restore, _) => return adopted,
             // An interrupted import wrote the entry without an intent, as earlier releases do.
             (_, Some(State::Begun | State::Written(_))) if equal.is_some() && !is_covered => {
                 return adopted;
@@ -377,6 +382,13 @@ mod tests {
         let found = Facts { now_ms: NOW_MS + 9, ..facts(&next, Some(intended), None) };
         let recovered = Facts { noted: found.recovered(Timestamp::from_wall_ms(200)), ..found };
         assert_eq!(recovered.decide(MERGE), (Action::Put, Outcome::Created));
+    }
+
+    #[test]
+    fn a_restore_deletes_the_key_of_an_entry_that_has_expired_meanwhile() {
+        let expired = entry(1, Some(NOW_MS));
+        let facts = facts(&expired, None, current(45_000, false));
+        assert_eq!(facts.decide(Policy::Restore), (Action::Delete, Outcome::Expired));
     }
 
     #[test]

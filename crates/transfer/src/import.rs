@@ -47,6 +47,7 @@ pub struct Import {
     unwritten_part: Option<(u64, StoredPart)>,
     probe: Option<Probe>,
     clock: ExpiryClock,
+    is_restore: bool,
     /// Why a dry run has no `probe`.
     probe_error: Option<ClientError>,
     /// Whether the cluster is known to accept writes with a context.
@@ -143,10 +144,18 @@ impl Import {
             unwritten_part: None,
             probe: None,
             clock: ExpiryClock::default(),
+            is_restore: false,
             probe_error: None,
             accepts_siblings: false,
             done,
         }
+    }
+
+    /// Declares that the entries are the state of one moment. If the import overwrites, an entry that expires before it is written
+    /// then deletes its key.
+    #[doc(hidden)]
+    pub const fn set_restore(&mut self) {
+        self.is_restore = true;
     }
 
     /// Marks the start of the import: unless it overwrites, it replaces no value that clients write
@@ -292,7 +301,11 @@ impl Import {
         let started = probe.map(|probe| probe.started);
         let is_upgraded = probe.is_some_and(|probe| probe.is_upgraded);
         let ImportOptions { overwrite, dry_run, .. } = self.options;
-        let policy = if overwrite { Policy::Overwrite } else { Policy::Merge { started } };
+        let policy = match overwrite {
+            true if self.is_restore => Policy::Restore,
+            true => Policy::Overwrite,
+            false => Policy::Merge { started },
+        };
         let writes = match dry_run {
             true => Writes::None,
             false if is_upgraded && !overwrite => Writes::Conditional,

@@ -85,7 +85,7 @@ impl Writer {
         self,
         group: Vec<Job>,
     ) -> Result<Vec<(Job, Option<Noted>)>, TransferError> {
-        let overwrites = matches!(self.policy, Policy::Overwrite);
+        let overwrites = matches!(self.policy, Policy::Overwrite | Policy::Restore);
         let needs_read = |job: &Job| {
             job.noted.is_some_and(|noted| {
                 let may_write = overwrites

@@ -212,6 +212,7 @@ impl Run<'_> {
         at_s: u64,
         client: &Client,
     ) -> Result<()> {
+        self.import.set_restore();
         self.start().await?;
         let selection = Database::selection(self.args.db, &self.args.prefix);
         let (replaces, mut progress) = (self.args.overwrite, read_progress());
