@@ -25,6 +25,8 @@ use crate::{
 
 /// The addresses are renewed after this long. That also retries those that have failed.
 const ROUTES_LAST: Duration = Duration::from_secs(30);
+/// They are renewed after this long for a node that has joined since.
+const ROUTES_LAST_FOR_NEW_NODE: Duration = Duration::from_secs(1);
 
 pub(super) struct ClusterLogs<'a> {
     args: &'a BackupArgs,
@@ -41,7 +43,9 @@ struct Search<'a> {
 }
 
 struct Routes {
-    until: Instant,
+    found_at: Instant,
+    /// The ids of the members at that time.
+    members: Vec<String>,
     relay: Rc<Route>,
     /// By the id of the member.
     direct: BTreeMap<String, Rc<Route>>,
@@ -67,8 +71,11 @@ impl<'a> ClusterLogs<'a> {
 
     fn known_route(&self, node: Option<NodeId>) -> Option<Rc<Route>> {
         let routes = self.routes.borrow();
-        let routes = routes.as_ref().filter(|routes| Instant::now() < routes.until)?;
-        Some(Rc::clone(node.and_then(|it| routes.direct.get(it.as_str())).unwrap_or(&routes.relay)))
+        let routes = routes.as_ref()?;
+        let is_new = node.is_some_and(|node| routes.members.iter().all(|it| it != node.as_str()));
+        let lasts = if is_new { ROUTES_LAST_FOR_NEW_NODE } else { ROUTES_LAST };
+        let route = node.and_then(|it| routes.direct.get(it.as_str())).unwrap_or(&routes.relay);
+        (routes.found_at.elapsed() < lasts).then(|| Rc::clone(route))
     }
 
     async fn route(&self, node: Option<NodeId>) -> Result<Rc<Route>, SourceError> {
@@ -101,9 +108,10 @@ impl<'a> ClusterLogs<'a> {
             Some((id, Rc::new(Route { addr: target.addr, client })))
         };
         let mut direct: BTreeMap<_, _> = peers_of(&member.status).filter_map(route).collect();
+        let members = member.status.peers.keys().chain([&member.status.node]).cloned().collect();
         let relay = Rc::new(Route { addr: member.addr, client: member.client });
         direct.insert(member.status.node, Rc::clone(&relay));
-        Ok(Routes { until: Instant::now() + ROUTES_LAST, relay, direct })
+        Ok(Routes { found_at: Instant::now(), members, relay, direct })
     }
 
     /// Stops using an address. Without the relay, the next request looks for another one.

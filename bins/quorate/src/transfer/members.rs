@@ -54,6 +54,7 @@ struct Member {
 impl Cluster {
     pub(crate) async fn find(operator: &OperatorArgs, token: &TokenArgs) -> Result<Self> {
         let (nodes, config) = Nodes::for_peers(operator, token)?;
+        let nodes = nodes.with_ready_node_first().await?;
         let first = nodes.first_alive().await?.to_owned();
         let client = Arc::new(nodes.client);
         let members = match (Members::fetch(&client, &first).await, &config) {
