@@ -93,7 +93,7 @@ impl Sorter {
         let (start, mut head, mut merged) = (self.tape.len_bytes(), Vec::new(), Vec::new());
         let same = self.entries.chunk_by(|one, other| {
             (one.0, one.1) == (other.0, other.1)
-                && one.1 != Part::Base
+                && matches!(one.1, Part::Below(_))
                 && key(&one.2) == key(&other.2)
         });
         for entries in same {
