@@ -38,6 +38,8 @@ pub(super) struct Writer {
     persisted_base: Option<BaseFile>,
     /// Whether the current chain has an intact base, and every change file since.
     has_base: bool,
+    /// Whether the last file has retired further bases.
+    has_retired: bool,
     lock: File,
 }
 
@@ -64,6 +66,7 @@ impl Writer {
             new_base: None,
             persisted_base: None,
             has_base,
+            has_retired: false,
             lock,
         };
         writer.delete_leftovers().map_err(failed)?;
@@ -145,7 +148,9 @@ impl Writer {
         self.archive
             .sizes
             .extend(self.persisted_base.take().map(|it| (Name::Base(number), it.bytes)));
+        let retired = self.archive.catalog.retired_bases().count();
         self.archive.add(header, checksum);
+        self.has_retired = self.archive.catalog.retired_bases().count() > retired;
         self.has_base = batch.base.is_some() || (self.has_base && !batch.is_first);
         Ok(())
     }
@@ -161,6 +166,10 @@ impl Writer {
     /// Deletes the retired bases, and the change files that only they need.
     pub(super) fn delete_old_files(&mut self) -> io::Result<()> {
         let Archive { catalog, sizes, .. } = &mut self.archive;
+        // A copy of an archive can have bases that were retired under another retention.
+        if !std::mem::take(&mut self.has_retired) {
+            return Ok(());
+        }
         let Some((bases, files)) = catalog.take_retired() else { return Ok(()) };
         let files = sizes.range(Name::Changes(files.start)..Name::Changes(files.end));
         let old = sizes.range(Name::Base(bases.start)..Name::Base(bases.end)).chain(files);
