@@ -4,6 +4,7 @@ mod config_file;
 mod credentials;
 mod discovery;
 mod long_poll;
+mod one_cluster;
 
 use std::{
     pin::{Pin, pin},
@@ -152,19 +153,6 @@ impl Nodes {
             }
         }
         Err(no_node_responds(&failures))
-    }
-
-    /// Makes requests go to a node that is ready, if there is one. A node that is cut off from its peers still lists keys, but only
-    /// its own.
-    pub(crate) async fn with_ready_node_first(mut self) -> Result<Self> {
-        for index in 0..self.addrs.len() {
-            let check = self.client.get_text(&self.addrs[index], "/ready");
-            if matches!(timeout(health_timeout(false), check).await, Ok(Ok(_))) {
-                self.addrs.rotate_left(index);
-                return Self::new(self.addrs, self.options);
-            }
-        }
-        Ok(self)
     }
 
     /// Passes on the result of a request. If the request failed because no node is reachable, returns the more

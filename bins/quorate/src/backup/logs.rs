@@ -46,6 +46,7 @@ struct Routes {
     found_at: Instant,
     /// The ids of the members at that time.
     members: Vec<String>,
+    cluster_id: Option<String>,
     relay: Rc<Route>,
     /// By the id of the member.
     direct: BTreeMap<String, Rc<Route>>,
@@ -98,7 +99,7 @@ impl<'a> ClusterLogs<'a> {
     }
 
     async fn find_routes(&self, finder: &mut Finder<'_>) -> Result<Routes, SourceError> {
-        let member = finder.member().await.map_err(|error| SourceError {
+        let member = finder.member_of_one_cluster().await.map_err(|error| SourceError {
             is_permanent: error.chain().filter_map(|it| it.downcast_ref()).any(is_permanent),
             reason: format!("{error:#}"),
         })?;
@@ -111,7 +112,13 @@ impl<'a> ClusterLogs<'a> {
         let members = member.status.peers.keys().chain([&member.status.node]).cloned().collect();
         let relay = Rc::new(Route { addr: member.addr, client: member.client });
         direct.insert(member.status.node, Rc::clone(&relay));
-        Ok(Routes { found_at: Instant::now(), members, relay, direct })
+        Ok(Routes {
+            found_at: Instant::now(),
+            members,
+            cluster_id: member.status.cluster_id,
+            relay,
+            direct,
+        })
     }
 
     /// Stops using an address. Without the relay, the next request looks for another one.
@@ -147,14 +154,18 @@ impl Source for ClusterLogs<'_> {
         &self,
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported, SourceError> {
-        // The configured addresses may all be those of former members.
+        // The configured addresses may all be those of former members, or even of another cluster.
         let (mut operator, relay) = (self.args.operator.clone(), self.route(None).await?);
         operator.node.node = Some(vec![relay.addr.clone()]);
+        let id = self.routes.borrow().as_ref().and_then(|routes| routes.cluster_id.clone());
         let export = async {
-            let configured = Cluster::find(&self.args.operator, &self.args.token).await;
+            let id = id.as_deref();
+            let configured = Cluster::find(&self.args.operator, &self.args.token, id).await;
             let cluster = match configured {
                 Ok(cluster) => cluster,
-                Err(error) => Cluster::find(&operator, &self.args.token).await.or(Err(error))?,
+                Err(error) => {
+                    Cluster::find(&operator, &self.args.token, id).await.or(Err(error))?
+                }
             };
             cluster.export(b"", sink).await
         };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, future::join_all, stream};
 use quorate_client::{
     Client, ClientError,
     internal::{NodeStatus, PeerView, from_json},
@@ -11,7 +11,7 @@ use quorate_client::{
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::{Nodes, health_timeout, is_loopback, no_node_responds};
+use super::{Nodes, health_timeout, is_loopback, no_node_responds, one_cluster::most_common};
 use crate::tls;
 
 /// How long to wait for all nodes to save a new epoch.
@@ -46,6 +46,8 @@ pub(crate) struct Finder<'a> {
     saved_epoch: Option<u64>,
     /// The highest epoch that a node has learned. It may not be durable anywhere yet.
     learned_epoch: u64,
+    /// If set, the nodes of other clusters are passed over.
+    cluster_id: Option<String>,
 }
 
 /// Returns the id and the operator address of each peer in a node's status.
@@ -100,7 +102,13 @@ impl Nodes {
 impl<'a> Finder<'a> {
     pub(crate) fn new(nodes: &'a Nodes) -> Self {
         let targets = nodes.addrs.iter().map(|addr| Target { id: None, addr: addr.clone() });
-        Self { nodes, targets: targets.collect(), saved_epoch: None, learned_epoch: 0 }
+        Self {
+            nodes,
+            targets: targets.collect(),
+            saved_epoch: None,
+            learned_epoch: 0,
+            cluster_id: None,
+        }
     }
 
     /// The highest epoch that a node has reported, or `None` if no node has responded yet.
@@ -134,6 +142,24 @@ impl<'a> Finder<'a> {
         self.search(true).await
     }
 
+    /// Like [`Self::member`], but stays with one cluster for as long as any of its nodes responds. That is the one to which most
+    /// addresses belong.
+    pub(crate) async fn member_of_one_cluster(&mut self) -> Result<Contact> {
+        if self.cluster_id.is_some()
+            && let Ok(member) = self.member().await
+        {
+            return Ok(member);
+        }
+        let contact = |target| timeout(health_timeout(false), self.nodes.contact(target));
+        let contacts = join_all(self.targets.iter().map(contact)).await;
+        let ids =
+            contacts.iter().flatten().flatten().filter_map(|it| it.status.cluster_id.as_deref());
+        if let Some(id) = most_common(ids).filter(|id| self.cluster_id.as_deref() != Some(id)) {
+            (self.cluster_id, self.saved_epoch) = (Some(id.to_owned()), None);
+        }
+        self.member().await
+    }
+
     /// Like [`Self::member`], but tries only the addresses that the command was given.
     pub(crate) async fn listed(mut self) -> Result<Contact> {
         self.search(false).await
@@ -147,6 +173,14 @@ impl<'a> Finder<'a> {
             let after = health_timeout(tried == self.targets.len());
             let outcome = timeout(after, self.nodes.contact(&target)).await;
             let contact = match outcome.unwrap_or(Err(ClientError::TimedOut { after })) {
+                Ok(contact)
+                    if self.cluster_id.is_some()
+                        && contact.status.cluster_id != self.cluster_id =>
+                {
+                    let detail = "it belongs to another cluster".to_owned();
+                    failures.push((target.addr, ClientError::Unavailable { detail, acks: None }));
+                    continue;
+                }
                 Ok(contact) => contact,
                 Err(error) => {
                     failures.push((target.addr, error));

@@ -113,7 +113,7 @@ pub(crate) fn write_values(
         Ok(())
     };
     let export = async {
-        let cluster = Cluster::find(operator, token).await?;
+        let cluster = Cluster::find(operator, token, None).await?;
         unfinished::wait(operator).await;
         cluster.export(prefix, sink).await
     };

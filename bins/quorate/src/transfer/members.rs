@@ -35,6 +35,7 @@ pub(crate) struct Cluster {
 struct Members {
     /// The address of the node that reported it.
     source: String,
+    cluster_id: Option<String>,
     nodes: Vec<Member>,
     write_quorum: usize,
     /// Whether every read quorum overlaps every write quorum.
@@ -52,9 +53,14 @@ struct Member {
 }
 
 impl Cluster {
-    pub(crate) async fn find(operator: &OperatorArgs, token: &TokenArgs) -> Result<Self> {
+    /// Finds the cluster with this `id`, or else the one that most listed addresses belong to.
+    pub(crate) async fn find(
+        operator: &OperatorArgs,
+        token: &TokenArgs,
+        id: Option<&str>,
+    ) -> Result<Self> {
         let (nodes, config) = Nodes::for_peers(operator, token)?;
-        let nodes = nodes.with_ready_node_first().await?;
+        let nodes = nodes.of_one_cluster(id).await?;
         let first = nodes.first_alive().await?.to_owned();
         let client = Arc::new(nodes.client);
         let members = match (Members::fetch(&client, &first).await, &config) {
@@ -64,6 +70,11 @@ impl Cluster {
             }
             (members, _) => members.map_err(|error| members_error(&first, error))?,
         };
+        ensure!(
+            id.is_none() || members.cluster_id.as_deref() == id,
+            "{} belongs to another cluster",
+            members.source
+        );
         let layout = fetch_layout(operator, &members.source, config.as_ref()).await?;
         let addrs = members.peer_addrs(layout.as_ref().ok(), config.as_ref());
         let (peers, errors) = probe(&client, addrs.unwrap_or_default()).await;
@@ -152,6 +163,7 @@ impl Members {
         let nodes = page.nodes.into_iter().filter(|node| node.weight.is_some()).map(member);
         Some(Self {
             source: source.to_owned(),
+            cluster_id: page.cluster_id,
             nodes: nodes.collect::<Option<_>>()?,
             write_quorum: w,
             has_overlap: r + w > n,
@@ -168,6 +180,7 @@ impl Members {
         });
         Self {
             source: config.nodes.first().map(|node| node.addr.to_string()).unwrap_or_default(),
+            cluster_id: None,
             nodes: nodes.collect(),
             write_quorum: config.w,
             has_overlap: config.r + config.w > config.n,
