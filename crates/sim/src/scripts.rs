@@ -285,6 +285,7 @@ mod tests {
         space::memory_fills_up,
         space::purging_wins_over_a_watch,
         space::restart_follows_a_purge,
+        space::transactions_meet_full_memory,
         subscribers::only_the_earlier_subscriber_has_a_gap,
         suspensions::deleted_key_meets_an_empty_owner,
         suspensions::deleted_key_outruns_the_epoch,

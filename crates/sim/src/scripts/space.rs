@@ -77,6 +77,26 @@ pub(crate) fn memory_fills_up(cluster: &mut Scripted) {
     assert_eq!(write(cluster, stored, Some("value")), Ok(()));
 }
 
+/// With full memory, a transaction still writes existing keys, and one with a new key does not even lock that.
+#[cfg(test)]
+pub(crate) fn transactions_meet_full_memory(cluster: &mut Scripted) {
+    use super::transactions::{put, transaction};
+
+    cluster.world.config.max_key_memory_bytes = Some(20_000);
+    cluster.begin(3, 0);
+    cluster.execute(0, transaction([put(&key(0))]));
+    let new = key(cluster.fill_memory());
+    let reply = cluster.execute(0, transaction([put(&key(1)), put(&key(2))]));
+    assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+    let is_written = |(stored, it): &(Key, quorate_record::Record)| {
+        *stored == key(1) && it.name().is_of_transaction()
+    };
+    assert!((0..3).any(|node| cluster.world.records(node).iter().any(is_written)));
+    let reply = cluster.execute(0, transaction([put(&key(1)), put(&new)]));
+    assert!(matches!(reply, Some(Reply::Rejected(_))), "{reply:?}");
+    assert!((0..3).all(|node| cluster.world.version(node, &new).is_none()));
+}
+
 /// A node is down while the others run short of memory. They drop its best-effort hints before they reject a key.
 #[cfg(test)]
 pub(crate) fn hints_give_way_to_keys(cluster: &mut Scripted) {

@@ -84,6 +84,14 @@ impl Program {
         }
     }
 
+    /// Whether it certainly writes nothing, and uses only its declared keys.
+    pub(super) fn only_reads(&self) -> bool {
+        match &self.body {
+            Body::Items(items) => items.iter().all(|it| !items::key_use(it).1.writes),
+            Body::Redis(operation) => !operation.has_script() && operation.is_read_only(),
+        }
+    }
+
     /// The size of the writes that is known before the transaction runs.
     pub(crate) fn write_bytes(&self) -> usize {
         match &self.body {

@@ -41,9 +41,7 @@ impl Runner {
     /// Starts a transaction that needs no locks yet.
     pub(super) fn begin_reading(&mut self, request: u64, cx: &mut Context<'_>) {
         let member = &self.members[&request];
-        if member.keys.is_empty()
-            || member.program.redis().is_some_and(|it| it.has_script() || !it.is_read_only())
-        {
+        if member.keys.is_empty() || !member.program.only_reads() {
             return self.begin(vec![request], None, cx);
         }
         let reads: Vec<_> = member.keys.keys().map(|key| (key.clone(), never_written())).collect();
