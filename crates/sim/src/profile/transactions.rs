@@ -75,7 +75,8 @@ pub(super) fn profiles() -> Vec<Profile> {
             DEPLOYED,
         ),
         Profile {
-            timeout: std::time::Duration::from_secs(20),
+            // Each node that uses a hot key has it for about eight round trips, and the others wait in turn.
+            timeout: std::time::Duration::from_secs(40),
             operations: 60..=120,
             ..deployed(
                 "transaction-regions",

@@ -15,8 +15,8 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_node::{
-    Command, Consistency, Input, Level, Node, NotReady, PeerRequest, Rejection, Reply, Scope,
-    internal::ReadyFor,
+    Command, Consistency, Input, Level, Node, NotReady, PeerRequest, PeerResponse, Rejection,
+    Reply, Scope, internal::HistoryResponse, internal::ReadyFor,
 };
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId};
@@ -45,6 +45,8 @@ pub(super) struct Availability {
     keys: BTreeMap<Key, KeyActivity>,
     nodes: BTreeMap<usize, NodeActivity>,
     pubsub: pubsub::Clients,
+    /// The highest write floor that a node has reported to the follower.
+    follower_floor_ms: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -203,6 +205,12 @@ impl World {
 
     /// Checks the end of a command.
     pub(super) fn check_available(&mut self, id: u64, reply: Option<&Reply>) {
+        if let Some(Reply::Replica(PeerResponse::History(response))) = reply
+            && let HistoryResponse::Status(status) = &**response
+        {
+            let floor_ms = &mut self.availability.follower_floor_ms;
+            *floor_ms = status.floor.wall_ms().max(*floor_ms);
+        }
         self.check_pubsub(id, reply);
         let Some(request) = self.availability.open.remove(&id) else { return };
         let reached =

@@ -33,7 +33,7 @@ impl World {
             races: self.races(request, key.unwrap_or(&idle)),
             faults: self.faults(request, reached),
             clocks: self.clocks_during(request),
-            limits: self.reached_limits(request, key.unwrap_or(&idle)),
+            limits: self.reached_limits(request, reached, key.unwrap_or(&idle)),
         })
     }
 
@@ -111,7 +111,12 @@ impl World {
             .all(|one| nodes.clone().all(|other| self.are_connected(*one, *other, since_us)))
     }
 
-    fn reached_limits(&self, request: &Request, key: &KeyActivity) -> ReachedLimits {
+    fn reached_limits(
+        &self,
+        request: &Request,
+        reached: Reached,
+        key: &KeyActivity,
+    ) -> ReachedLimits {
         let Request { node, start_us, round_start_us, queue_start_us, .. } = *request;
         let (nodes, since_us, seen) =
             (self.nodes_of(request), request.since_us(), &self.availability);
@@ -132,9 +137,14 @@ impl World {
                 && (it == node || !nodes.contains(&it))
         };
         let waits_since_us = round_start_us.min(queue_start_us).max(since_us);
+        // A fallback rejects such a write before it reaches the store.
+        let start_ms = self.true_ms() - (self.now_us - start_us) / 1_000;
+        let is_below_fallback_floor = request.has_context
+            && reached == Reached::WithFallbacks
+            && self.availability.follower_floor_ms > start_ms;
         ReachedLimits {
             is_below_floor: self.options.node.write_grace < 2 * self.config.requests.timeout
-                && key.below_floor_us >= Some(start_us),
+                && (key.below_floor_us >= Some(start_us) || is_below_fallback_floor),
             has_waited_for_scripts: key.script_time_us(start_us..self.now_us)
                 > (self.now_us - start_us) / 2,
             has_full_table: key.full_table_us >= Some(round_start_us),
