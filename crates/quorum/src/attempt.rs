@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_planted::planted;
 
-/// After this many passes that find a change, an attempt locks the keys that it only reads. It spares those that are quiet and may get
-/// ordinary writes, because a lock stores the value again, above a write that has not reached a majority yet.
+/// After this many passes that find a change, an attempt locks the keys that it only reads. It spares those that are quiet,
+/// because a lock stores the value again, above any ordinary write that has not reached a majority yet.
 const OPTIMISTIC_PASSES: u32 = 2;
 /// After this many, it spares no key.
-const SPARING_PASSES: u32 = 4;
+const SPARING_PASSES: u32 = 8;
 /// An atomic write can erase only the first lock of an idle key. This many erased locks show that a key gets ordinary writes.
-const MAX_ERASED_LOCKS: u32 = 3;
+const MAX_ERASED_LOCKS: u32 = 2;
 
 /// Locks and reads the keys of an attempt. `K` is a key, `L` identifies a lock, and `S` is the state of a key for comparison.
 ///
@@ -51,7 +51,7 @@ struct KeyState<L, S> {
     demanded: Option<L>,
     /// The result of the previous read.
     state: Option<S>,
-    /// Whether a read has found a change or another lock, or a record from a round.
+    /// Whether a read has found a change or another lock, or a recent write of a transaction.
     is_contended: bool,
     erased_locks: u32,
     has_open_step: bool,
@@ -66,6 +66,8 @@ pub struct Observation<L, S> {
     pub state: S,
     /// Whether a round has written the record. Otherwise it may come from an ordinary write.
     pub is_from_round: bool,
+    /// Whether a transaction has locked the key, or has written it recently.
+    pub is_busy: bool,
 }
 
 /// Something that has happened to an [`Attempt`].
@@ -322,7 +324,7 @@ impl<L: Copy + Eq, S: Eq> KeyState<L, S> {
         planted!(PassAcceptsAnyLock, is_confirmed |= self.lock.and(found.lock).is_some());
         planted!(PassIgnoresChange, is_confirmed |= self.lock.or(found.lock).is_none());
         planted!(PassIgnoresLock, is_confirmed |= self.lock.is_none() && is_unchanged);
-        self.is_contended |= found.is_from_round || (self.state.is_some() && !is_confirmed);
+        self.is_contended |= found.is_busy || (self.state.is_some() && !is_confirmed);
         self.erased_locks += u32::from(self.lock.is_some() && !found.is_from_round);
         self.lock = self.lock.filter(|_| is_confirmed);
         self.state = Some(found.state);

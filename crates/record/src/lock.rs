@@ -131,6 +131,12 @@ impl Version {
         writer.incarnation |= TRANSACTION_WRITER;
         Self { timestamp, writer }
     }
+
+    /// Whether this comes from [`of_transaction`](Self::of_transaction).
+    #[must_use]
+    pub const fn is_of_transaction(&self) -> bool {
+        self.writer.incarnation & TRANSACTION_WRITER != 0
+    }
 }
 
 #[doc(hidden)]

@@ -9,7 +9,12 @@ fn actions(attempt: &mut TestAttempt) -> Vec<AttemptAction<char, u32>> {
 }
 
 const fn found(lock: Option<u32>, state: u32) -> AttemptEvent<u32, u32> {
-    AttemptEvent::Read(Observation { lock, state, is_from_round: lock.is_some() })
+    AttemptEvent::Read(Observation {
+        lock,
+        state,
+        is_from_round: lock.is_some(),
+        is_busy: lock.is_some(),
+    })
 }
 
 /// An attempt that has lock 1 on `a` and has seen state 5 of `b`, at the start of its pass.
@@ -59,17 +64,17 @@ fn a_reader_asks_for_locks_after_two_unconfirmed_passes() {
 }
 
 #[test]
-fn a_quiet_key_that_may_get_ordinary_writes_is_locked_last() {
-    let keys = ['a', 'b', 'c', 'q', 'r'];
+fn a_quiet_key_is_locked_last() {
+    let keys = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'q', 'r'];
     let mut attempt = TestAttempt::start(keys.map(|it| (it, false)), true);
     let mut states: BTreeMap<char, u32> = keys.map(|it| (it, 0)).into();
     let mut locked = Vec::new();
-    for changed in ['a', 'a', 'b', 'c'] {
+    for changed in "aabcdefg".chars() {
         while let Some(action) = attempt.poll_action().filter(|it| *it != Run) {
             let (Lock(key) | AttemptAction::Read(key)) = action else { unreachable!() };
             *states.get_mut(&key).unwrap() += u32::from(key == changed);
             let (lock, state) = (attempt.lock(&key), states[&key]);
-            let found = Observation { lock, state, is_from_round: lock.is_some() || key == 'r' };
+            let found = Observation { lock, state, is_from_round: true, is_busy: key == 'r' };
             attempt.handle(
                 &key,
                 if action == Lock(key) { Locked(1) } else { AttemptEvent::Read(found) },
@@ -78,7 +83,7 @@ fn a_quiet_key_that_may_get_ordinary_writes_is_locked_last() {
         assert_eq!(attempt.ran([]), RunVerdict::Again);
         locked.push(attempt.keys_to_lock().collect::<String>());
     }
-    assert_eq!(locked, ["", "ar", "abr", "abcqr"]);
+    assert_eq!(locked, ["", "ar", "abr", "abcr", "abcdr", "abcder", "abcdefr", "abcdefgqr"]);
 }
 
 #[test]
@@ -87,7 +92,7 @@ fn erased_locks_mark_their_key_and_lock_no_other() {
     for round in 1..=6 {
         attempt.handle(&'a', found(None, round));
         attempt.handle(&'b', found(None, 5));
-        assert_eq!(attempt.is_overwritten(&'a'), round >= 3);
+        assert_eq!(attempt.is_overwritten(&'a'), round >= 2);
         assert_eq!(attempt.ran([('a', true), ('b', false)]), RunVerdict::Again);
         assert!(actions(&mut attempt).ends_with(&[Run, Lock('a')]));
         attempt.handle(&'a', Locked(round + 1));

@@ -101,16 +101,23 @@ pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
     write.options.w = Some(Replicas::Count(1));
     assert!(matches!(cluster.execute(0, Command::Write(write)), Some(Reply::Written(_))));
     cluster.wait_ms(3_000);
-    let request = cluster.world.submit(1, transaction([get(&quiet), get(&busy)]));
-    for _ in 0..200 {
-        cluster
-            .world
-            .submit(2, atomic(Command::Write(WriteCommand::new(busy.clone(), Some("1".into())))));
+    let attempts = |world: &World| world.node(1).expect("it runs").transaction_counters().attempts;
+    let mut request = None;
+    for count in 0..400 {
+        let mut write = WriteCommand::new(busy.clone(), Some("1".into()));
+        write.options.timeout = Some(Duration::from_secs(20));
+        cluster.world.submit(2, atomic(Command::Write(write)));
         cluster.world.run_for(Duration::from_micros(300));
+        if count == 100 {
+            request = Some(cluster.world.submit(1, transaction([get(&quiet), get(&busy)])));
+        }
     }
-    assert!(!found(cluster.reply_to(request))[0]);
-    let has_been_locked = |(key, it): (Key, Record)| key == busy && it.results().is_some();
-    assert!(cluster.world.records(1).into_iter().any(has_been_locked));
+    assert!(!found(cluster.reply_to(request.expect("it was submitted")))[0]);
+    assert_eq!(
+        attempts(&cluster.world),
+        3,
+        "a snapshot, an attempt that reads, and one that locks"
+    );
     cluster.world.join_all();
     cluster.wait_ms(20_000);
     assert_eq!(found(cluster.execute(1, transaction([get(&quiet)]))), [true]);
@@ -127,7 +134,7 @@ pub(crate) fn reader_waits_for_a_slow_transaction(cluster: &mut Scripted) {
         let mut read = ReadCommand::new(one.clone());
         read.options.timeout = Some(Duration::from_secs(20));
         cluster.world.submit(1, atomic(Command::Read(read)));
-        cluster.wait_ms(200);
+        wait_ms(cluster, 200);
     }
     let reply = cluster.reply_to(request);
     assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");

@@ -13,6 +13,7 @@ use quorate_record::{Key, Timestamp};
 use super::{
     program::{KeyUse, Program},
     steps::StepFailure,
+    waiting::LARGE_BYTES,
 };
 use crate::{
     MAX_TRANSACTION_ITEMS, Refusal, Reply, RequestFailure, context::Context,
@@ -40,6 +41,8 @@ pub(super) struct Member {
     pub(super) passes_with_changes: u32,
     /// Whether it needs an attempt of its own, because a shared one has read too much.
     pub(super) runs_alone: bool,
+    /// Whether it has written in a run whose writes were too large to commit beside those of another attempt.
+    pub(super) was_in_large_run: bool,
     /// The last failure of a step that it needs.
     pub(super) failure: Option<StepFailure>,
     /// The number of its runs that have found new keys.
@@ -79,6 +82,7 @@ impl Member {
             contended: BTreeSet::new(),
             passes_with_changes: 0,
             runs_alone: false,
+            was_in_large_run: false,
             failure: None,
             discoveries: 0,
         }
@@ -86,6 +90,11 @@ impl Member {
 
     pub(super) fn needs_locks(&self) -> bool {
         self.keys.values().any(|it| it.writes)
+    }
+
+    /// The expected size of its writes.
+    pub(super) fn write_bytes(&self) -> usize {
+        self.program.write_bytes().max(if self.was_in_large_run { LARGE_BYTES + 1 } else { 0 })
     }
 
     /// Notes a run that has found new keys, and the results of `TIME` in it.

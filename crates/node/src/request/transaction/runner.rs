@@ -136,14 +136,8 @@ impl Runner {
 
     /// Starts an attempt for waiting transactions from the age `from` on.
     fn start_attempt(&mut self, from: Timestamp, cx: &mut Context<'_>) {
-        // An attempt whose clients have timed out may be unable to finish, and must not use up the limits.
-        let is_awaited =
-            |it: &&Finishing| it.requests.iter().any(|it| self.members.contains_key(it));
-        let finishing = || self.finishing.values().filter(is_awaited);
-        let has_large = self.locking.values().any(|id| self.running[id].is_large)
-            || finishing().any(|it| it.is_large);
-        let requests = self.waiting.next_attempt(from, !has_large, &self.members);
-        if requests.is_empty() || self.locking.len() + finishing().count() >= MAX_ATTEMPTS {
+        let requests = self.waiting.next_attempt(from, !self.has_large_attempt(), &self.members);
+        if requests.is_empty() || self.locking.len() + self.awaited().count() >= MAX_ATTEMPTS {
             return;
         }
         match self.journals.choose(cx) {
@@ -162,6 +156,18 @@ impl Runner {
                 }
             }
         }
+    }
+
+    /// The finishing attempts that count toward the limits. One whose clients have timed out may be unable to finish.
+    fn awaited(&self) -> impl Iterator<Item = &Finishing> {
+        self.finishing
+            .values()
+            .filter(|it| it.requests.iter().any(|it| self.members.contains_key(it)))
+    }
+
+    fn has_large_attempt(&self) -> bool {
+        self.locking.values().any(|id| self.running[id].is_large)
+            || self.awaited().any(|it| it.is_large)
     }
 
     /// Replies to a transaction, unless it has timed out. The caller removes it from its attempt.

@@ -64,7 +64,7 @@ impl Waiting {
             if member.keys.keys().any(|key| self.stuck.contains(key)) {
                 continue;
             }
-            let bytes = member.program.write_bytes();
+            let bytes = member.write_bytes();
             let new_keys = || member.keys.keys().filter(|key| !keys.contains(key)).count();
             let fits = chosen.is_empty()
                 || (!is_full

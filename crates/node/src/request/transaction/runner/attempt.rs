@@ -97,7 +97,7 @@ impl Runner {
         let passes = members().map(|it| it.passes_with_changes).max().unwrap_or(0);
         let running = Running {
             holder,
-            is_large: members().map(|it| it.program.write_bytes()).sum::<usize>() > LARGE_BYTES,
+            is_large: members().map(Member::write_bytes).sum::<usize>() > LARGE_BYTES,
             keys: keys_of(members()),
             machine: Attempt::start(declared, holder.is_some()).after_changes(passes),
             values: Arc::default(),
@@ -242,6 +242,7 @@ impl Runner {
             is_from_round: found
                 .as_ref()
                 .is_some_and(|it| it.is_locked() || it.results().is_some()),
+            is_busy: found.as_ref().is_some_and(|it| is_busy(it, cx)),
         };
         let Some(running) = self.running.get_mut(&id) else { return observation };
         running.keep(key, found);
@@ -386,6 +387,14 @@ impl Running {
         Arc::make_mut(&mut self.values).retain(|key, _| self.keys.contains_key(key));
         self.read_bytes = self.values.values().map(value_bytes).sum();
     }
+}
+
+/// Whether a transaction has locked this record, or has written its value within about a request's timeout.
+fn is_busy(record: &Record, cx: &Context<'_>) -> bool {
+    let name = record.name();
+    let age_ms = cx.clock().now_ms(cx.now).saturating_sub(name.timestamp.wall_ms());
+    let is_recent = Duration::from_millis(age_ms) < cx.recent_rounds.retention();
+    record.is_locked() || (name.is_of_transaction() && is_recent)
 }
 
 fn keys_of<'a>(mut members: impl Iterator<Item = &'a Member> + Clone) -> BTreeMap<Key, KeyUse> {

@@ -12,6 +12,8 @@ use crate::{
     request::transaction::{
         member::Member,
         pass::{MemberResult, Pass, Run},
+        values::size_bytes,
+        waiting::LARGE_BYTES,
     },
 };
 
@@ -78,7 +80,7 @@ impl Runner {
         }
         let used = running.keys.keys().map(|key| (key.clone(), run.writes.contains_key(key)));
         match running.machine.ran(used) {
-            RunVerdict::Valid => self.finish(id, run, cx),
+            RunVerdict::Valid => self.finish_unless_too_large(id, run, cx),
             RunVerdict::Again => {}
             RunVerdict::NeedsLocks => {
                 let contended: Vec<_> = running.machine.keys_to_lock().cloned().collect();
@@ -90,5 +92,20 @@ impl Runner {
                 self.requeue(id, note_changes, cx);
             }
         }
+    }
+
+    /// Commands such as `COPY` write more than their size shows. Such a run waits for its turn like a large request.
+    fn finish_unless_too_large(&mut self, id: u64, run: Run, cx: &mut Context<'_>) {
+        if !self.running[&id].is_large && size_bytes(run.writes.iter()) > LARGE_BYTES {
+            if self.has_large_attempt() {
+                for result in run.results.iter().filter(|it| it.has_written) {
+                    self.members.get_mut(&result.request).expect("it is open").was_in_large_run =
+                        true;
+                }
+                return self.requeue(id, |_| {}, cx);
+            }
+            self.running.get_mut(&id).expect("it is running").is_large = true;
+        }
+        self.finish(id, run, cx);
     }
 }
