@@ -81,6 +81,12 @@ impl DataDir {
         let is_short = disk.max(memory) >= Fullness::Exhausted;
         let stored_bytes = || self.store().record_bytes(key);
         let grows = || stored_bytes() < Some(payload_bytes(key, record));
+        // An unlock can be repeated, or reach a replica that has missed the lock.
+        let is_unlock = || {
+            !matches!(op, StoreOp::Merge { .. })
+                && !record.is_locked()
+                && record.name().is_of_transaction()
+        };
         // The peer protocol has no refusal for memory. A peer retries after `Overloaded`.
         match op {
             StoreOp::PersistHint { hint } => {
@@ -105,7 +111,7 @@ impl DataDir {
             _ if is_short
                 && (space.has_room_to_finish
                     || payload_bytes(key, record) <= MAX_FINAL_STEP_BYTES)
-                && (record.is_journal() || self.store().is_unfinished(key)) =>
+                && (record.is_journal() || self.store().is_unfinished(key) || is_unlock()) =>
             {
                 Ok(())
             }

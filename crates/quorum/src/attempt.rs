@@ -11,8 +11,8 @@ use quorate_planted::planted;
 /// After this many passes that find a change, an attempt locks the keys that it only reads. It spares those that are quiet,
 /// because a lock stores the value again, above any ordinary write that has not reached a majority yet.
 const OPTIMISTIC_PASSES: u32 = 2;
-/// After this many, it spares no key.
-const SPARING_PASSES: u32 = 8;
+/// After this many, it spares no key. Neither does it if the second pass has found mostly other changed keys than the first.
+const SPARING_PASSES: u32 = 4;
 /// An atomic write can erase only the first lock of an idle key. This many erased locks show that a key gets ordinary writes.
 const MAX_ERASED_LOCKS: u32 = 2;
 
@@ -28,8 +28,8 @@ pub struct Attempt<K, L, S> {
     /// Whether the attempt has a journal.
     may_lock: bool,
     is_confirmed: bool,
-    /// Whether this pass has found a change of a key that it does not lock.
-    has_found_change: bool,
+    /// The keys without a lock that this pass has found changed.
+    changes: Changes,
     passes_with_changes: u32,
     actions: VecDeque<AttemptAction<K, L>>,
 }
@@ -39,6 +39,13 @@ enum Phase {
     Locking,
     Reading,
     Running,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Changes {
+    /// The number of keys that were known to be contended.
+    repeated: usize,
+    new: usize,
 }
 
 #[derive(Debug)]
@@ -136,7 +143,7 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
             open: 0,
             may_lock,
             is_confirmed: false,
-            has_found_change: false,
+            changes: Changes::default(),
             passes_with_changes: 0,
             actions: VecDeque::new(),
         };
@@ -165,9 +172,11 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
             match event {
                 AttemptEvent::Locked(lock) => state.lock = Some(lock),
                 AttemptEvent::Read(found) => {
+                    let Changes { repeated, new } = &mut self.changes;
+                    let changes = if state.is_contended { repeated } else { new };
                     let is_confirmed = state.confirm(found) || !state.is_needed;
                     self.is_confirmed &= is_confirmed;
-                    self.has_found_change |= !is_confirmed && !state.wants_lock;
+                    *changes += usize::from(!is_confirmed && !state.wants_lock);
                 }
                 _ => {}
             }
@@ -203,9 +212,11 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         if is_valid {
             return RunVerdict::Valid;
         }
-        self.passes_with_changes += u32::from(self.has_found_change);
+        let Changes { repeated, new } = self.changes;
+        self.passes_with_changes += u32::from(repeated + new > 0);
         if self.passes_with_changes >= OPTIMISTIC_PASSES {
-            let locks_all = self.passes_with_changes >= SPARING_PASSES;
+            let locks_all = self.passes_with_changes >= SPARING_PASSES
+                || (self.passes_with_changes == OPTIMISTIC_PASSES && new > repeated);
             for state in self.keys.values_mut().filter(|it| it.is_needed) {
                 state.wants_lock |= locks_all || state.is_contended;
             }
@@ -296,7 +307,8 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
     /// Begins the next phase once all steps of the current one have ended.
     fn advance(&mut self) {
         if self.open == 0 && self.phase == Phase::Locking {
-            (self.phase, self.is_confirmed, self.has_found_change) = (Phase::Reading, true, false);
+            (self.phase, self.is_confirmed, self.changes) =
+                (Phase::Reading, true, Changes::default());
             for (key, state) in self.keys.iter_mut().filter(|(_, it)| it.is_needed) {
                 state.has_open_step = true;
                 self.open += 1;

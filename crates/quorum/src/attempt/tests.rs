@@ -64,12 +64,18 @@ fn a_reader_asks_for_locks_after_two_unconfirmed_passes() {
 }
 
 #[test]
-fn a_quiet_key_is_locked_last() {
-    let keys = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'q', 'r'];
+fn a_quiet_key_is_locked_last_unless_the_changes_are_scattered() {
+    assert_eq!(locked_after_changes_of("aabc"), ["", "ar", "abr", "abcqr"]);
+    assert_eq!(locked_after_changes_of("ab"), ["", "abcqr"]);
+}
+
+/// The keys to lock after each pass, in which one key changes. A transaction has just written `r`.
+fn locked_after_changes_of(changes: &str) -> Vec<String> {
+    let keys = ['a', 'b', 'c', 'q', 'r'];
     let mut attempt = TestAttempt::start(keys.map(|it| (it, false)), true);
     let mut states: BTreeMap<char, u32> = keys.map(|it| (it, 0)).into();
     let mut locked = Vec::new();
-    for changed in "aabcdefg".chars() {
+    for changed in changes.chars() {
         while let Some(action) = attempt.poll_action().filter(|it| *it != Run) {
             let (Lock(key) | AttemptAction::Read(key)) = action else { unreachable!() };
             *states.get_mut(&key).unwrap() += u32::from(key == changed);
@@ -83,7 +89,7 @@ fn a_quiet_key_is_locked_last() {
         assert_eq!(attempt.ran([]), RunVerdict::Again);
         locked.push(attempt.keys_to_lock().collect::<String>());
     }
-    assert_eq!(locked, ["", "ar", "abr", "abcr", "abcdr", "abcder", "abcdefr", "abcdefgqr"]);
+    locked
 }
 
 #[test]

@@ -13,10 +13,9 @@ use quorate_record::{Key, Timestamp};
 use super::{
     program::{KeyUse, Program},
     steps::StepFailure,
-    waiting::LARGE_BYTES,
 };
 use crate::{
-    MAX_TRANSACTION_ITEMS, Refusal, Reply, RequestFailure, context::Context,
+    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Refusal, Reply, RequestFailure, context::Context,
     request::participants::sees_majority,
 };
 
@@ -41,8 +40,8 @@ pub(super) struct Member {
     pub(super) passes_with_changes: u32,
     /// Whether it needs an attempt of its own, because a shared one has read too much.
     pub(super) runs_alone: bool,
-    /// Whether it has written in a run whose writes were too large to commit beside those of another attempt.
-    pub(super) was_in_large_run: bool,
+    /// Its share of the writes of a run that had no room to commit.
+    pub(super) run_bytes: usize,
     /// The last failure of a step that it needs.
     pub(super) failure: Option<StepFailure>,
     /// The number of its runs that have found new keys.
@@ -82,7 +81,7 @@ impl Member {
             contended: BTreeSet::new(),
             passes_with_changes: 0,
             runs_alone: false,
-            was_in_large_run: false,
+            run_bytes: 0,
             failure: None,
             discoveries: 0,
         }
@@ -94,7 +93,7 @@ impl Member {
 
     /// The expected size of its writes.
     pub(super) fn write_bytes(&self) -> usize {
-        self.program.write_bytes().max(if self.was_in_large_run { LARGE_BYTES + 1 } else { 0 })
+        self.program.write_bytes().max(self.run_bytes).min(MAX_TRANSACTION_BYTES)
     }
 
     /// Notes a run that has found new keys, and the results of `TIME` in it.

@@ -22,7 +22,7 @@ use super::{
     member::{Member, Place, failure_reply},
     program::Program,
     steps::{OpenStep, StepOutcome, Steps, without_majority},
-    waiting::Waiting,
+    waiting::{Waiting, counted_bytes, room_beside},
 };
 use crate::{
     RedisReply, Reply, RequestFailure, TransactionCounters,
@@ -136,7 +136,8 @@ impl Runner {
 
     /// Starts an attempt for waiting transactions from the age `from` on.
     fn start_attempt(&mut self, from: Timestamp, cx: &mut Context<'_>) {
-        let requests = self.waiting.next_attempt(from, !self.has_large_attempt(), &self.members);
+        let requests =
+            self.waiting.next_attempt(from, room_beside(self.open_bytes()), &self.members);
         if requests.is_empty() || self.locking.len() + self.awaited().count() >= MAX_ATTEMPTS {
             return;
         }
@@ -165,9 +166,9 @@ impl Runner {
             .filter(|it| it.requests.iter().any(|it| self.members.contains_key(it)))
     }
 
-    fn has_large_attempt(&self) -> bool {
-        self.locking.values().any(|id| self.running[id].is_large)
-            || self.awaited().any(|it| it.is_large)
+    fn open_bytes(&self) -> usize {
+        let locking = self.locking.values().map(|id| self.running[id].write_bytes);
+        locking.chain(self.awaited().map(|it| it.write_bytes)).map(counted_bytes).sum()
     }
 
     /// Replies to a transaction, unless it has timed out. The caller removes it from its attempt.

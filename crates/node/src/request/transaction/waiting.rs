@@ -11,9 +11,19 @@ use crate::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, context::ids::IdMap};
 
 /// The maximum number of transactions in an attempt.
 const MAX_MEMBERS: usize = 256;
-/// Only one attempt at a time writes more than this. Once they hold their locks, attempts must be able to finish, even if the disks
-/// become full meanwhile.
-pub(super) const LARGE_BYTES: usize = 1 << 20;
+/// An attempt may write this much whatever the others write.
+const SMALL_BYTES: usize = 64 << 10;
+
+/// How much an attempt may write beside others that write `open_bytes`. Once they hold their locks, all must be able to finish, even if
+/// the disks become full meanwhile.
+pub(super) fn room_beside(open_bytes: usize) -> usize {
+    MAX_TRANSACTION_BYTES.saturating_sub(open_bytes).max(SMALL_BYTES)
+}
+
+/// The part of an attempt's writes that counts toward the `open_bytes` of [`room_beside`].
+pub(super) const fn counted_bytes(write_bytes: usize) -> usize {
+    if write_bytes > SMALL_BYTES { write_bytes } else { 0 }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
@@ -23,6 +33,8 @@ pub(super) struct Waiting {
     busy: BTreeSet<Key>,
     /// Keys whose steps do not respond. Their transactions wait without holding others back.
     pub(super) stuck: BTreeSet<Key>,
+    /// Whether a transaction waits for other attempts to write less. Only small ones may then overtake it.
+    lacks_room: bool,
 }
 
 impl Waiting {
@@ -45,7 +57,7 @@ impl Waiting {
 
     /// Forgets the keys that have become free, given those of the running attempts.
     pub(super) fn reset<'a>(&mut self, running: impl Iterator<Item = &'a Key>) {
-        self.busy = running.cloned().collect();
+        (self.busy, self.lacks_room) = (running.cloned().collect(), false);
     }
 
     /// The transactions from the age `from` on that can form an attempt. They stay in the queue.
@@ -54,7 +66,7 @@ impl Waiting {
     pub(super) fn next_attempt(
         &mut self,
         from: Timestamp,
-        may_be_large: bool,
+        room_bytes: usize,
         members: &IdMap<Member>,
     ) -> Vec<u64> {
         let (mut chosen, mut keys) = (Vec::new(), BTreeSet::new());
@@ -71,8 +83,11 @@ impl Waiting {
                     && !member.runs_alone
                     && write_bytes + bytes <= MAX_TRANSACTION_BYTES
                     && keys.len() + new_keys() <= MAX_TRANSACTION_ITEMS);
-            let fits = fits && (may_be_large || write_bytes + bytes <= LARGE_BYTES);
-            if fits && !member.keys.keys().any(|key| self.busy.contains(key)) {
+            let is_ready = fits && !member.keys.keys().any(|key| self.busy.contains(key));
+            let has_room =
+                write_bytes + bytes <= if self.lacks_room { SMALL_BYTES } else { room_bytes };
+            self.lacks_room |= is_ready && !has_room;
+            if is_ready && has_room {
                 chosen.push(request);
                 keys.extend(member.keys.keys());
                 write_bytes += bytes;

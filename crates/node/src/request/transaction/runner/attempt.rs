@@ -33,7 +33,6 @@ use crate::{
             pass::Run,
             program::{KeyUse, redis::aborted},
             steps::{OpenStep, StepFailure, StepOutcome, StepReply},
-            waiting::LARGE_BYTES,
         },
     },
 };
@@ -45,8 +44,8 @@ pub(super) struct Running {
     pub(super) requests: Vec<u64>,
     /// `None` if it only reads.
     pub(super) holder: Option<LockHolder>,
-    /// Whether it is known to write more than [`LARGE_BYTES`].
-    pub(super) is_large: bool,
+    /// The expected size of its writes.
+    pub(super) write_bytes: usize,
     /// The keys that its transactions use.
     pub(super) keys: BTreeMap<Key, KeyUse>,
     pub(super) machine: Attempt<Key, Version, KeyState>,
@@ -97,7 +96,7 @@ impl Runner {
         let passes = members().map(|it| it.passes_with_changes).max().unwrap_or(0);
         let running = Running {
             holder,
-            is_large: members().map(Member::write_bytes).sum::<usize>() > LARGE_BYTES,
+            write_bytes: members().map(Member::write_bytes).sum(),
             keys: keys_of(members()),
             machine: Attempt::start(declared, holder.is_some()).after_changes(passes),
             values: Arc::default(),

@@ -24,7 +24,7 @@ pub(super) struct Finishing {
     /// The transactions that wait for it.
     pub(super) requests: Vec<u64>,
     pub(super) holder: LockHolder,
-    pub(super) is_large: bool,
+    pub(super) write_bytes: usize,
     /// The locks whose unlocks have not been sent yet.
     locks: BTreeMap<Key, Version>,
     /// The number of open unlocks with a write. The journal is in use until they have succeeded.
@@ -74,7 +74,7 @@ impl Runner {
         let finishing = Finishing {
             requests,
             holder,
-            is_large: running.is_large,
+            write_bytes: running.write_bytes,
             locks,
             open_writes: 0,
             open_unlocks: 0,

@@ -13,7 +13,7 @@ use crate::{
         member::Member,
         pass::{MemberResult, Pass, Run},
         values::size_bytes,
-        waiting::LARGE_BYTES,
+        waiting::{counted_bytes, room_beside},
     },
 };
 
@@ -80,7 +80,7 @@ impl Runner {
         }
         let used = running.keys.keys().map(|key| (key.clone(), run.writes.contains_key(key)));
         match running.machine.ran(used) {
-            RunVerdict::Valid => self.finish_unless_too_large(id, run, cx),
+            RunVerdict::Valid => self.finish_if_room(id, run, cx),
             RunVerdict::Again => {}
             RunVerdict::NeedsLocks => {
                 let contended: Vec<_> = running.machine.keys_to_lock().cloned().collect();
@@ -94,17 +94,19 @@ impl Runner {
         }
     }
 
-    /// Commands such as `COPY` write more than their size shows. Such a run waits for its turn like a large request.
-    fn finish_unless_too_large(&mut self, id: u64, run: Run, cx: &mut Context<'_>) {
-        if !self.running[&id].is_large && size_bytes(run.writes.iter()) > LARGE_BYTES {
-            if self.has_large_attempt() {
-                for result in run.results.iter().filter(|it| it.has_written) {
-                    self.members.get_mut(&result.request).expect("it is open").was_in_large_run =
-                        true;
+    /// Commands such as `COPY` write more than their size shows. If there is no room for that, they wait like a large request.
+    fn finish_if_room(&mut self, id: u64, run: Run, cx: &mut Context<'_>) {
+        let (expected, bytes) = (self.running[&id].write_bytes, size_bytes(run.writes.iter()));
+        if bytes > expected {
+            if bytes > room_beside(self.open_bytes() - counted_bytes(expected)) {
+                let writers = || run.results.iter().filter(|it| it.has_written);
+                let share = bytes.div_ceil(writers().count().max(1));
+                for result in writers() {
+                    self.members.get_mut(&result.request).expect("it is open").run_bytes = share;
                 }
                 return self.requeue(id, |_| {}, cx);
             }
-            self.running.get_mut(&id).expect("it is running").is_large = true;
+            self.running.get_mut(&id).expect("it is running").write_bytes = bytes;
         }
         self.finish(id, run, cx);
     }
