@@ -46,7 +46,6 @@ struct Routes {
     found_at: Instant,
     /// The ids of the members at that time.
     members: Vec<String>,
-    cluster_id: Option<String>,
     relay: Rc<Route>,
     /// By the id of the member.
     direct: BTreeMap<String, Rc<Route>>,
@@ -112,13 +111,7 @@ impl<'a> ClusterLogs<'a> {
         let members = member.status.peers.keys().chain([&member.status.node]).cloned().collect();
         let relay = Rc::new(Route { addr: member.addr, client: member.client });
         direct.insert(member.status.node, Rc::clone(&relay));
-        Ok(Routes {
-            found_at: Instant::now(),
-            members,
-            cluster_id: member.status.cluster_id,
-            relay,
-            direct,
-        })
+        Ok(Routes { found_at: Instant::now(), members, relay, direct })
     }
 
     /// Stops using an address. Without the relay, the next request looks for another one.
@@ -152,14 +145,15 @@ impl Source for ClusterLogs<'_> {
 
     async fn export(
         &self,
+        cluster: u64,
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported, SourceError> {
         // The configured addresses may all be those of former members, or even of another cluster.
         let (mut operator, relay) = (self.args.operator.clone(), self.route(None).await?);
         operator.node.node = Some(vec![relay.addr.clone()]);
-        let id = self.routes.borrow().as_ref().and_then(|routes| routes.cluster_id.clone());
+        let id = format!("{cluster:016x}");
         let export = async {
-            let id = id.as_deref();
+            let id = Some(&*id);
             let configured = Cluster::find(&self.args.operator, &self.args.token, id).await;
             let cluster = match configured {
                 Ok(cluster) => cluster,

@@ -81,11 +81,13 @@ fn write(args: &BackupArgs, path: &Path) -> Result<()> {
 fn cluster_id(args: &BackupArgs) -> Result<String> {
     let (nodes, _) = Nodes::for_peers(&args.operator, &args.token)?;
     block_on(async {
+        let nodes = nodes.of_one_cluster(None).await?;
         let view = get_json(&nodes.client, nodes.first_alive().await?, "/cluster").await;
         if let Ok(ClusterView { cluster_id: Some(id), .. }) = view {
             return Ok(id);
         }
-        let member = Finder::new(&Nodes::for_operators(&args.operator)?).member().await?;
+        let member =
+            Finder::new(&Nodes::for_operators(&args.operator)?).member_of_one_cluster().await?;
         member.status.cluster_id.with_context(|| format!("{} reports no id", member.addr))
     })
 }
@@ -93,7 +95,7 @@ fn cluster_id(args: &BackupArgs) -> Result<String> {
 fn report(args: &BackupArgs) -> Result<()> {
     let nodes = Nodes::for_operators(&args.operator)?;
     block_on(async {
-        let member = Finder::new(&nodes).member().await?;
+        let member = Finder::new(&nodes).member_of_one_cluster().await?;
         Ok(quorate_client::internal::report_backup(&member.client, &member.addr).await?)
     })
 }

@@ -41,6 +41,7 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
     let nodes = Nodes::for_clients(&args.client)?;
     let selection = Database::selection(args.db, &args.prefix);
     block_on(async {
+        let nodes = nodes.of_one_cluster(None).await?;
         let loaded = Undo::load(
             &mut archive.archive,
             &nodes.client,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Error, Result, anyhow};
+use anyhow::{Error, Result, anyhow, bail};
 use futures_util::{StreamExt, future::join_all, stream};
 use quorate_client::{
     Client, ClientError,
@@ -11,7 +11,10 @@ use quorate_client::{
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::{Nodes, health_timeout, is_loopback, no_node_responds, one_cluster::most_common};
+use super::{
+    Nodes, health_timeout, is_loopback, no_node_responds,
+    one_cluster::{SPLIT, Vote},
+};
 use crate::tls;
 
 /// How long to wait for all nodes to save a new epoch.
@@ -48,6 +51,8 @@ pub(crate) struct Finder<'a> {
     learned_epoch: u64,
     /// If set, the nodes of other clusters are passed over.
     cluster_id: Option<String>,
+    /// Whether most listed addresses have had that id.
+    is_cluster_certain: bool,
 }
 
 /// Returns the id and the operator address of each peer in a node's status.
@@ -108,6 +113,7 @@ impl<'a> Finder<'a> {
             saved_epoch: None,
             learned_epoch: 0,
             cluster_id: None,
+            is_cluster_certain: false,
         }
     }
 
@@ -142,22 +148,37 @@ impl<'a> Finder<'a> {
         self.search(true).await
     }
 
-    /// Like [`Self::member`], but stays with one cluster for as long as any of its nodes responds. That is the one to which most
-    /// addresses belong.
+    /// Like [`Self::member`], but stays with the cluster to which most listed addresses belong. It moves on only if no node of that
+    /// responds, and most listed addresses belong to another one.
     pub(crate) async fn member_of_one_cluster(&mut self) -> Result<Contact> {
-        if self.cluster_id.is_some()
+        if self.is_cluster_certain
             && let Ok(member) = self.member().await
         {
             return Ok(member);
         }
-        let contact = |target| timeout(health_timeout(false), self.nodes.contact(target));
-        let contacts = join_all(self.targets.iter().map(contact)).await;
+        let contact = |addr: &String| {
+            timeout(
+                health_timeout(false),
+                self.nodes.contact(&Target { id: None, addr: addr.clone() }),
+            )
+        };
+        let contacts = join_all(self.nodes.addrs.iter().map(contact)).await;
         let ids =
             contacts.iter().flatten().flatten().filter_map(|it| it.status.cluster_id.as_deref());
-        if let Some(id) = most_common(ids).filter(|id| self.cluster_id.as_deref() != Some(id)) {
-            (self.cluster_id, self.saved_epoch) = (Some(id.to_owned()), None);
+        match (Vote::of(ids, contacts.len()), &self.cluster_id) {
+            (Vote::Majority(id), _) => self.choose_cluster(id, true),
+            (Vote::Unopposed(id), _) if !self.is_cluster_certain => self.choose_cluster(id, false),
+            (Vote::Split, None) => bail!("{SPLIT}"),
+            _ => {}
         }
         self.member().await
+    }
+
+    fn choose_cluster(&mut self, id: &str, is_certain: bool) {
+        if self.cluster_id.as_deref() != Some(id) {
+            (self.cluster_id, self.saved_epoch) = (Some(id.to_owned()), None);
+        }
+        self.is_cluster_certain = is_certain;
     }
 
     /// Like [`Self::member`], but tries only the addresses that the command was given.

@@ -1,14 +1,28 @@
-//! Keeps a command that reads all keys to one cluster. A listed address can belong to another one, if it was reused or its node
+//! Keeps a command that reads or replaces all keys to one cluster. A listed address can belong to another one, if it was reused or its node
 //! was started as a new cluster.
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use futures_util::future::{join, join_all};
 use quorate_client::internal::{ClusterView, get_json};
 use tokio::time::timeout;
 
 use super::{Nodes, health_timeout};
+
+pub(super) const SPLIT: &str = "the listed addresses belong to different clusters, of which none has most of them; \
+    correct the list, or name a node with --node";
+
+/// The cluster ids that the listed addresses have reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Vote<'a> {
+    /// More than half of the addresses have this id.
+    Majority(&'a str),
+    /// Fewer have responded, and all with this id.
+    Unopposed(&'a str),
+    Split,
+    Empty,
+}
 
 /// What a listed address has reported.
 struct Surveyed {
@@ -23,7 +37,11 @@ impl Nodes {
     pub(crate) async fn of_one_cluster(self, wanted: Option<&str>) -> Result<Self> {
         let mut nodes = join_all(self.addrs.iter().map(|addr| self.survey(addr))).await;
         let ids = nodes.iter().filter_map(|it| it.cluster_id.as_deref());
-        let Some(id) = wanted.or(most_common(ids)).map(str::to_owned) else { return Ok(self) };
+        let id = match (wanted, Vote::of(ids, nodes.len())) {
+            (Some(id), _) | (None, Vote::Majority(id) | Vote::Unopposed(id)) => id.to_owned(),
+            (None, Vote::Split) => bail!("{SPLIT}"),
+            (None, Vote::Empty) => return Ok(self),
+        };
         nodes.retain(|node| {
             let is_foreign = node.cluster_id.as_ref().is_some_and(|it| *it != id);
             if is_foreign {
@@ -45,9 +63,27 @@ impl Nodes {
     }
 }
 
-/// The id that occurs most often, and among several such ids the one that occurs first.
-pub(super) fn most_common<'a>(ids: impl Iterator<Item = &'a str> + Clone) -> Option<&'a str> {
-    let mut counts = BTreeMap::<&str, usize>::new();
-    ids.clone().for_each(|id| *counts.entry(id).or_default() += 1);
-    ids.min_by_key(|id| std::cmp::Reverse(counts[id]))
+impl<'a> Vote<'a> {
+    pub(super) fn of(ids: impl Iterator<Item = &'a str>, addrs: usize) -> Self {
+        let mut counts = BTreeMap::<&str, usize>::new();
+        ids.for_each(|id| *counts.entry(id).or_default() += 1);
+        match counts.iter().max_by_key(|(_, count)| **count) {
+            Some((id, count)) if 2 * count > addrs => Self::Majority(id),
+            Some((id, _)) if counts.len() == 1 => Self::Unopposed(id),
+            Some(_) => Self::Split,
+            None => Self::Empty,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn differing_ids_need_a_majority_of_the_listed_addresses() {
+        let vote = |ids: &'static str| Vote::of(ids.split_whitespace(), 3);
+        let expected = [Vote::Majority("b"), Vote::Unopposed("a"), Vote::Split, Vote::Empty];
+        assert_eq!(["a b b", "a", "a b", ""].map(vote), expected);
+    }
 }

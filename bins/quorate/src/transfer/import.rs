@@ -69,6 +69,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     (options.overwrite, options.dry_run) = (args.overwrite, args.dry_run);
     options.prefix = args.prefix.as_bytes().to_vec().into();
     let Tally { outcome, done, in_databases, not_copied } = block_on(async {
+        let nodes = if args.overwrite { nodes.of_one_cluster(None).await? } else { nodes };
         nodes.first_alive().await?;
         let client = Arc::new(nodes.client);
         let import = Import::with_options(Arc::clone(&client), options);

@@ -168,6 +168,7 @@ impl Source for OwnCluster<'_> {
 
     async fn export(
         &self,
+        _cluster: u64,
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported, SourceError> {
         self.export_values(sink).await.map_err(source_error)

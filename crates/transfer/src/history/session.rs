@@ -131,12 +131,14 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
     /// Starts the export that [`Event::NeedsBase`] has asked for.
     pub(super) fn export(&mut self, base: io::Result<W>) {
         let source = self.source;
+        // If the chain has ended since it asked for a base, the follower ignores this export.
+        let cluster = self.follower.chain().map_or(0, |chain| chain.cluster);
         let export = async move {
             let (mut base, mut failure) = (base.map_err(ExportError::Output)?, None);
             let sink = |lines: &[u8], done| {
                 base.write_lines(lines, done).map_err(|error| failure.insert(error).kind().into())
             };
-            let done = source.export(sink).await;
+            let done = source.export(cluster, sink).await;
             failure.map_or(Ok(()), |error: io::Error| Err(ExportError::Output(error)))?;
             let done = done.map_err(ExportError::Source)?;
             Ok((base.finish(done).map_err(ExportError::Output)?, done))

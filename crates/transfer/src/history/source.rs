@@ -23,9 +23,10 @@ pub trait Source {
     /// Sends an encoded request to `/admin/log`, for `node` or for any member.
     async fn read_log(&self, node: Option<NodeId>, request: &[u8]) -> Result<Bytes, SourceError>;
 
-    /// Exports all values. `sink` gets whole lines.
+    /// Exports all values of the cluster with this id. `sink` gets whole lines.
     async fn export(
         &self,
+        cluster: u64,
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported, SourceError>;
 }
