@@ -5,7 +5,7 @@ use std::{
     time::Instant,
 };
 
-use quorate_record::Key;
+use quorate_record::{Key, internal::Lock};
 
 use super::locks::Rank;
 use crate::{
@@ -112,14 +112,24 @@ impl KeyQueues {
     }
 
     /// Moves the oldest `limit` operations that wait for a key into a round, and returns their ids. Steps go before
-    /// all others.
-    pub(super) fn take(&mut self, key: &Key, limit: usize, swap: u64) -> Vec<u64> {
+    /// all others. `lock` is the one that the key is known to have.
+    pub(super) fn take(
+        &mut self,
+        key: &Key,
+        limit: usize,
+        lock: Option<&Lock>,
+        swap: u64,
+    ) -> Vec<u64> {
         let Some(waiting) = self.waiting.get_mut(key) else { return Vec::new() };
         let mut ids = Vec::new();
         if self.steps > 0 {
             let pending = |id: &u64| &self.operations[id].pending;
             ids.extend(waiting.iter().filter(|id| pending(id).operation.step().is_some()));
             ids.sort_by_key(|id| Rank::of(pending(id)));
+            if let Some(lock) = lock.filter(|_| ids.len() > limit) {
+                // Older requests for the lock could fill every round, and keep out the holder's own.
+                ids.sort_by_key(|id| pending(id).operation.waits_for(lock));
+            }
             ids.truncate(limit);
             ids.iter().for_each(|id| _ = waiting.remove(id));
         }

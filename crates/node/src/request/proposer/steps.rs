@@ -46,7 +46,7 @@ impl Proposer {
             return;
         }
         let (id, limit) = (cx.fresh_id(), cx.limits.round_operations);
-        let members = self.queues.take(&key, limit, id);
+        let members = self.queues.take(&key, limit, lock.as_ref(), id);
         let Some(deadline) = self.queues.latest_deadline(&members) else {
             self.queues.close(&key, cx);
             return;
@@ -95,7 +95,7 @@ impl Proposer {
         let is_open = swapping.stores_results == cx.stores_results
             && last.timestamp >= second_of(cx.now.instant, cx);
         let room = if is_open { round.room() } else { 0 };
-        let late = self.queues.take(&swapping.key, room, id.0);
+        let late = self.queues.take(&swapping.key, room, None, id.0);
         self.counters.operations += late.len() as u64;
         round.members.extend(&late);
         self.queues.sort(&mut round.members);
