@@ -124,6 +124,10 @@ impl<'a> ClusterLogs<'a> {
 
 impl Source for ClusterLogs<'_> {
     async fn read_log(&self, node: Option<NodeId>, request: &[u8]) -> Result<Bytes, SourceError> {
+        // The response of "any member" decides which cluster is followed, and a known address may belong to another one by now.
+        if node.is_none() {
+            self.routes.take();
+        }
         let route = self.route(node).await?;
         read_log(&route.client, &route.addr, node, request).await.map_err(|error| {
             // 424 means that the address works, and that the member does not.
