@@ -64,7 +64,7 @@ pub(crate) enum Exception {
     IssuerFailsAfterResponse,
     /// A sloppy write waits for an unresponsive node, and then for another that stands in for it.
     UnresponsiveFallback,
-    /// The steps that release or take a lock are forwarded, one after another, to an owner that responds but reaches no majority.
+    /// The steps that release or take a lock are forwarded, one after another, to an owner that responds but cannot finish them.
     CutOffCoordinator,
     /// A peer that has not reached a restarted node yet still reports its previous process, so the node is disputed (decision 27).
     DisputedAfterRestart,

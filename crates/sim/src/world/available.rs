@@ -15,8 +15,8 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_node::{
-    Command, Consistency, Input, Level, Node, NotReady, PeerRequest, PeerResponse, Rejection,
-    Reply, Scope, internal::HistoryResponse, internal::ReadyFor,
+    Command, Consistency, Forward, Input, Level, Node, NotReady, PeerRequest, PeerResponse,
+    Rejection, Reply, Scope, internal::HistoryResponse, internal::ReadyFor,
 };
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId};
@@ -77,6 +77,8 @@ struct Request {
     issuers: Vec<usize>,
     /// When its node last sent a record of its key to each peer.
     sent_us: BTreeMap<usize, u64>,
+    /// If it is a transaction, the operations that its node has forwarded since it began, with their peers and times.
+    forwarded: Vec<(Forward, usize, u64)>,
     /// Whether an injection site has made one of its replicas look faulty.
     has_injected_fault: bool,
 }
@@ -95,7 +97,8 @@ impl Request {
 impl Availability {
     /// Notes that a response to a ping has reached a node.
     pub(super) fn note_pong(&mut self, from: usize, to: usize) {
-        for request in self.open.values_mut().filter(|it| it.has_context && it.node == to) {
+        let is_watched = |it: &Request| it.has_context || !it.forwarded.is_empty();
+        for request in self.open.values_mut().filter(|it| is_watched(it) && it.node == to) {
             request.pinged.push(from);
         }
     }
@@ -111,6 +114,9 @@ impl Availability {
                 }
                 PeerRequest::Put { key, .. } if request.is_for(key) => {
                     request.sent_us.insert(to, now_us);
+                }
+                PeerRequest::Forward(it) if request.meets_locks && request.key.is_none() => {
+                    request.forwarded.push(((**it).clone(), to, now_us));
                 }
                 _ => {}
             }
@@ -194,6 +200,7 @@ impl World {
             pinged: Vec::new(),
             issuers: Vec::new(),
             sent_us: BTreeMap::new(),
+            forwarded: Vec::new(),
             has_injected_fault: false,
         };
         if let Some(key) = key {

@@ -87,11 +87,30 @@ impl World {
                 && request.sent_us.iter().any(is_late_and_faulty),
             needs_cut_off_new_owner: (request.is_write || request.is_atomic)
                 && self.healthy_quorum(request, &is_cut_off).is_none(),
-            has_cut_off_coordinator: request.meets_locks && self.has_cut_off_owner(request),
+            has_cut_off_coordinator: request.meets_locks
+                && (self.has_cut_off_owner(request) || self.has_stuck_step(request)),
             needs_disputed_node: is_disputed(node)
                 || (nodes.iter().any(|it| is_disputed(*it))
                     && self.healthy_quorum(request, &is_disputed).is_none()),
         }
+    }
+
+    /// Whether a step had to be sent again after half of the timeout, because a peer that responds to pings has not finished it. That
+    /// peer has a fault, such as a stalled disk or a cut link to the journal of a lock.
+    fn has_stuck_step(&self, request: &Request) -> bool {
+        let has_fault = |peer: usize| {
+            self.members().into_iter().any(|it| {
+                !self.are_connected(peer, it, request.since_us())
+                    && (it == peer || self.is_healthy(it, request.since_us()))
+            })
+        };
+        request.forwarded.iter().any(|(first, peer, first_us)| {
+            let is_repeated = request.forwarded.iter().any(|(again, _, again_us)| {
+                (&again.key, &again.operation) == (&first.key, &first.operation)
+                    && *again_us >= first_us + self.timeout_us() / 2
+            });
+            is_repeated && request.pinged.contains(peer) && has_fault(*peer)
+        })
     }
 
     /// Whether a node is disputed, and some peer may not have learned of its restart because of a fault between them.
