@@ -6,12 +6,18 @@ mod ledger;
 #[cfg(any(test, feature = "planted-bugs"))]
 mod scripted;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use quorate_history::internal::{
-    Action, Batch, Follower, FollowerOptions, HistoryRequest, Notice, Retention,
+    Action, Batch, ChainEnd, Follower, FollowerOptions, HistoryRequest, Notice, Retention,
 };
-use quorate_node::{Command, PeerResponse, Reply};
+use quorate_node::{
+    Command, PeerResponse, Reply,
+    internal::{HistoryStart, RecordsRequest},
+};
 use quorate_record::NodeId;
 
 pub(crate) use self::ledger::{Ledger, is_key as is_ledger_key};
@@ -57,6 +63,8 @@ pub(crate) struct Archiving {
     outage_us: Option<u64>,
     /// Whether the run has a fault that can make a log lose frames.
     may_have_gaps: bool,
+    /// The nodes that have had another incarnation than the follower's cursor.
+    renewed: BTreeSet<NodeId>,
     is_stopped: bool,
 }
 
@@ -96,6 +104,7 @@ impl Archiving {
                 .map(|_| OUTAGE_US),
             may_have_gaps: settings.layout_changes.is_some()
                 || scenario.faults.keys().any(harms_logs),
+            renewed: BTreeSet::new(),
             is_stopped: false,
             random,
         }
@@ -182,6 +191,12 @@ impl Archiving {
                         .coverage()
                         .count("exception in followed: a chain ends before its first base");
                 }
+                // A torn write looks like a corrupt one, so a power failure can start a new incarnation (decision 12).
+                Action::Notify(Notice::ChainEnded(ChainEnd::Gaps(nodes)))
+                    if nodes.iter().all(|it| self.renewed.contains(it)) =>
+                {
+                    world.coverage().count("exception in followed: torn writes end a chain");
+                }
                 Action::Notify(Notice::ChainEnded(why)) => {
                     world.breaks(format!("[followed] the chain ends without a cause: {why}"));
                 }
@@ -199,6 +214,15 @@ impl Archiving {
             return self.follower.iter_mut().for_each(|it| it.responded(id, None, world.instant()));
         }
         let own = (0..world.nodes()).find(|it| Some(name(*it)) == node);
+        if let HistoryRequest::Records(RecordsRequest {
+            start: HistoryStart::After(cursor), ..
+        }) = request
+            && own
+                .and_then(|it| world.node(it))
+                .is_some_and(|it| it.writer().incarnation != cursor.incarnation)
+        {
+            self.renewed.extend(node);
+        }
         let is_direct = self.max_lag.is_some() || self.delays.is_some() || self.random.chance(0.8);
         let relay = own.filter(|_| is_direct).unwrap_or_else(|| self.random.index(world.nodes()));
         let scripted = self.delays.as_ref().zip(node).and_then(|(delays, node)| delays.get(&node));

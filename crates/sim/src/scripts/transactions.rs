@@ -101,23 +101,18 @@ pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
     write.options.w = Some(Replicas::Count(1));
     assert!(matches!(cluster.execute(0, Command::Write(write)), Some(Reply::Written(_))));
     cluster.wait_ms(3_000);
-    let attempts = |world: &World| world.node(1).expect("it runs").transaction_counters().attempts;
-    let mut request = None;
+    let mut reads = Vec::new();
     for count in 0..400 {
-        let mut write = WriteCommand::new(busy.clone(), Some("1".into()));
-        write.options.timeout = Some(Duration::from_secs(20));
+        let write = WriteCommand::new(busy.clone(), Some("1".into()));
         cluster.world.submit(2, atomic(Command::Write(write)));
-        cluster.world.run_for(Duration::from_micros(300));
-        if count == 100 {
-            request = Some(cluster.world.submit(1, transaction([get(&quiet), get(&busy)])));
+        cluster.world.run_for(Duration::from_micros(700));
+        if count % 5 == 0 {
+            reads.push(cluster.world.submit(1, transaction([get(&quiet), get(&busy)])));
         }
     }
-    assert!(!found(cluster.reply_to(request.expect("it was submitted")))[0]);
-    assert_eq!(
-        attempts(&cluster.world),
-        3,
-        "a snapshot, an attempt that reads, and one that locks"
-    );
+    assert!(reads.into_iter().all(|request| !found(cluster.reply_to(request))[0]));
+    let has_journal = |node| cluster.world.records(node).iter().any(|(_, it)| it.is_journal());
+    assert!(has_journal(1), "no reader has needed locks");
     cluster.world.join_all();
     cluster.wait_ms(20_000);
     assert_eq!(found(cluster.execute(1, transaction([get(&quiet)]))), [true]);
@@ -126,7 +121,7 @@ pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
 /// An attempt takes longer than the default timeout, while another node keeps reading one of its keys.
 #[cfg(test)]
 pub(crate) fn reader_waits_for_a_slow_transaction(cluster: &mut Scripted) {
-    cluster.world.found_in_zones(3, 3, 3, Duration::from_millis(200));
+    cluster.world.found_in_zones(3, 3, 3, Duration::from_millis(100));
     cluster.wait_ms(10_000);
     let [one, other] = ["one", "other"].map(|it| Key::new(it).expect("a short key"));
     let request = cluster.world.submit(0, transaction([add(&one), add(&other)]));
