@@ -139,6 +139,15 @@ impl Archive {
                 world.coverage().count("exception in restored: a failed write precedes the chain");
                 continue;
             }
+            if !missing.is_empty()
+                && world.last_acknowledged(key).is_none()
+                && world.has_only_late_hints(key)
+            {
+                world
+                    .coverage()
+                    .count("exception in restored: a failed write surfaces from a late hint");
+                continue;
+            }
             let versions = |state| {
                 lasting(state, key).iter().map(|it| it.version.to_string()).collect::<Vec<_>>()
             };
