@@ -19,7 +19,7 @@ const HINT_MEMORY_BYTES: u64 = 32;
 const FRAME_BYTES: u64 = 64;
 /// More than a stripped record with the longest key.
 const SMALL_BYTES: u64 = 2 << 10;
-/// A step up to this size can finish a transaction however full the disk is.
+/// A record that finishes a transaction is accepted on any full disk if it is at most this large.
 const MAX_FINAL_STEP_BYTES: u64 = 64 << 10;
 /// Room for a few writes of the largest size, which may be under way when the disk becomes full.
 const MIN_RESERVE_BYTES: u64 = 64 << 20;

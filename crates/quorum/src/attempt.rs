@@ -11,7 +11,8 @@ use quorate_planted::planted;
 /// After this many passes that find a change, an attempt locks the keys that it only reads. It spares those that are quiet,
 /// because a lock stores the value again, above any ordinary write that has not reached a majority yet.
 const OPTIMISTIC_PASSES: u32 = 2;
-/// After this many, it spares no key. Neither does it if the second pass has found mostly other changed keys than the first.
+/// After this many passes that find a change, an attempt locks all its keys. It does so after the second pass if most of the
+/// changed keys are new.
 const SPARING_PASSES: u32 = 4;
 /// An atomic write can erase only the first lock of an idle key. This many erased locks show that a key gets ordinary writes.
 const MAX_ERASED_LOCKS: u32 = 2;
@@ -43,8 +44,9 @@ enum Phase {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Changes {
-    /// The number of keys that were known to be contended.
+    /// The number of changed keys that were already known to be contended.
     repeated: usize,
+    /// The number of other changed keys.
     new: usize,
 }
 

@@ -146,7 +146,7 @@ pub(crate) struct ClusterLevel {
     /// Requests that get their response once the level is durable.
     waiting: Vec<Origin>,
     peers: BTreeMap<NodeId, (Levels, Instant)>,
-    /// The newest level of each peer that has last reported an earlier release. Unlike `peers`, this outlasts connections.
+    /// The newest supported level of each peer that runs an earlier release. Unlike `peers`, this is kept when a connection closes.
     older: BTreeMap<NodeId, Level>,
     finishing: BTreeMap<u64, Finishing>,
 }

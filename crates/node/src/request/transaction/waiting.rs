@@ -11,16 +11,16 @@ use crate::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, context::ids::IdMap};
 
 /// The maximum number of transactions in an attempt.
 const MAX_MEMBERS: usize = 256;
-/// An attempt may write this much whatever the others write.
+/// Attempts that write at most this much are exempt from the write budget.
 const SMALL_BYTES: usize = 64 << 10;
 
-/// How much an attempt may write beside others that write `open_bytes`. Once they hold their locks, all must be able to finish, even if
-/// the disks become full meanwhile.
+/// The write budget that is left for a new attempt, if the open ones have used `open_bytes`. The budget keeps attempts within the disk
+/// reserve, because one that holds its locks must be able to finish even if the disks fill up.
 pub(super) fn room_beside(open_bytes: usize) -> usize {
     MAX_TRANSACTION_BYTES.saturating_sub(open_bytes).max(SMALL_BYTES)
 }
 
-/// The part of an attempt's writes that counts toward the `open_bytes` of [`room_beside`].
+/// The number of bytes that an attempt uses of the [write budget](room_beside).
 pub(super) const fn counted_bytes(write_bytes: usize) -> usize {
     if write_bytes > SMALL_BYTES { write_bytes } else { 0 }
 }
@@ -33,7 +33,7 @@ pub(super) struct Waiting {
     busy: BTreeSet<Key>,
     /// Keys whose steps do not respond. Their transactions wait without holding others back.
     pub(super) stuck: BTreeSet<Key>,
-    /// Whether a transaction waits for other attempts to write less. Only small ones may then overtake it.
+    /// Whether a transaction is waiting for the write budget. To keep it from starving, only exempt attempts may start before it.
     lacks_room: bool,
 }
 

@@ -388,7 +388,7 @@ impl Running {
     }
 }
 
-/// Whether a transaction has locked this record, or has written its value within about a request's timeout.
+/// Whether a transaction has locked this record, or has written its value within the last few seconds.
 fn is_busy(record: &Record, cx: &Context<'_>) -> bool {
     let name = record.name();
     let age_ms = cx.clock().now_ms(cx.now).saturating_sub(name.timestamp.wall_ms());
