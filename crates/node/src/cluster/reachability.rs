@@ -17,7 +17,7 @@ const WAIT_FOR_ALL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(crate) struct Reachability {
-    /// The peers that have sent a status request; `None` once enough have.
+    /// The peers that have sent a request; `None` once enough have.
     callers: Option<BTreeSet<NodeId>>,
     started: Instant,
 }
@@ -27,7 +27,7 @@ impl Reachability {
         Self { callers: Some(BTreeSet::new()), started: now }
     }
 
-    /// Notes a status request, which a peer sends as soon as it has connected, and then regularly.
+    /// Notes a request. A peer sends one as soon as it has connected, but in a large cluster it repeats a lost one only much later.
     pub(crate) fn called_by(&mut self, peer: NodeId, peers: &Membership<NodeId>, now: Instant) {
         let Some(callers) = &mut self.callers else { return };
         if peers.state(peer).is_some() {

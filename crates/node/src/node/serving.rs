@@ -137,9 +137,7 @@ impl Node {
         match message {
             PeerMessage::Request { id, time_left, body } => {
                 self.environment.peers.spoke(from, now.instant);
-                if matches!(body, PeerRequest::Status { .. } | PeerRequest::Ping { .. }) {
-                    self.reachability.called_by(from, &self.environment.peers, now.instant);
-                }
+                self.reachability.called_by(from, &self.environment.peers, now.instant);
                 let format = body.format();
                 let origin = Origin::Peer { node: from, via, id, format };
                 let concerns_one_request = settling::concerns_one_request(&body);
