@@ -47,12 +47,20 @@ pub(super) struct RetryState {
     pub(super) has_followed_lock: bool,
     /// Why a round has failed that the operation was in or waited for, if owners are overloaded or the clocks disagree. A later
     /// attempt may time out before it learns that.
-    pub(super) earlier_refusal: Option<Refusal>,
+    earlier_refusal: Option<Refusal>,
 }
 
 impl RetryState {
     pub(super) fn new(ticket: Option<Ticket<Timestamp, Version>>) -> Self {
         Self { ticket, ..Self::default() }
+    }
+
+    /// Remembers why a round has failed, if that cause is likely to last.
+    pub(super) fn note_refusal(&mut self, why: Option<&Refusal>) {
+        if let Some(why @ (Refusal::Overloaded | Refusal::ClockAhead | Refusal::TooFarAhead)) = why
+        {
+            self.earlier_refusal = Some(why.clone());
+        }
     }
 
     /// Notes that a forwarded copy may have taken effect, or may still do so.

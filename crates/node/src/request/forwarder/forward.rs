@@ -105,7 +105,7 @@ impl Forwarder {
             self.preference.note_response(from, now);
         }
         let mut result = ForwardResult::from(response);
-        let Some(sent) = self.sent.remove(&copy) else {
+        let Some(mut sent) = self.sent.remove(&copy) else {
             return self.late_copy_ended(copy, result, proposer, cx);
         };
         planted!(
@@ -116,6 +116,9 @@ impl Forwarder {
         );
         if let ForwardResult::Outcome(outcome) = &result {
             note_written(&sent.pending.key, outcome, cx);
+            if let OperationOutcome::Failed { failure, .. } = outcome {
+                sent.pending.retry.note_refusal(failure.reason.as_ref());
+            }
             if sent.ticket.is_none() && level4::is_aborted_delete(&sent.pending, outcome) {
                 result = ForwardResult::Declined;
             }

@@ -12,7 +12,7 @@ use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 use super::{
     Proposer, ReadyKey, Return,
     round::{Round, shared_condition},
-    swap::{Purpose, RunningSwap, is_about_clocks},
+    swap::{Purpose, RunningSwap},
 };
 use crate::{
     Capacity, EvaluationJob, Level, OperationOutcome, OperationResult, Refusal,
@@ -269,17 +269,11 @@ impl Proposer {
 
     /// Lets the operations that a failed round has delayed remember its cause, in case they run out of time.
     fn pass_on_refusal(&mut self, swapping: &RunningSwap) {
-        let is_lasting = |why: &&Refusal| **why == Refusal::Overloaded || is_about_clocks(why);
-        let (Some(why), Some(round)) =
-            (swapping.reason.as_ref().filter(is_lasting), swapping.round())
-        else {
-            return;
-        };
+        let (Some(why), Some(round)) = (&swapping.reason, swapping.round()) else { return };
         let delayed =
             self.queues.open(&round.members).chain(self.queues.waiting_for(&swapping.key));
         for id in delayed.map(|(id, _)| id).collect::<Vec<_>>() {
-            self.queues.get_mut(id).expect("it is queued").retry.earlier_refusal =
-                Some(why.clone());
+            self.queues.get_mut(id).expect("it is queued").retry.note_refusal(Some(why));
         }
     }
 
