@@ -115,6 +115,8 @@ pub struct World {
     declared_ahead_us: i64,
     /// The periods in which a majority of clocks was wrong. The last range ends at `u64::MAX` until all clocks are right again.
     clock_outages_us: Vec<std::ops::Range<u64>>,
+    /// The requests that a node with a wrong clock has served on its own.
+    lone_clocks_us: Vec<std::ops::Range<u64>>,
     network: Network,
     disk: Random,
     /// How reads miss the page cache; `None` if they never do.
@@ -197,6 +199,7 @@ impl World {
             network: Network::new(options.network.clone(), options.nodes + 1, wires),
             declared_ahead_us: i64::MIN,
             clock_outages_us: Vec::new(),
+            lone_clocks_us: Vec::new(),
             disk: Random::stream(options.seed, "disk"),
             late_reads: None,
             agenda: BinaryHeap::new(),

@@ -227,6 +227,9 @@ impl World {
         }
         self.check_pubsub(id, reply);
         let Some(request) = self.availability.open.remove(&id) else { return };
+        if self.nodes_of(&request).iter().all(|it| *it == request.node) {
+            self.note_lone_clock(request.node, request.start_us);
+        }
         let reached =
             self.healthy_quorum(&request, &|_| false).filter(|_| self.reaches_journals(&request));
         if let Some((reply, reached)) = reply.zip(reached) {

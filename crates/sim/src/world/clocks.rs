@@ -51,9 +51,11 @@ impl World {
     pub(crate) fn clock_history(&self) -> ClockHistory {
         let least = self.machines.iter().map(|machine| machine.least_ahead_us).min();
         let most = self.machines.iter().map(|machine| machine.most_ahead_us).max();
+        let mut outages_us = [&self.clock_outages_us[..], &self.lone_clocks_us].concat();
+        outages_us.sort_by_key(|it| it.start);
         ClockHistory {
             ahead_us: (least.unwrap_or(0), most.unwrap_or(0)),
-            outages_us: self.clock_outages_us.clone(),
+            outages_us,
             max_skew_us: self.options.node.max_clock_skew_ms * 1_000,
         }
     }
@@ -68,6 +70,16 @@ impl World {
             Some(outage) if right == nodes => outage.end = self.now_us + NOTICED_WITHIN_US,
             None if right <= nodes / 2 => self.clock_outages_us.push(self.now_us..u64::MAX),
             _ => {}
+        }
+    }
+
+    /// Treats the time since `since_us` as a clock outage if `node`, a key's only owner, has a wrong clock and no peer to correct it (P3).
+    pub(super) fn note_lone_clock(&mut self, node: usize, since_us: u64) {
+        let is_alone =
+            || (0..self.nodes()).all(|it| it == node || !self.are_connected(node, it, since_us));
+        if self.clock_ahead_us(node).unsigned_abs() > RIGHT_WITHIN_US && is_alone() {
+            self.coverage.count("exception in expiry: the only owner is alone with a wrong clock");
+            self.lone_clocks_us.push(since_us..self.now_us);
         }
     }
 
