@@ -4,16 +4,15 @@
 //! *confirmed* if it still has the lock that was granted, or if it has no lock and has not changed. If all keys are confirmed, they all
 //! had their values at the start of the pass, and the transaction takes effect at that moment.
 
+mod contention;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_planted::planted;
 
-/// After this many passes that find a change, an attempt locks the keys that it only reads. It spares those that are quiet,
-/// because a lock stores the value again, above any ordinary write that has not reached a majority yet.
-const OPTIMISTIC_PASSES: u32 = 2;
-/// After this many passes that find a change, an attempt locks all its keys. It does so after the second pass if most of the
-/// changed keys are new.
-const SPARING_PASSES: u32 = 4;
+pub use self::contention::LastWrite;
+use self::contention::{Contention, KeyHistory};
+
 /// An atomic write can erase only the first lock of an idle key. This many erased locks show that a key gets ordinary writes.
 const MAX_ERASED_LOCKS: u32 = 2;
 
@@ -29,9 +28,7 @@ pub struct Attempt<K, L, S> {
     /// Whether the attempt has a journal.
     may_lock: bool,
     is_confirmed: bool,
-    /// The keys without a lock that this pass has found changed.
-    changes: Changes,
-    passes_with_changes: u32,
+    contention: Contention,
     actions: VecDeque<AttemptAction<K, L>>,
 }
 
@@ -40,14 +37,6 @@ enum Phase {
     Locking,
     Reading,
     Running,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Changes {
-    /// The number of changed keys that were already known to be contended.
-    repeated: usize,
-    /// The number of other changed keys.
-    new: usize,
 }
 
 #[derive(Debug)]
@@ -60,8 +49,7 @@ struct KeyState<L, S> {
     demanded: Option<L>,
     /// The result of the previous read.
     state: Option<S>,
-    /// Whether a read has found a change or another lock, or a recent write of a transaction.
-    is_contended: bool,
+    history: KeyHistory,
     erased_locks: u32,
     has_open_step: bool,
 }
@@ -73,6 +61,8 @@ pub struct Observation<L, S> {
     pub lock: Option<L>,
     /// Differs from that of an earlier read if the key has been written since.
     pub state: S,
+    /// The kind of write that has stored the key's value.
+    pub last_write: LastWrite,
     /// Whether a round has written the record. Otherwise it may come from an ordinary write.
     pub is_from_round: bool,
     /// Whether a transaction has locked the key, or has written it recently.
@@ -126,7 +116,7 @@ impl<L, S> Default for KeyState<L, S> {
             lock: None,
             demanded: None,
             state: None,
-            is_contended: false,
+            history: KeyHistory::default(),
             erased_locks: 0,
             has_open_step: false,
         }
@@ -145,8 +135,7 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
             open: 0,
             may_lock,
             is_confirmed: false,
-            changes: Changes::default(),
-            passes_with_changes: 0,
+            contention: Contention::default(),
             actions: VecDeque::new(),
         };
         for (key, wants_lock) in keys {
@@ -160,7 +149,7 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
     /// Continues after an attempt that has found this many [passes with changes](Self::passes_with_changes).
     #[must_use]
     pub const fn after_changes(mut self, passes: u32) -> Self {
-        self.passes_with_changes = passes;
+        self.contention.passes = passes;
         self
     }
 
@@ -174,11 +163,8 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
             match event {
                 AttemptEvent::Locked(lock) => state.lock = Some(lock),
                 AttemptEvent::Read(found) => {
-                    let Changes { repeated, new } = &mut self.changes;
-                    let changes = if state.is_contended { repeated } else { new };
-                    let is_confirmed = state.confirm(found) || !state.is_needed;
-                    self.is_confirmed &= is_confirmed;
-                    *changes += usize::from(!is_confirmed && !state.wants_lock);
+                    let is_confirmed = state.confirm(found, &mut self.contention);
+                    self.is_confirmed &= is_confirmed || !state.is_needed;
                 }
                 _ => {}
             }
@@ -214,15 +200,10 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         if is_valid {
             return RunVerdict::Valid;
         }
-        let Changes { repeated, new } = self.changes;
-        self.passes_with_changes += u32::from(repeated + new > 0);
-        if self.passes_with_changes >= OPTIMISTIC_PASSES {
-            let locks_all = self.passes_with_changes >= SPARING_PASSES
-                || (self.passes_with_changes == OPTIMISTIC_PASSES && new > repeated);
-            for state in self.keys.values_mut().filter(|it| it.is_needed) {
-                state.wants_lock |= locks_all || state.is_contended;
-            }
-            needs_locks = true;
+        self.contention.end_pass();
+        for state in self.keys.values_mut().filter(|it| it.is_needed) {
+            state.wants_lock |= self.contention.calls_for_lock(state.history);
+            needs_locks |= state.wants_lock;
         }
         if needs_locks && !self.may_lock {
             return RunVerdict::NeedsLocks;
@@ -261,9 +242,9 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         self.keys.iter().filter(|(_, it)| it.wants_lock).map(|(key, _)| key)
     }
 
-    /// The number of passes that have found a change of a key that the attempt did not lock.
+    /// The number of passes that have found a change that a lock could have prevented.
     pub const fn passes_with_changes(&self) -> u32 {
-        self.passes_with_changes
+        self.contention.passes
     }
 
     /// Whether ordinary writes keep erasing the lock of a key, so that the attempt may never finish.
@@ -309,8 +290,8 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
     /// Begins the next phase once all steps of the current one have ended.
     fn advance(&mut self) {
         if self.open == 0 && self.phase == Phase::Locking {
-            (self.phase, self.is_confirmed, self.changes) =
-                (Phase::Reading, true, Changes::default());
+            (self.phase, self.is_confirmed) = (Phase::Reading, true);
+            self.contention.begin_pass();
             for (key, state) in self.keys.iter_mut().filter(|(_, it)| it.is_needed) {
                 state.has_open_step = true;
                 self.open += 1;
@@ -326,7 +307,7 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
 
 impl<L: Copy + Eq, S: Eq> KeyState<L, S> {
     /// Notes the result of a read, and returns whether it confirms the key.
-    fn confirm(&mut self, found: Observation<L, S>) -> bool {
+    fn confirm(&mut self, found: Observation<L, S>, contention: &mut Contention) -> bool {
         let is_unchanged = self.state.as_ref() == Some(&found.state);
         let mut is_confirmed = match self.lock {
             // An unconditional write can erase a lock, and a late copy of the request can take it again.
@@ -338,7 +319,11 @@ impl<L: Copy + Eq, S: Eq> KeyState<L, S> {
         planted!(PassAcceptsAnyLock, is_confirmed |= self.lock.and(found.lock).is_some());
         planted!(PassIgnoresChange, is_confirmed |= self.lock.or(found.lock).is_none());
         planted!(PassIgnoresLock, is_confirmed |= self.lock.is_none() && is_unchanged);
-        self.is_contended |= found.is_busy || (self.state.is_some() && !is_confirmed);
+        let has_changed = self.state.is_some() && !is_confirmed;
+        if has_changed && self.is_needed && !self.wants_lock {
+            is_confirmed = contention.accepts_change(self.history, found.last_write);
+        }
+        self.history.note(found.last_write, found.is_busy || has_changed);
         self.erased_locks += u32::from(self.lock.is_some() && !found.is_from_round);
         self.lock = self.lock.filter(|_| is_confirmed);
         self.state = Some(found.state);

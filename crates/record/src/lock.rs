@@ -22,6 +22,8 @@ const JOURNAL_INFIX: &[u8] = b"journal/";
 
 /// The incarnation of a transaction's version has this bit, so the version differs from that of any record.
 const TRANSACTION_WRITER: u64 = 1 << 62;
+/// The incarnation of the version of an atomic write, or of a round, has this bit.
+const ATOMIC_WRITER: u64 = 1 << 61;
 
 /// Identifies one of the journals of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -136,6 +138,19 @@ impl Version {
     #[must_use]
     pub const fn is_of_transaction(&self) -> bool {
         self.writer.incarnation & TRANSACTION_WRITER != 0
+    }
+
+    /// The same version for an atomic write or a round. The mark tells a transaction that it can lock the key without harm.
+    #[must_use]
+    pub const fn to_atomic(mut self) -> Self {
+        self.writer.incarnation |= ATOMIC_WRITER;
+        self
+    }
+
+    /// Whether this comes from [`to_atomic`](Self::to_atomic) or from a transaction. Releases before 0.1.3 mark no version.
+    #[must_use]
+    pub const fn is_atomic(&self) -> bool {
+        self.writer.incarnation & (ATOMIC_WRITER | TRANSACTION_WRITER) != 0
     }
 }
 

@@ -306,6 +306,7 @@ mod tests {
         transactions::horizon_passes_a_lock,
         transactions::journal_is_lost_for_a_while,
         transactions::read_meets_a_committed_write,
+        transactions::reader_meets_a_stream_of_ordinary_writes,
         transactions::reader_meets_a_write_with_one_copy,
         transactions::reader_waits_for_a_slow_transaction,
         transactions::unlock_fails_before_the_next_commit,

@@ -159,7 +159,7 @@ impl Node {
         let Some(token) = self.writable_token(&body) else { return Some(body) };
         let Environment { clock, routing, .. } = &mut self.environment;
         let version = match announced {
-            Some(timestamp) => Some(Version { timestamp, writer: clock.writer() }),
+            Some(timestamp) => Some(Version { timestamp, writer: clock.writer() }.to_atomic()),
             None => clock.issue_accepted(now, routing),
         };
         let Some(version) = version else { return Some(body) };

@@ -12,6 +12,7 @@ const fn found(lock: Option<u32>, state: u32) -> AttemptEvent<u32, u32> {
     AttemptEvent::Read(Observation {
         lock,
         state,
+        last_write: LastWrite::Atomic,
         is_from_round: lock.is_some(),
         is_busy: lock.is_some(),
     })
@@ -69,25 +70,51 @@ fn a_quiet_key_is_locked_last_unless_the_changes_are_scattered() {
     assert_eq!(locked_after_changes_of("ab"), ["", "abcqr"]);
 }
 
-/// The keys to lock after each pass, in which one key changes. A transaction has just written `r`.
+#[test]
+fn a_key_without_an_atomic_write_is_locked_only_if_keys_like_it_keep_getting_one() {
+    assert_eq!(locked_after_changes_of("aabu")[3], "abcqruv");
+    assert_eq!(locked_after_changes_of("aabo")[3], "abcopqr");
+    assert_eq!(locked_after_changes_of("uabc")[3], "abcqru");
+    assert_eq!(locked_after_changes_of("Paabo")[4], "abcoqr");
+}
+
+#[test]
+fn ordinary_writes_cause_no_lock_and_delay_only_two_passes() {
+    assert_eq!(locked_after_changes_of("POU"), ["", "", "valid"]);
+    assert_eq!(locked_after_changes_of("PPaa"), ["", "", "", "ar"]);
+}
+
+/// The keys to lock after each pass, in which one key changes: by an ordinary write if its letter is a capital. At first, `o` and `p`
+/// have ordinary records, `u` and `v` have none, and a transaction has just written `r`.
 fn locked_after_changes_of(changes: &str) -> Vec<String> {
-    let keys = ['a', 'b', 'c', 'q', 'r'];
-    let mut attempt = TestAttempt::start(keys.map(|it| (it, false)), true);
-    let mut states: BTreeMap<char, u32> = keys.map(|it| (it, 0)).into();
+    let first = |key| match key {
+        'o' | 'p' => LastWrite::Ordinary,
+        'u' | 'v' => LastWrite::Unknown,
+        _ => LastWrite::Atomic,
+    };
+    let mut records: BTreeMap<_, _> = "abcopqruv".chars().map(|it| (it, (0, first(it)))).collect();
+    let mut attempt = TestAttempt::start(records.keys().map(|it| (*it, false)), true);
     let mut locked = Vec::new();
     for changed in changes.chars() {
+        let by = if changed.is_uppercase() { LastWrite::Ordinary } else { LastWrite::Atomic };
         while let Some(action) = attempt.poll_action().filter(|it| *it != Run) {
             let (Lock(key) | AttemptAction::Read(key)) = action else { unreachable!() };
-            *states.get_mut(&key).unwrap() += u32::from(key == changed);
-            let (lock, state) = (attempt.lock(&key), states[&key]);
-            let found = Observation { lock, state, is_from_round: true, is_busy: key == 'r' };
+            let record = records.get_mut(&key).unwrap();
+            if key == changed.to_ascii_lowercase() && attempt.phase == Phase::Reading {
+                *record = (record.0 + 1, by);
+            }
+            let (lock, (state, last_write)) = (attempt.lock(&key), *record);
+            let is_busy = key == 'r';
+            let found = Observation { lock, state, last_write, is_from_round: true, is_busy };
             attempt.handle(
                 &key,
                 if action == Lock(key) { Locked(1) } else { AttemptEvent::Read(found) },
             );
         }
-        assert_eq!(attempt.ran([]), RunVerdict::Again);
-        locked.push(attempt.keys_to_lock().collect::<String>());
+        locked.push(match attempt.ran([]) {
+            RunVerdict::Valid => "valid".to_owned(),
+            _ => attempt.keys_to_lock().collect(),
+        });
     }
     locked
 }

@@ -89,13 +89,17 @@ pub(crate) fn commit_arrives_after_a_release(cluster: &mut Scripted) {
     check_whole(cluster, &keys);
 }
 
-/// A transaction reads a busy key, and a quiet one whose latest write has reached only one replica.
+/// A transaction reads busy keys, and a quiet one whose latest write has reached only one replica.
 #[cfg(test)]
 pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
     use quorate_node::Replicas;
 
     cluster.begin(3, 0);
-    let [quiet, busy] = ["quiet", "busy"].map(|it| Key::new(it).expect("a short key"));
+    let keys: Vec<_> = (0..30).map(|it| Key::new(format!("k{it}")).expect("a short key")).collect();
+    let (quiet, busy) = (&keys[0], &keys[1..]);
+    let write_to = |key: &Key| Command::Write(WriteCommand::new(key.clone(), Some("1".into())));
+    cluster.execute(0, Command::Write(WriteCommand::new(quiet.clone(), None)));
+    busy.iter().for_each(|key| drop(cluster.execute(0, atomic(write_to(key)))));
     cluster.part(&[0], &[1, 2]);
     let mut write = WriteCommand::new(quiet.clone(), Some("1".into()));
     write.options.w = Some(Replicas::Count(1));
@@ -103,11 +107,10 @@ pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
     cluster.wait_ms(3_000);
     let mut reads = Vec::new();
     for count in 0..400 {
-        let write = WriteCommand::new(busy.clone(), Some("1".into()));
-        cluster.world.submit(2, atomic(Command::Write(write)));
+        cluster.world.submit(2, atomic(write_to(&busy[count * 7 % busy.len()])));
         cluster.world.run_for(Duration::from_micros(700));
         if count % 5 == 0 {
-            reads.push(cluster.world.submit(1, transaction([get(&quiet), get(&busy)])));
+            reads.push(cluster.world.submit(1, transaction(keys.iter().map(get))));
         }
     }
     assert!(reads.into_iter().all(|request| !found(cluster.reply_to(request))[0]));
@@ -115,7 +118,24 @@ pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
     assert!(has_journal(1), "no reader has needed locks");
     cluster.world.join_all();
     cluster.wait_ms(20_000);
-    assert_eq!(found(cluster.execute(1, transaction([get(&quiet)]))), [true]);
+    assert_eq!(found(cluster.execute(1, transaction([get(quiet)]))), [true]);
+}
+
+/// A transaction reads a key that gets ordinary writes much faster than a pass takes.
+#[cfg(test)]
+pub(crate) fn reader_meets_a_stream_of_ordinary_writes(cluster: &mut Scripted) {
+    cluster.begin(3, 0);
+    let keys = ["busy", "absent"].map(|it| Key::new(it).expect("a short key"));
+    let write = Command::Write(WriteCommand::new(keys[0].clone(), Some("1".into())));
+    cluster.execute(2, write.clone());
+    let request = cluster.world.submit(1, transaction(keys.iter().map(get)));
+    for _ in 0..400 {
+        cluster.world.submit(2, write.clone());
+        cluster.world.run_for(Duration::from_micros(200));
+    }
+    let result = cluster.world.take_result(request).expect("it ends while the writes continue");
+    assert_eq!(found(result.reply.ok()), [true, false]);
+    assert!(!cluster.world.records(1).iter().any(|(_, it)| it.is_journal()), "it has locked");
 }
 
 /// An attempt takes longer than the default timeout, while another node keeps reading one of its keys.

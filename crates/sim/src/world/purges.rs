@@ -77,9 +77,10 @@ impl World {
             Some(Suspension::Sealed) => true,
             _ => floor == Timestamp::ZERO && self.was_resumed(node),
         };
+        let own = Version { writer: process.node.writer(), ..version };
         if is_void_or_old
             || process.node.is_settled()
-            || version.writer != process.node.writer()
+            || ![own, own.to_atomic()].contains(&version)
             || version.timestamp < floor
             || process.store().version(key) >= Some(version)
         {

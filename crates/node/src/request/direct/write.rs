@@ -115,8 +115,10 @@ impl Direct {
             return self.events.push_back(Event::NeedsRound(Box::new(new), entry.unsent()));
         };
         let ClientOperation { header, operation, wait_for_owners } = new;
-        let record = record_of(operation, version);
-        let record = if entry.is_announced() { marked_as_write(record) } else { record };
+        let record = match entry.is_announced() {
+            true => marked_as_write(record_of(operation, version.to_atomic())),
+            false => record_of(operation, version),
+        };
         let write = Write::new(Header { atomic, ..header }, record, wait_for_owners, entry, cx);
         self.begin_write(Write { is_bound_for_round: is_bound_for_round && atomic, ..write }, cx);
     }

@@ -375,7 +375,7 @@ impl RunningSwap {
     }
 }
 
-pub(super) const fn is_about_clocks(why: &Refusal) -> bool {
+const fn is_about_clocks(why: &Refusal) -> bool {
     matches!(why, Refusal::ClockAhead | Refusal::TooFarAhead)
 }
 
@@ -398,8 +398,8 @@ pub(super) fn reserve_versions(
     count: usize,
     cx: &mut Context<'_>,
 ) -> Result<Option<(Version, Version)>, ClockError> {
-    let Some(first) = cx.issue_version() else { return Ok(None) };
+    let Some(first) = cx.issue_version().map(Version::to_atomic) else { return Ok(None) };
     let Some(between) = (count as u64).checked_sub(2) else { return Ok(Some((first, first))) };
     cx.observe_version(Timestamp::from_bits(first.timestamp.bits().saturating_add(between)))?;
-    Ok(cx.issue_version().map(|last| (first, last)))
+    Ok(cx.issue_version().map(|last| (first, last.to_atomic())))
 }

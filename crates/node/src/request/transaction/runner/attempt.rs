@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_quorum::{
     Outcome, Quorum,
-    internal::{Attempt, AttemptAction, AttemptEvent, Observation},
+    internal::{Attempt, AttemptAction, AttemptEvent, LastWrite, Observation},
 };
 use quorate_record::{
     Key, Record, Timestamp, Version,
@@ -238,6 +238,7 @@ impl Runner {
         let observation = Observation {
             lock: found.as_ref().and_then(Record::lock).map(|it| it.version),
             state: KeyState { version, epoch: cx.epoch.number },
+            last_write: last_write(found.as_ref()),
             is_from_round: found
                 .as_ref()
                 .is_some_and(|it| it.is_locked() || it.results().is_some()),
@@ -385,6 +386,14 @@ impl Running {
         self.machine.retain(|key| self.keys.contains_key(key));
         Arc::make_mut(&mut self.values).retain(|key, _| self.keys.contains_key(key));
         self.read_bytes = self.values.values().map(value_bytes).sum();
+    }
+}
+
+fn last_write(found: Option<&Record>) -> LastWrite {
+    match found {
+        Some(record) if record.is_locked() || record.name().is_atomic() => LastWrite::Atomic,
+        Some(record) if !record.name().is_buried() => LastWrite::Ordinary,
+        _ => LastWrite::Unknown,
     }
 }
 

@@ -1,0 +1,104 @@
+//! Decides what an attempt does about changes of the keys that it only reads (decision 59).
+//!
+//! A lock stops atomic writes, but not ordinary ones. It also stores the value again, which undoes an ordinary write that has not
+//! reached a majority yet. So an attempt locks only keys that get atomic writes, and quiet keys come last.
+
+/// After this many passes with changes, an attempt locks the contended keys, or accepts the changes if they are ordinary writes.
+const OPTIMISTIC_PASSES: u32 = 2;
+/// After this many passes with changes, an attempt locks quiet keys too.
+const SPARING_PASSES: u32 = 4;
+
+/// The kind of write that has stored a key's record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LastWrite {
+    /// The key has no record.
+    #[default]
+    Unknown,
+    /// An ordinary write, or any write of a release before 0.1.3.
+    Ordinary,
+    /// An atomic write, an update or a transaction.
+    Atomic,
+}
+
+/// What the reads of an attempt have shown about a key.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct KeyHistory {
+    last_write: LastWrite,
+    /// Whether a read has found a change or another lock, or a recent write of a transaction.
+    is_contended: bool,
+}
+
+/// The changes that the passes of an attempt have found in keys without a lock.
+#[derive(Debug, Default)]
+pub(super) struct Contention {
+    /// The number of passes that have found a change which a lock could have prevented.
+    pub(super) passes: u32,
+    passes_with_ordinary_writes: u32,
+    /// Whether the attempt locks the quiet keys whose last write was atomic.
+    locks_quiet_keys: bool,
+    pass: Changes,
+}
+
+/// The changes that one pass has found.
+#[derive(Debug, Default)]
+struct Changes {
+    /// The number of keys that were already known to be contended.
+    repeated: usize,
+    /// The number of other keys.
+    new: usize,
+    /// Whether one of those keys had no record before.
+    has_new_key: bool,
+    /// Whether one of those keys had the record of an ordinary write before.
+    has_converted_key: bool,
+    has_ordinary_write: bool,
+}
+
+impl KeyHistory {
+    pub(super) const fn note(&mut self, last_write: LastWrite, is_contended: bool) {
+        self.last_write = last_write;
+        self.is_contended |= is_contended;
+    }
+}
+
+impl Contention {
+    pub(super) fn begin_pass(&mut self) {
+        self.pass = Changes::default();
+    }
+
+    /// Notes that a key has changed, and returns whether the pass counts nevertheless. Transactions are not ordered with ordinary
+    /// writes, and no lock would stop those.
+    pub(super) fn accepts_change(&mut self, before: KeyHistory, by: LastWrite) -> bool {
+        let pass = &mut self.pass;
+        if by == LastWrite::Ordinary {
+            pass.has_ordinary_write = true;
+            return self.passes_with_ordinary_writes >= OPTIMISTIC_PASSES;
+        }
+        *if before.is_contended { &mut pass.repeated } else { &mut pass.new } += 1;
+        pass.has_new_key |= before.last_write == LastWrite::Unknown;
+        pass.has_converted_key |= before.last_write == LastWrite::Ordinary;
+        false
+    }
+
+    pub(super) fn end_pass(&mut self) {
+        let Changes { repeated, new, has_ordinary_write, .. } = self.pass;
+        self.passes += u32::from(repeated + new > 0);
+        self.passes_with_ordinary_writes += u32::from(has_ordinary_write);
+        let is_scattered = self.passes == OPTIMISTIC_PASSES && new > repeated;
+        self.locks_quiet_keys |= is_scattered || self.passes >= SPARING_PASSES;
+    }
+
+    /// Whether to lock a key before the next pass. One without an atomic write is locked only if keys like it keep getting their
+    /// first, as while a cache fills, or after an upgrade.
+    pub(super) const fn calls_for_lock(&self, key: KeyHistory) -> bool {
+        let is_persistent = self.passes >= SPARING_PASSES;
+        match key.last_write {
+            LastWrite::Atomic => {
+                self.locks_quiet_keys || (key.is_contended && self.passes >= OPTIMISTIC_PASSES)
+            }
+            LastWrite::Unknown => is_persistent && self.pass.has_new_key,
+            LastWrite::Ordinary => {
+                is_persistent && self.pass.has_converted_key && !key.is_contended
+            }
+        }
+    }
+}
