@@ -141,12 +141,22 @@ pub(crate) fn connect(
     r: Option<Replicas>,
     w: Option<Replicas>,
 ) -> Result<Nodes> {
-    let mut quorums = consistency.unwrap_or_default();
-    (quorums.r, quorums.w) = (r, w);
-    check_local(consistency, r.or(w).is_some(), "--r or --w")?;
+    let quorums = requested_quorums(consistency, r, w)?;
     let mut nodes = Nodes::for_clients(args)?;
     nodes.client = nodes.client.with_quorums(quorums);
     Ok(nodes)
+}
+
+/// Combines `--consistency`, `--r` and `--w`.
+pub(crate) fn requested_quorums(
+    consistency: Option<Quorums>,
+    r: Option<Replicas>,
+    w: Option<Replicas>,
+) -> Result<Quorums> {
+    let mut quorums = consistency.unwrap_or_default();
+    (quorums.r, quorums.w) = (r, w);
+    check_local(consistency, r.or(w).is_some(), "--r or --w")?;
+    Ok(quorums)
 }
 
 /// Returns the result of a write, or an error if its condition failed.

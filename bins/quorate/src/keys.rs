@@ -15,7 +15,7 @@ use quorate_transfer::LEDGER_PREFIX;
 
 use crate::{
     args::{DeleteArgs, ListArgs},
-    data::connect,
+    data::requested_quorums,
     database::Database,
     escape,
     nodes::{Nodes, block_on},
@@ -128,8 +128,12 @@ impl Format {
 
 /// Runs `quorate delete --prefix`: counts the matching keys, asks for confirmation, and deletes them.
 pub(crate) fn delete(prefix: &OsStr, args: &DeleteArgs) -> Result<ExitCode> {
-    let nodes = connect(&args.client, args.consistency, args.r, args.w)?;
+    let quorums = requested_quorums(args.consistency, args.r, args.w)?;
+    let nodes = Nodes::for_clients(&args.client)?;
     block_on(async {
+        // The first address selects the zone of local quorums, so it must stay first.
+        let mut nodes = if quorums.local { nodes } else { nodes.of_one_cluster(None).await? };
+        nodes.client = nodes.client.with_quorums(quorums);
         let mut listed = nodes.client.list(prefix.as_bytes());
         let mut keys = Vec::new();
         while let Some(key) = listed.next().await {
