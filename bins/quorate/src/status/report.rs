@@ -116,6 +116,15 @@ impl<'a> Report<'a> {
         self.best.summary.change_text()
     }
 
+    /// The cluster's level and the one that `upgrade finish` would enable, once all members are ready and run the same release.
+    pub(super) fn unfinished_upgrade(&self) -> Option<(u32, u32)> {
+        let level = self.members.iter().map(|it| it.page.status.level).max()?;
+        let newest = self.best.newest_level;
+        let is_upgraded =
+            |it: &Member<'_>| it.state == State::Ready && it.page.status.newest_level == newest;
+        (level < newest && self.members.iter().all(is_upgraded)).then_some((level, newest))
+    }
+
     /// The warnings of the healthiest node, and those of each member about itself, most severe first.
     pub(super) fn warnings(&self) -> Vec<&'a Warning> {
         let own = self.members.iter().flat_map(|member| {

@@ -193,6 +193,12 @@ fn notes(report: &Report<'_>) -> Vec<String> {
         notes.push(OPEN_TO_CLIENTS.to_owned());
     }
     notes.extend(auth_differences(report));
+    notes.extend(report.unfinished_upgrade().map(|(level, newest)| {
+        format!(
+            "the upgrade is not finished: the cluster has level {level}, and all nodes support level {newest}; \
+             run `quorate upgrade finish` once you no longer need to roll back"
+        )
+    }));
     if let Some(MemberChange { joining, leaving, lost }) = &report.best.change {
         for (ids, what) in [(joining, "joining"), (leaving, "leaving"), (lost, "declared lost")] {
             notes.extend(ids.iter().map(|id| format!("{id} is {what}")));

@@ -169,3 +169,19 @@ fn the_second_line_names_each_release_once() {
         assert!(text(&status).contains(expected), "{}", text(&status));
     }
 }
+
+#[test]
+fn an_unfinished_upgrade_is_noted_once_all_nodes_are_upgraded_and_is_no_failure() {
+    let is_noted = |level: u32, newest_levels: [u32; 3]| {
+        let mut status = healthy();
+        for (id, newest) in ["n1", "n2", "n3"].into_iter().zip(newest_levels) {
+            status["nodes"][id]["level"] = level.into();
+            status["nodes"][id]["newest_level"] = newest.into();
+        }
+        assert!(Report::new(&entries(&status)).failures().is_empty());
+        text(&status).contains("quorate upgrade finish")
+    };
+    assert!(is_noted(5, [6, 6, 6]));
+    assert!(!is_noted(5, [6, 6, 5]));
+    assert!(!is_noted(6, [6, 6, 6]));
+}
