@@ -1,4 +1,5 @@
-//! Warns if several replicas of a key are on one host, so that its failure leaves the key without a majority.
+//! Warns if several replicas of a key are on one host, so that its failure leaves the key without a majority, or if all copies of a sloppy
+//! write can be.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +13,17 @@ use crate::admin::pages::View;
 impl View<'_> {
     pub(super) fn shared_host(&self) -> Option<String> {
         let addr_of = |node| self.addr_of(node)?.parse().ok();
-        describe(self.node.ring(), addr_of).filter(|_| !self.node.is_changing_layout())
+        let sloppy_w = self.config.sloppy.then_some(self.sizes().w);
+        describe(self.node.ring(), sloppy_w, addr_of).filter(|_| !self.node.is_changing_layout())
     }
 }
 
-fn describe(ring: &Ring<NodeId>, addr_of: impl Fn(NodeId) -> Option<Address>) -> Option<String> {
+/// `sloppy_w` is W if writes are sloppy by default.
+fn describe(
+    ring: &Ring<NodeId>,
+    sloppy_w: Option<usize>,
+    addr_of: impl Fn(NodeId) -> Option<Address>,
+) -> Option<String> {
     let addrs: Vec<Address> =
         ring.nodes().iter().map(|it| addr_of(it.id)).collect::<Option<_>>()?;
     let hosts: Vec<String> = addrs.iter().map(host).collect();
@@ -26,6 +33,13 @@ fn describe(ring: &Ring<NodeId>, addr_of: impl Fn(NodeId) -> Option<Address>) ->
         return None;
     }
     let essential: Vec<&str> = essential_hosts(ring, &hosts).into_iter().collect();
+    if essential.is_empty() {
+        let (w, has_fallbacks) = (sloppy_w?, hosts.len() > ring.owners());
+        let has_w_nodes = |host: &String| hosts.iter().filter(|it| *it == host).count() >= w;
+        return (w > 1 && has_fallbacks && hosts.iter().any(has_w_nodes)).then(|| {
+            "All copies of a sloppy write can be on one host, and are lost with it. Set \"sloppy\": false on all nodes.".to_owned()
+        });
+    }
     let remedy = match count {
         ..3 => "Add nodes on further hosts, until there are three, with each host as a zone.",
         _ if ring.owners() < 3 => "Run `quorate layout change --n 3`, with each host as a zone.",
@@ -36,12 +50,10 @@ fn describe(ring: &Ring<NodeId>, addr_of: impl Fn(NodeId) -> Option<Address>) ->
             "Give all nodes of a host the same zone, and use at least three zones, with `quorate layout change --zone ID=ZONE`."
         }
     };
-    (!essential.is_empty()).then(|| {
-        format!(
-            "Some keys have several replicas on one host, and lose their majority if {} fails. {remedy}",
-            essential.join(" or ")
-        )
-    })
+    Some(format!(
+        "Some keys have several replicas on one host, and lose their majority if {} fails. {remedy}",
+        essential.join(" or ")
+    ))
 }
 
 fn host(addr: &Address) -> String {
@@ -70,6 +82,10 @@ mod tests {
 
     /// The warning for nodes that are written as `host` or `host=zone`.
     fn warning(nodes: &str, owners: usize) -> String {
+        warning_with(nodes, owners, None)
+    }
+
+    fn warning_with(nodes: &str, owners: usize, sloppy_w: Option<usize>) -> String {
         let (mut addrs, mut places) = (BTreeMap::new(), Vec::new());
         for (number, word) in (1..).zip(nodes.split(' ')) {
             let node = RingNode::new(NodeId::new(&format!("n{number}")).unwrap());
@@ -78,7 +94,7 @@ mod tests {
             places.push(if zone.is_empty() { node } else { node.with_zone(zone) });
         }
         let ring = Ring::new(places, 64, owners).unwrap();
-        describe(&ring, |id| addrs.get(&id).cloned()).unwrap_or_default()
+        describe(&ring, sloppy_w, |id| addrs.get(&id).cloned()).unwrap_or_default()
     }
 
     #[test]
@@ -88,6 +104,15 @@ mod tests {
         assert!(warning("a a b c", 3).contains("if a fails. Give all nodes of a host"));
         assert!(warning("a=x a=y b=y c=z", 3).contains("if a fails."));
         assert!(warning("a=x a=x b=x c=y c=y", 3).contains("if a or c fails."));
+    }
+
+    #[test]
+    fn sloppy_writes_are_unsafe_if_a_host_has_w_nodes() {
+        let paired = "a=a a=a b=b b=b c=c c=c";
+        assert!(warning_with(paired, 3, Some(2)).contains("sloppy write"));
+        assert_eq!(warning_with(paired, 3, Some(3)), "");
+        assert_eq!(warning_with("a b c d", 3, Some(2)), "");
+        assert_eq!(warning_with("127.0.0.1 127.0.0.1 127.0.0.1 127.0.0.1", 3, Some(2)), "");
     }
 
     #[test]
