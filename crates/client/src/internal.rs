@@ -45,6 +45,9 @@ pub async fn report_backup(client: &Client, addr: &str) -> Result<(), ClientErro
         .map(drop)
 }
 
+/// The second that a follower reports while it is failing before its first base. Any real one is later, and takes precedence.
+pub const NO_BASE_S: u64 = 1;
+
 /// Reports to the node at `addr` the second up to which the archive is complete, or `None` if its follower has been retired.
 pub async fn report_archive(
     client: &Client,

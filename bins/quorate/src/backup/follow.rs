@@ -3,6 +3,7 @@
 use std::{process::ExitCode, time::Duration};
 
 use anyhow::Result;
+use quorate_client::internal::NO_BASE_S;
 use quorate_transfer::internal::{FollowEvent, follow};
 use tokio::{sync::watch, time::Instant};
 
@@ -17,6 +18,8 @@ use crate::{
 
 /// A stall is logged again after this long.
 const WARN_EVERY: Duration = Duration::from_secs(60);
+/// After this long, a follower without a first base reports its failures to the cluster.
+const FIRST_BASE_PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
     if args.name.as_os_str() == "-" {
@@ -28,10 +31,10 @@ pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
         let stop = async { drop(interrupted().await) };
         tracing::info!("archiving the cluster's changes in {}", args.name.display());
         let (complete_s, to_report) = watch::channel(0);
-        let notify = |event| {
-            if let FollowEvent::Restorable(second) = event
-                && second != *complete_s.borrow()
-            {
+        let started = Instant::now();
+        let notify = |event: FollowEvent| {
+            let reported_s = *complete_s.borrow();
+            if let Some(second) = second_to_report(&event, reported_s, started.elapsed()) {
                 complete_s.send_replace(second);
             }
             log.note(event);
@@ -45,6 +48,17 @@ pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
         tracing::info!("stopped; the archive is complete up to {}", times::show(second));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The second that the cluster should learn after `event`. `reported_s` is 0 before the first report.
+fn second_to_report(event: &FollowEvent, reported_s: u64, uptime: Duration) -> Option<u64> {
+    match event {
+        FollowEvent::Restorable(second) => (*second != reported_s).then_some(*second),
+        FollowEvent::Stalled(_) | FollowEvent::Warning(_) => {
+            (reported_s <= NO_BASE_S && uptime >= FIRST_BASE_PATIENCE).then_some(NO_BASE_S)
+        }
+        FollowEvent::BaseBegun | FollowEvent::BaseExported(_) => None,
+    }
 }
 
 #[derive(Default)]
@@ -85,5 +99,20 @@ impl Log {
                 self.is_advancing = false;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_without_a_first_base_reports_lasting_failures() {
+        let stalled = FollowEvent::Stalled("the disk is full".into());
+        assert_eq!(second_to_report(&stalled, 0, Duration::ZERO), None);
+        assert_eq!(second_to_report(&stalled, 0, FIRST_BASE_PATIENCE), Some(NO_BASE_S));
+        assert_eq!(second_to_report(&stalled, 7, FIRST_BASE_PATIENCE), None);
+        assert_eq!(second_to_report(&FollowEvent::BaseBegun, 0, FIRST_BASE_PATIENCE), None);
+        assert_eq!(second_to_report(&FollowEvent::Restorable(7), 0, Duration::ZERO), Some(7));
     }
 }

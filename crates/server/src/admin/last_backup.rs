@@ -6,6 +6,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use quorate_client::internal::NO_BASE_S;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// A time that is further in the future comes from a wrong clock.
@@ -21,7 +22,7 @@ pub(super) const fn is_in_future(unix_s: u64, now_ms: u64) -> bool {
 pub(crate) struct ArchiveReport {
     /// Orders the reports. It rises with each one, even if the clock is set back.
     noted_ms: u64,
-    /// The second up to which the archive is complete; `None` without a follower.
+    /// The second up to which the archive is complete; [`NO_BASE_S`] if its first base is failing, and `None` without a follower.
     complete_s: Option<u64>,
 }
 
@@ -72,7 +73,7 @@ impl LastBackup {
     /// Takes a follower's report, or `None` if the follower has been retired.
     pub(super) fn note_archive(&self, complete_s: Option<u64>, now_ms: u64) {
         self.archive.update(|known| known.followed_by(complete_s, now_ms));
-        self.raise(complete_s.unwrap_or(0), now_ms);
+        self.raise(complete_s.filter(|it| *it != NO_BASE_S).unwrap_or(0), now_ms);
     }
 
     /// Takes the report of a peer, if it is the newer one.
@@ -144,6 +145,18 @@ mod tests {
             reports.map(|it| it.complete_s),
             [Some(NOW_S - 5), Some(NOW_S - 5), None, Some(NOW_S - 900)]
         );
+    }
+
+    #[tokio::test]
+    async fn a_failing_first_base_is_no_backup_and_does_not_replace_an_archive() {
+        let directory = tempfile::tempdir().unwrap();
+        let last = LastBackup::load(directory.path());
+        last.note_archive(Some(NO_BASE_S), NOW_MS);
+        assert_eq!((last.unix_s(NOW_MS), last.archive_complete_s()), (0, Some(NO_BASE_S)));
+
+        last.note_archive(Some(NOW_S), NOW_MS);
+        last.note_archive(Some(NO_BASE_S), NOW_MS);
+        assert_eq!(last.archive_complete_s(), Some(NOW_S));
     }
 
     #[tokio::test]

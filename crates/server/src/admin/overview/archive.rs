@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::internal::ArchiveView;
+use quorate_client::internal::{ArchiveView, NO_BASE_S};
 
 use crate::admin::{last_backup::is_in_future, pages::View};
 
@@ -10,13 +10,17 @@ use crate::admin::{last_backup::is_in_future, pages::View};
 const MAX_LAG: Duration = Duration::from_secs(60);
 
 impl View<'_> {
-    /// `None` without a follower.
+    /// `None` without a follower, or before its first base.
     pub(super) fn archive(&self) -> Option<ArchiveView> {
-        let complete_s = self.environment.last_backup.archive_complete_s()?;
+        let complete_s =
+            self.environment.last_backup.archive_complete_s().filter(|it| *it != NO_BASE_S)?;
         Some(judge(complete_s, self.node.unix_ms(self.now), self.config.write_grace()))
     }
 
     pub(super) fn stalled_archive(&self) -> Option<String> {
+        if self.environment.last_backup.archive_complete_s() == Some(NO_BASE_S) {
+            return Some("The follower has not completed its first base, so nothing can be restored. See the log of `quorate backup --follow`. If it was retired on purpose, run `quorate backup --unfollow`.".to_owned());
+        }
         self.archive()?.is_stalled.then(|| {
             "The archive has stalled, so recent changes cannot be restored. Start `quorate backup --follow`, or see its log. If it was retired on purpose, run `quorate backup --unfollow`.".to_owned()
         })
