@@ -138,4 +138,14 @@ mod tests {
         let has = |number| scripts.get(&Script::digest(&body(number))).is_some();
         assert_eq!([0, 1, 2, 3].map(has), [true, false, true, true]);
     }
+
+    #[test]
+    fn a_script_that_can_never_fit_displaces_no_other() {
+        let mut scripts = SharedScripts::default();
+        let bodies = [1, MAX_BYTES - OVERHEAD_BYTES + 1].map(|len| Bytes::from(vec![b' '; len]));
+        for body in &bodies {
+            scripts.apply(ScriptChange::Add(body.clone()));
+        }
+        assert_eq!(bodies.map(|body| scripts.get(&Script::digest(&body)).is_some()), [true, false]);
+    }
 }

@@ -106,3 +106,15 @@ fn the_results_are_those_of_the_attempt_that_took_effect() {
     assert_eq!(round.take_results(Some(version(5))), first.results);
     assert_eq!(round.take_results(None), last.results);
 }
+
+#[test]
+fn a_new_attempt_frees_the_record_of_the_previous_one_and_keeps_its_results() {
+    let mut round = Round::new(vec![0], 10, None);
+    let first = evaluated(&[add(None)], None, 5);
+    round.begin_attempt(1);
+    round.add(first.clone());
+    assert!(round.record().is_some());
+    round.begin_attempt(2);
+    assert_eq!(round.record(), None);
+    assert_eq!(round.take_results(Some(version(5))), first.results);
+}
