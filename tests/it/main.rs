@@ -34,6 +34,7 @@ mod join_auth;
 mod keys_and_values;
 mod layout;
 mod limits;
+mod listed_addrs;
 mod listeners;
 mod lists;
 mod locks;
