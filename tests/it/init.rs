@@ -1,6 +1,6 @@
 //! `quorate init`. `scripts/check/guide.py` installs and operates the result.
 
-use std::{fs, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
 use quorate_tests::{Cluster, Finished, PATIENCE, eventually, run_in};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
@@ -269,4 +269,32 @@ fn a_host_gets_further_nodes_but_never_the_id_of_a_removed_one() {
     files.init("update");
     assert!(files.read("n1/n1.env").ends_with("debug\n"));
     assert!(files.init("add db1 --nodes-per-host 2").stdout.contains("--add n1-3 "));
+}
+
+#[test]
+fn install_reloads_the_other_nodes_and_the_follower_if_one_node_is_broken() {
+    const MOCKS: &str = r#"
+        id() { echo 0; }
+        install() { :; }
+        systemctl() { echo "$*"; [ "$*" != "reload-or-restart quorate@n1-1" ]; }
+    "#;
+    let files = Files::new("db1 --nodes-per-host 2");
+    // With relative paths, the script does not see an installation on this machine.
+    let script = MOCKS.to_owned() + &files.read("n1/install").replace(" /", " ./");
+    let mut command = Command::new("sh");
+    command.args(["-c", &script, "./install"]).current_dir(files.0.path().join("cluster/n1"));
+    let Finished { code, stdout, stderr } = command.output().unwrap().into();
+    assert!(code == Some(1) && stderr.contains("cannot start or reload quorate@n1-1;"), "{stderr}");
+    for call in ["reload-or-restart quorate@n1-2", "try-restart quorate-archive"] {
+        assert!(stdout.contains(call), "{stdout}");
+    }
+}
+
+#[test]
+fn the_units_wait_for_the_disk_of_a_node_and_sort_backups_on_disk() {
+    let files = Files::new("db1");
+    assert!(
+        files.read("n1/quorate@.service").contains("\nRequiresMountsFor=/var/lib/quorate/%i\n")
+    );
+    assert!(files.read("n1/quorate-backup.service").contains("\nEnvironment=TMPDIR=/var/tmp\n"));
 }

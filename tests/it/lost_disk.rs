@@ -26,3 +26,18 @@ fn p1_a_node_that_lost_its_data_does_not_report_a_key_as_absent() {
         ["n1", "n2", "n3"].iter().all(|id| cluster.node(id).get("cat").body == b"meow")
     });
 }
+
+#[test]
+fn a_node_that_lost_its_data_starts_although_the_member_in_its_join_option_is_down() {
+    let mut cluster = Cluster::of(3).start();
+    cluster.kill("n1");
+    cluster.kill("n3");
+    fs::remove_dir_all(cluster.node("n3").data_dir()).expect("the data can be removed");
+    let join = format!("--join={}", cluster.node("n1").admin_addr());
+    cluster.give_options("n3", &[join]);
+    cluster.spawn("n3");
+    eventually("n3 answers requests", PATIENCE, || {
+        assert!(cluster.ended("n3").is_none(), "{}", cluster.node("n3").log());
+        cluster.node("n3").answers()
+    });
+}

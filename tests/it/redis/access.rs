@@ -2,7 +2,11 @@
 
 use std::{fs, net::TcpStream, sync::Arc};
 
-use quorate_tests::{PATIENCE, eventually, resp::Connection, signal};
+use quorate_tests::{
+    PATIENCE, eventually,
+    resp::{Connection, words},
+    signal,
+};
 use rustix::process::Signal;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::json;
@@ -68,6 +72,11 @@ fn tokens_limit_what_a_client_may_do_over_tls() {
     ] {
         redis.expect(lines, expected);
     }
+
+    // A command keeps its rights if an AUTH follows it in the pipeline.
+    let lines = ["AUTH all", "SET a 1", "PUBLISH channel m", "AUTH reader"];
+    assert_eq!(redis.pipeline(&lines.map(words))[2].to_string(), ":0");
+    redis.expect("AUTH revoked", "+OK");
 
     // A reply that is larger than the buffer of TLS must be flushed completely.
     let large = "v".repeat(1 << 20);

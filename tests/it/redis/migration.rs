@@ -61,6 +61,19 @@ fn a_key_that_does_not_fit_is_named_and_the_others_are_copied() {
 }
 
 #[test]
+fn deleting_all_keys_keeps_the_start_times_of_imports_into_other_databases() {
+    let [source, cluster] = [1, 1].map(|nodes| cluster_of(nodes).start());
+    source.node("n1").redis().expect("SET a 1; SELECT 3; SET b 1", "+OK");
+    let copied = copy(&["import"], &cluster, &source);
+    assert_eq!(copied.code, Some(0), "{}", copied.stderr);
+    let status =
+        |db: u8| cluster.node("n1").get(format!("quorate-import/redis/started/{db}")).status;
+    assert_eq!([0, 3, 10].map(status), [200; 3]);
+    crate::import::quorate(&cluster, &["delete", "--prefix", "", "--yes"]);
+    assert_eq!([0, 3, 10].map(status), [404, 200, 200]);
+}
+
+#[test]
 fn the_clusters_own_address_is_rejected() {
     let cluster = cluster_of(1).start();
     for command in [&["import"][..], &["import", "--verify"], &["export"]] {
