@@ -43,6 +43,7 @@ enum Phase {
 struct KeyState<L, S> {
     /// A key that is no longer needed keeps its lock. An unlock could arrive after the key has been locked again.
     is_needed: bool,
+    is_written: bool,
     wants_lock: bool,
     lock: Option<L>,
     /// A lock of this key for which an older attempt waits.
@@ -112,6 +113,7 @@ impl<L, S> Default for KeyState<L, S> {
     fn default() -> Self {
         Self {
             is_needed: false,
+            is_written: false,
             wants_lock: false,
             lock: None,
             demanded: None,
@@ -124,11 +126,25 @@ impl<L, S> Default for KeyState<L, S> {
 }
 
 impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
-    /// Starts with the declared keys, and whether to lock each. Without `may_lock`, the attempt only reads.
+    /// Starts with the declared keys, and whether each will be written. Without `may_lock`, the attempt only reads.
     ///
     /// # Panics
-    /// If it may not lock, and a key asks for a lock.
+    /// If it may not lock, and a key will be written.
     pub fn start(keys: impl IntoIterator<Item = (K, bool)>, may_lock: bool) -> Self {
+        Self::resume(keys, may_lock, |_| false, 0)
+    }
+
+    /// Like [`start`](Self::start), after an attempt that had these [keys to lock](Self::keys_to_lock), and this many
+    /// [passes with changes](Self::passes_with_changes).
+    ///
+    /// # Panics
+    /// If it may not lock, and a key needs a lock.
+    pub fn resume(
+        keys: impl IntoIterator<Item = (K, bool)>,
+        may_lock: bool,
+        is_to_lock: impl Fn(&K) -> bool,
+        passes: u32,
+    ) -> Self {
         let mut attempt = Self {
             keys: BTreeMap::new(),
             phase: Phase::Locking,
@@ -138,19 +154,14 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
             contention: Contention::default(),
             actions: VecDeque::new(),
         };
-        for (key, wants_lock) in keys {
-            assert!(may_lock || !wants_lock, "an attempt without a journal cannot lock");
-            attempt.add(key, wants_lock);
+        attempt.contention.passes = passes;
+        keys.into_iter().for_each(|(key, is_written)| attempt.add(key, is_written));
+        for (key, state) in &mut attempt.keys {
+            state.wants_lock |= is_to_lock(key);
+            assert!(may_lock || !state.wants_lock, "an attempt without a journal cannot lock");
         }
         attempt.begin_locking();
         attempt
-    }
-
-    /// Continues after an attempt that has found this many [passes with changes](Self::passes_with_changes).
-    #[must_use]
-    pub const fn after_changes(mut self, passes: u32) -> Self {
-        self.contention.passes = passes;
-        self
     }
 
     /// Handles an event of one key.
@@ -175,11 +186,15 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         self.advance();
     }
 
-    /// Stops waiting for the keys that the remaining transactions do not use.
-    pub fn retain(&mut self, is_needed: impl Fn(&K) -> bool) {
-        for (_, state) in self.keys.iter_mut().filter(|(key, it)| it.is_needed && !is_needed(key)) {
-            (state.is_needed, state.wants_lock) = (false, false);
-            self.open -= usize::from(state.has_open_step);
+    /// Stops waiting for the keys that the remaining transactions do not use. For the others, `writes` tells whether they write them.
+    pub fn retain(&mut self, writes: impl Fn(&K) -> Option<bool>) {
+        for (key, state) in self.keys.iter_mut().filter(|(_, it)| it.is_needed) {
+            let usage = writes(key);
+            state.is_written &= usage == Some(true);
+            if usage.is_none() {
+                (state.is_needed, state.wants_lock) = (false, false);
+                self.open -= usize::from(state.has_open_step);
+            }
         }
         self.advance();
     }
@@ -252,11 +267,12 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         self.keys.get(key).is_some_and(|it| it.erased_locks >= MAX_ERASED_LOCKS)
     }
 
-    fn add(&mut self, key: K, wants_lock: bool) {
+    fn add(&mut self, key: K, is_written: bool) {
         let state = self.keys.entry(key).or_default();
         self.open += usize::from(state.has_open_step && !state.is_needed);
         state.is_needed = true;
-        state.wants_lock |= wants_lock;
+        state.is_written |= is_written;
+        state.wants_lock |= is_written;
     }
 
     fn begin_locking(&mut self) {
@@ -319,13 +335,15 @@ impl<L: Copy + Eq, S: Eq> KeyState<L, S> {
         planted!(PassAcceptsAnyLock, is_confirmed |= self.lock.and(found.lock).is_some());
         planted!(PassIgnoresChange, is_confirmed |= self.lock.or(found.lock).is_none());
         planted!(PassIgnoresLock, is_confirmed |= self.lock.is_none() && is_unchanged);
+        self.erased_locks += u32::from(self.lock.is_some() && !found.is_from_round);
+        self.lock = self.lock.filter(|_| is_confirmed);
+        // Another lock would be erased too.
+        self.wants_lock &= self.is_written || found.last_write != LastWrite::Ordinary;
         let has_changed = self.state.is_some() && !is_confirmed;
         if has_changed && self.is_needed && !self.wants_lock {
             is_confirmed = contention.accepts_change(self.history, found.last_write);
         }
         self.history.note(found.last_write, found.is_busy || has_changed);
-        self.erased_locks += u32::from(self.lock.is_some() && !found.is_from_round);
-        self.lock = self.lock.filter(|_| is_confirmed);
         self.state = Some(found.state);
         is_confirmed
     }

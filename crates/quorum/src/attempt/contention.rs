@@ -18,6 +18,8 @@ pub enum LastWrite {
     Ordinary,
     /// An atomic write, an update or a transaction.
     Atomic,
+    /// A lock. Its holder may write the key, or may already have.
+    Lock,
 }
 
 /// What the reads of an attempt have shown about a key.
@@ -34,6 +36,8 @@ pub(super) struct Contention {
     /// The number of passes that have found a change which a lock could have prevented.
     pub(super) passes: u32,
     passes_with_ordinary_writes: u32,
+    passes_with_new_keys: u32,
+    passes_with_converted_keys: u32,
     /// Whether the attempt locks the quiet keys whose last write was atomic.
     locks_quiet_keys: bool,
     pass: Changes,
@@ -74,15 +78,20 @@ impl Contention {
             return self.passes_with_ordinary_writes >= OPTIMISTIC_PASSES;
         }
         *if before.is_contended { &mut pass.repeated } else { &mut pass.new } += 1;
-        pass.has_new_key |= before.last_write == LastWrite::Unknown;
-        pass.has_converted_key |= before.last_write == LastWrite::Ordinary;
+        if by != LastWrite::Lock {
+            pass.has_new_key |= before.last_write == LastWrite::Unknown;
+            pass.has_converted_key |= before.last_write == LastWrite::Ordinary;
+        }
         false
     }
 
     pub(super) fn end_pass(&mut self) {
-        let Changes { repeated, new, has_ordinary_write, .. } = self.pass;
+        let Changes { repeated, new, has_new_key, has_converted_key, has_ordinary_write } =
+            self.pass;
         self.passes += u32::from(repeated + new > 0);
         self.passes_with_ordinary_writes += u32::from(has_ordinary_write);
+        self.passes_with_new_keys += u32::from(has_new_key);
+        self.passes_with_converted_keys += u32::from(has_converted_key);
         let is_scattered = self.passes == OPTIMISTIC_PASSES && new > repeated;
         self.locks_quiet_keys |= is_scattered || self.passes >= SPARING_PASSES;
     }
@@ -90,14 +99,13 @@ impl Contention {
     /// Whether to lock a key before the next pass. One without an atomic write is locked only if keys like it keep getting their
     /// first, as while a cache fills, or after an upgrade.
     pub(super) const fn calls_for_lock(&self, key: KeyHistory) -> bool {
-        let is_persistent = self.passes >= SPARING_PASSES;
         match key.last_write {
-            LastWrite::Atomic => {
+            LastWrite::Atomic | LastWrite::Lock => {
                 self.locks_quiet_keys || (key.is_contended && self.passes >= OPTIMISTIC_PASSES)
             }
-            LastWrite::Unknown => is_persistent && self.pass.has_new_key,
+            LastWrite::Unknown => self.passes_with_new_keys >= SPARING_PASSES,
             LastWrite::Ordinary => {
-                is_persistent && self.pass.has_converted_key && !key.is_contended
+                self.passes_with_converted_keys >= SPARING_PASSES && !key.is_contended
             }
         }
     }

@@ -72,10 +72,9 @@ fn a_quiet_key_is_locked_last_unless_the_changes_are_scattered() {
 
 #[test]
 fn a_key_without_an_atomic_write_is_locked_only_if_keys_like_it_keep_getting_one() {
-    assert_eq!(locked_after_changes_of("aabu")[3], "abcqruv");
-    assert_eq!(locked_after_changes_of("aabo")[3], "abcopqr");
-    assert_eq!(locked_after_changes_of("uabc")[3], "abcqru");
-    assert_eq!(locked_after_changes_of("Paabo")[4], "abcoqr");
+    assert_eq!(locked_after_changes_of("uvwo")[3], "abcoqruvw");
+    assert_eq!(locked_after_changes_of("uvwx")[3], "abcqruvwxy");
+    assert_eq!(locked_after_changes_of("Pklmn")[4], "abcklmnoqr");
 }
 
 #[test]
@@ -84,15 +83,21 @@ fn ordinary_writes_cause_no_lock_and_delay_only_two_passes() {
     assert_eq!(locked_after_changes_of("PPaa"), ["", "", "", "ar"]);
 }
 
-/// The keys to lock after each pass, in which one key changes: by an ordinary write if its letter is a capital. At first, `o` and `p`
-/// have ordinary records, `u` and `v` have none, and a transaction has just written `r`.
+#[test]
+fn a_reader_stops_locking_a_key_once_an_ordinary_write_has_erased_the_lock() {
+    assert_eq!(locked_after_changes_of("aaAAA"), ["", "ar", "r", "r", "valid"]);
+}
+
+/// The keys to lock after each pass, in which one key changes: by an ordinary write if its letter is a capital. At first, `k` to `p`
+/// have ordinary records, `u` to `y` have none, and a transaction has just written `r`.
 fn locked_after_changes_of(changes: &str) -> Vec<String> {
     let first = |key| match key {
-        'o' | 'p' => LastWrite::Ordinary,
-        'u' | 'v' => LastWrite::Unknown,
+        'k'..='p' => LastWrite::Ordinary,
+        'u'..='y' => LastWrite::Unknown,
         _ => LastWrite::Atomic,
     };
-    let mut records: BTreeMap<_, _> = "abcopqruv".chars().map(|it| (it, (0, first(it)))).collect();
+    let mut records: BTreeMap<_, _> =
+        "abcklmnopqruvwxy".chars().map(|it| (it, (0, first(it)))).collect();
     let mut attempt = TestAttempt::start(records.keys().map(|it| (*it, false)), true);
     let mut locked = Vec::new();
     for changed in changes.chars() {
@@ -103,7 +108,10 @@ fn locked_after_changes_of(changes: &str) -> Vec<String> {
             if key == changed.to_ascii_lowercase() && attempt.phase == Phase::Reading {
                 *record = (record.0 + 1, by);
             }
-            let (lock, (state, last_write)) = (attempt.lock(&key), *record);
+            let (state, last_write) = *record;
+            let is_erased = key != changed && key == changed.to_ascii_lowercase();
+            let lock = attempt.lock(&key).filter(|_| !is_erased);
+            let last_write = if lock.is_some() { LastWrite::Lock } else { last_write };
             let is_busy = key == 'r';
             let found = Observation { lock, state, last_write, is_from_round: true, is_busy };
             attempt.handle(
@@ -152,7 +160,7 @@ fn a_key_that_is_not_needed_delays_nothing() {
     let mut attempt = TestAttempt::start([('a', true), ('b', true)], true);
     attempt.handle(&'a', Locked(1));
     actions(&mut attempt);
-    attempt.retain(|key| *key == 'a');
+    attempt.retain(|key| (*key == 'a').then_some(true));
     attempt.handle(&'b', Locked(2));
     assert_eq!(actions(&mut attempt), [AttemptAction::Read('a')]);
     assert_eq!(attempt.locks().collect::<Vec<_>>(), [(&'a', 1), (&'b', 2)]);

@@ -1,7 +1,7 @@
 //! Locks and reads the keys of an attempt.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -87,18 +87,17 @@ impl Runner {
             journal: JournalId { node: cx.id, number },
             attempt,
         });
-        let declared = members().flat_map(|member| {
-            member
-                .keys
-                .iter()
-                .map(|(key, it)| (key.clone(), it.writes || member.contended.contains(key)))
-        });
+        let keys = keys_of(members());
+        let declared = keys.iter().map(|(key, it)| (key.clone(), it.writes));
+        let contended: BTreeSet<&Key> = members().flat_map(|it| &it.contended).collect();
         let passes = members().map(|it| it.passes_with_changes).max().unwrap_or(0);
+        let machine =
+            Attempt::resume(declared, holder.is_some(), |key| contended.contains(key), passes);
         let running = Running {
             holder,
             write_bytes: members().map(Member::write_bytes).sum(),
-            keys: keys_of(members()),
-            machine: Attempt::start(declared, holder.is_some()).after_changes(passes),
+            keys,
+            machine,
             values: Arc::default(),
             read_keys: if holder.is_some() { 0 } else { members().map(|it| it.keys.len()).sum() },
             read_bytes: 0,
@@ -383,7 +382,7 @@ impl Running {
     /// Stops using the keys that its transactions no longer need, and adds those that they have found.
     pub(super) fn update_keys(&mut self, members: &IdMap<Member>) {
         self.keys = keys_of(self.requests.iter().map(|it| &members[it]));
-        self.machine.retain(|key| self.keys.contains_key(key));
+        self.machine.retain(|key| self.keys.get(key).map(|it| it.writes));
         Arc::make_mut(&mut self.values).retain(|key, _| self.keys.contains_key(key));
         self.read_bytes = self.values.values().map(value_bytes).sum();
     }
@@ -391,7 +390,8 @@ impl Running {
 
 fn last_write(found: Option<&Record>) -> LastWrite {
     match found {
-        Some(record) if record.is_locked() || record.name().is_atomic() => LastWrite::Atomic,
+        Some(record) if record.is_locked() => LastWrite::Lock,
+        Some(record) if record.name().is_atomic() => LastWrite::Atomic,
         Some(record) if !record.name().is_buried() => LastWrite::Ordinary,
         _ => LastWrite::Unknown,
     }
