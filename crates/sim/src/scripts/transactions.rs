@@ -110,7 +110,7 @@ pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
         cluster.world.submit(2, atomic(write_to(&busy[count * 7 % busy.len()])));
         cluster.world.run_for(Duration::from_micros(700));
         if count % 5 == 0 {
-            reads.push(cluster.world.submit(1, transaction(keys.iter().map(get))));
+            reads.push(cluster.world.submit(1, transaction(Vec::from_iter(keys.iter().map(get)))));
         }
     }
     assert!(reads.into_iter().all(|request| !found(cluster.reply_to(request))[0]));
@@ -128,7 +128,7 @@ pub(crate) fn reader_meets_a_stream_of_ordinary_writes(cluster: &mut Scripted) {
     let keys = ["busy", "absent"].map(|it| Key::new(it).expect("a short key"));
     let write = Command::Write(WriteCommand::new(keys[0].clone(), Some("1".into())));
     cluster.execute(2, write.clone());
-    let request = cluster.world.submit(1, transaction(keys.iter().map(get)));
+    let request = cluster.world.submit(1, transaction(Vec::from_iter(keys.iter().map(get))));
     for _ in 0..400 {
         cluster.world.submit(2, write.clone());
         cluster.world.run_for(Duration::from_micros(200));
