@@ -262,7 +262,7 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         self.contention.passes
     }
 
-    /// Whether ordinary writes keep erasing the lock of a key, so that the attempt may never finish.
+    /// Whether ordinary writes keep erasing the lock of a key that will be written, so that the attempt may never finish.
     pub fn is_overwritten(&self, key: &K) -> bool {
         self.keys.get(key).is_some_and(|it| it.erased_locks >= MAX_ERASED_LOCKS)
     }
@@ -335,7 +335,8 @@ impl<L: Copy + Eq, S: Eq> KeyState<L, S> {
         planted!(PassAcceptsAnyLock, is_confirmed |= self.lock.and(found.lock).is_some());
         planted!(PassIgnoresChange, is_confirmed |= self.lock.or(found.lock).is_none());
         planted!(PassIgnoresLock, is_confirmed |= self.lock.is_none() && is_unchanged);
-        self.erased_locks += u32::from(self.lock.is_some() && !found.is_from_round);
+        self.erased_locks +=
+            u32::from(self.is_written && self.lock.is_some() && !found.is_from_round);
         self.lock = self.lock.filter(|_| is_confirmed);
         // Another lock would be erased too.
         self.wants_lock &= self.is_written || found.last_write != LastWrite::Ordinary;

@@ -3,20 +3,26 @@
 //! A lock stops atomic writes, but not ordinary ones. It also stores the value again, which undoes an ordinary write that has not
 //! reached a majority yet. So an attempt locks only keys that get atomic writes, and quiet keys come last.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 /// After this many passes with changes, an attempt locks the contended keys, or accepts the changes if they are ordinary writes.
 const OPTIMISTIC_PASSES: u32 = 2;
 /// After this many passes with changes, an attempt locks quiet keys too.
 const SPARING_PASSES: u32 = 4;
 
 /// The kind of write that has stored a key's record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LastWrite {
     /// The key has no record.
     #[default]
     Unknown,
     /// An ordinary write, or any write of a release before 0.1.3.
     Ordinary,
-    /// An atomic write, an update or a transaction.
+    /// An atomic write that has left no value. A read stores one for any value that has expired.
+    AtomicDelete,
+    /// An atomic write that is not recent. It may only have created or imported the key.
+    EarlierAtomic,
+    /// A recent atomic write, update or transaction.
     Atomic,
     /// A lock. Its holder may write the key, or may already have.
     Lock,
@@ -36,9 +42,9 @@ pub(super) struct Contention {
     /// The number of passes that have found a change which a lock could have prevented.
     pub(super) passes: u32,
     passes_with_ordinary_writes: u32,
-    passes_with_new_keys: u32,
-    passes_with_converted_keys: u32,
-    /// Whether the attempt locks the quiet keys whose last write was atomic.
+    /// For each kind of record, the number of passes that have found one replaced in a key that seemed quiet.
+    passes_that_replaced: BTreeMap<LastWrite, u32>,
+    /// Whether the attempt locks the quiet keys that have had a recent atomic write.
     locks_quiet_keys: bool,
     pass: Changes,
 }
@@ -50,10 +56,8 @@ struct Changes {
     repeated: usize,
     /// The number of other keys.
     new: usize,
-    /// Whether one of those keys had no record before.
-    has_new_key: bool,
-    /// Whether one of those keys had the record of an ordinary write before.
-    has_converted_key: bool,
+    /// The kinds of records that were replaced in keys that seemed quiet.
+    replaced: BTreeSet<LastWrite>,
     has_ordinary_write: bool,
 }
 
@@ -78,35 +82,35 @@ impl Contention {
             return self.passes_with_ordinary_writes >= OPTIMISTIC_PASSES;
         }
         *if before.is_contended { &mut pass.repeated } else { &mut pass.new } += 1;
-        if by != LastWrite::Lock {
-            pass.has_new_key |= before.last_write == LastWrite::Unknown;
-            pass.has_converted_key |= before.last_write == LastWrite::Ordinary;
+        // An absent key changes whenever the purge horizon rises, and stays absent.
+        if by != LastWrite::Lock
+            && (!before.is_contended || before.last_write == LastWrite::Unknown)
+        {
+            pass.replaced.insert(before.last_write);
         }
         false
     }
 
     pub(super) fn end_pass(&mut self) {
-        let Changes { repeated, new, has_new_key, has_converted_key, has_ordinary_write } =
-            self.pass;
+        let Changes { repeated, new, ref replaced, has_ordinary_write } = self.pass;
         self.passes += u32::from(repeated + new > 0);
         self.passes_with_ordinary_writes += u32::from(has_ordinary_write);
-        self.passes_with_new_keys += u32::from(has_new_key);
-        self.passes_with_converted_keys += u32::from(has_converted_key);
+        replaced.iter().for_each(|it| *self.passes_that_replaced.entry(*it).or_default() += 1);
         let is_scattered = self.passes == OPTIMISTIC_PASSES && new > repeated;
         self.locks_quiet_keys |= is_scattered || self.passes >= SPARING_PASSES;
     }
 
-    /// Whether to lock a key before the next pass. One without an atomic write is locked only if keys like it keep getting their
-    /// first, as while a cache fills, or after an upgrade.
-    pub(super) const fn calls_for_lock(&self, key: KeyHistory) -> bool {
+    /// Whether to lock a key before the next pass. A quiet one without a recent atomic write is locked only if keys like it keep
+    /// getting one, as while a cache fills, or after an upgrade.
+    pub(super) fn calls_for_lock(&self, key: KeyHistory) -> bool {
+        let is_hot = key.is_contended && self.passes >= OPTIMISTIC_PASSES;
+        let passes = self.passes_that_replaced.get(&key.last_write);
+        let is_likely_next = passes.is_some_and(|it| *it >= SPARING_PASSES);
         match key.last_write {
-            LastWrite::Atomic | LastWrite::Lock => {
-                self.locks_quiet_keys || (key.is_contended && self.passes >= OPTIMISTIC_PASSES)
-            }
-            LastWrite::Unknown => self.passes_with_new_keys >= SPARING_PASSES,
-            LastWrite::Ordinary => {
-                self.passes_with_converted_keys >= SPARING_PASSES && !key.is_contended
-            }
+            LastWrite::Atomic | LastWrite::Lock => is_hot || self.locks_quiet_keys,
+            LastWrite::AtomicDelete | LastWrite::EarlierAtomic => is_hot || is_likely_next,
+            LastWrite::Ordinary => is_likely_next && !key.is_contended,
+            LastWrite::Unknown => is_likely_next,
         }
     }
 }

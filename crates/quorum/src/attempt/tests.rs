@@ -71,10 +71,11 @@ fn a_quiet_key_is_locked_last_unless_the_changes_are_scattered() {
 }
 
 #[test]
-fn a_key_without_an_atomic_write_is_locked_only_if_keys_like_it_keep_getting_one() {
+fn a_key_without_a_recent_atomic_write_is_locked_only_if_keys_like_it_keep_getting_one() {
     assert_eq!(locked_after_changes_of("uvwo")[3], "abcoqruvw");
     assert_eq!(locked_after_changes_of("uvwx")[3], "abcqruvwxy");
     assert_eq!(locked_after_changes_of("Pklmn")[4], "abcklmnoqr");
+    assert_eq!(locked_after_changes_of("efgh")[3], "abcefghiqr");
 }
 
 #[test]
@@ -88,16 +89,18 @@ fn a_reader_stops_locking_a_key_once_an_ordinary_write_has_erased_the_lock() {
     assert_eq!(locked_after_changes_of("aaAAA"), ["", "ar", "r", "r", "valid"]);
 }
 
-/// The keys to lock after each pass, in which one key changes: by an ordinary write if its letter is a capital. At first, `k` to `p`
-/// have ordinary records, `u` to `y` have none, and a transaction has just written `r`.
+/// The keys to lock after each pass, in which one key changes: by an ordinary write if its letter is a capital. At first, `d` is deleted,
+/// `e` to `i` have old atomic writes, `k` to `p` have ordinary records, `u` to `y` have none, and a transaction has just written `r`.
 fn locked_after_changes_of(changes: &str) -> Vec<String> {
     let first = |key| match key {
+        'd' => LastWrite::AtomicDelete,
+        'e'..='i' => LastWrite::EarlierAtomic,
         'k'..='p' => LastWrite::Ordinary,
         'u'..='y' => LastWrite::Unknown,
         _ => LastWrite::Atomic,
     };
     let mut records: BTreeMap<_, _> =
-        "abcklmnopqruvwxy".chars().map(|it| (it, (0, first(it)))).collect();
+        "abcdefghiklmnopqruvwxy".chars().map(|it| (it, (0, first(it)))).collect();
     let mut attempt = TestAttempt::start(records.keys().map(|it| (*it, false)), true);
     let mut locked = Vec::new();
     for changed in changes.chars() {

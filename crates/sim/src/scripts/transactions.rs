@@ -98,7 +98,7 @@ pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
     let keys: Vec<_> = (0..30).map(|it| Key::new(format!("k{it}")).expect("a short key")).collect();
     let (quiet, busy) = (&keys[0], &keys[1..]);
     let write_to = |key: &Key| Command::Write(WriteCommand::new(key.clone(), Some("1".into())));
-    cluster.execute(0, Command::Write(WriteCommand::new(quiet.clone(), None)));
+    cluster.execute(0, atomic(Command::Write(WriteCommand::new(quiet.clone(), None))));
     busy.iter().for_each(|key| drop(cluster.execute(0, atomic(write_to(key)))));
     cluster.part(&[0], &[1, 2]);
     let mut write = WriteCommand::new(quiet.clone(), Some("1".into()));

@@ -237,7 +237,7 @@ impl Runner {
         let observation = Observation {
             lock: found.as_ref().and_then(Record::lock).map(|it| it.version),
             state: KeyState { version, epoch: cx.epoch.number },
-            last_write: last_write(found.as_ref()),
+            last_write: found.as_ref().map_or(LastWrite::Unknown, |it| last_write(it, cx)),
             is_from_round: found
                 .as_ref()
                 .is_some_and(|it| it.is_locked() || it.results().is_some()),
@@ -388,21 +388,27 @@ impl Running {
     }
 }
 
-fn last_write(found: Option<&Record>) -> LastWrite {
-    match found {
-        Some(record) if record.is_locked() => LastWrite::Lock,
-        Some(record) if record.name().is_atomic() => LastWrite::Atomic,
-        Some(record) if !record.name().is_buried() => LastWrite::Ordinary,
-        _ => LastWrite::Unknown,
+fn last_write(record: &Record, cx: &Context<'_>) -> LastWrite {
+    match record.name() {
+        _ if record.is_locked() => LastWrite::Lock,
+        name if name.is_buried() => LastWrite::Unknown,
+        name if !name.is_atomic() => LastWrite::Ordinary,
+        _ if record.is_absent() => LastWrite::AtomicDelete,
+        name if is_recent(name, cx) => LastWrite::Atomic,
+        _ => LastWrite::EarlierAtomic,
     }
 }
 
-/// Whether a transaction has locked this record, or has written its value within the last few seconds.
+/// Whether a transaction has locked this record, or has written its value recently.
 fn is_busy(record: &Record, cx: &Context<'_>) -> bool {
     let name = record.name();
-    let age_ms = cx.clock().now_ms(cx.now).saturating_sub(name.timestamp.wall_ms());
-    let is_recent = Duration::from_millis(age_ms) < cx.recent_rounds.retention();
-    record.is_locked() || (name.is_of_transaction() && is_recent)
+    record.is_locked() || (name.is_of_transaction() && is_recent(name, cx))
+}
+
+/// Whether a version is from the last few seconds.
+fn is_recent(version: Version, cx: &Context<'_>) -> bool {
+    let age_ms = cx.clock().now_ms(cx.now).saturating_sub(version.timestamp.wall_ms());
+    Duration::from_millis(age_ms) < cx.recent_rounds.retention()
 }
 
 fn keys_of<'a>(mut members: impl Iterator<Item = &'a Member> + Clone) -> BTreeMap<Key, KeyUse> {
