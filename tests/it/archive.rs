@@ -141,6 +141,35 @@ fn each_second_is_restored_across_kills_of_the_follower_and_of_a_node() {
 }
 
 #[test]
+fn a_later_restore_removes_a_value_that_has_expired_and_warns_that_deletes_are_not_applied() {
+    let cluster = Cluster::of(1).brief_write_grace().start();
+    let node = cluster.node("n1");
+    for key in ["changed", "deleted", "expiring"] {
+        node.put(key, "1").expect_status(204);
+    }
+    let follower = Follower::start(&cluster);
+    wait_for_archive(&cluster, 0);
+    let first = next_second();
+    node.put("changed", "2").expect_status(204);
+    node.delete("deleted").expect_status(204);
+    quorate(&cluster, &["put", "--ttl", "500ms", "expiring", "2"]);
+    next_second();
+    let second = next_second();
+    wait_for_archive(&cluster, second);
+    follower.stop();
+
+    let (target, archive) = (Cluster::of(1).start(), cluster.folder().join("archive"));
+    let has_warned = |at_s: u64| {
+        let args = ["import", "--as-of", &at_s.to_string(), archive.to_str().unwrap()];
+        let finished = run(&target, &args);
+        assert_eq!(finished.code, Some(0), "{finished:?}");
+        finished.stderr.contains("add --overwrite")
+    };
+    assert_eq!([first, second].map(has_warned), [false, true]);
+    assert_eq!(exported(&target), ["changed=2", "deleted=1"]);
+}
+
+#[test]
 fn undo_takes_back_one_window_of_one_database_and_lists_conflicts() {
     let cluster = Cluster::of(1).redis().brief_write_grace().start();
     let _follower = Follower::start(&cluster);

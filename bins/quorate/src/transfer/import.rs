@@ -102,6 +102,12 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     if done.skipped_as_deleted > 0 && not_copied == 0 {
         note("keys that clients have deleted stay deleted; --overwrite brings them back\n");
     }
+    if args.as_of.is_some() && !args.overwrite && done.replaced + done.kept > 0 {
+        note(
+            "warning: the cluster had data already, and keys that were deleted before this second remain; for its exact state, add \
+             --overwrite\n",
+        );
+    }
     if in_databases > 0 {
         note(&format!(
             "warning: --prefix has excluded {in_databases} keys that have this prefix in other Redis databases; select \

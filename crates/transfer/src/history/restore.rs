@@ -19,7 +19,8 @@ pub struct Restore {
     states: States,
     at: Timestamp,
     clock: ExpiryClock,
-    /// The number of keys so far that had values in the archive, all of which have expired by now.
+    replaces: bool,
+    /// The number of keys so far that got no entry with a value, because all their values have expired by now.
     pub expired: u64,
 }
 
@@ -61,6 +62,7 @@ impl Restore {
             states: replay.finish()?,
             at: plan.cuts[0],
             clock: ExpiryClock::read(client).await,
+            replaces,
             expired: 0,
         })
     }
@@ -72,9 +74,12 @@ impl Restore {
     pub fn next_entry(&mut self) -> Result<Option<Entry>, ArchiveError> {
         while let Some(KeyValues { key, mut at, marked_ms }) = self.states.next()? {
             let (mut values, now_ms) = (at.remove(0), self.clock.now_ms());
-            let had_values = !values.is_empty();
-            values.retain(|it| is_live(it, now_ms));
-            self.expired += u64::from(had_values && values.is_empty());
+            // Otherwise the import needs the expired entry, to remove an older value.
+            if self.replaces || values.iter().any(|it| is_live(it, now_ms)) {
+                let had_values = !values.is_empty();
+                values.retain(|it| is_live(it, now_ms));
+                self.expired += u64::from(had_values && values.is_empty());
+            }
             match Entry::of_siblings(key.clone(), values) {
                 Some((entry, _)) if entry.older.is_empty() => return Ok(Some(entry)),
                 // The round trip through a line drops duplicate siblings, as the import of a backup file does.
