@@ -7,11 +7,13 @@
 //! | `source`, `session` | run a follower against a cluster |
 //! | `follow`, `writer` | write an archive, for `backup --follow` |
 //! | `snapshot` | follows a cluster only until one second can be restored, for `backup --all` |
+//! | `directory` | syncs the directory of an archive or an export |
 //! | `files`, `archive` | the format of an archive, and reading it |
 //! | `tape`, `sorter`, `replay` | apply changes to a base, using temporary files to bound memory |
 //! | `restore`, `undo`, `versions` | implement `import --as-of`, `undo` and `history` |
 
 mod archive;
+mod directory;
 mod files;
 mod follow;
 mod replay;
@@ -29,6 +31,7 @@ pub use quorate_history::internal::{NotRestorable, Span};
 
 pub use self::{
     archive::{Archive, ArchiveError, Damage, ReadProgress},
+    directory::sync_directory_if_supported,
     follow::{FollowEvent, follow},
     replay::Selection,
     restore::Restore,

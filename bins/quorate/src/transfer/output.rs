@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use quorate_transfer::internal::sync_directory_if_supported;
 use rustix::fs::{FlockOperation, flock};
 use tempfile::TempPath;
 
@@ -124,7 +125,7 @@ impl Rename {
             }),
         };
         renamed?;
-        File::open(parent(&to))?.sync_all()
+        sync_directory_if_supported(parent(&to))
     }
 }
 

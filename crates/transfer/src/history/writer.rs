@@ -15,6 +15,7 @@ use tempfile::NamedTempFile;
 
 use super::{
     Archive, ArchiveError,
+    directory::sync_directory_if_supported,
     files::{BaseFile, FileHeader, Name, UNFINISHED_PREFIX, unfinished_file},
     session::now,
 };
@@ -36,6 +37,8 @@ pub(super) struct Writer {
     pub(super) new_base: Option<(NamedTempFile, BaseFile)>,
     /// The new base, from when it has its final name until its change file is saved. A retried save needs it.
     persisted_base: Option<BaseFile>,
+    /// Whether a failed save has left the next change file under its final name. The retry replaces it.
+    has_unsynced_file: bool,
     /// Whether the current chain has an intact base, and every change file since.
     has_base: bool,
     /// Whether the last file has retired further bases.
@@ -65,6 +68,7 @@ impl Writer {
             first_number: now_ms() / 1_000,
             new_base: None,
             persisted_base: None,
+            has_unsynced_file: false,
             has_base,
             has_retired: false,
             lock,
@@ -91,7 +95,8 @@ impl Writer {
             return Some(self.archive.directory.join(LOCK_FILE));
         }
         let present = self.files_to_check().map(|name| (name, true));
-        let mut expected = present.chain([(Name::Changes(self.next_number()), false)]);
+        let mut expected =
+            present.chain([(Name::Changes(self.next_number()), self.has_unsynced_file)]);
         expected.find_map(|(name, exists)| {
             let path = self.archive.path(name);
             path.try_exists().is_ok_and(|it| it != exists).then_some(path)
@@ -120,6 +125,14 @@ impl Writer {
 
     /// Adds a file. After a failure, it can be called again with the same batch.
     pub(super) fn save(&mut self, batch: &Batch) -> io::Result<()> {
+        self.save_with(batch, sync_directory_if_supported)
+    }
+
+    fn save_with(
+        &mut self,
+        batch: &Batch,
+        sync_directory: fn(&Path) -> io::Result<()>,
+    ) -> io::Result<()> {
         let number = self.next_number();
         if batch.base.is_some() && self.persisted_base.is_none() {
             let (file, base) = self.new_base.take().expect("a base follows its export");
@@ -129,9 +142,8 @@ impl Writer {
             }
             self.persisted_base = Some(base);
         }
-        let directory = File::open(&self.archive.directory)?;
         // The file that names a base must not be durable before the base.
-        self.persisted_base.map(|_| directory.sync_all()).transpose()?;
+        self.persisted_base.map(|_| sync_directory(&self.archive.directory)).transpose()?;
         let last = self.archive.last.as_ref().filter(|_| !batch.is_first);
         let base_file = self.persisted_base.or(last.and_then(|(file, _)| file.base_file));
         let header = self.archive.catalog.header_for(number, batch, self.keep);
@@ -142,7 +154,9 @@ impl Writer {
         file.write_all(&bytes)?;
         file.as_file().sync_all()?;
         file.persist(self.archive.path(Name::Changes(number)))?;
-        directory.sync_all()?;
+        self.has_unsynced_file = true;
+        sync_directory(&self.archive.directory)?;
+        self.has_unsynced_file = false;
 
         self.archive.sizes.insert(Name::Changes(number), bytes.len() as u64);
         self.archive
@@ -212,4 +226,86 @@ fn lock(directory: &Path) -> io::Result<File> {
         .open(directory.join(LOCK_FILE))?;
     flock(&file, FlockOperation::NonBlockingLockExclusive)?;
     Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use quorate_history::internal::BaseBounds;
+    use quorate_record::Timestamp;
+
+    use super::*;
+    use crate::{
+        Exported,
+        history::{files::NewBase, session::BaseWriter},
+    };
+
+    fn at(second: u64) -> Timestamp {
+        Timestamp::from_wall_ms(1_000 * second)
+    }
+
+    /// A batch without records, after which the archive is complete up to `second`.
+    fn batch(second: u64) -> Batch {
+        let time = format!("{:016x}", at(second).bits());
+        let chain = serde_json::json!({
+            "cluster": "1", "epoch": 1, "since": time, "complete": time, "newest": time,
+            "ahead_s": 0, "copies": 1, "earlier_copies": null, "logs": {}, "gaps": {}
+        });
+        Batch {
+            chain: serde_json::from_value(chain).unwrap(),
+            is_first: false,
+            records: Bytes::new(),
+            count: 0,
+            lowest: None,
+            highest: at(second),
+            base: None,
+        }
+    }
+
+    /// Saves an empty base that ends at `second`, and returns its path.
+    fn save_base(writer: &mut Writer, second: u64) -> PathBuf {
+        let export = NewBase::create(&writer.archive.directory).unwrap();
+        writer.new_base = Some(export.finish(Exported::default()).unwrap());
+        let path = writer.archive.path(Name::Base(writer.next_number()));
+        let base = Some(BaseBounds { since: at(second), end: at(second) });
+        let is_first = writer.archive.last.is_none();
+        writer.save(&Batch { is_first, base, ..batch(second + 10) }).unwrap();
+        path
+    }
+
+    #[test]
+    fn a_file_whose_directory_could_not_be_synced_is_saved_again() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = Writer::open(directory.path(), None).unwrap();
+        save_base(&mut writer, 100);
+        let number = writer.next_number();
+
+        assert!(writer.save_with(&batch(200), |_| Err(io::Error::other("no sync"))).is_err());
+        assert_eq!((writer.changed_file(), writer.next_number()), (None, number));
+        writer.save(&batch(200)).unwrap();
+        assert_eq!((writer.changed_file(), writer.next_number()), (None, number + 1));
+
+        let foreign = writer.archive.path(Name::Changes(number + 1));
+        fs::write(&foreign, "foreign").unwrap();
+        assert_eq!(writer.changed_file(), Some(foreign));
+    }
+
+    #[test]
+    fn a_retired_base_is_deleted_only_by_the_follower_that_has_retired_it() {
+        for is_reopened in [false, true] {
+            let directory = tempfile::tempdir().unwrap();
+            let mut writer = Writer::open(directory.path(), NonZeroUsize::new(1)).unwrap();
+            let (old, new) = (save_base(&mut writer, 100), save_base(&mut writer, 200));
+            writer.save(&batch(300)).unwrap();
+            assert_eq!(writer.archive.catalog.retired_bases().count(), 1);
+            if is_reopened {
+                // Like a copy of the archive, the directory still has the retired base.
+                drop(writer);
+                writer = Writer::open(directory.path(), None).unwrap();
+                writer.save(&batch(400)).unwrap();
+            }
+            writer.delete_old_files().unwrap();
+            assert_eq!((old.exists(), new.exists()), (is_reopened, true));
+        }
+    }
 }
