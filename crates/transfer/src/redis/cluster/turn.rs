@@ -69,14 +69,19 @@ impl Turn {
     /// Renews the lease until that fails. The caller must then cancel its writes.
     pub(in crate::redis) async fn keep(&self, client: &Client) -> MigrationError {
         loop {
-            // The response can wait for long, while a call to Redis blocks this task.
-            let asked_at = now();
-            if let Err(error) = self.check(client).await {
+            if let Err(error) = self.renew(self.check(client)).await {
                 return error;
             }
-            self.valid_until.send_replace(asked_at + LEASE);
             sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    async fn renew(&self, check: impl Future<Output = Result<()>>) -> Result<()> {
+        // The response can wait for long, while a call to Redis blocks this task.
+        let asked_at = now();
+        check.await?;
+        self.valid_until.send_replace(asked_at + LEASE);
+        Ok(())
     }
 
     pub(in crate::redis) async fn check(&self, client: &Client) -> Result<()> {
@@ -105,11 +110,30 @@ impl Lease {
 #[cfg(test)]
 mod tests {
     use std::{
+        cell::Cell,
         pin::pin,
         task::{Context, Waker},
     };
 
     use super::*;
+
+    #[test]
+    fn a_lease_counts_from_the_start_of_its_check() {
+        let (key, before) = (Key::new(String::from("turn")).unwrap(), now());
+        let turn = Turn { key, value: Bytes::new(), valid_until: watch::Sender::new(before) };
+        let sent_at = Cell::new(before);
+        let check = async {
+            sent_at.set(now());
+            while now() == sent_at.get() {
+                std::hint::spin_loop();
+            }
+            Ok(())
+        };
+        let renewed = pin!(turn.renew(check)).poll(&mut Context::from_waker(Waker::noop()));
+        assert!(renewed.is_ready());
+        let valid_until = *turn.valid_until.borrow();
+        assert!((before + LEASE..=sent_at.get() + LEASE).contains(&valid_until));
+    }
 
     #[test]
     fn a_write_waits_until_an_expired_lease_is_renewed() {
