@@ -97,6 +97,10 @@ fn before_now(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, Strin
         true if text.split(|it: char| !it.is_ascii_alphabetic()).any(|unit| unit == "M") => {
             Err("is ambiguous; write 'minutes' or 'months'".into())
         }
+        // The parser takes this for a decimal comma.
+        true if text.split(',').skip(1).any(|it| it.starts_with(|c: char| c.is_ascii_digit())) => {
+            Err("is ambiguous; write the number without a comma, such as 1000 or 1.5".into())
+        }
         true => {
             now.checked_add(span).map(|it| it.timestamp()).map_err(|_| "is too long ago".into())
         }
@@ -146,7 +150,10 @@ fn local(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
                 "is ambiguous; write the date as year, month and day, such as 2027-01-05".into()
             );
         }
-        // With an offset, it would have been a timestamp.
+        // Parsing a `DateTime` would drop an offset or a zone.
+        (None, None) if text.parse::<Timestamp>().is_ok() => {
+            return Err("has both an offset and a zone; remove one of them".into());
+        }
         (None, None) => {
             text.parse::<DateTime>().ok().filter(|_| !text.contains('[')).ok_or_else(invalid)?
         }
@@ -255,6 +262,7 @@ mod tests {
             "today 15:04:00",
             "26m ago",
             "26 minutes ago",
+            "25 minutes, 60 seconds ago",
             "now-26m",
             "1799157840",
             "@1799157840.5",
@@ -290,6 +298,11 @@ mod tests {
             ("01/05/2027 14:04", "ambiguous"),
             ("now-1M", "ambiguous"),
             ("2027-01-05T14:04+01:00[UTC]", "is not a time"),
+            ("2027-01-05T14:04:00+01:00 UTC", "both an offset and a zone"),
+            ("2027-01-05T14:04-0500Z", "both an offset and a zone"),
+            ("2027-01-05 14:04:00+01:00 GMT", "is not a time"),
+            ("1,000s ago", "without a comma"),
+            ("now-1,500h", "without a comma"),
             ("1404", "ambiguous"),
             ("20270105", "ambiguous"),
             ("1799157840000", "it is 1799157840"),
