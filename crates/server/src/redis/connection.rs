@@ -4,6 +4,7 @@
 //! However the connection ends, the commands that have started run to their end, so that no transaction is left half done.
 
 mod accounting;
+mod exec;
 mod monitoring;
 mod operations;
 mod replies;
@@ -348,6 +349,11 @@ impl<'a> Connection<'a> {
                 Ok(command) if !self.client.lacks_slot() => {
                     let Some(other) = self.try_plain_read(command, call) else { continue };
                     Ok(other)
+                }
+                Err(error) if exec::has_arguments(&error) => {
+                    let reply = exec::abort(&mut self.session, &mut self.client);
+                    self.act(Action::Reply(reply), call);
+                    continue;
                 }
                 command => command,
             };
