@@ -23,7 +23,7 @@ from quorate_kv._queue import LockQueues
 from quorate_kv._request import Call, Consistency, Options, Replicas, headers_of_write, target
 from quorate_kv._siblings import Merge, Siblings, read_siblings
 from quorate_kv._transaction import Run, Transaction, check_finished
-from quorate_kv._update import Conflicts, Update
+from quorate_kv._update import Conflicts, RunTimeouts, Update
 from quorate_kv._wait import Wait
 from quorate_kv._watch import Watch
 from quorate_kv._watcher import Watcher
@@ -308,7 +308,8 @@ class Client:
 
         If a key that it has read has changed, `function` runs again, so it should have no other effects. If there is no
         time left for that, the call raises `ConditionError`. A commit with an unknown outcome raises
-        `IndeterminateError`.
+        `IndeterminateError`. The call takes at most `timeout` seconds, plus the time that the last run of `function`
+        spends outside its reads.
 
         A run can read values that never existed together. Its result or exception reaches the caller only if its reads
         were consistent. An exception discards its writes.
@@ -318,26 +319,31 @@ class Client:
         """
         conflicts = Conflicts(timeout, self._timeout)
 
-        def confirm(items: list[Item]) -> bool:
+        def read(timeouts: RunTimeouts, key: bytes) -> Value | None:
+            with timeouts.request() as remaining:
+                return self.get(key, consistency="atomic", timeout=remaining)
+
+        def confirm(timeouts: RunTimeouts, items: list[Item]) -> bool:
             try:
                 if items:
-                    self.transaction(items)
+                    with timeouts.request() as remaining:
+                        self.transaction(items, timeout=remaining)
             except ConditionError as error:
                 time.sleep(conflicts.pause(error))
                 return False
             return True
 
         while True:
-            run = Run()
+            run, timeouts = Run(), RunTimeouts(conflicts)
             try:
                 with run:
-                    result = function(Transaction(run, partial(self.get, consistency="atomic")))
+                    result = function(Transaction(run, partial(read, timeouts)))
                 check_finished(result)
             except Exception:
-                if confirm(run.items(has_failed=True)):
+                if confirm(timeouts, run.items(has_failed=True)):
                     raise
             else:
-                if confirm(run.items()):
+                if confirm(timeouts, run.items()):
                     return result
 
     def lock(self, key: str | bytes, *, ttl: float = 30.0, timeout: float = 30.0) -> Lock:

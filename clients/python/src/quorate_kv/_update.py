@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from contextlib import contextmanager
 from dataclasses import dataclass
 from time import monotonic
 from typing import TYPE_CHECKING
@@ -11,6 +12,8 @@ from quorate_kv._arguments import check_flag, check_seconds, to_bytes
 from quorate_kv._request import Call, Options, headers_of_write, target
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from quorate_kv._answer import Value
     from quorate_kv._errors import QuorateError
 
@@ -55,11 +58,14 @@ class Conflicts:
         self._retry_until = monotonic() + timeout - min(client_timeout, timeout / 2)
         self._pause = _FIRST_PAUSE_S
 
-    def timeout(self) -> float | None:
-        """Return the timeout for the next read or write, or `None` if the client's default is shorter."""
+    def timeout(self, extension: float = 0.0) -> float | None:
+        """Return the timeout for the next read or write, or `None` if the client's default is shorter.
+
+        `extension` postpones the deadline by that many seconds.
+        """
         if self._deadline is None:
             return None
-        remaining = max(self._deadline - monotonic(), 0.001)
+        remaining = max(self._deadline + extension - monotonic(), 0.001)
         return remaining if remaining < self._client_timeout else None
 
     def pause(self, error: QuorateError) -> float:
@@ -69,3 +75,30 @@ class Conflicts:
         if monotonic() + pause >= self._retry_until:
             raise error
         return pause
+
+
+class RunTimeouts:
+    """The timeouts of the reads and the commit of one run of a transaction's function.
+
+    The time between requests does not count. A slow function would otherwise leave no time for its commit, whose
+    outcome would then be unknown.
+    """
+
+    def __init__(self, conflicts: Conflicts) -> None:
+        """Start the run."""
+        self._conflicts = conflicts
+        self._running = 0
+        self._idle_since = monotonic()
+        self._idle_s = 0.0
+
+    @contextmanager
+    def request(self) -> Iterator[float | None]:
+        """Provide the timeout for the request that the block makes. Blocks may overlap."""
+        if not self._running:
+            self._idle_s += monotonic() - self._idle_since
+        self._running += 1
+        try:
+            yield self._conflicts.timeout(self._idle_s)
+        finally:
+            self._running -= 1
+            self._idle_since = monotonic()
