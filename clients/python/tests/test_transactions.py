@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import re
+import time
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
 import pytest
+from stand import FOUND, HANG_UP, Stand, answer
 
 from quorate_kv import AsyncClient, AsyncTransaction, Client, ConditionError, Item, RefusedError, Transaction
 
@@ -128,3 +131,43 @@ def test_a_transaction_cannot_be_used_after_its_function_has_returned(cluster: C
                 use("a")
     with pytest.raises(RuntimeError, match="has returned"):
         asyncio.run(read_late())
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_the_timeout_limits_reads_and_commit_but_not_the_function(
+    monkeypatch: pytest.MonkeyPatch, *, is_async: bool
+) -> None:
+    now = [time.monotonic()]
+    monkeypatch.setattr("quorate_kv._update.monotonic", lambda: now[0])
+
+    def slow(keys: Transaction) -> None:
+        keys.put("b", keys.get("a") or b"")
+        now[0] += 10 * LONG_S
+
+    async def slow_async(keys: AsyncTransaction) -> None:
+        keys.put("b", await keys.get("a") or b"")
+        now[0] += 10 * LONG_S
+
+    async def run_async(addr: str) -> None:
+        async with AsyncClient([addr], timeout=2 * LONG_S) as store:
+            await store.transact(slow_async, timeout=LONG_S)
+
+    with Stand(answer(200, '{"results": []}')) as node:
+        node.script = [FOUND]
+        if is_async:
+            asyncio.run(run_async(node.addr))
+        else:
+            with Client([node.addr], timeout=2 * LONG_S) as store:
+                store.transact(slow, timeout=LONG_S)
+    sent_s = [round(int(ms) / 1000) for ms in re.findall(rb"timeout_ms=(\d+)", b"".join(node.heads))]
+    assert sent_s == [LONG_S, round(0.9 * LONG_S)]
+
+
+def test_an_oversized_transaction_or_value_is_rejected_before_it_is_sent(make_client: MakeClient) -> None:
+    with Stand(HANG_UP) as node, make_client([node.addr]) as store:
+        with pytest.raises(RefusedError) as refused:
+            store.transaction([Item.put("a", bytes(9 << 20))])
+        assert (refused.value.status, node.connections) == (413, [])
+        with pytest.raises(RefusedError) as refused:
+            store.put("a", bytes((8 << 20) + 1))
+        assert (refused.value.status, node.connections) == (413, [])

@@ -9,6 +9,7 @@ from typing import Literal, TypeAlias
 from urllib.parse import quote, urlencode
 
 from quorate_kv._arguments import check_flag, check_seconds, check_type, header_value, to_bytes
+from quorate_kv._errors import RefusedError
 
 Replicas: TypeAlias = int | Literal["one", "quorum", "all"]
 """How many replicas must respond to a read or acknowledge a write."""
@@ -22,6 +23,8 @@ node that gets it, and a read sees the writes that were acknowledged in that zon
 """
 
 MAX_KEY_BYTES = 1024
+_MAX_BODY_BYTES = {"PUT": 8 << 20, "POST": 12 << 20}
+"""The limits for a value and for the request body of a transaction. No configuration can raise them."""
 MAX_TIMEOUT_S = 60.0
 """The maximum time that a node spends on a request."""
 _DISTANT_EXPIRY_S = 315_360_000 - 60
@@ -45,6 +48,12 @@ class Call:
     """Whether the call releases a lock, which must work even if the client was closed first."""
     only_reads: bool = False
     """Whether the call is a transaction without writes."""
+
+    def __post_init__(self) -> None:
+        """Reject an oversized body. A node would close the connection, which looks like an unknown outcome."""
+        limit = _MAX_BODY_BYTES.get(self.method)
+        if limit is not None and len(self.body) > limit:
+            raise RefusedError(f"413: the body is larger than {limit} bytes", status=413)
 
     @property
     def is_write(self) -> bool:
