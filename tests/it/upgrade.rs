@@ -214,3 +214,18 @@ fn a_node_of_an_earlier_release_is_ignored_once_the_level_has_risen() {
     cluster.start("n3");
     assert_eq!(cluster.node("n3").get("key").text(), "value");
 }
+
+#[test]
+fn an_upgrade_is_not_finished_through_a_node_of_an_earlier_release() {
+    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
+        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
+    };
+    let mut cluster = start_release(&earlier);
+    for id in ["n2", "n3"] {
+        cluster.kill(id);
+        set_program(&mut cluster, id, None);
+        cluster.start(id);
+    }
+    let finished = quorate_tests::run_in(cluster.folder(), &["upgrade", "finish"], &[]);
+    assert_eq!(finished.code, Some(1), "{finished:?}");
+}
