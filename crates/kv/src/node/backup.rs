@@ -2,7 +2,6 @@
 
 use std::{
     error::Error,
-    fs::File,
     io::{self, Write},
     path::Path,
     sync::Arc,
@@ -94,7 +93,7 @@ async fn write_file(
     let finish = || {
         file.as_file().sync_all()?;
         let file = if options.replace { file.persist(path) } else { file.persist_noclobber(path) }?;
-        File::open(dir)?.sync_all()?;
+        quorate_transfer::internal::sync_directory_if_supported(dir)?;
         Ok(file.metadata()?.len())
     };
     let bytes = finish().map_err(failed)?;
