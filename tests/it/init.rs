@@ -272,6 +272,21 @@ fn a_host_gets_further_nodes_but_never_the_id_of_a_removed_one() {
 }
 
 #[test]
+fn an_added_node_stops_joining_once_the_configuration_lists_it() {
+    let files = Files::new("db1 db2 db3");
+    files.init("add db4");
+    files.init("update");
+    assert!(files.read("n4/n4.env").contains("QUORATE_JOIN=db1:"));
+
+    let mut config: serde_json::Value = serde_json::from_str(&files.read("nodes.json")).unwrap();
+    let entry = config["nodes"][2].to_string().replace("n3", "n4").replace("db3", "db4");
+    config["nodes"].as_array_mut().unwrap().push(serde_json::from_str(&entry).unwrap());
+    files.write("nodes.json", config.to_string());
+    files.init("update");
+    assert!(!files.read("n4/n4.env").contains("QUORATE_JOIN"));
+}
+
+#[test]
 fn install_reloads_the_other_nodes_and_the_follower_if_one_node_is_broken() {
     const MOCKS: &str = r#"
         id() { echo 0; }

@@ -8,14 +8,18 @@ use super::hosts::{Hosts, Node};
 const NODES_PER_HOST: &str = "QUORATE_SERVE_NODES_PER_HOST";
 const REDIS_ADDR: &str = "QUORATE_SERVE_REDIS_ADDR";
 
-/// The text of the file. Of an `old` one, only the variables for a shared host change. `settings` are the fields of `nodes.json`.
+/// The text of the file. Of an `old` one, only the variables for a shared host and for joining change. `settings` are the fields of `nodes.json`.
 pub(super) fn updated(
     old: Option<&str>,
     node: &Node,
     hosts: &Hosts,
     settings: &Map<String, Value>,
 ) -> String {
-    let text = old.map_or_else(|| initial(node, hosts), str::to_owned);
+    let mut text = old.map_or_else(|| initial(node, hosts), str::to_owned);
+    // A member that waited for another one could not start a new cluster for a restore.
+    if entry(node, settings).is_some() {
+        text = with_variable(with_variable(text, "QUORATE_JOIN", None), "QUORATE_JOIN_AS", None);
+    }
     let count = hosts.nodes.iter().filter(|it| it.host == node.host).count();
     let text = with_variable(text, NODES_PER_HOST, (count > 1).then(|| count.to_string()));
     match node.port(0) {
@@ -33,11 +37,15 @@ fn initial(node: &Node, hosts: &Hosts) -> String {
     text
 }
 
+/// The node's entry in `nodes.json`. One that was added has none until it has joined.
+fn entry<'a>(node: &Node, settings: &'a Map<String, Value>) -> Option<&'a Value> {
+    settings.get("nodes")?.as_array()?.iter().find(|it| it["id"] == *node.id)
+}
+
 /// The address of a node that has no `redis_addr` of its own, like all that were added later. The default belongs to the first node
 /// on its host.
 fn redis_addr(node: &Node, hosts: &Hosts, settings: &Map<String, Value>) -> Option<String> {
-    let entries = settings.get("nodes")?.as_array()?;
-    if entries.iter().any(|it| it["id"] == *node.id && !it["redis_addr"].is_null()) {
+    if entry(node, settings).is_some_and(|it| !it["redis_addr"].is_null()) {
         return None;
     }
     let default = settings.get("redis_addr")?.as_str()?;
