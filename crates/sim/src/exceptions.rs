@@ -86,6 +86,8 @@ pub(crate) enum Exception {
     NewOwnerCutOff,
     /// A write floor has overtaken a version of the key, because the grace period is shorter than a server would derive it.
     WriteFloor,
+    /// For the same reason, a purge horizon has overtaken an attempt whose outcome was unknown.
+    PurgedResult,
     /// Scripts of the request's key have run for more than half of its timeout.
     SlowScript,
     /// An owner has reached `max_promises`.
@@ -130,6 +132,7 @@ impl Exception {
             Self::NoPeerClock => "exception: no clock of a peer",
             Self::NewOwnerCutOff => "exception: new owner without promises",
             Self::WriteFloor => "exception: write floor within a short grace period",
+            Self::PurgedResult => "exception: purge horizon within a short grace period",
             Self::SlowScript => "exception: slow script",
             Self::FullPromiseTable => "exception: full promise table",
             Self::CrowdedPromiseTable => "exception: crowded promise table of a cut-off owner",
@@ -225,6 +228,8 @@ pub(crate) struct Clocks {
 pub(crate) struct ReachedLimits {
     /// Whether the grace period is short, and an owner has received a version of the key below its write floor.
     pub(crate) is_below_floor: bool,
+    /// Whether the grace period is short, and a purge horizon has passed the request's start. Its result may have been purged.
+    pub(crate) is_below_horizon: bool,
     /// Whether scripts of its key were running for more than half of its time.
     pub(crate) has_waited_for_scripts: bool,
     pub(crate) has_full_table: bool,
@@ -297,6 +302,7 @@ impl FailedRequest {
             ),
             (E::ForgottenRound, is_erased && races.is_beside_forgotten_round),
             (E::OrdinaryWrite, is_erased && races.is_beside_ordinary_write),
+            (E::PurgedResult, *cause == ResultErased && limits.is_below_horizon),
             (
                 E::OutbidContext,
                 *cause == Contended && self.has_context && races.has_raced_with_rounds,
