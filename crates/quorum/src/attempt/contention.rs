@@ -44,7 +44,7 @@ pub(super) struct Contention {
     passes_with_ordinary_writes: u32,
     /// For each kind of record, the number of passes that have found one replaced in a key that seemed quiet.
     passes_that_replaced: BTreeMap<LastWrite, u32>,
-    /// Whether the attempt locks the quiet keys that have had a recent atomic write.
+    /// Whether the changes are scattered or persist, so that the attempt locks quiet keys too.
     locks_quiet_keys: bool,
     pass: Changes,
 }
@@ -100,15 +100,17 @@ impl Contention {
         self.locks_quiet_keys |= is_scattered || self.passes >= SPARING_PASSES;
     }
 
-    /// Whether to lock a key before the next pass. A quiet one without a recent atomic write is locked only if keys like it keep
-    /// getting one, as while a cache fills, or after an upgrade.
+    /// Whether to lock a key before the next pass. A quiet one without a recent atomic write is locked only if keys like it get
+    /// one, as while a cache fills, or after an upgrade. Waiting for more evidence would make distant nodes time out.
     pub(super) fn calls_for_lock(&self, key: KeyHistory) -> bool {
         let is_hot = key.is_contended && self.passes >= OPTIMISTIC_PASSES;
-        let passes = self.passes_that_replaced.get(&key.last_write);
-        let is_likely_next = passes.is_some_and(|it| *it >= SPARING_PASSES);
+        let passes = self.passes_that_replaced.get(&key.last_write).copied().unwrap_or(0);
+        let is_likely_next = self.locks_quiet_keys && passes >= OPTIMISTIC_PASSES;
         match key.last_write {
             LastWrite::Atomic | LastWrite::Lock => is_hot || self.locks_quiet_keys,
-            LastWrite::AtomicDelete | LastWrite::EarlierAtomic => is_hot || is_likely_next,
+            LastWrite::AtomicDelete | LastWrite::EarlierAtomic => {
+                is_hot || (self.locks_quiet_keys && passes > 0)
+            }
             LastWrite::Ordinary => is_likely_next && !key.is_contended,
             LastWrite::Unknown => is_likely_next,
         }

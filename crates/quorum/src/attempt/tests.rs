@@ -72,10 +72,10 @@ fn a_quiet_key_is_locked_last_unless_the_changes_are_scattered() {
 
 #[test]
 fn a_key_without_a_recent_atomic_write_is_locked_only_if_keys_like_it_keep_getting_one() {
-    assert_eq!(locked_after_changes_of("uvwo")[3], "abcoqruvw");
-    assert_eq!(locked_after_changes_of("uvwx")[3], "abcqruvwxy");
-    assert_eq!(locked_after_changes_of("Pklmn")[4], "abcklmnoqr");
-    assert_eq!(locked_after_changes_of("efgh")[3], "abcefghiqr");
+    assert_eq!(locked_after_changes_of("uo")[1], "abcoqru");
+    assert_eq!(locked_after_changes_of("uv")[1], "abcqruvwxy");
+    assert_eq!(locked_after_changes_of("Pkl")[2], "abcklmnoqr");
+    assert_eq!(locked_after_changes_of("ea")[1], "abcefghiqr");
 }
 
 #[test]
