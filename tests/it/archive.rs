@@ -163,7 +163,7 @@ fn a_later_restore_removes_a_value_that_has_expired_and_warns_that_deletes_are_n
         let args = ["import", "--as-of", &at_s.to_string(), archive.to_str().unwrap()];
         let finished = run(&target, &args);
         assert_eq!(finished.code, Some(0), "{finished:?}");
-        finished.stderr.contains("add --overwrite")
+        finished.stderr.contains("keeps 1 keys")
     };
     assert_eq!([first, second].map(has_warned), [false, true]);
     assert_eq!(exported(&target), ["changed=2", "deleted=1"]);

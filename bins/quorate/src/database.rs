@@ -23,13 +23,13 @@ impl Database {
         self.0.into()
     }
 
-    /// The keys of the database `db` with this stored prefix; without one, those of any database.
+    /// The keys of the database `db` with this stored prefix. Without `db`, an empty prefix selects all databases.
     pub(crate) fn selection(db: Option<Self>, prefix: &OsStr) -> Selection {
-        Selection {
-            prefix: prefix.as_bytes().to_vec(),
-            database: db.map(|it| it.0),
-            is_exact: false,
-        }
+        let prefix = prefix.as_bytes();
+        // The stored keys of other databases start with `\xff` too.
+        let is_of_first = !prefix.is_empty() && !prefix.starts_with(RESERVED_PREFIX);
+        let database = db.map(|it| it.0).or(is_of_first.then_some(0));
+        Selection { prefix: prefix.to_vec(), database, is_exact: false }
     }
 
     pub(crate) fn contains(self, key: &Key) -> bool {
@@ -51,5 +51,21 @@ impl FromStr for Database {
             .filter(|number| *number < 16)
             .map(Self)
             .ok_or("must be a number from 0 to 15")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_binary_prefix_selects_no_other_database() {
+        let selects = |prefix: &[u8], key: &[u8]| {
+            Database::selection(None, OsStr::from_bytes(prefix))
+                .contains(&Key::new(key.to_vec()).unwrap())
+        };
+        let other = [&Database(1).prefix()[..], b"a"].concat();
+        assert!(selects(b"\xff", b"\xffa") && !selects(b"\xff", &other));
+        assert!(selects(b"", &other) && selects(&Database(1).prefix(), &other));
     }
 }

@@ -13,7 +13,8 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{Client, internal::split_database};
 use quorate_transfer::{
-    Entry, Import, ImportOptions, Imported, Reference, TransferError, internal::Restore,
+    Entry, Import, ImportOptions, Imported, Reference, TransferError,
+    internal::{Restore, Selection},
 };
 
 #[cfg(feature = "redis")]
@@ -73,7 +74,9 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         nodes.first_alive().await?;
         let client = Arc::new(nodes.client);
         let import = Import::with_options(Arc::clone(&client), options);
-        let mut run = Run { args, import, progress: Progress::new(), in_databases: 0, expired: 0 };
+        let selection = Database::selection(args.db, &args.prefix);
+        let mut run =
+            Run { args, selection, import, progress: Progress::new(), in_databases: 0, expired: 0 };
         let has_only_servers = files.is_empty() && !args.sources.is_empty();
         let outcome = match &mut archive {
             Some((archive, at_s)) => run.restore(archive, *at_s, &client).await,
@@ -102,12 +105,6 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     if done.skipped_as_deleted > 0 && not_copied == 0 {
         note("keys that clients have deleted stay deleted; --overwrite brings them back\n");
     }
-    if args.as_of.is_some() && !args.overwrite && done.replaced + done.kept > 0 {
-        note(
-            "warning: the cluster had data already, and keys that were deleted before this second remain; for its exact state, add \
-             --overwrite\n",
-        );
-    }
     if in_databases > 0 {
         note(&format!(
             "warning: --prefix has excluded {in_databases} keys that have this prefix in other Redis databases; select \
@@ -116,6 +113,11 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     }
     if done.written + done.left == 0 && args.prefix.as_bytes().contains(&b'\\') {
         note("warning: no key has this prefix; to decode its backslashes, add --escaped\n");
+    }
+    if done.written + done.left == 0 && args.as_of.is_some() {
+        note(
+            "warning: no selected key has a value at this second; for a Redis database other than 0, add --db\n",
+        );
     }
     rejection.map_or(Ok(()), Err)?;
     ensure!(not_copied == 0, "{not_copied} keys cannot be copied");
@@ -187,6 +189,7 @@ impl Tally {
 /// An import of files in progress.
 struct Run<'a> {
     args: &'a ImportArgs,
+    selection: Selection,
     import: Import,
     progress: Progress,
     /// The number of entries that match `--prefix` only within their Redis database.
@@ -221,18 +224,31 @@ impl Run<'_> {
     ) -> Result<()> {
         self.import.set_restore();
         self.start().await?;
-        let selection = Database::selection(self.args.db, &self.args.prefix);
         let (replaces, mut progress) = (self.args.overwrite, read_progress());
-        let loaded =
-            Restore::load(&mut archive.archive, at_s, &selection, client, replaces, &mut progress)
-                .await;
+        let loaded = Restore::load(
+            &mut archive.archive,
+            at_s,
+            &self.selection,
+            client,
+            replaces,
+            &mut progress,
+        )
+        .await;
         drop(progress);
         let mut restore = archive.explain(loaded)?;
         while let Some(entry) = restore.next_entry()? {
             self.add(entry).await?;
         }
         self.expired = restore.expired;
-        self.finish().await
+        self.finish().await?;
+        if restore.left_over > 0 {
+            note(&format!(
+                "warning: the cluster keeps {} keys that this second does not have; --overwrite deletes them, and discards all later \
+                 writes\n",
+                restore.left_over
+            ));
+        }
+        Ok(())
     }
 
     async fn files(&mut self, files: &[PathBuf]) -> Result<()> {
@@ -310,6 +326,9 @@ impl Run<'_> {
             && split_database(key).is_some_and(|(_, it)| it.starts_with(prefix))
         {
             self.in_databases += 1;
+        }
+        if key.starts_with(prefix) && !self.selection.contains(&entry.key) {
+            return Ok(());
         }
         self.import.add(entry).await?;
         self.show();

@@ -30,7 +30,9 @@ pub struct Selection {
 }
 
 impl Selection {
-    pub(super) fn contains(&self, key: &Key) -> bool {
+    /// Whether the command applies to this stored key.
+    #[must_use]
+    pub fn contains(&self, key: &Key) -> bool {
         let key = key.as_bytes();
         key.starts_with(&self.prefix)
             && (!self.is_exact || key.len() == self.prefix.len())

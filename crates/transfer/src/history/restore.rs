@@ -22,6 +22,8 @@ pub struct Restore {
     replaces: bool,
     /// The number of keys so far that got no entry with a value, because all their values have expired by now.
     pub expired: u64,
+    /// The number of keys so far that the cluster has and the second lacks, if the entries do not delete them.
+    pub left_over: u64,
 }
 
 impl Restore {
@@ -40,10 +42,13 @@ impl Restore {
     ) -> Result<Self, ArchiveError> {
         let (mut replay, plan) = Replay::load(archive, &[at_s], selection, progress)?;
         let mut pages = KeyPages::new(&selection.prefix);
-        while replaces
-            && let Some(Listed { keys, unreached, is_complete }) = pages.next(client).await?
+        // Without `replaces`, the cluster's keys are only counted, so a listing that fails is no error.
+        while let Some(Listed { keys, unreached, is_complete }) = pages
+            .next(client)
+            .await
+            .or_else(|error| if replaces { Err(error) } else { Ok(None) })?
         {
-            if !is_complete {
+            if replaces && !is_complete {
                 return Err(ArchiveError::Source(format!(
                     "cannot list all keys, because these nodes do not respond: {}",
                     unreached.join(", ")
@@ -64,6 +69,7 @@ impl Restore {
             clock: ExpiryClock::read(client).await,
             replaces,
             expired: 0,
+            left_over: 0,
         })
     }
 
@@ -86,8 +92,9 @@ impl Restore {
                 Some((entry, version)) => {
                     return Ok(Some(Entry::from_line(&entry.to_line(&version)).unwrap_or(entry)));
                 }
-                None if marked_ms.is_some() => return Ok(Some(Entry::new(key, None, self.at))),
-                None => {}
+                None if marked_ms.is_none() => {}
+                None if self.replaces => return Ok(Some(Entry::new(key, None, self.at))),
+                None => self.left_over += 1,
             }
         }
         Ok(None)
