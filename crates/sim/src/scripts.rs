@@ -309,6 +309,7 @@ mod tests {
         transactions::reader_meets_a_stream_of_ordinary_writes,
         transactions::reader_meets_a_write_with_one_copy,
         transactions::reader_waits_for_a_slow_transaction,
+        transactions::reader_meets_ordinary_values_that_expire,
         transactions::unlock_fails_before_the_next_commit,
         transactions::values_come_and_go_between_reads,
         transactions::values_come_and_go_during_an_attempt,

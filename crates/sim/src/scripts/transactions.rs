@@ -121,6 +121,23 @@ pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
     assert_eq!(found(cluster.execute(1, transaction([get(quiet)]))), [true]);
 }
 
+/// A transaction reads keys whose ordinary values expire one after another.
+#[cfg(test)]
+pub(crate) fn reader_meets_ordinary_values_that_expire(cluster: &mut Scripted) {
+    cluster.begin(3, 0);
+    let keys: Vec<_> = (0..60).map(|it| Key::new(format!("k{it}")).expect("a short key")).collect();
+    let first_ms = cluster.world.true_ms() + 5_000;
+    for (expires_ms, key) in (first_ms..).zip(&keys) {
+        let mut write = WriteCommand::new(key.clone(), Some("1".into()));
+        write.expiry = Some(quorate_node::Expiry::AtMs(expires_ms));
+        cluster.execute(0, Command::Write(write));
+    }
+    cluster.wait_ms(first_ms - cluster.world.true_ms());
+    let found = found(cluster.execute(1, transaction(Vec::from_iter(keys.iter().map(get)))));
+    assert!(!found[0]);
+    assert!(!cluster.world.records(1).iter().any(|(_, it)| it.is_journal()), "it has locked");
+}
+
 /// A transaction reads a key that gets ordinary writes much faster than a pass takes.
 #[cfg(test)]
 pub(crate) fn reader_meets_a_stream_of_ordinary_writes(cluster: &mut Scripted) {

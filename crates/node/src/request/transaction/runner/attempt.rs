@@ -234,10 +234,13 @@ impl Runner {
     ) -> Observation<Version, KeyState> {
         let mut version = found.as_ref().map(Record::name);
         planted!(PassIgnoresHorizon, version.take_if(|it| it.is_buried()));
+        let previous = self.running.get(&id).and_then(|it| it.values.get(key));
         let observation = Observation {
             lock: found.as_ref().and_then(Record::lock).map(|it| it.version),
             state: KeyState { version, epoch: cx.epoch.number },
-            last_write: found.as_ref().map_or(LastWrite::Unknown, |it| last_write(it, cx)),
+            last_write: found
+                .as_ref()
+                .map_or(LastWrite::Unknown, |it| last_write(it, previous, cx)),
             is_from_round: found
                 .as_ref()
                 .is_some_and(|it| it.is_locked() || it.results().is_some()),
@@ -388,11 +391,22 @@ impl Running {
     }
 }
 
-fn last_write(record: &Record, cx: &Context<'_>) -> LastWrite {
+/// The kind of write that has stored `record`. The attempt has read `previous` before.
+fn last_write(record: &Record, previous: Option<&Record>, cx: &Context<'_>) -> LastWrite {
+    let is_expired_ordinary = |it: &Record| {
+        !it.name().is_atomic() && it.expiry_ms().is_some_and(|ms| ms <= cx.clock().unix_ms(cx.now))
+    };
     match record.name() {
         _ if record.is_locked() => LastWrite::Lock,
         name if name.is_buried() => LastWrite::Unknown,
         name if !name.is_atomic() => LastWrite::Ordinary,
+        // A read has stored this tombstone, which is only the end of an ordinary write.
+        name if record.is_absent()
+            && !name.is_of_transaction()
+            && previous.is_some_and(is_expired_ordinary) =>
+        {
+            LastWrite::Ordinary
+        }
         _ if record.is_absent() => LastWrite::AtomicDelete,
         name if is_recent(name, cx) => LastWrite::Atomic,
         _ => LastWrite::EarlierAtomic,
