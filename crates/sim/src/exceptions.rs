@@ -80,7 +80,7 @@ pub(crate) enum Exception {
     VersionAhead,
     /// A node cannot judge an expiry: it reaches no majority whose clocks agree, or its own clock has just been set (P3).
     UnknownTime,
-    /// A node on its own cannot judge an expiry while it waits for the clock of a peer (P3).
+    /// A node that reaches no majority of the cluster cannot judge an expiry while it waits for the clock of a peer (P3).
     NoPeerClock,
     /// The quorum needs a new owner that cannot get the promises of the earlier ones (decision 34).
     NewOwnerCutOff,
@@ -219,8 +219,8 @@ pub(crate) struct Clocks {
     pub(crate) needs_unix_time: bool,
     /// Whether wall clocks have been wrong, and its node has reached no majority that agrees or has had its own clock set.
     pub(crate) is_time_disputed: bool,
-    /// Whether its node has had no healthy peer.
-    pub(crate) is_alone: bool,
+    /// Whether its node has had no healthy peer, or no majority and a connection to a faulty peer, whose clock it may wait for.
+    pub(crate) awaits_clock: bool,
 }
 
 /// The limits that the nodes of a [`FailedRequest`] have reached.
@@ -228,7 +228,7 @@ pub(crate) struct Clocks {
 pub(crate) struct ReachedLimits {
     /// Whether the grace period is short, and an owner has received a version of the key below its write floor.
     pub(crate) is_below_floor: bool,
-    /// Whether the grace period is short, and a purge horizon has passed the request's start. Its result may have been purged.
+    /// Whether the grace period is short, and a purge horizon has passed the lowest version that the request may have. Its result may have been purged.
     pub(crate) is_below_horizon: bool,
     /// Whether scripts of its key were running for more than half of its time.
     pub(crate) has_waited_for_scripts: bool,
@@ -265,7 +265,7 @@ impl FailedRequest {
                 matches!(cause, Refused(ClockAhead | TooFarAhead)) && clocks.are_versions_ahead,
             ),
             (E::UnknownTime, lacks_time && clocks.is_time_disputed),
-            (E::NoPeerClock, lacks_time && clocks.is_alone),
+            (E::NoPeerClock, lacks_time && clocks.awaits_clock),
             (E::WriteFloor, (is_outbid || is_left_to_faulty_owner) && limits.is_below_floor),
             (E::SlowScript, has_timed_out && is_atomic && limits.has_waited_for_scripts),
             (E::FullPromiseTable, needs_other_owner && is_atomic && limits.has_full_table),

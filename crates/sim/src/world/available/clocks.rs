@@ -57,7 +57,11 @@ impl World {
             nodes.into_iter().filter_map(|it| self.range(it, |it| it.version_ms, since_us));
         let highest_ms = versions.map(|(_, most)| most).max().unwrap_or(i64::MIN);
         let rejects = |node| self.rejects_version(node, highest_ms, since_us);
-        let mut peers = (0..self.nodes()).filter(|it| *it != request.node);
+        let (healthy, faulty): (Vec<_>, Vec<_>) = (0..self.nodes())
+            .filter(|it| *it != request.node)
+            .partition(|it| self.are_connected(request.node, *it, request.since_us()));
+        let lacks_majority = healthy.len() < self.epoch(request.epoch).members().len() / 2;
+        let is_dialled = |it: &usize| self.network.dialled(request.node, *it).is_some();
         let activity = request.key.as_ref().and_then(|it| self.availability.keys.get(it));
         Clocks {
             are_versions_ahead: rejects(request.node)
@@ -65,7 +69,7 @@ impl World {
             is_any_node_behind: self.nodes_of(request).into_iter().any(rejects),
             needs_unix_time: activity.is_some_and(|it| it.needs_unix_time),
             is_time_disputed: self.has_had_clock_skew() && !self.knows_unix_time(request, since_us),
-            is_alone: !peers.any(|it| self.are_connected(request.node, it, request.since_us())),
+            awaits_clock: healthy.is_empty() || (lacks_majority && faulty.iter().any(is_dialled)),
         }
     }
 

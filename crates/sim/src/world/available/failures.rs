@@ -162,10 +162,11 @@ impl World {
             && reached == Reached::WithFallbacks
             && self.availability.follower_floor_ms > start_ms;
         let has_short_grace = self.options.node.write_grace < 2 * self.config.requests.timeout;
-        let own_start_ms = self.wall_ms(node).saturating_sub((self.now_us - start_us) / 1_000);
+        // A forwarded copy is valid from the promise that its coordinator holds, which is up to a second old.
+        let valid_ms = self.wall_ms(node).saturating_sub((self.now_us - start_us) / 1_000 + 1_000);
         let mut horizons = nodes.iter().filter_map(|it| Some(self.node(*it)?.horizon().horizon));
         ReachedLimits {
-            is_below_horizon: has_short_grace && horizons.any(|it| it.wall_ms() > own_start_ms),
+            is_below_horizon: has_short_grace && horizons.any(|it| it.wall_ms() > valid_ms),
             is_below_floor: has_short_grace
                 && (key.below_floor_us >= Some(start_us) || is_below_fallback_floor),
             has_waited_for_scripts: key.script_time_us(start_us..self.now_us)
