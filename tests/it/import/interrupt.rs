@@ -17,7 +17,8 @@ use tokio::{
 pub(crate) fn import_until(cluster: &Cluster, input: &str, marker: &'static str) {
     Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = Client::new([listener.local_addr().unwrap()], ClientOptions::default());
+        // A client that learned the node's address could bypass the proxy.
+        let client = Client::fixed([listener.local_addr().unwrap()], ClientOptions::default());
         let mut import = Import::new(client.unwrap().into());
         let import = async {
             for line in input.lines() {
