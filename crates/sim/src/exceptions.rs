@@ -86,7 +86,8 @@ pub(crate) enum Exception {
     NewOwnerCutOff,
     /// A write floor has overtaken a version of the key, because the grace period is shorter than a server would derive it.
     WriteFloor,
-    /// For the same reason, a purge horizon has overtaken an attempt whose outcome was unknown.
+    /// A purge horizon has overtaken an attempt whose outcome was unknown: for the same reason, or because a crowded promise table has
+    /// raised the floors (P13).
     PurgedResult,
     /// Scripts of the request's key have run for more than half of its timeout.
     SlowScript,
@@ -103,6 +104,8 @@ pub(crate) enum Exception {
 
     /// An injection site has made the request's node act as if it were overloaded.
     InjectedOverload,
+    /// An injection site has made the request's node compete with a healthy coordinator.
+    InjectedTakeBack,
     /// An injection site has made a batch of published messages fail.
     InjectedBatchFailure,
 }
@@ -132,13 +135,14 @@ impl Exception {
             Self::NoPeerClock => "exception: no clock of a peer",
             Self::NewOwnerCutOff => "exception: new owner without promises",
             Self::WriteFloor => "exception: write floor within a short grace period",
-            Self::PurgedResult => "exception: purge horizon within a short grace period",
+            Self::PurgedResult => "exception: purge horizon above an open attempt",
             Self::SlowScript => "exception: slow script",
             Self::FullPromiseTable => "exception: full promise table",
             Self::CrowdedPromiseTable => "exception: crowded promise table of a cut-off owner",
             Self::NoHintRoom => "exception: no room for hints",
             Self::FullQueue => "exception: full queue of requests",
             Self::FullPeerQueue => "exception: too many requests to a peer",
+            Self::InjectedTakeBack => "exception: injected race with the coordinator",
             Self::InjectedOverload => "exception: injected overload",
             Self::InjectedBatchFailure => "exception: injected failure of published messages",
         }
@@ -198,6 +202,8 @@ pub(crate) struct Faults {
     pub(crate) has_layout_change: bool,
     /// Whether it was sent to an issuer that had responded since it began, and that issuer or its link has had a fault since.
     pub(crate) has_lost_issuer: bool,
+    /// Whether a site has made its node give up on a peer at once.
+    pub(crate) has_injected_take_back: bool,
     /// Whether it needs a fallback, and was sent to a faulty node after it had already waited.
     pub(crate) has_late_faulty_fallback: bool,
     /// Whether its quorum needs a new owner that has never served the key, and reaches too few of the earlier owners.
@@ -228,7 +234,7 @@ pub(crate) struct Clocks {
 pub(crate) struct ReachedLimits {
     /// Whether the grace period is short, and an owner has received a version of the key below its write floor.
     pub(crate) is_below_floor: bool,
-    /// Whether the grace period is short, and a purge horizon has passed the lowest version that the request may have. Its result may have been purged.
+    /// Whether the grace period is short or a promise table crowded, and a purge horizon has passed the lowest version that the request may have. Its result may have been purged.
     pub(crate) is_below_horizon: bool,
     /// Whether scripts of its key were running for more than half of its time.
     pub(crate) has_waited_for_scripts: bool,
@@ -303,6 +309,10 @@ impl FailedRequest {
             (E::ForgottenRound, is_erased && races.is_beside_forgotten_round),
             (E::OrdinaryWrite, is_erased && races.is_beside_ordinary_write),
             (E::PurgedResult, *cause == ResultErased && limits.is_below_horizon),
+            (
+                E::InjectedTakeBack,
+                has_timed_out && races.has_raced_with_rounds && faults.has_injected_take_back,
+            ),
             (
                 E::OutbidContext,
                 *cause == Contended && self.has_context && races.has_raced_with_rounds,

@@ -79,6 +79,7 @@ impl World {
             has_failing_node: !self.are_all_connected(running.iter(), start_us)
                 || self.availability.was_hasty(request),
             has_layout_change: self.latest_epoch() > epoch || self.epoch(epoch).is_changing(),
+            has_injected_take_back: self.availability.was_hasty(request),
             has_lost_issuer: request
                 .issuers
                 .iter()
@@ -164,9 +165,12 @@ impl World {
         let has_short_grace = self.options.node.write_grace < 2 * self.config.requests.timeout;
         // A forwarded copy is valid from the promise that its coordinator holds, which is up to a second old.
         let valid_ms = self.wall_ms(node).saturating_sub((self.now_us - start_us) / 1_000 + 1_000);
+        let has_had_crowded_table =
+            nodes.iter().any(|it| seen.has_had(*it, |it| it.crowded_table_us, since_us));
         let mut horizons = nodes.iter().filter_map(|it| Some(self.node(*it)?.horizon().horizon));
         ReachedLimits {
-            is_below_horizon: has_short_grace && horizons.any(|it| it.wall_ms() > valid_ms),
+            is_below_horizon: (has_short_grace || has_had_crowded_table)
+                && horizons.any(|it| it.wall_ms() > valid_ms),
             is_below_floor: has_short_grace
                 && (key.below_floor_us >= Some(start_us) || is_below_fallback_floor),
             has_waited_for_scripts: key.script_time_us(start_us..self.now_us)
