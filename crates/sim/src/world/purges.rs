@@ -1,6 +1,6 @@
 //! The invariants of write floors and purge horizons.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_layout::Suspension;
 use quorate_record::{Key, NodeId, Record, Timestamp, Version};
@@ -24,6 +24,8 @@ pub(super) struct Purges {
     stripped_ms: u64,
     /// The greatest version of each key that was on its way to a store.
     newest: BTreeMap<Key, Version>,
+    /// The versions that a store has held when a greater one arrived.
+    replaced: BTreeSet<Version>,
 }
 
 impl Purges {
@@ -72,6 +74,8 @@ impl World {
         let newest = self.purges.newest.entry(key.clone()).or_insert(version);
         *newest = version.max(*newest);
         self.purges.note_end(key, record);
+        let held = process.store().version(key);
+        self.purges.replaced.extend(held.filter(|it| *it < version));
         // A sealed node discards what it accepts. Once resumed, it gets versions of its own incarnation back, by merges.
         let is_void_or_old = match self.suspension(node) {
             Some(Suspension::Sealed) => true,
@@ -82,17 +86,19 @@ impl World {
             || process.node.is_settled()
             || ![own, own.to_atomic()].contains(&version)
             || version.timestamp < floor
-            || process.store().version(key) >= Some(version)
+            || held >= Some(version)
         {
             return;
         }
-        // If another node holds this version, or may hold it, it is not new: anti-entropy or a hint has brought it
-        // back.
+        // If another node holds this version, may hold it, or has just replaced it, it is not new: anti-entropy or a hint has
+        // brought it back.
         let may_hold = |other: usize| {
             let process = self.machines[other].process.as_ref();
             process.is_none_or(|other| other.store().version(key) == Some(version))
         };
-        if (0..self.nodes()).any(|other| other != node && may_hold(other)) {
+        if self.purges.replaced.contains(&version)
+            || (0..self.nodes()).any(|other| other != node && may_hold(other))
+        {
             return;
         }
         let is_purged = |owner: &usize| {
