@@ -140,7 +140,7 @@ impl Version {
         self.writer.incarnation & TRANSACTION_WRITER != 0
     }
 
-    /// The same version for an atomic write or a round. The mark tells a transaction that it can lock the key without harm.
+    /// Marks this as the version of an atomic write or a round. Transactions use the mark to choose which keys to lock.
     #[must_use]
     pub const fn to_atomic(mut self) -> Self {
         self.writer.incarnation |= ATOMIC_WRITER;

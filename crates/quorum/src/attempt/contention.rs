@@ -1,7 +1,7 @@
-//! Decides what an attempt does about changes of the keys that it only reads (decision 59).
+//! Decides when an attempt locks the keys that it reads but does not write (decision 59).
 //!
 //! A lock stops atomic writes, but not ordinary ones. It also stores the value again, which undoes an ordinary write that has not
-//! reached a majority yet. So an attempt locks only keys that get atomic writes, and quiet keys come last.
+//! reached a majority yet. So an attempt first locks the keys that atomic writes have changed, and locks unchanged keys last.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub enum LastWrite {
     Ordinary,
     /// An atomic write that has left no value. A read stores one for any value that has expired.
     AtomicDelete,
-    /// An atomic write that is not recent. It may only have created or imported the key.
+    /// An atomic write that is more than a few seconds old, such as an import. Later writes of the key may be ordinary.
     EarlierAtomic,
     /// A recent atomic write, update or transaction.
     Atomic,
@@ -44,7 +44,7 @@ pub(super) struct Contention {
     passes_with_ordinary_writes: u32,
     /// For each kind of record, the number of passes that have found one replaced in a key that seemed quiet.
     passes_that_replaced: BTreeMap<LastWrite, u32>,
-    /// Whether the changes are scattered or persist, so that the attempt locks quiet keys too.
+    /// Whether the attempt also locks unchanged keys. Set when passes keep failing, or find changes in different keys.
     locks_quiet_keys: bool,
     pass: Changes,
 }

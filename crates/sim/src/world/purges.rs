@@ -90,7 +90,7 @@ impl World {
         {
             return;
         }
-        // If another node holds this version, may hold it, or has just replaced it, it is not new: anti-entropy or a hint has
+        // If another node holds this version, may hold it, or has replaced it, it is not new: anti-entropy or a hint has
         // brought it back.
         let may_hold = |other: usize| {
             let process = self.machines[other].process.as_ref();

@@ -22,7 +22,7 @@ pub struct Restore {
     replaces: bool,
     /// The number of keys so far that got no entry with a value, because all their values have expired by now.
     pub expired: u64,
-    /// The number of keys so far that the cluster has and the second lacks, if the entries do not delete them.
+    /// The number of keys so far that exist in the cluster, but not in the restored state. Always 0 if the restore deletes them.
     pub left_over: u64,
 }
 
