@@ -13,7 +13,9 @@ use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode, body::Incoming};
 use quorate_client::internal as wire;
 use quorate_layout::LayoutChange;
-use quorate_node::{Command, Node, Refusal, Rejection, Reply, RequestRules, internal::ReadyFor};
+use quorate_node::{
+    Command, Node, NotReady, Refusal, Rejection, Reply, RequestRules, internal::ReadyFor,
+};
 use quorate_record::{Key, NodeId};
 use quorate_runtime::{Access, Handle, PendingReply, Principal, Stopped, now};
 use quorate_storage::BackupError;
@@ -247,6 +249,11 @@ impl NodeApi for ServedNode {
 
     fn rules(&self) -> RequestRules {
         self.handle.inspect(Node::rules)
+    }
+
+    fn may_lack_level(&self) -> bool {
+        let readiness = self.handle.inspect(|node| node.readiness(now()));
+        matches!(readiness, Err(NotReady::Recovering(_) | NotReady::Founding))
     }
 
     fn keys(&self, after: Option<Key>, limit: usize) -> Result<KeysPage, Refusal> {

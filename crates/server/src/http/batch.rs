@@ -201,7 +201,11 @@ fn command(mut form: ItemForm, service: &Service, params: &KeyParams) -> Result<
     }
     match service.node().check(&command) {
         Ok(()) => Ok(command),
-        Err(why) => Err(failure::not_started(failure::rejection(&why), &command, service)),
+        Err(why) => Err(failure::not_started(
+            failure::rejection_by(service.node(), &why),
+            &command,
+            service,
+        )),
     }
 }
 

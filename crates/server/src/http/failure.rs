@@ -10,7 +10,7 @@ use quorate_quorum::{GetError, Outcome, PutError};
 use quorate_record::Version;
 use quorate_runtime::{PendingReply, Principal, Stopped};
 
-use super::{problem::Problem, receipt, sender::Observed, service::Service, update};
+use super::{NodeApi, problem::Problem, receipt, sender::Observed, service::Service, update};
 
 pub(super) const NO_MATCH: &str =
     "the value's version is not among those in If-Match, or the key has siblings";
@@ -115,7 +115,7 @@ impl Summary {
             Reply::Rejected(why @ (Rejection::Invalid { .. } | Rejection::Forbidden)) => {
                 rejection(&why)
             }
-            Reply::Rejected(why) => self.not_started(rejection(&why), service),
+            Reply::Rejected(why) => self.not_started(rejection_by(service.node(), &why), service),
             _ => unexpected_reply(),
         }
     }
@@ -135,6 +135,16 @@ pub(super) fn not_started(problem: Problem, command: &Command, service: &Service
     match problem.status() {
         StatusCode::SERVICE_UNAVAILABLE => Summary::of(command).not_started(problem, service),
         _ => problem,
+    }
+}
+
+/// Like [`rejection`], but does not report an unfinished upgrade, on which clients give up, if `node` cannot know of one.
+pub(super) fn rejection_by(node: &dyn NodeApi, why: &Rejection) -> Problem {
+    match why {
+        Rejection::NeedsUpgrade(_) if node.may_lack_level() => {
+            Problem::unavailable("this node is not ready: it is waiting for its peers")
+        }
+        _ => rejection(why),
     }
 }
 

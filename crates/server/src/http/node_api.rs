@@ -21,6 +21,11 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
 
     fn rules(&self) -> RequestRules;
 
+    /// Whether the node is being rebuilt or looks for its cluster, so that the cluster's level may be higher than its own.
+    fn may_lack_level(&self) -> bool {
+        false
+    }
+
     /// Whether the node executes [`Command::Watch`].
     fn has_watches(&self) -> bool {
         false

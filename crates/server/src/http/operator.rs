@@ -242,7 +242,7 @@ pub(super) async fn collect_usage(service: &Service) {
 /// Executes a command for a route that has already authorized its sender.
 pub(super) async fn execute(service: &Service, command: Command) -> Result<Reply, Problem> {
     match service.node().execute(&Principal::operator(), command.into()).await {
-        Ok(Reply::Rejected(why)) => Err(failure::rejection(&why)),
+        Ok(Reply::Rejected(why)) => Err(failure::rejection_by(service.node(), &why)),
         Ok(reply) => Ok(reply),
         Err(stopped) => Err(Problem::failed(stopped.to_string())),
     }

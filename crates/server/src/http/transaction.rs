@@ -136,7 +136,7 @@ fn rejection(
             *limit_bytes,
         ),
         Rejection::ValueTooLarge { limit_bytes, .. } => too_large(why.to_string(), *limit_bytes),
-        _ => rejected(service.with_members(failure::rejection(why))),
+        _ => rejected(service.with_members(failure::rejection_by(service.node(), why))),
     };
     index.into_iter().fold(problem, Problem::of_item)
 }
