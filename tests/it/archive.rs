@@ -170,6 +170,25 @@ fn a_later_restore_removes_a_value_that_has_expired_and_warns_that_deletes_are_n
 }
 
 #[test]
+fn a_restarted_follower_reports_no_second_of_a_lost_cluster_to_a_new_one() {
+    let mut cluster = Cluster::of(1).brief_write_grace().start();
+    let follower = Follower::start(&cluster);
+    wait_for_archive(&cluster, 0);
+    follower.stop();
+    let (_, lost_s) = spans(&cluster)[0];
+    cluster.kill("n1");
+    fs::remove_dir_all(cluster.node("n1").data_dir()).unwrap();
+    cluster.start("n1");
+
+    let _follower = Follower::start(&cluster);
+    let reported_s =
+        || cluster.node("n1").json("/cluster")["summary"]["archive"]["complete_s"].as_u64();
+    eventually("the follower reports", ARCHIVED_WITHIN, || {
+        reported_s().inspect(|it| assert!(*it > lost_s, "{it} is of the lost cluster")).is_some()
+    });
+}
+
+#[test]
 fn undo_takes_back_one_window_of_one_database_and_lists_conflicts() {
     let cluster = Cluster::of(1).redis().brief_write_grace().start();
     let _follower = Follower::start(&cluster);

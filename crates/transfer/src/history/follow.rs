@@ -113,10 +113,12 @@ async fn run(
                 if let Err(error) = writer.delete_old_files() {
                     notify(FollowEvent::Warning(format!("cannot delete old files: {error}")));
                 }
-                writer
-                    .restorable_s()
-                    .into_iter()
-                    .for_each(|it| notify(FollowEvent::Restorable(it)));
+                // The last file of a chain is not progress: the addresses may belong to another cluster by now.
+                if session.follower.chain().is_some_and(|it| it.cluster == batch.chain.cluster)
+                    && let Some(second) = writer.restorable_s()
+                {
+                    notify(FollowEvent::Restorable(second));
+                }
             }
             Event::Notice(Notice::ChainEnded(why)) => notify(FollowEvent::Warning(format!(
                 "the times until the next base cannot be restored, because {why}"
