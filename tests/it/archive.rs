@@ -230,6 +230,8 @@ fn undo_takes_back_one_window_of_one_database_and_lists_conflicts() {
     for (line, reply) in [("HGET hash a", "1"), ("GET deleted", "1"), ("GET again", "later")] {
         redis.expect(line, &format!("${reply}"));
     }
+    let history = run(&cluster, &["history", "--db", "1", "archive", "session"]).stdout;
+    assert!(history.contains("\tput\t1\texpires 2"), "{history}");
     redis.expect("EXISTS created", ":0");
     redis.expect("PERSIST session", ":1");
     assert_eq!(cluster.node("n1").get("other").expect_status(200).text(), "good");

@@ -138,12 +138,15 @@ fn show_versions(
     outcome.map(drop)
 }
 
-/// One line for each value: the time, `put` or `delete`, the key unless there is only one, and the value.
+/// One line for each value: the time, `put` or `delete`, the key unless there is only one, the value, and any expiry.
 fn version_text(key: &[u8], version: &KeyVersion, selection: &Selection) -> String {
     let time = times::show_ms(version.at_ms);
     let key = if selection.is_exact { String::new() } else { format!("\t{}", escape::bytes(key)) };
     let verb = if version.values.len() > 1 { "sibling" } else { "put" };
-    let line = |it: &Sibling| format!("{time}\t{verb}{key}\t{}\n", escape::bytes(&it.value));
+    let line = |it: &Sibling| {
+        let expiry = it.expires_ms.map(|ms| format!("\texpires {}", times::show_ms(ms)));
+        format!("{time}\t{verb}{key}\t{}{}\n", escape::bytes(&it.value), expiry.unwrap_or_default())
+    };
     match &version.values[..] {
         [] => format!("{time}\tdelete{key}\n"),
         values => values.iter().map(line).collect(),
