@@ -57,7 +57,7 @@ fn all_nodes_warn_of_a_stalled_archive_until_its_follower_is_retired() {
     await_warning(n2, "backup_old", "max_backup_age_s");
     assert_eq!(
         ["archive_complete", "last_backup"].map(|it| metric(n2, it)),
-        [LONG_AGO_S as f64; 2]
+        [LONG_AGO_S as f64, 0.0]
     );
     assert!(run_at(n2, &["status"]).stdout.contains("The archive is complete up to 2020-09-1"));
     let status: Value = serde_json::from_str(&run_at(n2, &["status", "--json"]).stdout).unwrap();
@@ -106,7 +106,6 @@ fn a_saved_time_in_the_future_causes_a_warning_until_a_follower_reports() {
     await_no_warning(node, "archive_stalled");
     let first_s = metric(node, "archive_complete");
     assert!(first_s < future_s as f64);
-    eventually("the archive advances, and counts as a backup", PATIENCE, || {
-        ["archive_complete", "last_backup"].iter().all(|it| metric(node, it) > first_s)
-    });
+    eventually("the archive advances", PATIENCE, || metric(node, "archive_complete") > first_s);
+    assert_eq!(metric(node, "last_backup"), 0.0);
 }

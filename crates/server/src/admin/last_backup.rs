@@ -6,7 +6,6 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use quorate_client::internal::NO_BASE_S;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// A time that is further in the future comes from a wrong clock.
@@ -22,7 +21,7 @@ pub(super) const fn is_in_future(unix_s: u64, now_ms: u64) -> bool {
 pub(crate) struct ArchiveReport {
     /// Orders the reports. It rises with each one, even if the clock is set back.
     noted_ms: u64,
-    /// The second up to which the archive is complete; [`NO_BASE_S`] if its first base is failing, and `None` without a follower.
+    /// The second up to which the archive is complete; `NO_BASE_S` if its first base is failing, and `None` without a follower.
     complete_s: Option<u64>,
 }
 
@@ -73,7 +72,6 @@ impl LastBackup {
     /// Takes a follower's report, or `None` if the follower has been retired.
     pub(super) fn note_archive(&self, complete_s: Option<u64>, now_ms: u64) {
         self.archive.update(|known| known.followed_by(complete_s, now_ms));
-        self.raise(complete_s.filter(|it| *it != NO_BASE_S).unwrap_or(0), now_ms);
     }
 
     /// Takes the report of a peer, if it is the newer one.
@@ -128,6 +126,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_client::internal::NO_BASE_S;
+
     use super::*;
 
     const NOW_S: u64 = 1_800_000_000;
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failing_first_base_is_no_backup_and_does_not_replace_an_archive() {
+    async fn an_archive_is_no_cluster_backup_and_a_failing_first_base_does_not_replace_it() {
         let directory = tempfile::tempdir().unwrap();
         let last = LastBackup::load(directory.path());
         last.note_archive(Some(NO_BASE_S), NOW_MS);
@@ -156,7 +156,7 @@ mod tests {
 
         last.note_archive(Some(NOW_S), NOW_MS);
         last.note_archive(Some(NO_BASE_S), NOW_MS);
-        assert_eq!(last.archive_complete_s(), Some(NOW_S));
+        assert_eq!((last.unix_s(NOW_MS), last.archive_complete_s()), (0, Some(NOW_S)));
     }
 
     #[tokio::test]
@@ -164,10 +164,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let last = LastBackup::load(directory.path());
         last.note_archive(Some(2 * NOW_S), 2 * NOW_MS);
+        last.raise(2 * NOW_S, 2 * NOW_MS);
         let wrong = last.archive_report();
         assert_eq!(last.unix_s(NOW_MS), 0);
 
         last.note_archive(Some(NOW_S - 5), NOW_MS);
+        last.raise(NOW_S - 5, NOW_MS);
         // A peer still has the wrong times.
         last.merge_archive(wrong);
         last.raise(2 * NOW_S, NOW_MS);

@@ -67,7 +67,7 @@ fn warnings(view: &View<'_>, registry: &mut Registry) {
     };
     add(
         "last_backup_timestamp_seconds",
-        "When the last cluster backup ended, or the time of the archive if that is later; 0 if there is neither",
+        "When the last cluster backup ended, not counting the archive; 0 if there is none",
         view.last_backup_s(),
     );
     add(

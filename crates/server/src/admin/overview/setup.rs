@@ -8,7 +8,12 @@ use quorate_record::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::warnings::warning;
-use crate::admin::{last_backup::ArchiveReport, layouts::listed, pages::View, reports::Report};
+use crate::admin::{
+    last_backup::{ArchiveReport, is_in_future},
+    layouts::listed,
+    pages::View,
+    reports::Report,
+};
 
 const HOUR_S: u64 = 3600;
 const DAY_S: u64 = 24 * HOUR_S;
@@ -150,11 +155,14 @@ impl View<'_> {
         self.environment.last_backup.unix_s(self.node.unix_ms(self.now))
     }
 
+    /// The archive counts as a backup here, because a cluster with a follower may take no other backups.
     fn old_backup(&self) -> Option<String> {
-        let age = match self.last_backup_s() {
+        let now_ms = self.node.unix_ms(self.now);
+        let archive_s =
+            self.archive().map(|it| it.complete_s).filter(|it| !is_in_future(*it, now_ms));
+        let age = match self.last_backup_s().max(archive_s.unwrap_or(0)) {
             0 => self.now.instant.saturating_duration_since(self.environment.started),
-            unix_s => Duration::from_millis(self.node.unix_ms(self.now))
-                .saturating_sub(Duration::from_secs(unix_s)),
+            unix_s => Duration::from_millis(now_ms).saturating_sub(Duration::from_secs(unix_s)),
         };
         (age > self.config.max_backup_age?).then(|| {
             "No backup was completed within max_backup_age_s. Check the job that runs `quorate backup --all` or `--follow`.".to_owned()
