@@ -319,6 +319,7 @@ impl Run<'_> {
 
     async fn add(&mut self, entry: Entry) -> Result<()> {
         let (key, prefix) = (entry.key.as_bytes(), self.args.prefix.as_bytes());
+        // The keys that `--db` excludes are not counted. Those that `--prefix` excludes reach the import, which counts them.
         if self.args.db.is_some_and(|db| !db.contains(&entry.key)) {
             return Ok(());
         }
