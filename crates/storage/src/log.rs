@@ -159,6 +159,7 @@ impl Log {
         let recover_options = RecoverOptions {
             max_payload_bytes: options.max_payload_bytes,
             replay_after: options.replay_after,
+            known_synced: options.next_seq_at_least.saturating_sub(1),
             max_open_files: options.max_open_files,
         };
         let mut recovered = recover(&*fs, dir, recover_options, &mut replay, before_cut)?;

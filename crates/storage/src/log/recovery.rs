@@ -7,7 +7,7 @@
 //! Later frames tell the two cases apart. Each frame records the last sequence number that was synced before it was
 //! written. A valid frame after an invalid one therefore either proves that the invalid one was synced, or is itself
 //! a remnant of the same torn batch. A segment is fully synced before the next one is started, so every invalid frame
-//! in an older segment is damage.
+//! in an older segment is damage. So is one that a snapshot covers.
 
 mod files;
 mod look_ahead;
@@ -161,6 +161,8 @@ pub(crate) struct RecoverOptions {
     pub(crate) max_payload_bytes: u64,
     /// Frames up to this sequence number are not replayed.
     pub(crate) replay_after: u64,
+    /// The caller knows that the frames up to this sequence number were synced, even if no later frame shows it.
+    pub(crate) known_synced: u64,
     /// The maximum number of files to keep open, in addition to the newest.
     pub(crate) max_open_files: usize,
 }
@@ -213,14 +215,7 @@ pub(crate) fn recover(
         let mut walk = match walks.next_if(|(number, _)| *number == segment.number) {
             Some((_, walk)) => walk,
             None if is_known => Walk::over(&segment, reader.expected, limit),
-            None => Walk::run(
-                &mut segment,
-                start,
-                reader.expected,
-                limit,
-                options.replay_after,
-                &mut in_order,
-            ),
+            None => Walk::run(&mut segment, start, reader.expected, limit, options, &mut in_order),
         };
         reader.take(&mut walk);
         if segment.is_cut() {

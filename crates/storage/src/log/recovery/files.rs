@@ -154,11 +154,12 @@ impl<'a> Files<'a> {
             while let Some(&at) = plain.get(next.fetch_add(1, Ordering::Relaxed)) {
                 let mut segment = self.open(at)?;
                 let first_seq = segment.header.map(|header| header.first_seq);
-                let (limit, after) = (self.limit(at), self.options.replay_after);
+                let (limit, options) = (self.limit(at), self.options);
                 let start = Start { offset: DATA_OFFSET, damaged: false };
-                let walk = Walk::run(&mut segment, start, first_seq, limit, after, &mut |frame| {
-                    each(frame);
-                });
+                let walk =
+                    Walk::run(&mut segment, start, first_seq, limit, options, &mut |frame| {
+                        each(frame);
+                    });
                 let mut walks = walks.lock().unwrap_or_else(PoisonError::into_inner);
                 walks.push((segment.number, walk));
             }

@@ -2,7 +2,7 @@
 
 use quorate_planted::planted;
 
-use super::{Damage, Frame, files::Segment, look_ahead::look_ahead};
+use super::{Damage, Frame, RecoverOptions, files::Segment, look_ahead::look_ahead};
 use crate::log::{frame::frame_bytes, queue::LogAddress};
 
 /// The first sequence number of the next segment.
@@ -48,14 +48,14 @@ impl Walk {
         Self::at(&Start { offset: head, damaged: false }, expected)
     }
 
-    /// Replays the frames with sequence numbers above `after`, stopping at the first sequence number of the next
+    /// Replays the frames after `options.replay_after`, stopping at the first sequence number of the next
     /// segment, if there is one.
     pub(super) fn run(
         segment: &mut Segment,
         start: Start,
         expected: Option<u64>,
         limit: Option<Limit>,
-        after: u64,
+        options: RecoverOptions,
         replay: &mut dyn FnMut(Frame<'_>),
     ) -> Self {
         let mut walk = Self::at(&start, expected);
@@ -72,7 +72,7 @@ impl Walk {
             if let Some(header) = header.filter(|header| header.seq == expected)
                 && let Some(payload) = segment.window.payload(offset, &header)
             {
-                if expected > after {
+                if expected > options.replay_after {
                     let place = LogAddress { segment: segment.number, offset };
                     let bytes = header.frame_bytes();
                     replay(Frame { seq: expected, kind: header.kind, payload, place, bytes });
@@ -91,7 +91,9 @@ impl Walk {
             walk.proven = walk.proven.max(ahead.proven);
             let (at, seq) = match (ahead.candidate, limit) {
                 (Some(candidate), Some(_)) => candidate,
-                (Some(candidate), None) if ahead.proven >= expected => candidate,
+                (Some(candidate), None) if ahead.proven.max(options.known_synced) >= expected => {
+                    candidate
+                }
                 // This segment is intact: the missing frames were in the missing file.
                 (None, Some(limit)) if limit.file_missing && ahead.remains_end <= offset => break,
                 (None, Some(limit)) => {

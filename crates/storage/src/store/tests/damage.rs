@@ -126,6 +126,19 @@ fn damage_in_the_log_is_counted_and_everything_else_is_served() {
 }
 
 #[test]
+fn a_snapshot_shows_that_a_bad_frame_of_the_last_batch_is_no_torn_tail() {
+    let (fs, store) = store();
+    (1..=5).for_each(|number| store.apply(0, key(number), record(number)).unwrap());
+    turn(&store);
+    store.snapshot().unwrap();
+    damage(&fs, &store, 1);
+    let (store, recovered) = open(&fs.crash(Crash::Nothing));
+    assert_eq!((recovered.truncated_bytes, recovered.corrupt_frames()), (0, 1));
+    assert!(store.get(&key(1)).is_err());
+    assert!((2..=5).all(|number| get(&store, number) == Some(record(number))));
+}
+
+#[test]
 fn a_frame_of_an_unknown_kind_is_counted() {
     let fs = FaultFs::new();
     let dir = Path::new(DIR).join("log");
