@@ -1,6 +1,6 @@
 //! Serves a follower, which copies the log of every node into an archive (decision 61).
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_layout::Epoch;
@@ -25,12 +25,18 @@ use crate::{
 const RELAY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each follower has one open request. The limit matters when the disk hangs, and they keep retrying.
 const MAX_OPEN: usize = 64;
+/// For this long after a follower has read the whole log, it is expected to return.
+const FOLLOWER_RETURNS_WITHIN: Duration = Duration::from_secs(5);
 
 /// The requests of followers that wait for this node's store.
 #[derive(Debug, Default)]
 pub(crate) struct HistoryReads {
     statuses: IdMap<(Origin, LogStatus)>,
     pages: IdMap<PendingPage>,
+    /// The epoch in the latest status.
+    reported_epoch: u64,
+    /// The epoch that a follower knew when it last reached the end of the log, and the time of that.
+    last_full_read: Option<(u64, Instant)>,
 }
 
 /// A request for records that the store is reading.
@@ -80,6 +86,11 @@ impl HistoryReads {
         self.statuses.len() + self.pages.len() >= MAX_OPEN
     }
 
+    /// Whether a follower is about to read the log in `epoch` for the first time. A node that left before that would cause a gap.
+    pub(crate) fn expects_follower(&self, epoch: u64, now: Instant) -> bool {
+        self.last_full_read.is_some_and(|(it, at)| it < epoch && now < at + FOLLOWER_RETURNS_WITHIN)
+    }
+
     /// Starts a status. Returns its id, for [`floor_persisted`](Self::floor_persisted).
     pub(crate) fn begin_status(
         &mut self,
@@ -121,6 +132,7 @@ impl HistoryReads {
             // No unlock reaches a former owner. The new ones have its lock, or what has replaced it.
             let owned = locks.into_iter().filter(|(token, _)| cx.owns_token(cx.id, *token));
             let oldest_lock = owned.map(|(_, version)| version).min();
+            self.reported_epoch = status.members.epoch;
             let clock = cx.clock();
             status.oldest_hints.extend(oldest_hints);
             (status.oldest_lock, status.newest) = (oldest_lock, newest(cx));
@@ -165,6 +177,9 @@ impl HistoryReads {
     ) {
         let Some(PendingPage { origin, cluster, has_gap }) = self.pages.remove(&id) else { return };
         let response = found.map(|(page, records)| {
+            if page.is_end {
+                self.last_full_read = Some((self.reported_epoch, cx.now.instant));
+            }
             HistoryResponse::Records(RecordPage {
                 cluster,
                 records,
@@ -192,4 +207,32 @@ fn newest(cx: &Context<'_>) -> Timestamp {
 fn respond(origin: Origin, response: Result<HistoryResponse, Refusal>, cx: &mut Context<'_>) {
     let response = response.map(Box::new).map_or_else(PeerResponse::Refused, PeerResponse::History);
     cx.respond(origin, response);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Surroundings;
+
+    /// Serves one pass of a follower in `epoch`.
+    fn serve_pass(reads: &mut HistoryReads, epoch: u64, is_end: bool, cx: &mut Context<'_>) {
+        let origin = Origin::Outside { request: 1 };
+        let id = reads.begin_status(origin, Members { epoch, ..members(1, None, cx) }, cx);
+        reads.open_work_listed(id, Ok(OpenWork::default()), cx);
+        reads.pages.insert(id, PendingPage { origin, cluster: 1, has_gap: false });
+        reads.records_read(id, Ok((LogPage { is_end, ..LogPage::default() }, Bytes::new())), cx);
+    }
+
+    #[test]
+    fn a_follower_is_expected_in_a_new_epoch_until_it_has_read_the_whole_log_or_is_overdue() {
+        let (mut surroundings, mut reads) = (Surroundings::new(3), HistoryReads::default());
+        let (now, cx) = (surroundings.now.instant, &mut surroundings.context());
+        assert!(!reads.expects_follower(1, now));
+        serve_pass(&mut reads, 0, true, cx);
+        serve_pass(&mut reads, 1, false, cx);
+        assert!(reads.expects_follower(1, now));
+        assert!(!reads.expects_follower(1, now + FOLLOWER_RETURNS_WITHIN));
+        serve_pass(&mut reads, 1, true, cx);
+        assert!(!reads.expects_follower(1, now));
+    }
 }

@@ -411,9 +411,15 @@ impl ClusterLayout {
     }
 
     /// Updates this node's progress in the change, given the number of hints that it holds. Returns whether it has all its data.
+    /// A node does not leave while it `expects_follower`.
     ///
     /// Returns `None` while a later epoch is being persisted, because the exchanges so far do not count for that one.
-    pub(crate) fn update_progress(&mut self, hints: u64, is_voting: bool) -> Option<bool> {
+    pub(crate) fn update_progress(
+        &mut self,
+        hints: u64,
+        is_voting: bool,
+        expects_follower: bool,
+    ) -> Option<bool> {
         let missing: Vec<NodeId> = self.wanted().collect();
         let adopted = self.adopted.as_ref()?.number;
         let epochs = self.epochs.as_mut().filter(|epochs| epochs.epoch().number == adopted)?;
@@ -429,7 +435,8 @@ impl ClusterLayout {
         }
         let is_filled = !receives || epochs.is_filled();
         let mut progress = ChangeProgress::default();
-        progress.is_ready = is_filled && is_voting && (!is_leaving || hints == 0);
+        progress.is_ready =
+            is_filled && is_voting && (!is_leaving || (hints == 0 && !expects_follower));
         planted!(LeavesWithHints, progress.is_ready = is_filled && is_voting);
         progress.hints = hints;
         progress.done = done.iter().copied().collect();

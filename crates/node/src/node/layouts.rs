@@ -147,7 +147,7 @@ impl Node {
         if self.layout.epochs().is_none() {
             return;
         }
-        self.update_layout();
+        self.update_layout(now);
         if self.level.reached() >= Level::LAYOUTS
             && let Some(epoch) = self.layout.take_above_level()
         {
@@ -160,7 +160,7 @@ impl Node {
         self.layout.wake(now.instant);
         while let Some(action) = self.layout.poll_action() {
             self.carry_out_layout(action, now);
-            self.update_layout();
+            self.update_layout(now);
         }
         if self.layout.take_forgetting(now.instant) {
             let Some(epochs) = self.layout.epochs() else { return };
@@ -178,10 +178,12 @@ impl Node {
         }
     }
 
-    fn update_layout(&mut self) {
+    fn update_layout(&mut self, now: Now) {
         if let Some(change) = &mut self.environment.epoch.change {
-            let is_voting = self.incarnations.is_voting();
-            let is_filled = self.layout.update_progress(self.handoff.count(), is_voting);
+            let (hints, is_voting) = (self.handoff.count(), self.incarnations.is_voting());
+            let expects_follower =
+                self.history.expects_follower(self.environment.epoch.number, now.instant);
+            let is_filled = self.layout.update_progress(hints, is_voting, expects_follower);
             change.is_filled = is_filled.unwrap_or(change.is_filled);
         }
         if let Some(epochs) = self.layout.epochs_mut() {
@@ -318,7 +320,7 @@ impl Node {
 
         self.note_level();
         self.incarnations.begin_epoch(epoch.floor, context!(self, now));
-        self.update_layout();
+        self.update_layout(now);
         let shared = |peer| match is_member {
             true => placement.co_owned(id, peer),
             false => Vec::new(),
