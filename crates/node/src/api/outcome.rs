@@ -75,3 +75,9 @@ pub enum Refusal {
     #[error("damaged here")]
     Damaged,
 }
+
+impl Refusal {
+    pub(crate) const fn is_about_clocks(&self) -> bool {
+        matches!(self, Self::ClockAhead | Self::TooFarAhead)
+    }
+}

@@ -53,6 +53,8 @@ pub(crate) struct NodeClock {
     /// When the clocks were last compared.
     compared: Option<Instant>,
     is_reserving: bool,
+    /// Whether the store has rejected the last ceiling.
+    lacks_ceiling: bool,
     /// The ceiling that was persisted last, or is being persisted.
     ceiling: Timestamp,
 }
@@ -76,6 +78,7 @@ impl NodeClock {
             behind: BTreeSet::new(),
             compared: None,
             is_reserving: false,
+            lacks_ceiling: false,
             ceiling,
         }
     }
@@ -239,11 +242,16 @@ impl NodeClock {
 
     /// Handles the result of persisting the ceiling.
     pub(crate) fn reserved(&mut self, ceiling: Timestamp, is_persisted: bool) {
-        self.is_reserving = false;
+        (self.is_reserving, self.lacks_ceiling) = (false, !is_persisted);
         match is_persisted {
             true => self.versions.reserved(ceiling),
             false => self.ceiling = Timestamp::ZERO,
         }
+    }
+
+    /// Whether the node is running out of versions because it cannot persist its ceiling, as when its disk is full.
+    pub(crate) const fn lacks_ceiling(&self) -> bool {
+        self.lacks_ceiling
     }
 
     /// Continues from a version time that an operator has declared.
@@ -307,6 +315,13 @@ impl NodeClock {
     /// How far a peer's clock is ahead, with an error of up to half a round trip.
     pub(crate) fn offset_ms(&self, peer: NodeId) -> Option<i64> {
         self.offsets_ms.get(&peer).copied()
+    }
+
+    /// The time of the clock that is furthest ahead. Clocks beyond half of the allowed skew do not count, because other nodes may
+    /// reject their versions.
+    pub(crate) fn leading_ms(&self, now: Now) -> u64 {
+        let ahead_ms = self.offsets_ms.values().filter_map(|it| u64::try_from(*it).ok());
+        self.now_ms(now) + ahead_ms.filter(|it| *it <= self.max_skew_ms / 2).max().unwrap_or(0)
     }
 
     /// The largest absolute offset of any peer's clock.

@@ -193,7 +193,7 @@ impl Forwarder {
         cx: &Context<'_>,
     ) -> bool {
         let key = &pending.key;
-        if self.preference.is_stopping() {
+        if !self.preference.is_fit(cx) {
             return false;
         }
         if !cx.stores_results {

@@ -57,8 +57,7 @@ impl RetryState {
 
     /// Remembers why a round has failed, if that cause is likely to last.
     pub(super) fn note_refusal(&mut self, why: Option<&Refusal>) {
-        if let Some(why @ (Refusal::Overloaded | Refusal::ClockAhead | Refusal::TooFarAhead)) = why
-        {
+        if let Some(why) = why.filter(|it| **it == Refusal::Overloaded || it.is_about_clocks()) {
             self.earlier_refusal = Some(why.clone());
         }
     }

@@ -64,10 +64,15 @@ impl Preference {
         cx: &Context<'_>,
     ) -> NodeId {
         let is_fit = |owner| match owner == cx.id {
-            true => !self.is_stopping,
+            true => self.is_fit(cx),
             false => cx.peers.is_up(owner) && !is_avoided(owner) && !self.is_unresponsive(owner),
         };
         first_well_placed(key, is_fit, cx).unwrap_or(cx.id)
+    }
+
+    /// Whether this node should coordinate operations that another owner can take.
+    pub(super) fn is_fit(&self, cx: &Context<'_>) -> bool {
+        !self.is_stopping && !cx.clock().lacks_ceiling()
     }
 
     /// The coordinator that all nodes prefer unless it has recently failed them.

@@ -26,6 +26,10 @@ use crate::{
 /// A round waits this long for the local record. If the disk is slower, the other owners send theirs.
 const OWN_READ_TIMEOUT: Duration = Duration::from_millis(20);
 
+/// After losing this many races, a swap takes its versions from the clock that is furthest ahead. If its own clock is behind,
+/// the competitors would otherwise pass each of its versions during its pause.
+const RACES_BEFORE_CATCHING_UP: u32 = 3;
+
 /// The timeout for settling a key.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -60,6 +64,7 @@ pub(super) struct RunningSwap {
     needs_versions: bool,
     /// The next version has to exceed this.
     exceed: Timestamp,
+    lost_races: u32,
     /// The Unix time at the start. Values that had expired by then count as deleted.
     pub(super) began_at: UnixTime,
     end: Instant,
@@ -127,6 +132,7 @@ impl Proposer {
             needs_own_record,
             needs_versions: false,
             exceed: Timestamp::ZERO,
+            lost_races: 0,
             began_at: cx.unix_time(Quorum::majority(cx.ring.owners())),
             end: now + 2 * timeout,
             timer: None,
@@ -210,6 +216,7 @@ impl Proposer {
                 SwapAction::Issue { above } => {
                     let above = above.map_or(Timestamp::ZERO, |above| above.timestamp);
                     swapping.exceed = swapping.exceed.max(above);
+                    swapping.lost_races += u32::from(swapping.swap.is_contended());
                     if let (Some(unused), None) = (swapping.held.take(), &swapping.sent) {
                         self.held_promises.release(&swapping.key, unused, cx);
                     }
@@ -297,6 +304,9 @@ impl RunningSwap {
             cx.call_within(OWN_READ_TIMEOUT, cx.id, read, Waiter::OwnRecord { id });
             return None;
         }
+        if self.lost_races >= RACES_BEFORE_CATCHING_UP {
+            self.exceed = self.exceed.max(Timestamp::from_wall_ms(cx.clock().leading_ms(cx.now)));
+        }
         let is_too_far = is_too_far_ahead(&self.key, majorities(cx), cx)
             || cx.observe_version(self.exceed).is_err();
         let count = self.round().map_or(1, |round| round.capacity);
@@ -316,7 +326,7 @@ impl RunningSwap {
     /// Notes the reason for a possible failure.
     pub(super) fn note_refusal(&mut self, why: Refusal) {
         // Further attempts would fail in the same way, and leave no time for a coordinator with another clock.
-        if is_about_clocks(&why) && self.round().is_some_and(|it| it.gives_way) {
+        if why.is_about_clocks() && self.round().is_some_and(|it| it.gives_way) {
             self.swap.give_way();
         }
         self.reason = Some(why);
@@ -373,10 +383,6 @@ impl RunningSwap {
         let (known, gives_way) = (self.known.as_ref().map(|(stamp, _)| *stamp), round.gives_way);
         PeerRequest::Prepare(Box::new(Prepare { key, version, condition, known, gives_way }))
     }
-}
-
-const fn is_about_clocks(why: &Refusal) -> bool {
-    matches!(why, Refusal::ClockAhead | Refusal::TooFarAhead)
 }
 
 fn owners(key: &Key, purpose: &Purpose, cx: &Context<'_>) -> Owners<NodeId> {
