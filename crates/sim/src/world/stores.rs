@@ -73,8 +73,11 @@ impl World {
         let machine = &self.machines[node];
         let process = machine.process.as_ref().filter(|_| machine.life == life);
         if let Some(result) = process.and_then(|process| process.data_dir.execute(id, op)) {
-            if let StoreResult::Log(Ok(page)) = &result {
-                self.note_log_read(node, page);
+            match &result {
+                StoreResult::Log(Ok(page)) => self.note_log_read(node, page),
+                // A listing can be the first operation that meets a broken disk.
+                StoreResult::Keys(Err(_)) => self.note_node_fault(node, self.now_us),
+                _ => {}
             }
             self.input(node, Input::Stored { id, result });
         }
