@@ -94,11 +94,11 @@ impl Writer {
         if self.has_lost_lock() {
             return Some(self.archive.directory.join(LOCK_FILE));
         }
-        let present = self.files_to_check().map(|name| (name, true));
-        let mut expected =
-            present.chain([(Name::Changes(self.next_number()), self.has_unsynced_file)]);
-        expected.find_map(|(name, exists)| {
-            let path = self.archive.path(name);
+        let present = self.files_to_check().map(|name| (self.archive.path(name), true));
+        let export = self.new_base.iter().map(|(file, _)| (file.path().to_owned(), true));
+        let next = (self.archive.path(Name::Changes(self.next_number())), self.has_unsynced_file);
+        let mut expected = present.chain(export).chain([next]);
+        expected.find_map(|(path, exists)| {
             path.try_exists().is_ok_and(|it| it != exists).then_some(path)
         })
     }
@@ -288,6 +288,19 @@ mod tests {
         let foreign = writer.archive.path(Name::Changes(number + 1));
         fs::write(&foreign, "foreign").unwrap();
         assert_eq!(writer.changed_file(), Some(foreign));
+    }
+
+    #[test]
+    fn an_export_that_has_lost_its_temporary_name_is_a_changed_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = Writer::open(directory.path(), None).unwrap();
+        let export =
+            NewBase::create(directory.path()).unwrap().finish(Exported::default()).unwrap();
+        let path = export.0.path().to_owned();
+        writer.new_base = Some(export);
+        assert_eq!(writer.changed_file(), None);
+        fs::remove_file(&path).unwrap();
+        assert_eq!(writer.changed_file(), Some(path));
     }
 
     #[test]
