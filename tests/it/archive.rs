@@ -238,6 +238,34 @@ fn undo_takes_back_one_window_of_one_database_and_lists_conflicts() {
 }
 
 #[test]
+fn undo_lists_a_renewed_key_after_its_first_expiry_and_continues_past_a_value_that_is_too_large() {
+    let mut cluster = Cluster::of(1).brief_write_grace().start();
+    let follower = Follower::start(&cluster);
+    let node = cluster.node("n1");
+    node.put("large", "0".repeat(2_000)).expect_status(204);
+    node.put("small", "good").expect_status(204);
+    wait_for_archive(&cluster, 0);
+    let from = next_second().to_string();
+    for key in ["renewed", "expiring"] {
+        quorate(&cluster, &["put", "--ttl", "5s", key, "bad"]);
+    }
+    ["large", "small"].iter().for_each(|key| _ = node.delete(key).expect_status(204));
+    let to = next_second();
+    node.put("renewed", "bad").expect_status(204);
+    wait_for_archive(&cluster, to);
+    eventually("the first expiry", ARCHIVED_WITHIN, || node.get("expiring").status == 404);
+    follower.stop();
+    cluster.stop("n1");
+    crate::warnings::set_field(&cluster, "max_value_bytes", json!(1_024));
+    cluster.start("n1");
+
+    let undone = run(&cluster, &["undo", "--from", &from, "--to", &to.to_string(), "archive"]);
+    let expected = "conflict\tlarge\ttoo large\nconflict\trenewed\tchanged again\n\
+                    restored 1 keys and deleted 0; 1 already undone, 2 conflicts\n";
+    assert_eq!((undone.code, &*undone.stdout), (Some(1), expected), "{undone:?}");
+}
+
+#[test]
 fn a_backup_beside_transfers_has_their_total_even_without_a_temporary_directory() {
     const ACCOUNTS: u64 = 400;
     let cluster = Cluster::of(3).brief_write_grace().start();

@@ -104,6 +104,7 @@ fn line(key: &Key, outcome: UndoOutcome, args: &UndoArgs) -> Option<String> {
         UndoOutcome::Unchanged => ("unchanged", None),
         UndoOutcome::ChangedAgain => ("conflict", Some("changed again")),
         UndoOutcome::Siblings => ("conflict", Some("siblings")),
+        UndoOutcome::TooLarge => ("conflict", Some("too large")),
     };
     if args.json {
         let (field, key) = key_field(key);
@@ -132,7 +133,9 @@ impl Totals {
             UndoOutcome::Restored => &mut self.restored,
             UndoOutcome::Deleted => &mut self.deleted,
             UndoOutcome::Unchanged => &mut self.unchanged,
-            UndoOutcome::ChangedAgain | UndoOutcome::Siblings => &mut self.conflicts,
+            UndoOutcome::ChangedAgain | UndoOutcome::Siblings | UndoOutcome::TooLarge => {
+                &mut self.conflicts
+            }
         } += 1;
     }
 }

@@ -3,7 +3,9 @@
 
 use std::{io, sync::Arc};
 
-use quorate_client::{BatchResult, Client, Conditional, Consistency, internal::split_database};
+use quorate_client::{
+    BatchResult, Client, ClientError, Conditional, Consistency, internal::split_database,
+};
 use quorate_record::{Key, Record, Sibling, Timestamp, Version, encode_record};
 
 use super::{
@@ -40,6 +42,8 @@ pub enum UndoOutcome {
     ChangedAgain,
     /// A conflict: it has or had siblings, which no condition can compare.
     Siblings,
+    /// A conflict: the cluster no longer accepts a value of its earlier size.
+    TooLarge,
 }
 
 /// The keys that differ between two seconds.
@@ -89,9 +93,10 @@ impl Undo {
         let (mut states, mut tape, mut keys) = (replay.finish()?, Tape::new(&directory), 0);
         while let Some(KeyValues { key, mut at, marked_ms }) = states.next()? {
             let (after, before) = (at.remove(1), at.remove(0));
-            let now_ms = clock.now_ms();
+            // Values that have expired since count too, because a client may have renewed them.
+            let differs_at = |at_ms| digests(&before, at_ms) != digests(&after, at_ms);
             if split_database(key.as_bytes()).is_some()
-                && digests(&before, now_ms) != digests(&after, now_ms)
+                && differs_at(clock.now_ms().min(to_s * 1_000))
             {
                 let was_rewritten = marked_ms.is_some_and(|it| is_client_change(it, &after));
                 Change { key, before, after, was_rewritten }
@@ -160,10 +165,11 @@ impl Change {
                 (None, None) => unreachable!("the key has its earlier state"),
             }
         });
-        if let Conditional::Written(_) =
-            written.await.map_err(|it| failed("write", &self.key, it))?
-        {
-            return Ok(outcome);
+        match written.await {
+            Ok(Conditional::Written(_)) => return Ok(outcome),
+            Ok(_) => {}
+            Err(ClientError::TooLarge { .. }) => return Ok(UndoOutcome::TooLarge),
+            Err(error) => return Err(failed("write", &self.key, error)),
         }
         // The condition of a retry also fails if the first attempt has succeeded, so check the key's state.
         let current = read_values(client, &self.key, None, Consistency::Atomic).await?;
