@@ -345,8 +345,11 @@ fn a_prefix_that_misses_a_redis_database_shows_how_to_select_it() {
     quorate(&cluster, &["delete", "--escaped", key]);
     let missed = try_import(&cluster, &["--prefix", "user:"], &backup);
     assert!(missed.stderr.contains("with --db N"), "{missed:?}");
+    let missed = try_import(&cluster, &["--db", "3"], &backup);
+    assert!(missed.stderr.contains("no selected key is in this Redis database"), "{missed:?}");
     import(&cluster, &["--escaped", "--prefix", r"\xffquorate/db1/user:"], &backup);
     assert_eq!(cluster.node("n1").get(b"\xffquorate/db1/user:\0").text(), "meow");
+    assert_eq!(quorate(&cluster, &["export", "--db", "0", "--escaped", "--prefix", r"\xff"]), "");
 }
 
 #[test]

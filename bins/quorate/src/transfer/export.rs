@@ -105,7 +105,7 @@ pub(crate) fn write_values(
     let mut skipped = Exported::default();
     let sink = |lines: &[u8], done: Exported| {
         // No prefix selects database 0.
-        match db.filter(|_| prefix.is_empty()) {
+        match db {
             Some(db) => output.write_all(&lines_of(db, lines, &mut skipped)?)?,
             None => output.write_all(lines)?,
         }

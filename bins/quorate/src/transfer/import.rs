@@ -118,6 +118,10 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         note(
             "warning: no selected key has a value at this second; for a Redis database other than 0, add --db\n",
         );
+    } else if done.written + done.left == 0 && args.db.is_some() {
+        note(
+            "warning: no selected key is in this Redis database; --db selects keys, and does not move them\n",
+        );
     }
     rejection.map_or(Ok(()), Err)?;
     ensure!(not_copied == 0, "{not_copied} keys cannot be copied");
