@@ -122,17 +122,15 @@ impl Migration<'_> {
 
 impl Session<'_, '_> {
     async fn run(mut self, stop: &OnceLock<Instant>, turn: &Turn) -> Result<()> {
-        self.start_pass(true)?;
+        self.start_pass()?;
         let (mut checked_at, mut clock_read_at) = (now(), now());
         let (mut is_in_step, mut applied_until) = (false, None);
         loop {
             let changes = self.tracker.take()?;
             if changes.has_flush {
                 self.notice("Redis has flushed a database; comparing all keys again");
-                // A replica flushes before it loads its primary's data, and reports none of those keys.
-                let needs_scan =
-                    self.source.is_replica() || self.migration.report.totals.differing > 0;
-                self.start_pass(needs_scan)?;
+                // A server also flushes before it loads data, as from a new primary, and reports none of those keys.
+                self.start_pass()?;
                 is_in_step = false;
             }
             if stop.get().is_some() {
@@ -195,13 +193,11 @@ impl Session<'_, '_> {
         self.migration.report.emit(Event::Notice(text));
     }
 
-    fn start_pass(&mut self, with_scan: bool) -> Result<()> {
+    fn start_pass(&mut self) -> Result<()> {
         self.sweep =
             Some(Listing::of(self.migration.scope.selections().map(|(_, selection)| selection)));
-        if with_scan {
-            self.migration.report.start_over();
-            self.scan = Some(self.source.start_scan()?);
-        }
+        self.migration.report.start_over();
+        self.scan = Some(self.source.start_scan()?);
         Ok(())
     }
 

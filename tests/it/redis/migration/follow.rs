@@ -237,3 +237,13 @@ fn a_follower_has_not_caught_up_while_a_script_holds_changes_back() {
     });
     cluster.node("n1").redis().expect("GET key", "$1");
 }
+
+#[test]
+fn a_primary_that_becomes_a_replica_is_noticed_without_info() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let (primary, mut app) = (Redis::start("").unwrap(), redis.connect());
+    app.expect("ACL SETUSER limited on >pw ~* &* +@all -@dangerous", "+OK");
+    let follower = Follower::start(&cluster, &format!("redis://limited:pw@{}", redis.addr));
+    app.expect(&format!("REPLICAOF 127.0.0.1 {}", primary.addr.port()), "+OK");
+    assert_has(&follower.exit(1), &["this server is a replica"]);
+}

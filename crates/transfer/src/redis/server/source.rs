@@ -83,10 +83,6 @@ impl Source {
         self.databases.check(&mut self.server)
     }
 
-    pub(in crate::redis) const fn is_replica(&self) -> bool {
-        self.health.is_replica
-    }
-
     /// The databases of the scope that have had keys since the connection was opened.
     pub(in crate::redis) fn databases(&mut self) -> Result<Vec<u32>> {
         self.databases.occupied(&mut self.server)

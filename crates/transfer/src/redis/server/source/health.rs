@@ -23,7 +23,6 @@ const CAUTIOUS_PIPELINE_BYTES: u64 = 64 << 10;
 pub(super) struct Health {
     info: Option<Info>,
     checked_at: Instant,
-    pub(super) is_replica: bool,
 }
 
 impl Health {
@@ -58,11 +57,7 @@ impl Health {
                 "this server has only its part of a Redis Cluster; import each primary in turn",
             );
         }
-        Ok(Self {
-            is_replica: info.as_ref().is_some_and(Info::is_replica),
-            info,
-            checked_at: now(),
-        })
+        Ok(Self { info, checked_at: now() })
     }
 
     pub(super) fn check(&mut self, server: &mut Server) -> Result<()> {
@@ -71,7 +66,9 @@ impl Health {
             return Err(MigrationError::Interrupted(CUT_OFF.into()));
         }
         let identity = |info: &Info| (info.replacements(), info.is_replica());
-        if info.as_ref().map(identity) != self.info.as_ref().map(identity) {
+        if info.as_ref().map(identity) != self.info.as_ref().map(identity)
+            || (info.is_none() && says_replica(&server.call("HELLO", &[b"2"])?))
+        {
             return Err(MigrationError::Interrupted(
                 "Redis has swapped databases or changed its role".into(),
             ));
@@ -94,7 +91,7 @@ impl Health {
     /// Whether a reply is too large for the free memory. A full cache has none, and must still serve ordinary values.
     pub(super) fn would_evict(&self, reply_bytes: u64) -> bool {
         let free =
-            self.info.as_ref().filter(|_| !self.is_replica).and_then(Info::bytes_until_eviction);
+            self.info.as_ref().filter(|it| !it.is_replica()).and_then(Info::bytes_until_eviction);
         // The allocator rounds up by as much as a quarter.
         reply_bytes > MAX_PIPELINE_BYTES
             && free.is_some_and(|free| reply_bytes + reply_bytes / 4 > free)
