@@ -8,8 +8,9 @@ groups:
   - name: quorate
     rules:
       - alert: QuorateClusterDown
-        # The other alerts need a node that reports. This one also fires if service discovery finds no targets.
-        expr: absent(quorate_ready)
+        # The other alerts need a node that reports. This one also fires if service discovery finds no targets, unless
+        # another cluster still reports.
+        expr: absent(quorate_ready) or on () max by (job) (up{job=~".*quorate.*"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -33,7 +34,7 @@ groups:
           description: Request the node's /ready endpoint for the reason.
 
       - alert: QuoratePeerDown
-        expr: max by (peer) (quorate_peer_up) == 0
+        expr: max by (job, peer) (quorate_peer_up) == 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -41,7 +42,7 @@ groups:
           description: Start the node. If its machine is lost, see "Replace a lost node" in docs/operations/membership.md.
 
       - alert: QuoratePeerUnreachable
-        expr: quorate_peer_up == 0 and on (peer) max by (peer) (quorate_peer_up) == 1
+        expr: quorate_peer_up == 0 and on (job, peer) max by (job, peer) (quorate_peer_up) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

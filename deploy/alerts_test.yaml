@@ -68,6 +68,20 @@ tests:
         eval_time: 50m
         exp_samples: [{labels: '{alertname="QuorateClusterDown"}', value: 1}]
 
+  - name: a healthy cluster does not hide the failures of others
+    interval: 1m
+    input_series:
+      - {series: 'quorate_ready{job="quorate-a", instance="a1"}', values: '1x20'}
+      - {series: 'quorate_peer_up{job="quorate-a", instance="a1", peer="n3"}', values: '1x20'}
+      - {series: 'quorate_peer_up{job="quorate-b", instance="b1", peer="n3"}', values: '0x20'}
+      - {series: 'up{job="quorate-c", instance="c1"}', values: '0x20'}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="QuoratePeerDown", job="quorate-b"}', value: 1}
+          - {labels: '{alertname="QuorateClusterDown", job="quorate-c"}', value: 1}
+
   - name: the tombstone alert fires only if tombstones are not purged
     interval: 1h
     input_series:
