@@ -367,6 +367,7 @@ paths:
         - {$ref: "#/components/parameters/queryKey"}
         - {name: ring, in: query, description: Include the owners of each range of the ring., schema: {anyOf: [{$ref: "#/components/schemas/Flag"}, {enum: [all]}]}}
         - {name: replicas, in: query, description: Include the version of `key` on each owner., schema: {$ref: "#/components/schemas/Flag"}}
+        - {name: unfinished, in: query, description: Include `unfinished_records`., schema: {$ref: "#/components/schemas/Flag"}}
       responses:
         "200":
           description: The nodes, and the owners of `key` or of all ranges if requested.
@@ -1317,6 +1318,7 @@ components:
         vnodes: {type: integer}
         spread_zones: {type: boolean}
         cluster_id: {type: [string, "null"], description: The random id that tells this cluster from others.}
+        unfinished_records: {type: integer, description: The locks and pending commits that this node stores.}
         fingerprint: {type: string, description: Rings with the same fingerprint place all keys identically.}
         epoch: {type: integer, description: Increases whenever the layout changes.}
         changing: {type: boolean}

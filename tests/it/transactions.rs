@@ -205,9 +205,11 @@ fn a_command_that_cannot_print_reports_that_its_write_took_effect() {
     assert_eq!(node.get("n").text(), "2");
 }
 
-#[test]
-fn a_backup_after_a_crash_contains_only_whole_transactions() {
-    const KEYS: usize = 40;
+/// The number of keys in each transaction of [`crash_during_transactions`].
+const KEYS: usize = 40;
+
+/// Restarts three nodes while each runs transactions that increment keys with its id as their prefix.
+fn crash_during_transactions() -> Cluster {
     let mut cluster = start(Cluster::of(3));
     let writers = cluster.nodes().iter().map(|node| {
         let items: Vec<_> = (0..KEYS).map(|n| add(&format!("{}/{n}", node.id()), 1)).collect();
@@ -217,7 +219,6 @@ fn a_backup_after_a_crash_contains_only_whole_transactions() {
         })
     });
     let writers: Vec<_> = writers.collect();
-    let unfinished = |node: &Node| node.json("/debug/persist")["unfinished_records"].as_u64();
     eventually("every writer has committed, and keys are locked", PATIENCE, || {
         cluster.nodes().iter().all(|node| node.get(format!("{}/0", node.id())).status == 200)
             && unfinished(cluster.node("n1")) >= Some(KEYS as u64)
@@ -225,7 +226,28 @@ fn a_backup_after_a_crash_contains_only_whole_transactions() {
     cluster.kill_all();
     writers.into_iter().for_each(|writer| writer.join().unwrap());
     cluster.start_all();
+    cluster
+}
 
+fn unfinished(node: &Node) -> Option<u64> {
+    node.json("/cluster?unfinished=true")["unfinished_records"].as_u64()
+}
+
+#[test]
+fn a_restore_after_a_crash_waits_for_unfinished_transactions() {
+    let cluster = crash_during_transactions();
+    let (file, addr) = (cluster.folder().join("backup"), cluster.node("n1").addr().to_string());
+    std::fs::write(&file, r#"{"key": "other", "value": "1"}"#).unwrap();
+    eventually("a restore ends without a warning", PATIENCE, || {
+        let done = run(&["import", "--overwrite", file.to_str().unwrap(), "--node", &addr]);
+        done.code == Some(0) && !done.stderr.contains("unfinished")
+    });
+    assert!(cluster.nodes().iter().all(|node| unfinished(node) == Some(0)));
+}
+
+#[test]
+fn a_backup_after_a_crash_contains_only_whole_transactions() {
+    let cluster = crash_during_transactions();
     let addr = cluster.node("n1").addr().to_string();
     let backup = eventually_some("a backup ends without a warning", PATIENCE, || {
         let done = run(&["backup", "--all", "--quick", "-", "--node", &addr]);

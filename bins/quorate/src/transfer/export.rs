@@ -14,7 +14,7 @@ use flate2::{Compression, write::GzEncoder};
 use quorate_transfer::Exported;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{Output, members::Cluster, progress::Progress, unfinished};
+use super::{Output, members::Cluster, progress::Progress};
 use crate::{
     args::{ExportArgs, OperatorArgs, TokenArgs},
     database::Database,
@@ -114,7 +114,7 @@ pub(crate) fn write_values(
     };
     let export = async {
         let cluster = Cluster::find(operator, token, None).await?;
-        unfinished::wait(operator).await;
+        cluster.wait_for_transactions().await;
         cluster.export(prefix, sink).await
     };
     let mut done = block_on(interruptible(has_temporary_file, export))?;

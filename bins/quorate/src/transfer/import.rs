@@ -71,7 +71,12 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     options.prefix = args.prefix.as_bytes().to_vec().into();
     let Tally { outcome, done, in_databases, not_copied } = block_on(async {
         let nodes = if args.overwrite { nodes.of_one_cluster(None).await? } else { nodes };
-        nodes.first_alive().await?;
+        let first = nodes.first_alive().await?;
+        if args.overwrite && !super::unfinished::wait(&nodes.client, first).await {
+            note(
+                "warning: transactions are running or unfinished, so their writes may appear after the import\n",
+            );
+        }
         let client = Arc::new(nodes.client);
         let import = Import::with_options(Arc::clone(&client), options);
         let selection = Database::selection(args.db, &args.prefix);

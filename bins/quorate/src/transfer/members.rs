@@ -93,6 +93,14 @@ impl Cluster {
         Ok(Self { client, members, peers, problems })
     }
 
+    pub(super) async fn wait_for_transactions(&self) {
+        if !super::unfinished::wait(&self.client, &self.members.source).await {
+            tracing::warn!(
+                "transactions are running or unfinished, so the output may contain only a part of their writes"
+            );
+        }
+    }
+
     pub(crate) async fn export(
         self,
         prefix: &[u8],

@@ -23,6 +23,9 @@ pub struct ClusterView {
     /// The start of each arc as a fraction of the ring, and its owners as indexes into `nodes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub arcs: Option<Vec<(f64, Vec<usize>)>>,
+    /// The number of locks and pending commits that `node` stores.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unfinished_records: Option<usize>,
 }
 
 /// The replication factor, and the sizes of read and write quorums.

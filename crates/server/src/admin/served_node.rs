@@ -251,6 +251,10 @@ impl NodeApi for ServedNode {
         self.handle.inspect(Node::rules)
     }
 
+    fn unfinished_records(&self) -> usize {
+        self.handle.data_dir().store().unfinished().len()
+    }
+
     fn may_lack_level(&self) -> bool {
         let readiness = self.handle.inspect(|node| node.readiness(now()));
         matches!(readiness, Err(NotReady::Recovering(_) | NotReady::Founding))

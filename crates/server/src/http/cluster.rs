@@ -15,13 +15,14 @@ const MAX_DRAWN_ARCS: usize = 1024;
 const MAX_ROUTED_ARCS: usize = 256 * 64 + 1;
 
 /// Lists the nodes. `key=` adds the owners of a key, `replicas=true` the version that each of them
-/// has, and `ring=true` the owners of each arc of the ring.
+/// has, `ring=true` the owners of each arc of the ring, and `unfinished=true` this node's number of unfinished records.
 pub(super) async fn call(
     service: &Service,
     principal: &Principal,
     query: &str,
 ) -> Result<Answer, Problem> {
-    let [key, ring, replicas] = params::named(query, ["key", "ring", "replicas"])?;
+    let [key, ring, replicas, unfinished] =
+        params::named(query, ["key", "ring", "replicas", "unfinished"])?;
     let key = key.map(Key::new).transpose();
     let key = key.map_err(|error| Problem::bad("key", error.to_string()))?;
     let is_set =
@@ -37,6 +38,9 @@ pub(super) async fn call(
         }
     };
     let mut page = service.node().cluster(key.as_ref(), max_arcs);
+    if is_set("unfinished", unfinished)? {
+        page["unfinished_records"] = service.node().unfinished_records().into();
+    }
     if is_set("replicas", replicas)? {
         let key = key.ok_or_else(|| Problem::bad("replicas", "requires a key"))?;
         if !principal.allows_key(key.as_bytes(), false) {

@@ -26,6 +26,11 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
         false
     }
 
+    /// The number of locks and pending commits that the node stores.
+    fn unfinished_records(&self) -> usize {
+        0
+    }
+
     /// Whether the node executes [`Command::Watch`].
     fn has_watches(&self) -> bool {
         false

@@ -278,6 +278,7 @@ impl View<'_> {
             quorum: self.sizes(),
             place: None,
             arcs: None,
+            unfinished_records: None,
             epoch: self.node.epoch(),
             changing: self.node.is_changing_layout(),
             vnodes: ring.vnodes(),
