@@ -10,16 +10,16 @@ use std::{
 use bytes::Bytes;
 use quorate_record::{Timestamp, decode_record};
 
-use super::{DoctorError, manual_hints, manual_log, overlay::Overlay};
+use super::{Diagnosis, DoctorError, manual_hints, manual_log, overlay::Overlay};
 use crate::{
     data_dir::{
         layout_file::LayoutFile,
         meta::{Meta, MetaError},
-        note::{AddressNote, LevelNote},
+        note::{AddressNote, ClusterNote, LevelNote},
     },
     fs::Fs,
     hint_log::HintLog,
-    log::{Log, SyncPolicy, queue::LogError, read::ReadError, recovery::OpenError},
+    log::{Log, LogOptions, SyncPolicy, queue::LogError, read::ReadError, recovery::OpenError},
     store::{
         KIND_CEILING, KIND_NOTES, KIND_RECORD, Notes, PartialCopy, SnapshotError, Store,
         StoreOptions,
@@ -115,8 +115,11 @@ pub fn salvage(
     Ok(Salvaged { records, keys, hints, meta })
 }
 
-/// Copies the level, the layout and the addresses. A node learns any that are unreadable from its peers.
+/// Copies the cluster's id, the level, the layout and the addresses. A node learns any that are unreadable from its peers.
 fn state_files(fs: &Arc<dyn Fs>, dir: &Path, to_fs: &Arc<dyn Fs>, to: &Path) -> io::Result<()> {
+    if let Some(cluster) = ClusterNote::read(&**fs, dir) {
+        cluster.write(&**to_fs, to)?;
+    }
     if let Some(level) = LevelNote::read(&**fs, dir) {
         level.write(&**to_fs, to)?;
     }
@@ -148,10 +151,12 @@ fn records(
     let mut notes = None::<Notes>;
     let mut failed = None;
     let overlay = Arc::new(Overlay::new(fs.clone()));
+    // The snapshot shows that a bad frame before it is no torn tail, so that the frames after that one are read.
+    let snapshot_seq = Diagnosis::default().snapshots(&**fs, &dir.join("snapshot"));
     let (log, _) = Log::open(
         overlay,
         &dir.join("log"),
-        &manual_log(),
+        &LogOptions { next_seq_at_least: snapshot_seq + 1, ..manual_log() },
         |_| {},
         |frame| {
             if failed.is_some() {

@@ -155,6 +155,26 @@ fn every_kind_of_file_is_found_damaged_and_what_is_left_is_salvaged() {
 }
 
 #[test]
+fn salvage_keeps_the_cluster_id_and_the_records_after_a_bad_frame_of_the_last_batch() {
+    let (fs, dir) = (FaultFs::new(), Path::new(DIR));
+    let options = StoreOptions { log: manual_log(), ..StoreOptions::new(token) };
+    let (store, _) = Store::open(Arc::new(fs.clone()), dir, &options, Box::new(|| {})).unwrap();
+    (0..5).for_each(|i| store.apply(i, key(i), record(i)).unwrap());
+    store.turn(Duration::ZERO);
+    store.snapshot().unwrap();
+    drop(store);
+    let cluster = ClusterNote { id: 7, is_confirmed: true };
+    cluster.write(&fs, dir).unwrap();
+    fs.tamper(&segment_path(&dir.join("log"), 1), |bytes| {
+        let at = bytes.windows(7).position(|it| it == b"value-1").unwrap();
+        bytes[at] ^= 1;
+    })
+    .unwrap();
+    let (to, _) = salvaged(&fs);
+    assert_eq!((kept(&to), ClusterNote::read(&to, dir)), (vec![0, 2, 3, 4], Some(cluster)));
+}
+
+#[test]
 fn a_missing_segment_is_found() {
     for folder in ["log", "hints"] {
         let fs = stopped();
