@@ -16,13 +16,15 @@ pub(super) struct Ahead {
 /// The length of a run of zeros that the scan skips in one step.
 const ZERO_RUN_BYTES: u64 = 4096;
 
-/// Scans past the invalid frame at offset `bad`, which should have had the sequence number `expected`.
+/// Scans past the invalid frame at offset `bad`, which should have had the sequence number `expected`. If that frame
+/// `is_synced`, the scan ends at the first valid one.
 pub(super) fn look_ahead(
     segment: &mut Segment,
     bad: u64,
     skip: u64,
     expected: u64,
     limit: Option<u64>,
+    is_synced: bool,
 ) -> Ahead {
     let window = &mut segment.window;
     let mut ahead = Ahead { candidate: None, proven: 0, remains_end: bad };
@@ -72,7 +74,7 @@ pub(super) fn look_ahead(
         }
         ahead.proven = ahead.proven.max(header.synced_through());
         ahead.candidate = ahead.candidate.or(Some((offset, header.seq)));
-        if limit.is_some() || ahead.proven >= expected {
+        if is_synced || ahead.proven >= expected {
             break;
         }
     }

@@ -87,16 +87,21 @@ impl Walk {
                 continue;
             }
             let skip = header.map_or(8, |header| frame_bytes(u64::from(header.len)));
-            let ahead = look_ahead(segment, offset, skip, expected, limit.map(|limit| limit.seq));
+            let is_synced = limit.is_some() || options.known_synced >= expected;
+            let ahead = look_ahead(
+                segment,
+                offset,
+                skip,
+                expected,
+                limit.map(|limit| limit.seq),
+                is_synced,
+            );
             walk.proven = walk.proven.max(ahead.proven);
             let (at, seq) = match (ahead.candidate, limit) {
-                (Some(candidate), Some(_)) => candidate,
-                (Some(candidate), None) if ahead.proven.max(options.known_synced) >= expected => {
-                    candidate
-                }
+                (Some(candidate), _) if is_synced || ahead.proven >= expected => candidate,
                 // This segment is intact: the missing frames were in the missing file.
                 (None, Some(limit)) if limit.file_missing && ahead.remains_end <= offset => break,
-                (None, Some(limit)) => {
+                (_, Some(limit)) => {
                     let len = segment.window.size().saturating_sub(offset);
                     walk.damages.push(Damage {
                         segment: segment.number,
