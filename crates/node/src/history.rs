@@ -1,6 +1,9 @@
 //! Serves a follower, which copies the log of every node into an archive (decision 61).
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use quorate_layout::Epoch;
@@ -35,14 +38,15 @@ pub(crate) struct HistoryReads {
     pages: IdMap<PendingPage>,
     /// The epoch in the latest status.
     reported_epoch: u64,
-    /// The epoch that a follower knew when it last reached the end of the log, and the time of that.
-    last_full_read: Option<(u64, Instant)>,
+    /// For each recent follower, the epoch that it knew when it last reached the end of the log, and the time of that.
+    full_reads: BTreeMap<u64, (u64, Instant)>,
 }
 
 /// A request for records that the store is reading.
 #[derive(Debug)]
 struct PendingPage {
     origin: Origin,
+    follower: u64,
     cluster: u64,
     /// Whether the request has no cursor in this incarnation's log, so that the read may skip frames.
     has_gap: bool,
@@ -88,7 +92,15 @@ impl HistoryReads {
 
     /// Whether a follower is about to read the log in `epoch` for the first time. A node that left before that would cause a gap.
     pub(crate) fn expects_follower(&self, epoch: u64, now: Instant) -> bool {
-        self.last_full_read.is_some_and(|(it, at)| it < epoch && now < at + FOLLOWER_RETURNS_WITHIN)
+        self.full_reads.values().any(|(it, at)| *it < epoch && now < *at + FOLLOWER_RETURNS_WITHIN)
+    }
+
+    fn note_full_read(&mut self, follower: u64, now: Instant) {
+        self.full_reads
+            .retain(|it, (_, at)| *it != follower && now < *at + FOLLOWER_RETURNS_WITHIN);
+        if self.full_reads.len() < MAX_OPEN {
+            self.full_reads.insert(follower, (self.reported_epoch, now));
+        }
     }
 
     /// Starts a status. Returns its id, for [`floor_persisted`](Self::floor_persisted).
@@ -164,7 +176,7 @@ impl HistoryReads {
             until_ms: cx.now.wall_ms.saturating_add(hold_ms),
         };
         let id = cx.fresh_id();
-        self.pages.insert(id, PendingPage { origin, cluster, has_gap });
+        self.pages.insert(id, PendingPage { origin, follower: request.follower, cluster, has_gap });
         let op = StoreOp::ReadHistory { start, since: request.since, hold };
         cx.store(op, StoreWaiter::History { id });
     }
@@ -175,10 +187,13 @@ impl HistoryReads {
         found: Result<(LogPage, Bytes), Refusal>,
         cx: &mut Context<'_>,
     ) {
-        let Some(PendingPage { origin, cluster, has_gap }) = self.pages.remove(&id) else { return };
+        let Some(PendingPage { origin, follower, cluster, has_gap }) = self.pages.remove(&id)
+        else {
+            return;
+        };
         let response = found.map(|(page, records)| {
             if page.is_end {
-                self.last_full_read = Some((self.reported_epoch, cx.now.instant));
+                self.note_full_read(follower, cx.now.instant);
             }
             HistoryResponse::Records(RecordPage {
                 cluster,
@@ -215,11 +230,17 @@ mod tests {
     use crate::testing::Surroundings;
 
     /// Serves one pass of a follower in `epoch`.
-    fn serve_pass(reads: &mut HistoryReads, epoch: u64, is_end: bool, cx: &mut Context<'_>) {
+    fn serve_pass(
+        reads: &mut HistoryReads,
+        follower: u64,
+        epoch: u64,
+        is_end: bool,
+        cx: &mut Context<'_>,
+    ) {
         let origin = Origin::Outside { request: 1 };
         let id = reads.begin_status(origin, Members { epoch, ..members(1, None, cx) }, cx);
         reads.open_work_listed(id, Ok(OpenWork::default()), cx);
-        reads.pages.insert(id, PendingPage { origin, cluster: 1, has_gap: false });
+        reads.pages.insert(id, PendingPage { origin, follower, cluster: 1, has_gap: false });
         reads.records_read(id, Ok((LogPage { is_end, ..LogPage::default() }, Bytes::new())), cx);
     }
 
@@ -228,11 +249,12 @@ mod tests {
         let (mut surroundings, mut reads) = (Surroundings::new(3), HistoryReads::default());
         let (now, cx) = (surroundings.now.instant, &mut surroundings.context());
         assert!(!reads.expects_follower(1, now));
-        serve_pass(&mut reads, 0, true, cx);
-        serve_pass(&mut reads, 1, false, cx);
+        serve_pass(&mut reads, 7, 0, true, cx);
+        serve_pass(&mut reads, 7, 1, false, cx);
+        serve_pass(&mut reads, 8, 1, true, cx);
         assert!(reads.expects_follower(1, now));
         assert!(!reads.expects_follower(1, now + FOLLOWER_RETURNS_WITHIN));
-        serve_pass(&mut reads, 1, true, cx);
+        serve_pass(&mut reads, 7, 1, true, cx);
         assert!(!reads.expects_follower(1, now));
     }
 }
