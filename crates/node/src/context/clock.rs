@@ -121,8 +121,9 @@ impl NodeClock {
         self.unix.announce(peer, wall_ms);
     }
 
-    /// Sets the size of the cluster.
+    /// Sets the size of the cluster, and forgets the offsets of former members.
     pub(crate) fn set_nodes(&mut self, nodes: usize, peers: &Membership<NodeId>, now: Now) {
+        self.offsets_ms.retain(|peer, _| peers.state(*peer).is_some());
         self.time.set_nodes(nodes);
         self.unix.set_nodes(nodes);
         self.compare(peers, now);
@@ -317,13 +318,6 @@ impl NodeClock {
         self.offsets_ms.get(&peer).copied()
     }
 
-    /// The time of the clock that is furthest ahead. Clocks beyond half of the allowed skew do not count, because other nodes may
-    /// reject their versions.
-    pub(crate) fn leading_ms(&self, now: Now) -> u64 {
-        let ahead_ms = self.offsets_ms.values().filter_map(|it| u64::try_from(*it).ok());
-        self.now_ms(now) + ahead_ms.filter(|it| *it <= self.max_skew_ms / 2).max().unwrap_or(0)
-    }
-
     /// The largest absolute offset of any peer's clock.
     pub(crate) fn max_offset_ms(&self) -> u64 {
         self.offsets_ms.values().copied().map(i64::unsigned_abs).max().unwrap_or(0)
@@ -381,6 +375,17 @@ mod tests {
         assert_eq!(clock.issue(start(), &mut routing), None);
         assert_eq!(routing.poll_output(), None);
         assert!(routing.next_wake().is_some(), "but not for ever");
+    }
+
+    #[test]
+    fn the_offset_of_a_former_member_is_forgotten() {
+        let ((mut clock, _), now) = (clock(3), start());
+        let peers =
+            |name| Membership::new([id(name)], NodeOptions::default().membership, now.instant);
+        clock.peer_reported(id("n2"), START_MS + 4_000, now.instant, &peers("n2"), now);
+        assert_eq!(clock.max_offset_ms(), 4_000);
+        clock.set_nodes(2, &peers("n3"), now);
+        assert_eq!(clock.max_offset_ms(), 0);
     }
 
     #[test]
