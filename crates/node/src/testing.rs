@@ -111,15 +111,6 @@ impl Surroundings {
         self.environment.peers.lost(peer, self.now.instant);
     }
 
-    /// Lets the peers report clocks that are this far ahead.
-    pub(crate) fn report_clocks(&mut self, ahead_ms: &[u64]) {
-        let (Environment { clock, peers, .. }, now) = (&mut self.environment, self.now);
-        clock.set_nodes(ahead_ms.len() + 1, peers, now);
-        for ((peer, _), ahead_ms) in peers.iter().zip(ahead_ms) {
-            clock.peer_reported(peer, now.wall_ms + ahead_ms, now.instant, peers, now);
-        }
-    }
-
     /// Ends an attempt to persist the clock's ceiling.
     pub(crate) fn persist_ceiling(&mut self, is_persisted: bool) {
         let ceiling = Timestamp::from_wall_ms(START_MS + 1_000_000);

@@ -26,8 +26,8 @@ use crate::{
 /// A round waits this long for the local record. If the disk is slower, the other owners send theirs.
 const OWN_READ_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// After losing this many races, a swap takes its versions from the clock that is furthest ahead. If its own clock is behind,
-/// the competitors would otherwise pass each of its versions during its pause.
+/// After losing this many races, a swap assumes that the winner's clock is ahead, and keeps its lead during the pause. The
+/// winner's versions would otherwise pass each of its own before that is even issued.
 const RACES_BEFORE_CATCHING_UP: u32 = 3;
 
 /// The timeout for settling a key.
@@ -65,6 +65,8 @@ pub(super) struct RunningSwap {
     /// The next version has to exceed this.
     exceed: Timestamp,
     lost_races: u32,
+    /// How far the versions that have outbid the latest attempt were ahead of this node's time.
+    winner_lead_ms: u64,
     /// The Unix time at the start. Values that had expired by then count as deleted.
     pub(super) began_at: UnixTime,
     end: Instant,
@@ -133,6 +135,7 @@ impl Proposer {
             needs_versions: false,
             exceed: Timestamp::ZERO,
             lost_races: 0,
+            winner_lead_ms: 0,
             began_at: cx.unix_time(Quorum::majority(cx.ring.owners())),
             end: now + 2 * timeout,
             timer: None,
@@ -270,6 +273,10 @@ impl RunningSwap {
         if let (SwapEvent::Void { from }, Some(sent)) = (&event, &mut self.sent) {
             sent.promised_by.retain(|owner| owner != from);
         }
+        if let SwapEvent::Below { by, .. } = &event {
+            let lead_ms = by.timestamp.wall_ms().saturating_sub(cx.clock().now_ms(cx.now));
+            self.winner_lead_ms = self.winner_lead_ms.max(lead_ms);
+        }
         self.skip_down_owners(cx);
         self.swap.handle(event, cx.now.instant);
     }
@@ -304,8 +311,10 @@ impl RunningSwap {
             cx.call_within(OWN_READ_TIMEOUT, cx.id, read, Waiter::OwnRecord { id });
             return None;
         }
-        if self.lost_races >= RACES_BEFORE_CATCHING_UP {
-            self.exceed = self.exceed.max(Timestamp::from_wall_ms(cx.clock().leading_ms(cx.now)));
+        let lead_ms = std::mem::take(&mut self.winner_lead_ms);
+        if self.lost_races >= RACES_BEFORE_CATCHING_UP && lead_ms > 0 {
+            let winner_ms = cx.clock().now_ms(cx.now).saturating_add(lead_ms);
+            self.exceed = self.exceed.max(Timestamp::from_wall_ms(winner_ms));
         }
         let is_too_far = is_too_far_ahead(&self.key, majorities(cx), cx)
             || cx.observe_version(self.exceed).is_err();

@@ -402,16 +402,9 @@ fn a_node_that_cannot_persist_its_ceiling_lets_the_next_owner_coordinate() {
 }
 
 #[test]
-fn a_round_that_keeps_losing_takes_its_versions_from_the_leading_clock() {
-    assert_eq!(leads_of_losing_attempts_ms(300), [0, 0, 0, 300]);
-    assert_eq!(leads_of_losing_attempts_ms(6_000), [0; 4], "that is over half of the allowed skew");
-}
-
-/// How far the versions of four attempts are ahead of this node's clock, if the clock of n3 is ahead.
-fn leads_of_losing_attempts_ms(ahead_ms: u64) -> Vec<u64> {
+fn a_round_that_keeps_losing_follows_the_clock_of_the_winner() {
     let mut case = Case::preferred();
     case.surroundings.enable_stored_results();
-    case.surroundings.report_clocks(&[0, ahead_ms]);
     case.add(1);
     let swap = case.swap();
     case.call(|it, cx| it.proposer.own_record_read(swap, None, cx));
@@ -420,15 +413,15 @@ fn leads_of_losing_attempts_ms(ahead_ms: u64) -> Vec<u64> {
         let Some((_, PeerRequest::Prepare(prepare))) = case.surroundings.requests().pop() else {
             panic!("attempt {phase} has not begun");
         };
-        let timestamp = prepare.version.timestamp;
-        leads_ms.push(timestamp.wall_ms() - case.surroundings.now.wall_ms);
+        let now_ms = case.surroundings.now.wall_ms;
+        leads_ms.push(prepare.version.timestamp.wall_ms() - now_ms);
         for from in ["n1", "n2"] {
-            let response = Ok(PeerResponse::Below(timestamp.next()));
+            let response = Ok(PeerResponse::Below(Timestamp::from_wall_ms(now_ms + 300)));
             let cx = &mut case.surroundings.context();
             case.coordinator.promise_responded(swap, id(from), phase, response, cx);
         }
         case.surroundings.pass(50 * MS);
         case.coordinator.fire(Timer::Swap(swap), &mut case.surroundings.context());
     }
-    leads_ms
+    assert_eq!(leads_ms, [0, 250, 250, 300]);
 }
