@@ -124,14 +124,14 @@ impl Session<'_, '_> {
     async fn run(mut self, stop: &OnceLock<Instant>, turn: &Turn) -> Result<()> {
         self.start_pass()?;
         let (mut checked_at, mut clock_read_at) = (now(), now());
-        let (mut is_in_step, mut applied_until) = (false, None);
+        let (mut is_in_step, mut applied_until, mut needs_pass) = (false, None, false);
+        let is_stopped_at = |until| stop.get().is_some_and(|stopped| until >= Some(*stopped));
         loop {
             let changes = self.tracker.take()?;
-            if changes.has_flush {
+            // A report does not name the database, so flushes may keep coming. They neither restart a pass nor delay a stop.
+            if changes.has_flush && !needs_pass && !is_stopped_at(applied_until) {
                 self.notice("Redis has flushed a database; comparing all keys again");
-                // A server also flushes before it loads data, as from a new primary, and reports none of those keys.
-                self.start_pass()?;
-                is_in_step = false;
+                (needs_pass, is_in_step) = (true, false);
             }
             if stop.get().is_some() {
                 self.pacer.end_pauses();
@@ -146,12 +146,16 @@ impl Session<'_, '_> {
                 self.apply_changes(names).await?;
             }
             applied_until = self.pacer.complete_until();
-            if !self.continue_pass().await? {
+            let is_pass_running = self.continue_pass().await?;
+            if !is_pass_running && std::mem::take(&mut needs_pass) {
+                // A server also flushes before it loads data, as from a new primary, and reports none of those keys.
+                self.start_pass()?;
+            } else if !is_pass_running {
                 if !std::mem::replace(&mut is_in_step, true) {
                     self.migration.warn_of_near_misses();
                     self.notice("all keys are copied; following changes until SIGINT or SIGTERM");
                 }
-                if stop.get().is_some_and(|stopped| applied_until >= Some(*stopped)) {
+                if is_stopped_at(applied_until) {
                     self.compare_sample().await?;
                     turn.check(&self.migration.client).await?;
                     return self.source.check();
