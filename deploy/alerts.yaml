@@ -50,7 +50,7 @@ groups:
           description: Check the network between the two nodes, and /debug/peers on both.
 
       - alert: QuorateRequestsFail
-        expr: sum by (instance) (rate(quorate_request_seconds_count{outcome="failed"}[5m])) > 0
+        expr: sum by (job, instance) (rate(quorate_request_seconds_count{outcome="failed"}[5m])) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -58,7 +58,7 @@ groups:
           description: "`quorate status` shows which nodes lag and why."
 
       - alert: QuorateRequestsSlow
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(quorate_request_seconds_bucket[5m]))) > 0.5
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_request_seconds_bucket[5m]))) > 0.5
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -82,7 +82,7 @@ groups:
           description: Writes may be rejected beyond 10 s of clock skew. Fix NTP.
 
       - alert: QuorateFilesRunOut
-        expr: process_open_fds / process_max_fds > 0.8 and on (instance) quorate_ready
+        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) quorate_ready
         for: 5m
         labels: {severity: warning}
         annotations:
