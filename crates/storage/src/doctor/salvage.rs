@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_record::{Timestamp, decode_record};
+use quorate_record::{Key, Record, Timestamp, decode_record};
 
 use super::{Diagnosis, DoctorError, manual_hints, manual_log, overlay::Overlay};
 use crate::{
@@ -150,11 +150,12 @@ fn records(
     let mut ceiling = None::<Timestamp>;
     let mut notes = None::<Notes>;
     let mut failed = None;
-    let overlay = Arc::new(Overlay::new(fs.clone()));
+    let overlay = || Arc::new(Overlay::new(fs.clone()));
+    let source = Store::open(overlay(), dir, &options, Box::new(|| {})).ok().map(|(it, _)| it);
     // The snapshot shows that a bad frame before it is no torn tail, so that the frames after that one are read.
     let snapshot_seq = Diagnosis::default().snapshots(&**fs, &dir.join("snapshot"));
     let (log, _) = Log::open(
-        overlay,
+        overlay(),
         &dir.join("log"),
         &LogOptions { next_seq_at_least: snapshot_seq + 1, ..manual_log() },
         |_| {},
@@ -166,6 +167,9 @@ fn records(
                 && let Ok((key, record)) = decode_record(&Bytes::copy_from_slice(frame.payload))
             {
                 records += 1;
+                if source.as_ref().is_some_and(|it| is_obsolete(it, &key, &record)) {
+                    return;
+                }
                 failed = store
                     .apply(records, key, record)
                     .and_then(|()| settle(&store, &mut done))
@@ -195,6 +199,12 @@ fn records(
     let keys = store.stats().keys;
     store.close()?;
     Ok((records, keys))
+}
+
+/// Whether a record of the log has been deleted, or replaced by one that is readable. The log alone does not show that, because
+/// a purged tombstone can be gone before the value that it has deleted.
+fn is_obsolete(source: &Store, key: &Key, record: &Record) -> bool {
+    source.stamp(key).is_none_or(|it| it != record.stamp() && source.get(key).is_ok())
 }
 
 /// Writes all submitted requests, and returns the first error.

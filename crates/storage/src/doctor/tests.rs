@@ -175,6 +175,19 @@ fn salvage_keeps_the_cluster_id_and_the_records_after_a_bad_frame_of_the_last_ba
 }
 
 #[test]
+fn salvage_leaves_out_a_record_that_is_in_the_log_but_no_longer_in_the_store() {
+    let fs = stopped();
+    let options = StoreOptions { log: manual_log(), ..StoreOptions::new(token) };
+    let (store, _) =
+        Store::open(Arc::new(fs.clone()), DIR.as_ref(), &options, Box::new(|| {})).unwrap();
+    let removed = token(key(0).as_bytes());
+    assert!(store.forget(&[removed..=removed], usize::MAX).unwrap());
+    drop(store);
+    let (to, salvaged) = salvaged(&fs);
+    assert_eq!((salvaged.records, kept(&to)), (40, (1..40).collect()));
+}
+
+#[test]
 fn a_missing_segment_is_found() {
     for folder in ["log", "hints"] {
         let fs = stopped();
