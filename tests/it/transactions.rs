@@ -246,6 +246,17 @@ fn a_restore_after_a_crash_waits_for_unfinished_transactions() {
 }
 
 #[test]
+fn a_delete_by_prefix_after_a_crash_waits_for_unfinished_transactions() {
+    let cluster = crash_during_transactions();
+    let addr = cluster.node("n1").addr().to_string();
+    eventually("a delete ends without a warning", PATIENCE, || {
+        let done = run(&["delete", "--yes", "--prefix", "other", "--node", &addr]);
+        done.code == Some(0) && !done.stderr.contains("unfinished")
+    });
+    assert!(cluster.nodes().iter().all(|node| unfinished(node) == Some(0)));
+}
+
+#[test]
 fn a_backup_after_a_crash_contains_only_whole_transactions() {
     let cluster = crash_during_transactions();
     let addr = cluster.node("n1").addr().to_string();

@@ -41,6 +41,7 @@ mod tls;
 mod top;
 mod transaction;
 mod transfer;
+mod unfinished;
 mod update;
 mod upgrade;
 mod watch;

@@ -9,7 +9,6 @@ mod output;
 mod progress;
 #[cfg(feature = "redis")]
 mod redis;
-mod unfinished;
 
 pub(crate) use export::{export, interrupted, interruptible, write_values};
 pub(crate) use import::import;

@@ -72,7 +72,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     let Tally { outcome, done, in_databases, not_copied } = block_on(async {
         let nodes = if args.overwrite { nodes.of_one_cluster(None).await? } else { nodes };
         let first = nodes.first_alive().await?;
-        if args.overwrite && !super::unfinished::wait(&nodes.client, first).await {
+        if args.overwrite && !crate::unfinished::wait(&nodes.client, first).await {
             note(
                 "warning: transactions are running or unfinished, so their writes may appear after the import\n",
             );

@@ -94,7 +94,7 @@ impl Cluster {
     }
 
     pub(super) async fn wait_for_transactions(&self) {
-        if !super::unfinished::wait(&self.client, &self.members.source).await {
+        if !crate::unfinished::wait(&self.client, &self.members.source).await {
             tracing::warn!(
                 "transactions are running or unfinished, so the output may contain only a part of their writes"
             );

@@ -1,4 +1,4 @@
-//! Waits for unfinished transactions, of whose writes an export or a restore would otherwise see only a part.
+//! Waits for unfinished transactions, of whose writes a command on many keys would otherwise see only a part.
 //!
 //! After a crash, the nodes need about two seconds to find and finish them, even if no client writes.
 
@@ -18,7 +18,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until no member of the cluster of `first` has a lock or a journal with writes. Returns `false` if some remain. It skips
 /// the nodes that do not respond, or whose release has no transactions.
-pub(super) async fn wait(client: &Client, first: &str) -> bool {
+pub(crate) async fn wait(client: &Client, first: &str) -> bool {
     let Some(ClusterView { node, nodes, .. }) = view(client, first).await else { return true };
     let others = nodes.into_iter().filter(|it| it.id != node && it.state != MemberState::Down);
     let mut addrs: BTreeSet<String> =
