@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use self::{pacer::Pacer, sample::Sample, seen::Seen};
 use super::{
-    ClusterClock, Event, Migration, RemoteKey,
+    ClusterClock, Event, Migration, MigrationError, RemoteKey,
     clock::now,
     cluster::{Listing, Turn},
     error::Result,
@@ -59,7 +59,7 @@ impl Migration<'_> {
     /// that time.
     ///
     /// # Errors
-    /// [`MigrationError`](super::MigrationError) if a store cannot be used at the start, if retrying cannot help, or if
+    /// [`MigrationError`] if a store cannot be used at the start, if retrying cannot help, or if
     /// a store is still unavailable after `stop` is set.
     pub async fn follow(&mut self, stop: &OnceLock<Instant>) -> Result<()> {
         let mut connections = Ok(self.connect()?);
@@ -120,6 +120,12 @@ impl Migration<'_> {
     }
 }
 
+fn flushed_after_stop() -> MigrationError {
+    MigrationError::Refused(
+        "Redis has flushed a database after the stop, before all keys were compared; check the copy with --verify".into(),
+    )
+}
+
 impl Session<'_, '_> {
     async fn run(mut self, stop: &OnceLock<Instant>, turn: &Turn) -> Result<()> {
         self.start_pass()?;
@@ -128,8 +134,12 @@ impl Session<'_, '_> {
         let is_stopped_at = |until| stop.get().is_some_and(|stopped| until >= Some(*stopped));
         loop {
             let changes = self.tracker.take()?;
-            // A report does not name the database, so flushes may keep coming. They neither restart a pass nor delay a stop.
-            if changes.has_flush && !needs_pass && !is_stopped_at(applied_until) {
+            // Only a pass keeps the command running after that point. The flush may have cut it short.
+            if changes.has_flush && is_stopped_at(applied_until) {
+                return Err(flushed_after_stop());
+            }
+            // A report does not name the database, so flushes may keep coming. They must not restart a pass.
+            if changes.has_flush && !needs_pass {
                 self.notice("Redis has flushed a database; comparing all keys again");
                 (needs_pass, is_in_step) = (true, false);
             }
@@ -157,6 +167,9 @@ impl Session<'_, '_> {
                 }
                 if is_stopped_at(applied_until) {
                     self.compare_sample().await?;
+                    if self.tracker.take()?.has_flush {
+                        return Err(flushed_after_stop());
+                    }
                     turn.check(&self.migration.client).await?;
                     return self.source.check();
                 }
