@@ -89,8 +89,11 @@ impl Local {
             ),
             StoreOp::ListKeys { prefix, after, limit } => {
                 let after = after.as_ref().map(|key| key.as_bytes());
-                let entry =
-                    |it: StoredKey| KeyListEntry::new(it.key, it.version, it.name, it.expiry_ms);
+                let entry = |it: StoredKey| {
+                    let mut entry = KeyListEntry::new(it.key, it.version, it.name, it.expiry_ms);
+                    entry.is_locked_absent = it.is_locked_absent;
+                    entry
+                };
                 StoreResult::Keys(match store.list_keys(&prefix, after, limit) {
                     Ok((keys, has_more)) => Ok((keys.into_iter().map(entry).collect(), has_more)),
                     Err(error) => {

@@ -390,12 +390,12 @@ fn put_key(key: &Key, out: &mut Vec<u8>) {
 
 /// Appends one entry of a key listing. A tag after the version distinguishes a deleted key (0), a
 /// value whose client-visible version is the record's version (1), and a value with a different
-/// client-visible version, which follows (2).
+/// client-visible version, which follows (2). A locked key without a value has 3.
 fn put_listed(listed: &KeyListEntry, out: &mut Vec<u8>) {
     put_key(&listed.key, out);
     put_version(&listed.version, out);
     match &listed.name {
-        None => out.push(0),
+        None => out.push(if listed.is_locked_absent { 3 } else { 0 }),
         Some(name) if *name == listed.version => out.push(1),
         Some(name) => {
             out.push(2);
@@ -674,13 +674,16 @@ fn read_version(input: &mut Cursor<'_>) -> Option<Version> {
 
 fn read_listed(input: &mut Cursor<'_>) -> Option<KeyListEntry> {
     let (key, version) = (read_key(input)?, read_version(input)?);
-    let name = match input.array()? {
-        [0] => None,
-        [1] => Some(version),
-        [2] => Some(read_version(input)?),
+    let [state] = input.array()?;
+    let name = match state {
+        0 | 3 => None,
+        1 => Some(version),
+        2 => Some(read_version(input)?),
         _ => return None,
     };
-    Some(KeyListEntry::new(key, version, name, input.option(Cursor::u64)?))
+    let mut entry = KeyListEntry::new(key, version, name, input.option(Cursor::u64)?);
+    entry.is_locked_absent = state == 3;
+    Some(entry)
 }
 
 /// Reads a record, whose value shares memory with the frame.

@@ -51,6 +51,9 @@ pub struct ListRequest {
     pub replicas: usize,
     /// The time that is left for the request.
     pub timeout: Duration,
+    /// See [`ListCommand::includes_locked`](crate::ListCommand::includes_locked).
+    #[doc(hidden)]
+    pub includes_locked: bool,
 }
 
 /// A page of keys.
@@ -82,13 +85,16 @@ pub struct KeyListEntry {
     pub name: Option<Version>,
     /// When the value expires, in milliseconds since the Unix epoch.
     pub expiry_ms: Option<u64>,
+    /// Whether the key has no value, but a lock. Its transaction may have committed one.
+    #[doc(hidden)]
+    pub is_locked_absent: bool,
 }
 
 impl ListRequest {
     /// A request for the first page of the keys that begin with `prefix`.
     #[must_use]
     pub fn new(prefix: Bytes, replicas: usize, timeout: Duration) -> Self {
-        Self { prefix, after: None, limit: MAX_LISTED, replicas, timeout }
+        Self { prefix, after: None, limit: MAX_LISTED, replicas, timeout, includes_locked: false }
     }
 
     /// The internal prefix that hides `key` from this list, if any.
@@ -121,7 +127,7 @@ impl KeyListEntry {
         name: Option<Version>,
         expiry_ms: Option<u64>,
     ) -> Self {
-        Self { key, version, name, expiry_ms }
+        Self { key, version, name, expiry_ms, is_locked_absent: false }
     }
 }
 
@@ -422,7 +428,9 @@ impl List {
         let mut keys = Vec::with_capacity(held.len().min(query.limit));
         let mut next = end;
         for (key, by_node) in held {
-            let Some(version) = present(key, &by_node, pages, cx) else { continue };
+            let Some(version) = present(key, &by_node, pages, query.includes_locked, cx) else {
+                continue;
+            };
             if keys.len() == query.limit {
                 next = keys.last().map(|(key, _): &(Key, Version)| key.clone());
                 break;
@@ -445,6 +453,7 @@ fn present(
     key: &Key,
     by_node: &BTreeMap<&NodeId, &KeyListEntry>,
     pages: &BTreeMap<NodeId, Page>,
+    includes_locked: bool,
     cx: &Context<'_>,
 ) -> Option<Version> {
     let owners = cx.owners(quorate_ring::token(key.as_bytes()));
@@ -453,7 +462,10 @@ fn present(
     let deleted = answered.filter(|(owner, _)| !by_node.contains_key(owner));
     let deleted = deleted.map(|(_, page)| Version::buried(page.horizon)).max();
     let held = owners.iter().filter_map(|owner| by_node.get(owner).copied());
-    let greatest = held.max_by_key(|it| it.version)?;
+    let greatest = held.max_by_key(|it| (it.version, it.is_locked_absent))?;
+    if includes_locked && greatest.is_locked_absent {
+        return Some(greatest.version);
+    }
     let is_gone = deleted > Some(greatest.version)
         || cx.unix_time(1).has_expired(greatest.expiry_ms) == Some(true);
     greatest.name.filter(|_| !is_gone)

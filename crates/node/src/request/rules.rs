@@ -251,9 +251,16 @@ impl RequestRules {
     /// Like [`check`](Self::check) and [`time_left`](Self::time_left).
     pub fn list(&self, list: ListCommand) -> Result<ListRequest, Rejection> {
         let replicas = self.check_list(&list)?.r();
-        let ListCommand { prefix, after, limit, mut options } = list;
+        let ListCommand { prefix, after, limit, mut options, includes_locked } = list;
         options.timeout.get_or_insert(self.settings.timeout.max(LIST_TIMEOUT));
-        Ok(ListRequest { prefix, after, limit, replicas, timeout: self.time_left(&options)? })
+        Ok(ListRequest {
+            prefix,
+            after,
+            limit,
+            replicas,
+            timeout: self.time_left(&options)?,
+            includes_locked,
+        })
     }
 
     fn check_write(

@@ -281,7 +281,7 @@ impl Stream {
     }
 
     fn report(&mut self, record: KeyListEntry, cx: &mut Context<'_>) {
-        let KeyListEntry { key, version, name, expiry_ms } = record;
+        let KeyListEntry { key, version, name, expiry_ms, .. } = record;
         let mut reported = self.recent.iter().filter_map(|recent| recent.get(&key));
         planted!(WatchReportsKeyOnce, {
             if reported.clone().next().is_some() {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use quorate_node::{MAX_LISTED, WriteCommand};
+use quorate_node::{ListCommand, MAX_LISTED, WriteCommand};
 use quorate_redis::{Database, Glob, KeyspaceCommand, Reply, Scan, ValueType};
 
 use super::{
@@ -141,7 +141,10 @@ pub(super) async fn delete_all(prefixes: Vec<Bytes>, store: &Store) -> Result<Re
         for prefix in prefixes {
             let mut after = None;
             loop {
-                let page = store.list(&prefix, after, MAX_LISTED).await?;
+                // A transaction that was acknowledged may not have unlocked its new keys yet.
+                let mut list = ListCommand::new(prefix.clone());
+                (list.after, list.includes_locked) = (after, true);
+                let page = store.run_list(list).await?;
                 has_started |= !page.keys.is_empty();
                 let delete = |(key, _)| store.write(WriteCommand::new(key, None));
                 let deletes = stream::iter(page.keys).map(delete).buffer_unordered(AT_ONCE);

@@ -99,7 +99,12 @@ impl Store {
         limit: usize,
     ) -> Result<KeyList, Reply> {
         let mut list = ListCommand::new(prefix.clone());
-        (list.after, list.limit, list.options) = (after, limit, options(Consistency::Quorum));
+        (list.after, list.limit) = (after, limit);
+        self.run_list(list).await
+    }
+
+    pub(super) async fn run_list(&self, mut list: ListCommand) -> Result<KeyList, Reply> {
+        list.options = options(Consistency::Quorum);
         match self.handle.execute(&Principal::client(), Command::List(list)).await {
             Ok(NodeReply::Listed(page)) if page.is_complete => Ok(page),
             Ok(NodeReply::Listed(page)) => {

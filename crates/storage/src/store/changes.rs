@@ -269,6 +269,12 @@ impl Core {
             return None;
         }
         let key = Key::new(head.key.to_vec()).ok()?;
-        Some(StoredKey { key, version: head.version, name: head.name, expiry_ms: head.expiry_ms })
+        Some(StoredKey {
+            key,
+            version: head.version,
+            name: head.name,
+            expiry_ms: head.expiry_ms,
+            is_locked_absent: false,
+        })
     }
 }

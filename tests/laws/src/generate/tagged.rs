@@ -118,7 +118,9 @@ fn key_list_entry(input: &mut Unstructured<'_>) -> Result<KeyListEntry> {
     // A client-visible version that equals the stored one has its own encoding.
     let visible = if input.arbitrary()? { Some(stored) } else { option(input, version)? };
     let expiry_ms = input.arbitrary()?;
-    Ok(KeyListEntry::new(key(input)?, stored, visible, expiry_ms))
+    let mut entry = KeyListEntry::new(key(input)?, stored, visible, expiry_ms);
+    entry.is_locked_absent = visible.is_none() && input.arbitrary()?;
+    Ok(entry)
 }
 
 fn usage(input: &mut Unstructured<'_>) -> Result<Usage> {

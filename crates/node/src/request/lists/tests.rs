@@ -16,10 +16,14 @@ fn page(keys: Vec<KeyListEntry>, has_more: bool) -> Result<PeerResponse, Failure
 
 /// What comes of a list of up to two keys when n1, n2 and n3 answer like this.
 fn list(answers: [Result<PeerResponse, Failure>; 3]) -> KeyList {
+    list_with(false, answers)
+}
+
+fn list_with(includes_locked: bool, answers: [Result<PeerResponse, Failure>; 3]) -> KeyList {
     let mut surroundings = Surroundings::new(3);
     let mut lists = Lists::default();
     let mut query = ListRequest::new(Bytes::new(), 2, Duration::from_secs(1));
-    query.limit = 2;
+    (query.limit, query.includes_locked) = (2, includes_locked);
     lists.start(7, query, &mut surroundings.context());
     let list = *lists.open.keys().next().unwrap();
     for (node, answer) in ["n1", "n2", "n3"].into_iter().zip(answers) {
@@ -81,6 +85,15 @@ fn a_key_whose_sibling_sets_differ_is_read_from_its_owners() {
         assert_eq!(found.keys, [(key("a"), live.version)]);
         assert_eq!((found.is_complete, found.is_overloaded), (is_readable, !is_readable));
     }
+}
+
+#[test]
+fn a_locked_key_without_a_value_is_listed_only_on_request() {
+    let locked = KeyListEntry { name: None, is_locked_absent: true, ..listed("a", 5) };
+    let deleted = KeyListEntry { name: None, ..listed("b", 5) };
+    let answers = || [0; 3].map(|_| page(vec![locked.clone(), deleted.clone()], false));
+    assert_eq!(names(&list(answers())), [""; 0]);
+    assert_eq!(names(&list_with(true, answers())), ["a"]);
 }
 
 #[test]
