@@ -34,8 +34,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the cluster's clock is read again, because that of this machine drifts.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
-/// How many failures to recover from after the request to stop.
-const FINAL_RETRIES: u32 = 2;
 /// How many changed names are handled together.
 const NAMES_AT_ONCE: usize = 2048;
 
@@ -43,6 +41,7 @@ const NAMES_AT_ONCE: usize = 2048;
 struct Session<'a, 'b> {
     migration: &'a mut Migration<'b>,
     to: &'a mut Destination,
+    stop: &'a OnceLock<Instant>,
     source: Source,
     tracker: Tracker,
     seen: Seen,
@@ -60,7 +59,7 @@ impl Migration<'_> {
     ///
     /// # Errors
     /// [`MigrationError`] if a store cannot be used at the start, if retrying cannot help, or if
-    /// a store is still unavailable after `stop` is set.
+    /// a store is unavailable or Redis is flushed after `stop` is set.
     pub async fn follow(&mut self, stop: &OnceLock<Instant>) -> Result<()> {
         let mut connections = Ok(self.connect()?);
         let mut to = self.open_destination(None).await?;
@@ -68,7 +67,7 @@ impl Migration<'_> {
             (Arc::clone(&self.client), to.probe.expect("only a dry run has no probe"));
         let turn = Turn::take(&client, &self.url, &self.scope, probe.started).await?;
         to.writer.lease = turn.lease();
-        let (mut final_retries, mut last_cause) = (0..FINAL_RETRIES, String::new());
+        let mut last_cause = String::new();
         loop {
             let error = match connections {
                 Ok((source, tracker)) => {
@@ -76,6 +75,7 @@ impl Migration<'_> {
                     let session = Session {
                         migration: self,
                         to: &mut to,
+                        stop,
                         source,
                         tracker,
                         seen: Seen::new(),
@@ -87,7 +87,7 @@ impl Migration<'_> {
                     tokio::select! {
                         biased;
                         error = turn.keep(&client) => error,
-                        outcome = session.run(stop, &turn) => match outcome {
+                        outcome = session.run(&turn) => match outcome {
                             Ok(()) => return Ok(()),
                             Err(error) => error,
                         },
@@ -95,7 +95,7 @@ impl Migration<'_> {
                 }
                 Err(error) => error,
             };
-            if !error.is_transient() || stop.get().is_some() && final_retries.next().is_none() {
+            if !error.is_transient() || stop.get().is_some() {
                 return Err(error);
             }
             if last_cause != error.describe() {
@@ -106,6 +106,10 @@ impl Migration<'_> {
             }
             self.report.emit(Event::Lag(None, self.report.totals));
             sleep(RETRY_PAUSE).await;
+            // Redis may be emptied once the operator has stopped the command, and a new session would delete the copy.
+            if stop.get().is_some() {
+                return Err(error);
+            }
             connections = self.connect();
         }
     }
@@ -127,15 +131,14 @@ fn flushed_after_stop() -> MigrationError {
 }
 
 impl Session<'_, '_> {
-    async fn run(mut self, stop: &OnceLock<Instant>, turn: &Turn) -> Result<()> {
+    async fn run(mut self, turn: &Turn) -> Result<()> {
+        let stop = self.stop;
         self.start_pass()?;
         let (mut checked_at, mut clock_read_at) = (now(), now());
         let (mut is_in_step, mut applied_until, mut needs_pass) = (false, None, false);
-        let is_stopped_at = |until| stop.get().is_some_and(|stopped| until >= Some(*stopped));
         loop {
             let changes = self.tracker.take()?;
-            // Only a pass keeps the command running after that point. The flush may have cut it short.
-            if changes.has_flush && is_stopped_at(applied_until) {
+            if changes.has_flush && stop.get().is_some() {
                 return Err(flushed_after_stop());
             }
             // A report does not name the database, so flushes may keep coming. They must not restart a pass.
@@ -165,11 +168,9 @@ impl Session<'_, '_> {
                     self.migration.warn_of_near_misses();
                     self.notice("all keys are copied; following changes until SIGINT or SIGTERM");
                 }
-                if is_stopped_at(applied_until) {
+                if stop.get().is_some_and(|stopped| applied_until >= Some(*stopped)) {
                     self.compare_sample().await?;
-                    if self.tracker.take()?.has_flush {
-                        return Err(flushed_after_stop());
-                    }
+                    self.check_for_late_flush().await?;
                     turn.check(&self.migration.client).await?;
                     return self.source.check();
                 }
@@ -202,6 +203,19 @@ impl Session<'_, '_> {
             self.migration
                 .report
                 .warn("clients may have changed more keys in Quorate; --verify lists them");
+        }
+        Ok(())
+    }
+
+    /// Fails if Redis has been flushed since the stop. An operator who is done with it does not mean to delete the copy.
+    async fn check_for_late_flush(&self) -> Result<()> {
+        let began = now();
+        while self.stop.get().is_some() {
+            match self.tracker.has_flush_by(began)? {
+                Some(true) => return Err(flushed_after_stop()),
+                Some(false) => break,
+                None => sleep(IDLE_PAUSE).await,
+            }
         }
         Ok(())
     }
@@ -250,6 +264,9 @@ impl Session<'_, '_> {
         for (exists, key) in self.source.exist(&keys)?.into_iter().zip(keys) {
             if exists { self.seen.insert(&key) } else { missing.push((key, Ok(None))) }
         }
+        if !missing.is_empty() {
+            self.check_for_late_flush().await?;
+        }
         self.migration.write(self.to, missing).await
     }
 
@@ -277,6 +294,9 @@ impl Session<'_, '_> {
                 self.sample.note(key, bytes);
                 self.seen.may_contain(key)
             });
+            if readings.iter().any(|(_, reading)| matches!(reading, Ok(None))) {
+                self.check_for_late_flush().await?;
+            }
             self.migration.write(self.to, readings).await?;
         }
         Ok(())

@@ -18,6 +18,7 @@ use super::{
 use crate::redis::cluster_of;
 
 const COPIED: &str = "all keys are copied";
+const FLUSHED: &str = "comparing all keys again";
 
 struct Follower {
     process: Process,
@@ -88,6 +89,7 @@ fn every_kind_of_change_arrives_with_the_documented_permissions() {
     app.expect("SET deleted again; SWAPDB 4 5", "+OK");
     arrives(&cluster, 5, "GET moved", "$1");
     app.expect("SELECT 5; FLUSHDB; SET last 1", "+OK");
+    follower.wait_for(FLUSHED, 1);
     let output = follower.stop(0);
     assert!(!output.contains("warning"), "{output}");
     assert_has(&quorate(&cluster, &format!("import --verify {url}"), 0), &["5 keys are equal"]);
@@ -107,6 +109,7 @@ fn the_keys_of_clients_and_of_other_servers_are_left_alone() {
     app.expect("MSET changed 2 logout 2", "+OK");
     follower.wait_for("cannot copy logout", 1);
     app.expect("FLUSHALL", "+OK");
+    follower.wait_for(FLUSHED, 1);
     assert_has(&follower.stop(1), &["copy before", "copy changed", "copy same", "another address"]);
     client.expect(
         "MGET before changed same own foreign logout plain",
@@ -246,4 +249,21 @@ fn a_primary_that_becomes_a_replica_is_noticed_without_info() {
     let follower = Follower::start(&cluster, &format!("redis://limited:pw@{}", redis.addr));
     app.expect(&format!("REPLICAOF 127.0.0.1 {}", primary.addr.port()), "+OK");
     assert_has(&follower.exit(1), &["this server is a replica"]);
+}
+
+#[test]
+fn a_flush_after_the_stop_deletes_nothing() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let mut app = redis.connect();
+    app.expect("MSET a 1 b 1", "+OK");
+    let follower = Follower::start(&cluster, &redis.url());
+    // The follower cannot finish while the cluster is paused.
+    cluster.pause("n1");
+    app.expect("SET a 2", "+OK");
+    assert!(signal(follower.process.0.id(), Signal::INT));
+    follower.wait_for("catching up", 1);
+    app.expect("FLUSHALL", "+OK");
+    cluster.resume("n1");
+    assert_has(&follower.exit(1), &["not caught up"]);
+    cluster.node("n1").redis().expect("EXISTS a b", ":2");
 }

@@ -72,6 +72,15 @@ impl Tracker {
     pub(in crate::redis) fn take(&self) -> Result<Changes> {
         mem::replace(&mut *lock(&self.0), Ok(Changes::default()))
     }
+
+    /// Whether the changes that have not been taken include a flush; `None` until all changes up to `time` have been reported.
+    pub(in crate::redis) fn has_flush_by(&self, time: Instant) -> Result<Option<bool>> {
+        if let Ok(changes) = &*lock(&self.0) {
+            let is_known = changes.has_flush || changes.complete_until >= Some(time);
+            return Ok(is_known.then_some(changes.has_flush));
+        }
+        self.take().map(|_| None)
+    }
 }
 
 /// Opens another connection to the same process. Changes that one server reports may not have reached another yet.
