@@ -234,7 +234,7 @@ pub struct ListCommand {
     /// The read quorum that a page needs in order to be complete, and the timeout. The default
     /// timeout is at least 20 s.
     pub options: RequestOptions,
-    /// Whether to include the locked keys that have no value yet, with the version of their record.
+    /// Whether to include the keys that a committed transaction may be about to write: locked ones without a value, and expired ones.
     #[doc(hidden)]
     pub includes_locked: bool,
 }

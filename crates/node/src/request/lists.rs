@@ -466,8 +466,10 @@ fn present(
     if includes_locked && greatest.is_locked_absent {
         return Some(greatest.version);
     }
-    let is_gone = deleted > Some(greatest.version)
-        || cx.unix_time(1).has_expired(greatest.expiry_ms) == Some(true);
+    // An entry with a value does not show whether it is locked.
+    let has_expired =
+        !includes_locked && cx.unix_time(1).has_expired(greatest.expiry_ms) == Some(true);
+    let is_gone = deleted > Some(greatest.version) || has_expired;
     greatest.name.filter(|_| !is_gone)
 }
 

@@ -88,12 +88,14 @@ fn a_key_whose_sibling_sets_differ_is_read_from_its_owners() {
 }
 
 #[test]
-fn a_locked_key_without_a_value_is_listed_only_on_request() {
+fn keys_that_a_transaction_may_fill_are_listed_only_on_request() {
     let locked = KeyListEntry { name: None, is_locked_absent: true, ..listed("a", 5) };
     let deleted = KeyListEntry { name: None, ..listed("b", 5) };
-    let answers = || [0; 3].map(|_| page(vec![locked.clone(), deleted.clone()], false));
+    let expired = KeyListEntry { expiry_ms: Some(START_MS), ..listed("c", 5) };
+    let entries = [locked, deleted, expired];
+    let answers = || [0; 3].map(|_| page(entries.to_vec(), false));
     assert_eq!(names(&list(answers())), [""; 0]);
-    assert_eq!(names(&list_with(true, answers())), ["a"]);
+    assert_eq!(names(&list_with(true, answers())), ["a", "c"]);
 }
 
 #[test]
