@@ -34,6 +34,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the cluster's clock is read again, because that of this machine drifts.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
+/// A signal can be noticed this much later than a flush that has followed it.
+const SIGNAL_DELAY: Duration = Duration::from_secs(1);
 /// How many changed names are handled together.
 const NAMES_AT_ONCE: usize = 2048;
 
@@ -51,6 +53,8 @@ struct Session<'a, 'b> {
     sweep: Option<Listing>,
     /// The keys of Redis that have not been copied.
     scan: Option<Scan>,
+    /// When the last flush was noticed, until all keys have been compared again.
+    flushed_at: Option<Instant>,
 }
 
 impl Migration<'_> {
@@ -61,7 +65,7 @@ impl Migration<'_> {
     /// [`MigrationError`] if a store cannot be used at the start, if retrying cannot help, or if
     /// a store is unavailable or Redis is flushed after `stop` is set.
     pub async fn follow(&mut self, stop: &OnceLock<Instant>) -> Result<()> {
-        let mut connections = Ok(self.connect()?);
+        let mut connections = Ok(self.connect(stop)?);
         let mut to = self.open_destination(None).await?;
         let (client, probe) =
             (Arc::clone(&self.client), to.probe.expect("only a dry run has no probe"));
@@ -83,6 +87,7 @@ impl Migration<'_> {
                         sample: Sample::default(),
                         sweep: None,
                         scan: None,
+                        flushed_at: None,
                     };
                     tokio::select! {
                         biased;
@@ -106,27 +111,32 @@ impl Migration<'_> {
             }
             self.report.emit(Event::Lag(None, self.report.totals));
             sleep(RETRY_PAUSE).await;
-            // Redis may be emptied once the operator has stopped the command, and a new session would delete the copy.
             if stop.get().is_some() {
                 return Err(error);
             }
-            connections = self.connect();
+            connections = self.connect(stop);
         }
     }
 
-    fn connect(&mut self) -> Result<(Source, Tracker)> {
+    fn connect(&mut self, stop: &OnceLock<Instant>) -> Result<(Source, Tracker)> {
         let source = self.open_source()?;
         if !source.server.has_info() {
             self.report.warn("Redis does not allow INFO, so a SWAPDB would go unnoticed");
         }
         let tracker = Tracker::start(&source.server)?;
-        Ok((source, tracker))
+        // Redis may have been emptied since the stop. The tracker would not know, and the sweep would delete the copy.
+        match stop.get() {
+            Some(_) => {
+                Err(MigrationError::Refused("it was stopped while connecting to Redis".into()))
+            }
+            None => Ok((source, tracker)),
+        }
     }
 }
 
 fn flushed_after_stop() -> MigrationError {
     MigrationError::Refused(
-        "Redis has flushed a database after the stop, before all keys were compared; check the copy with --verify".into(),
+        "Redis has flushed a database just before or after the stop; if it still has the data, run --follow again".into(),
     )
 }
 
@@ -141,6 +151,7 @@ impl Session<'_, '_> {
             if changes.has_flush && stop.get().is_some() {
                 return Err(flushed_after_stop());
             }
+            self.flushed_at = changes.has_flush.then(now).or(self.flushed_at);
             // A report does not name the database, so flushes may keep coming. They must not restart a pass.
             if changes.has_flush && !needs_pass {
                 self.notice("Redis has flushed a database; comparing all keys again");
@@ -164,15 +175,15 @@ impl Session<'_, '_> {
                 // A server also flushes before it loads data, as from a new primary, and reports none of those keys.
                 self.start_pass()?;
             } else if !is_pass_running {
+                self.flushed_at = None;
                 if !std::mem::replace(&mut is_in_step, true) {
                     self.migration.warn_of_near_misses();
                     self.notice("all keys are copied; following changes until SIGINT or SIGTERM");
                 }
                 if stop.get().is_some_and(|stopped| applied_until >= Some(*stopped)) {
                     self.compare_sample().await?;
-                    self.check_for_late_flush().await?;
                     turn.check(&self.migration.client).await?;
-                    return self.source.check();
+                    return self.check_for_late_flush().await;
                 }
                 if names.is_empty() {
                     sleep(IDLE_PAUSE).await;
@@ -207,17 +218,21 @@ impl Session<'_, '_> {
         Ok(())
     }
 
-    /// Fails if Redis has been flushed since the stop. An operator who is done with it does not mean to delete the copy.
-    async fn check_for_late_flush(&self) -> Result<()> {
+    /// Fails if Redis has been flushed or has swapped databases since the stop. An operator who is done with it does not mean to
+    /// delete the copy.
+    async fn check_for_late_flush(&mut self) -> Result<()> {
+        let Some(&stopped) = self.stop.get() else { return Ok(()) };
+        if self.flushed_at.is_some_and(|at| stopped < at + SIGNAL_DELAY) {
+            return Err(flushed_after_stop());
+        }
         let began = now();
-        while self.stop.get().is_some() {
+        loop {
             match self.tracker.has_flush_by(began)? {
                 Some(true) => return Err(flushed_after_stop()),
-                Some(false) => break,
+                Some(false) => return self.source.check(),
                 None => sleep(IDLE_PAUSE).await,
             }
         }
-        Ok(())
     }
 
     fn notice(&mut self, text: &str) {

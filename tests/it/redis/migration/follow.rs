@@ -18,7 +18,6 @@ use super::{
 use crate::redis::cluster_of;
 
 const COPIED: &str = "all keys are copied";
-const FLUSHED: &str = "comparing all keys again";
 
 struct Follower {
     process: Process,
@@ -44,6 +43,15 @@ impl Follower {
         eventually_some(text, PATIENCE, || {
             let output = fs::read_to_string(&self.output).unwrap();
             if output.matches(text).count() >= times { Ok(()) } else { Err(output) }
+        });
+    }
+
+    /// Waits until it has compared all keys after a flush.
+    fn wait_for_flush(&self) {
+        eventually_some("the flush is applied", PATIENCE, || {
+            let output = fs::read_to_string(&self.output).unwrap();
+            let since = output.rsplit_once("comparing all keys again");
+            if since.is_some_and(|(_, rest)| rest.contains(COPIED)) { Ok(()) } else { Err(output) }
         });
     }
 
@@ -89,7 +97,7 @@ fn every_kind_of_change_arrives_with_the_documented_permissions() {
     app.expect("SET deleted again; SWAPDB 4 5", "+OK");
     arrives(&cluster, 5, "GET moved", "$1");
     app.expect("SELECT 5; FLUSHDB; SET last 1", "+OK");
-    follower.wait_for(FLUSHED, 1);
+    follower.wait_for_flush();
     let output = follower.stop(0);
     assert!(!output.contains("warning"), "{output}");
     assert_has(&quorate(&cluster, &format!("import --verify {url}"), 0), &["5 keys are equal"]);
@@ -109,7 +117,7 @@ fn the_keys_of_clients_and_of_other_servers_are_left_alone() {
     app.expect("MSET changed 2 logout 2", "+OK");
     follower.wait_for("cannot copy logout", 1);
     app.expect("FLUSHALL", "+OK");
-    follower.wait_for(FLUSHED, 1);
+    follower.wait_for_flush();
     assert_has(&follower.stop(1), &["copy before", "copy changed", "copy same", "another address"]);
     client.expect(
         "MGET before changed same own foreign logout plain",
