@@ -106,6 +106,8 @@ pub(crate) enum Exception {
     InjectedOverload,
     /// An injection site has made the request's node compete with a healthy coordinator.
     InjectedTakeBack,
+    /// An injection site has kept the request's node from forwarding, and its clock is behind that of an owner.
+    InjectedRaceBehindClock,
     /// An injection site has made a batch of published messages fail.
     InjectedBatchFailure,
 }
@@ -143,6 +145,7 @@ impl Exception {
             Self::FullQueue => "exception: full queue of requests",
             Self::FullPeerQueue => "exception: too many requests to a peer",
             Self::InjectedTakeBack => "exception: injected race with the coordinator",
+            Self::InjectedRaceBehindClock => "exception: injected race with a faster clock",
             Self::InjectedOverload => "exception: injected overload",
             Self::InjectedBatchFailure => "exception: injected failure of published messages",
         }
@@ -204,6 +207,8 @@ pub(crate) struct Faults {
     pub(crate) has_lost_issuer: bool,
     /// Whether a site has made its node give up on a peer at once.
     pub(crate) has_injected_take_back: bool,
+    /// Whether a site has kept its node from forwarding, and an owner's clock is well ahead of that node's.
+    pub(crate) competes_behind_clock: bool,
     /// Whether it needs a fallback, and was sent to a faulty node after it had already waited.
     pub(crate) has_late_faulty_fallback: bool,
     /// Whether its quorum needs a new owner that has never served the key, and reaches too few of the earlier owners.
@@ -312,6 +317,10 @@ impl FailedRequest {
             (
                 E::InjectedTakeBack,
                 has_timed_out && races.has_raced_with_rounds && faults.has_injected_take_back,
+            ),
+            (
+                E::InjectedRaceBehindClock,
+                has_timed_out && races.has_raced_with_rounds && faults.competes_behind_clock,
             ),
             (
                 E::OutbidContext,

@@ -67,6 +67,8 @@ pub(super) struct NodeActivity {
     pub(super) injected_overload_us: Option<u64>,
     /// A site has made it give up on a peer at once.
     pub(super) hasty_us: Option<u64>,
+    /// A site has made it coordinate an operation that it may not pass on.
+    pub(super) competing_us: Option<u64>,
     /// A site has made it overlook the rounds of a key.
     pub(super) forgetful_us: Option<u64>,
     /// A site may have made a batch of published messages fail.

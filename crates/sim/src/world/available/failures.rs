@@ -12,6 +12,9 @@ use crate::{
 /// How long a node uses a key's latest promise as the lower bound for the operations that it forwards.
 const HOLD_US: u64 = 1_000_000;
 
+/// A coordinator whose clock is this far behind can lose every race on a slow network.
+const STARVING_SKEW_MS: u64 = 100;
+
 impl World {
     /// The circumstances of a failure; `None` if the request has succeeded.
     pub(super) fn failure(
@@ -80,6 +83,8 @@ impl World {
                 || self.availability.was_hasty(request),
             has_layout_change: self.latest_epoch() > epoch || self.epoch(epoch).is_changing(),
             has_injected_take_back: self.availability.was_hasty(request),
+            competes_behind_clock: self.availability.has_had(node, |it| it.competing_us, start_us)
+                && nodes.iter().any(|it| self.wall_ms(*it) > self.wall_ms(node) + STARVING_SKEW_MS),
             has_lost_issuer: request
                 .issuers
                 .iter()

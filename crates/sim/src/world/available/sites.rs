@@ -7,13 +7,14 @@ use super::{Availability, Request};
 use crate::{Site, describe::keys_of_request};
 
 /// The sites that make a healthy node act like a faulty one, or treat a peer as one.
-pub(super) const WATCHED: [Site; 9] = [
+pub(super) const WATCHED: [Site; 10] = [
     Site::RefuseClient,
     Site::QueueClient,
     Site::RefusePeer,
     Site::LooksDown,
     Site::CallTimesOut,
     Site::NoPatience,
+    Site::CoordinateLocally,
     Site::ForgetRounds,
     Site::StepIsLate,
     Site::HolderSuspected,
@@ -67,6 +68,7 @@ impl Availability {
             match site {
                 Site::RefuseClient | Site::QueueClient => activity.injected_overload_us = now,
                 Site::NoPatience => activity.hasty_us = now,
+                Site::CoordinateLocally => activity.competing_us = now,
                 Site::ForgetRounds => activity.forgetful_us = now,
                 Site::CallTimesOut => activity.failed_batch_us = now,
                 Site::RefusePeer if has_new_epoch || *subject == Subject::PublishedMessages => {
