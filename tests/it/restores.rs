@@ -137,6 +137,70 @@ fn a_backup_from_before_a_change_catches_up_in_a_running_cluster() {
 }
 
 #[test]
+fn a_node_that_is_restored_from_another_cluster_does_not_join() {
+    let [mut production, staging] = [(); 2].map(|()| Cluster::of(3).start());
+    for (cluster, value) in [(&production, "production"), (&staging, "staging")] {
+        cluster.node("n1").request("PUT", "/kv/k?w=all", value).expect_status(204);
+        eventually("the backups will have a cluster id", PATIENCE, || {
+            let note = |id| fs::read_to_string(cluster.node(id).data_dir().join("cluster"));
+            FOUNDERS.into_iter().all(|id| note(id).is_ok_and(|it| it.contains("confirmed")))
+        });
+    }
+    back_up(&production, "n1", "own");
+    back_up(&staging, "n1", "other");
+    fs::rename(backup_dir(&staging, "n1", "other"), backup_dir(&production, "n1", "other"))
+        .unwrap();
+
+    production.stop("n1");
+    let id = staging.node("n1").json("/admin/status")["cluster_id"].clone();
+    assert!(restore(&production, "n1", "other").stdout.contains(id.as_str().unwrap()));
+    production.spawn("n1");
+    production.node("n1").wait_for_log("node n1 has data from a backup of another cluster");
+    production.node("n2").wait_for_log("node n1 has data from a backup of another cluster");
+    production.node("n1").request("GET", "/ready", "").expect_status(503);
+    assert_eq!(production.node("n2").get("k").expect_status(200).text(), "production");
+
+    // Nor does it join a restore of the whole cluster.
+    ["n2", "n3"].iter().for_each(|id| back_up(&production, id, "own"));
+    for id in ["n2", "n3"] {
+        production.stop(id);
+        restore(&production, id, "own");
+    }
+    ["n2", "n3"].into_iter().for_each(|id| production.spawn(id));
+    production.node("n2").wait_for_log("node n2 has data from a backup of another cluster");
+    wait_for_reason(&production, "n2", "not up: n1");
+
+    production.stop("n1");
+    restore(&production, "n1", "own");
+    production.spawn("n1");
+    wait_until_all_are_connected(&production);
+    let got = production.node("n1").request("GET", "/kv/k?r=all", "").expect_status(200);
+    assert_eq!(got.text(), "production");
+}
+
+#[test]
+fn a_backup_of_a_one_node_cluster_does_not_start_as_a_member_of_a_larger_one() {
+    let (mut production, staging) = (Cluster::of(3).start(), Cluster::of(1).start());
+    staging.node("n1").put("k", "staging").expect_status(204);
+    back_up(&staging, "n1", "other");
+    fs::rename(backup_dir(&staging, "n1", "other"), backup_dir(&production, "n1", "other"))
+        .unwrap();
+    production.stop("n1");
+    restore(&production, "n1", "other");
+
+    production.spawn("n1");
+    production.node("n1").wait_for_log("restored from a backup of a one-node cluster");
+    eventually("the node has failed", PATIENCE, || {
+        production.ended("n1").is_some_and(|status| !status.success())
+    });
+
+    production.kill_all();
+    list_nodes(&production, "nodes.json", &["n1"]);
+    production.start("n1");
+    assert_eq!(production.node("n1").get("k").expect_status(200).text(), "staging");
+}
+
+#[test]
 fn a_repaired_copy_keeps_the_level_and_the_layout() {
     let mut cluster = Cluster::of(1).start();
     eventually("the node can vote", PATIENCE, || {

@@ -72,7 +72,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
         let backup = VerifiedBackup::open(&ReadOnlyFs, backup_dir, &mut each)?;
         Ok(local::restore(backup, Arc::new(RealFs), data_dir, *id, wall_ms())?)
     };
-    let RestoredNode { store: restored, epoch, .. } =
+    let RestoredNode { store: restored, epoch, cluster_id, .. } =
         restore().with_context(|| format!("cannot restore {}", backup_dir.display()))?;
     if epoch.is_none() {
         note(OLD_BACKUP);
@@ -87,6 +87,12 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     if let Some(epoch) = epoch {
         print(format!("The backup has the layout of epoch {epoch}.\n"))?;
     }
+    print(match cluster_id {
+        Some(id) => format!("It is a backup of cluster {id:016x}.\n"),
+        None => {
+            "It does not name its cluster, so make sure that it is the right backup.\n".to_owned()
+        }
+    })?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,13 +1,13 @@
-//! Node backups: the store, the level and the layout.
+//! Node backups: the store, the level, the layout and the cluster id.
 
 use std::{io, path::Path, sync::Arc};
 
 use quorate_layout::{EpochState, Restore};
-use quorate_node::{Level, Levels};
+use quorate_node::{ClusterId, Level, Levels};
 use quorate_record::NodeId;
 use quorate_storage::{
-    Attachments, BackupError, BackupInfo, LayoutFile, Meta, MetaError, Restored, VerifiedBackup,
-    fs::Fs,
+    Attachments, BackupError, BackupInfo, ClusterNote, LayoutFile, Meta, MetaError, Restored,
+    VerifiedBackup, fs::Fs,
 };
 
 use crate::{DataDir, level_file};
@@ -15,6 +15,7 @@ use crate::{DataDir, level_file};
 /// The names of a backup's attachments.
 const LEVEL: &str = "level";
 const LAYOUT: &str = "layout";
+const CLUSTER: &str = "cluster";
 
 /// The file in which a restored data directory describes its backup.
 const RESTORE_FILE: &str = "restore";
@@ -28,6 +29,8 @@ pub struct RestoredNode {
     /// The layout epoch of the backup. `None` if an earlier release wrote the backup, which then
     /// has neither the layout nor the level.
     pub epoch: Option<u64>,
+    /// The id of the cluster that was backed up. `None` if it was not confirmed, or if a release before 0.1.3 wrote the backup.
+    pub cluster_id: Option<u64>,
 }
 
 /// Why a backup was not restored. No data directory was created.
@@ -62,7 +65,10 @@ impl DataDir {
             // Read last, because the level must cover the format of every copied record.
             let levels = level_file::open(fs, dir).map_err(io::Error::other)?;
             let level = [levels.reached, levels.founded].map(|it| it.number().to_le_bytes());
-            Ok([(LEVEL.to_owned(), level.concat()), (LAYOUT.to_owned(), layout)].into())
+            let cluster = ClusterNote::try_read(fs, dir)?.filter(|note| note.is_confirmed);
+            let cluster = cluster.map(|note| (CLUSTER.to_owned(), note.id.to_le_bytes().into()));
+            let attached = [(LEVEL.to_owned(), level.concat()), (LAYOUT.to_owned(), layout)];
+            Ok(attached.into_iter().chain(cluster).collect())
         })
     }
 
@@ -95,11 +101,17 @@ pub fn restore(
 ) -> Result<RestoredNode, RestoreError> {
     let (source, attached) = (backup.meta().node, decode(backup.attachments())?);
     let state = attached.as_ref().map(|(_, state)| state);
+    let cluster_id = backup.attachments().get(CLUSTER).and_then(|bytes| bytes.first_chunk());
+    let cluster_id = cluster_id.map(|bytes| u64::from_le_bytes(*bytes));
     let store = backup.restore(&*fs, to, node, wall_ms, |dir, meta| {
         let write = |name, content: &[u8]| {
             LayoutFile::open_at(Arc::clone(&fs), dir.join(name))?.0.write(content)
         };
         write(RESTORE_FILE, &Restore::new(meta.incarnation, source, state).encode())?;
+        if let Some(origin) = cluster_id {
+            let id = ClusterId::after_restore(origin, wall_ms).number();
+            ClusterNote { id, is_confirmed: false }.write(&*fs, dir)?;
+        }
         let Some((levels, state)) = &attached else { return Ok(()) };
         write("layout", &state.restored(source, meta.node).encode())?;
         level_file::save(&*fs, dir, *levels)
@@ -107,7 +119,7 @@ pub fn restore(
     if attached.as_ref().is_some_and(|(levels, _)| levels.reached > Level::OLDEST) {
         Meta::exclude_older_programs(&*fs, to).map_err(BackupError::from)?;
     }
-    Ok(RestoredNode { store, epoch: state.map(|state| state.epoch.number) })
+    Ok(RestoredNode { store, epoch: state.map(|state| state.epoch.number), cluster_id })
 }
 
 /// Decodes the attachments. Their checksums are valid, so a failure means an unknown format.

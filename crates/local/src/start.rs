@@ -107,6 +107,13 @@ pub enum StartError {
         /// The feature level of the data directory.
         reached: Level,
     },
+    /// The data directory was restored from a backup of a one-node cluster, but the node is configured as a member of a larger one.
+    /// It would be its own majority, and serve clients without the others.
+    #[error(
+        "the directory was restored from a backup of a one-node cluster, but other members are configured; start with an empty \
+         data directory to rebuild the node from them, or list only this node in the configuration to run that cluster"
+    )]
+    RestoredAlone,
     /// The file `layout` is unreadable.
     #[error("cannot read the file `layout`")]
     Layout(#[source] io::Error),
@@ -202,6 +209,10 @@ pub fn start(
         on_progress,
     )?;
     log_recovery(&opened);
+    let has_other_members = match &config.reported_epoch {
+        Some(epoch) => epoch.members().iter().any(|member| *member != id),
+        None => config.founding.nodes().len() > 1,
+    };
     let initial = match config.reported_epoch.take() {
         Some(epoch) => Initial::Reported(epoch),
         None if is_founding => Initial::Founding(config.founding.clone()),
@@ -216,8 +227,12 @@ pub fn start(
     let cluster = match ClusterNote::try_read(&*fs, dir)? {
         Some(ClusterNote { id, is_confirmed: true }) => ClusterId::confirmed(id),
         Some(ClusterNote { id, is_confirmed: false }) => ClusterId::provisional(id),
-        None => ClusterId::provisional(config.proposed_cluster_id),
+        None => ClusterId::from_random(config.proposed_cluster_id),
     };
+    let is_newly_restored = restore.is_some() && !cluster.is_confirmed();
+    if is_newly_restored && has_other_members && layout.epoch.members() == [id].into() {
+        return Err(StartError::RestoredAlone);
+    }
 
     let mut node = NodeConfig::new(opened.writer, ring);
     node.supports_stored_results = true;

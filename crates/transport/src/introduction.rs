@@ -82,11 +82,19 @@ impl Introduction {
         {
             return differ(DIFFERENT_CLUSTER[0], theirs, ours);
         }
-        if self.cluster.excludes(own.cluster) {
+        if !self.cluster.excludes(own.cluster) {
+            return Ok(());
+        }
+        if !self.cluster.is_restored() && !own.cluster.is_restored() {
             let [theirs, ours] = [self, own].map(|it| format!("{:016x}", it.cluster.number()));
             return differ(DIFFERENT_CLUSTER[1], &theirs, &ours);
         }
-        Ok(())
+        let (restored, other) = if own.cluster.is_restored() { (of, is) } else { (is, of) };
+        let problem = format!(
+            "node {restored} has data from a backup of another cluster than node {other}; check the restored backups, and the \
+             addresses in nodes.json"
+        );
+        Err(HandshakeError::BadHeader { name: DIFFERENT_CLUSTER[1], problem })
     }
 
     pub(crate) fn write_headers(&self, headers: &mut HeaderMap) {

@@ -5,13 +5,22 @@
 //!
 //! - An id is provisional until a node has heard the same id from all others.
 //! - The smaller of two provisional ids wins, and a confirmed id replaces a provisional one.
-//! - Nodes reject each other only if they have different confirmed ids.
+//! - Nodes reject each other if they have different confirmed ids.
 //! - A node that founds a cluster alone confirms its id when another node wants to join; see [`founding`](crate::cluster::founding).
+//! - A restored node proposes a new id with the *lineage* of the id in its backup. It rejects confirmed and restored ids of another
+//!   lineage (decision 45).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_planted::planted;
 use quorate_record::NodeId;
+
+/// The lowest bits of an id, which a restore preserves.
+const LINEAGE_MASK: u64 = 0xff_ffff;
+/// The highest bits of an id, which show whether a restore has proposed it.
+const MARK_MASK: u64 = 0xffff << 48;
+/// It is small, so that a restored id wins against the random id of an empty node.
+const RESTORED_MARK: u64 = 1 << 48;
 
 /// The random id of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +42,29 @@ impl ClusterId {
         Self { number, is_confirmed: true }
     }
 
+    /// The id that an empty node proposes.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn from_random(random: u64) -> Self {
+        let id = Self::provisional(random);
+        if id.is_restored() { Self::provisional(!random) } else { id }
+    }
+
+    /// The id that a node proposes if it is restored at `wall_ms` from a backup of the cluster `origin`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn after_restore(origin: u64, wall_ms: u64) -> Self {
+        let time = (wall_ms << LINEAGE_MASK.count_ones()) & !MARK_MASK;
+        Self::provisional(RESTORED_MARK | time | (origin & LINEAGE_MASK))
+    }
+
+    /// Whether this is a provisional id that [`after_restore`](Self::after_restore) has made.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_restored(self) -> bool {
+        !self.is_confirmed && self.number & MARK_MASK == RESTORED_MARK
+    }
+
     /// The random number.
     #[must_use]
     pub const fn number(self) -> u64 {
@@ -49,7 +81,17 @@ impl ClusterId {
     #[must_use]
     pub fn excludes(self, other: Self) -> bool {
         planted!(OtherClusterAccepted, return false);
-        self.is_confirmed && other.is_confirmed && self.number != other.number
+        if self.is_confirmed && other.is_confirmed {
+            return self.number != other.number;
+        }
+        self.has_lineage()
+            && other.has_lineage()
+            && (self.number ^ other.number) & LINEAGE_MASK != 0
+    }
+
+    /// Whether this id stands for an existing cluster, unlike the proposal of an empty node.
+    const fn has_lineage(self) -> bool {
+        self.is_confirmed || self.is_restored()
     }
 
     /// The id that a node adopts if it has this one and a peer reports `other`.
@@ -69,17 +111,24 @@ pub(crate) struct Agreement {
     id: ClusterId,
     /// The peers that have reported the current id.
     same: BTreeSet<NodeId>,
+    /// The id that each peer has reported last.
+    reported: BTreeMap<NodeId, ClusterId>,
     /// Whether the current id has yet to be persisted.
     is_new: bool,
 }
 
 impl Agreement {
     pub(crate) fn new(id: ClusterId) -> Self {
-        Self { id, same: BTreeSet::new(), is_new: true }
+        Self { id, same: BTreeSet::new(), reported: BTreeMap::new(), is_new: true }
     }
 
     pub(crate) fn id(&self) -> ClusterId {
         self.id
+    }
+
+    /// Whether `peer` belongs to another cluster. It can still have a connection that was opened while either id was provisional.
+    pub(crate) fn excludes(&self, peer: NodeId) -> bool {
+        self.reported.get(&peer).is_some_and(|theirs| self.id.excludes(*theirs))
     }
 
     /// Notes the id that `from` has reported. `members` are the other members: a node that is waiting to join cannot stand in
@@ -91,8 +140,9 @@ impl Agreement {
         members: impl IntoIterator<Item = NodeId>,
     ) -> bool {
         let (before, mut members) = (self.id, members.into_iter().peekable());
+        self.reported.insert(from, theirs);
         // The only member keeps its id, because a joining node may have confirmed it already.
-        if members.peek().is_some() || theirs.is_confirmed {
+        if (members.peek().is_some() || theirs.has_lineage()) && !before.excludes(theirs) {
             self.id = before.merged_with(theirs);
         }
         if self.id.number != before.number {
@@ -205,5 +255,45 @@ mod tests {
             assert!(!one.excludes(*other), "{one:?} {other:?}");
         }
         assert!(ClusterId::confirmed(1).excludes(ClusterId::confirmed(2)));
+    }
+
+    const PRODUCTION: u64 = 0x5f0c_21aa_9684_73c8;
+    const STAGING: u64 = 0x2e6a_204e_610d_45dc;
+
+    #[test]
+    fn a_restored_cluster_has_a_new_id_and_accepts_backups_of_its_origin() {
+        let [one, other] = [7, 9].map(|wall_ms| ClusterId::after_restore(PRODUCTION, wall_ms));
+        let mut nodes = [ClusterId::from_random(RESTORED_MARK), one, other].map(Agreement::new);
+        agree(&mut nodes);
+        let restored = nodes[0].id();
+        assert!(restored.is_confirmed() && nodes.iter().all(|node| node.id() == restored));
+        assert!(restored.excludes(ClusterId::confirmed(PRODUCTION)));
+        assert!(!ClusterId::after_restore(PRODUCTION, 11).excludes(restored));
+        assert!(ClusterId::after_restore(STAGING, 11).excludes(restored));
+        assert!(ClusterId::after_restore(STAGING, 11).excludes(one));
+    }
+
+    #[test]
+    fn an_empty_founder_takes_the_id_of_a_restored_member() {
+        let restored = ClusterId::after_restore(PRODUCTION, 7);
+        let mut node = Agreement::new(ClusterId::from_random(u64::MAX));
+        assert!(node.heard(id("n2"), restored, []));
+        assert_eq!(node.id(), ClusterId::confirmed(restored.number()));
+    }
+
+    #[test]
+    fn an_empty_node_does_not_link_a_cluster_and_a_node_with_another_backup() {
+        let peers = [
+            (id("n2"), ClusterId::confirmed(PRODUCTION)),
+            (id("n3"), ClusterId::after_restore(STAGING, 7)),
+        ];
+        for [first, second] in [peers, [peers[1], peers[0]]] {
+            let mut node = Agreement::new(ClusterId::from_random(u64::MAX));
+            assert!(node.heard(first.0, first.1, members()));
+            assert!(!node.heard(second.0, second.1, members()));
+            assert!(!node.excludes(first.0) && node.excludes(second.0));
+            node.heard(second.0, ClusterId::from_random(u64::MAX), members());
+            assert!(!node.excludes(second.0), "it has started again with an empty disk");
+        }
     }
 }

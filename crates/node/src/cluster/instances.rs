@@ -408,6 +408,10 @@ impl Instances {
         self.cluster.as_ref().map(Agreement::id)
     }
 
+    pub(crate) fn is_of_other_cluster(&self, peer: NodeId) -> bool {
+        self.cluster.as_ref().is_some_and(|own| own.excludes(peer))
+    }
+
     pub(crate) fn confirm_cluster_id(&mut self) {
         self.cluster.iter_mut().for_each(Agreement::confirm);
     }

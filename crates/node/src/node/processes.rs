@@ -140,7 +140,8 @@ impl Node {
         if self.instances.process().is_none() {
             return;
         }
-        if let Some(levels) = facts.levels {
+        let is_foreign = self.cluster_id().zip(facts.cluster).is_some_and(|(a, b)| a.excludes(b));
+        if let Some(levels) = facts.levels.filter(|_| !is_foreign) {
             self.shortages.set(from, facts.shortage);
             self.environment.distances.reported(from, facts.to_majority);
             self.level.told(from, levels, now.instant);

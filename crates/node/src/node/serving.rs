@@ -35,7 +35,9 @@ impl Node {
         message: PeerMessage,
         now: Now,
     ) -> bool {
-        if self.level.outdated_peers().any(|it| it == from) {
+        if self.level.outdated_peers().any(|it| it == from)
+            || self.instances.is_of_other_cluster(from)
+        {
             return false;
         }
         let own = self.environment.epoch.number;

@@ -24,7 +24,7 @@ const WHOLE: [&str; 3] = ["backup", "meta", "LOCK"];
 const FOLDERS: [&str; 3] = ["log", "snapshot", "hints"];
 
 /// The files that a restore or a salvage may write in the directory itself, before `meta`.
-const STATE_FILES: [&str; 4] = ["level", "layout", "restore", "addresses"];
+const STATE_FILES: [&str; 5] = ["level", "layout", "restore", "cluster", "addresses"];
 
 /// A guard for a copy in progress. It removes the copied files if it is dropped before [`finish`](Self::finish).
 pub(crate) struct PartialCopy<'a> {

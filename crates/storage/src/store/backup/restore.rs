@@ -96,7 +96,7 @@ impl<'a> VerifiedBackup<'a> {
 
     /// Restores the backup into the directory `to`, as [`restore`] does. Before the directory
     /// becomes usable, `install` is called with its path and its new [`Meta`]. The callback can
-    /// write the files `level`, `layout` and `restore`.
+    /// write the files `level`, `layout`, `restore` and `cluster`.
     ///
     /// # Errors
     /// [`BackupError`]. The partial copy is removed.
