@@ -5,7 +5,7 @@ use std::{env, fs, net::TcpListener, path::PathBuf};
 use quorate_tests::{Cluster, Finished, PATIENCE, eventually, request_with, run, skip};
 
 use crate::{
-    layout::change,
+    layout::{change, layout},
     moves::{free_addr, grown, join_through, list_nodes, wait_until_all_are_connected},
     upgrade::{newest_level, set_program},
 };
@@ -198,6 +198,52 @@ fn a_backup_of_a_one_node_cluster_does_not_start_as_a_member_of_a_larger_one() {
     list_nodes(&production, "nodes.json", &["n1"]);
     production.start("n1");
     assert_eq!(production.node("n1").get("k").expect_status(200).text(), "staging");
+}
+
+#[test]
+fn the_only_restored_member_restarts_after_the_others_are_given_up() {
+    let mut cluster = Cluster::of(3).start();
+    write_keys(&cluster);
+    back_up(&cluster, "n1", "monday");
+    cluster.kill_all();
+    restore(&cluster, "n1", "monday");
+    cluster.spawn("n1");
+    let addr = cluster.node("n1").addr().to_string();
+    let succeeds = |args: &[&str]| run(&[args, &["--node", &addr]].concat()).code == Some(0);
+    for id in ["n2", "n3"] {
+        eventually("the member is declared gone", PATIENCE, || succeeds(&["gone", id]));
+    }
+    eventually("the change is forced", PATIENCE, || {
+        succeeds(&["layout", "force", "--lost", "n2,n3", "--yes"])
+    });
+    layout(cluster.node("n1"), &["wait", "--timeout", "1m"]);
+
+    cluster.stop("n1");
+    cluster.start("n1");
+    assert_has_keys(&cluster, "n1");
+}
+
+#[test]
+fn an_empty_founder_and_a_restored_node_rejoin_the_intact_member() {
+    let mut cluster = Cluster::of(1).start();
+    write_keys(&cluster);
+    for id in ["n2", "n3"] {
+        cluster.start_to_join_at(id, "n1");
+        crate::layout::wait_until_ready_to_join(cluster.node("n1"), id);
+    }
+    change(cluster.node("n1"), &["--add", "n2,n3", "--n", "3"]);
+    back_up(&cluster, "n2", "monday");
+    cluster.kill_all();
+    fs::remove_dir_all(cluster.node("n1").data_dir()).unwrap();
+    restore(&cluster, "n2", "monday");
+
+    ["n1", "n2"].into_iter().for_each(|id| cluster.spawn(id));
+    eventually("n1 has the layout", PATIENCE, || {
+        cluster.node("n1").try_json("GET", "/admin/status", b"").is_ok_and(|it| it["n"] == 3)
+    });
+    cluster.spawn("n3");
+    wait_until_all_are_connected(&cluster);
+    assert_has_keys(&cluster, "n1");
 }
 
 #[test]

@@ -229,7 +229,8 @@ pub fn start(
         Some(ClusterNote { id, is_confirmed: false }) => ClusterId::provisional(id),
         None => ClusterId::from_random(config.proposed_cluster_id),
     };
-    let is_newly_restored = restore.is_some() && !cluster.is_confirmed();
+    let has_layout_of_backup = restore.as_ref().is_some_and(|it| it.epoch == layout.epoch.number);
+    let is_newly_restored = has_layout_of_backup && !cluster.is_confirmed();
     if is_newly_restored && has_other_members && layout.epoch.members() == [id].into() {
         return Err(StartError::RestoredAlone);
     }

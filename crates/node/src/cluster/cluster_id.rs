@@ -140,9 +140,10 @@ impl Agreement {
         members: impl IntoIterator<Item = NodeId>,
     ) -> bool {
         let (before, mut members) = (self.id, members.into_iter().peekable());
+        let is_alone = members.peek().is_none();
         self.reported.insert(from, theirs);
         // The only member keeps its id, because a joining node may have confirmed it already.
-        if (members.peek().is_some() || theirs.has_lineage()) && !before.excludes(theirs) {
+        if (!is_alone || theirs.has_lineage()) && !before.excludes(theirs) {
             self.id = before.merged_with(theirs);
         }
         if self.id.number != before.number {
@@ -153,7 +154,12 @@ impl Agreement {
         } else {
             self.same.remove(&from);
         }
-        if !self.id.is_confirmed && members.all(|member| self.same.contains(&member)) {
+        // A restored peer belongs to a cluster with further members, which may still have its old id.
+        let knows_members = !(is_alone && theirs.is_restored());
+        if !self.id.is_confirmed
+            && knows_members
+            && members.all(|member| self.same.contains(&member))
+        {
             self.id.is_confirmed = true;
         }
         let is_changed = self.id != before;
@@ -274,11 +280,13 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_founder_takes_the_id_of_a_restored_member() {
+    fn an_empty_founder_does_not_confirm_the_id_of_a_restored_member() {
         let restored = ClusterId::after_restore(PRODUCTION, 7);
         let mut node = Agreement::new(ClusterId::from_random(u64::MAX));
         assert!(node.heard(id("n2"), restored, []));
-        assert_eq!(node.id(), ClusterId::confirmed(restored.number()));
+        assert_eq!(node.id(), restored);
+        assert!(node.heard(id("n3"), ClusterId::confirmed(PRODUCTION), members()));
+        assert_eq!(node.id(), ClusterId::confirmed(PRODUCTION));
     }
 
     #[test]
