@@ -29,6 +29,10 @@ const STEP_INTERVAL: Duration = Duration::from_millis(1);
 const SETTLE_AFTER_MS: u64 = 1_000;
 /// The floor stays at least this far behind the present, so that it does not reject every write in flight.
 const MIN_FLOOR_LAG_MS: u64 = 20;
+/// With this many open promises, a node that is receiving its data does not wait for each of them to block a record.
+const MANY_OPEN: usize = 128;
+/// Such a node does not know the sizes of the records. It settles at most this many at a time.
+const MAX_UNSIZED: usize = 256;
 
 /// The state of a store's promise table.
 #[non_exhaustive]
@@ -102,6 +106,8 @@ pub(crate) struct Upkeep {
     crowding: Option<BTreeSet<u64>>,
     /// Whether the last review settled open promises, so that more may be waiting.
     has_backlog: bool,
+    /// Whether a promise has blocked a record since this node began to receive its data.
+    has_blocked: bool,
     /// Blocking promises, with the time at which each is to be settled.
     blocking: VecDeque<(Instant, Key, Version)>,
     /// The keys that are being settled, with the sizes of their records.
@@ -159,7 +165,8 @@ impl Upkeep {
             (self.partial, self.raised_floor) = (table, None);
             return Cleanup::default();
         }
-        let PromiseTable { limit, fulfilled, open, blocking, .. } = table;
+        let PromiseTable { limit, fulfilled, mut open, blocking, .. } = table;
+        self.has_blocked |= !blocking.is_empty();
         self.review_at = Some(cx.now.instant + REVIEW_INTERVAL);
         self.requests_left = limit.map(|limit| limit.div_ceil(8).max(1));
         let mut cleanup = Cleanup { floor: None, settle: self.due_blocking(blocking, cx) };
@@ -173,9 +180,16 @@ impl Upkeep {
             cleanup.floor = floor_above_older_half(fulfilled, limit, cx);
         }
         self.raised_floor = cleanup.floor;
-        // A node that is still receiving its data has open promises only because their records have not arrived.
-        let has_data = cx.is_voting && cx.is_filled();
-        self.has_backlog = is_half_full && open.len() >= limit / 4 && has_data;
+        if cx.is_voting && cx.is_filled() {
+            self.has_blocked = false;
+            self.has_backlog = is_half_full && open.len() >= limit / 4;
+        } else {
+            // Usually its promises are open only because their records have not arrived. But those of a peer that has restarted can all
+            // be above their records, and would then stop each batch for two reviews.
+            self.has_backlog = self.has_blocked && open.len() >= MANY_OPEN;
+            let assumed_bytes = (cx.limits.settling_bytes / MAX_UNSIZED) as u64;
+            open.iter_mut().for_each(|it| it.held_bytes = it.held_bytes.max(assumed_bytes));
+        }
         if self.has_backlog {
             cleanup.settle.extend(self.oldest_open(open, cx));
         }

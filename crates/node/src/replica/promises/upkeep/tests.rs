@@ -105,6 +105,21 @@ fn a_node_settles_the_keys_of_which_it_is_the_first_owner_before_others() {
 }
 
 #[test]
+fn a_rebuild_that_is_blocked_settles_many_open_promises_at_once() {
+    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(1));
+    let mut settled = |open: Range<u64>, is_blocking: bool| {
+        let mut table = table(0..0, open);
+        table.blocking.extend(is_blocking.then(|| (key("0"), version(0))));
+        let cx = &mut surroundings.context();
+        cx.is_voting = false;
+        upkeep.reviewed(table, cx).settle.len()
+    };
+    assert_eq!(settled(0..1_000, false), 0);
+    assert_eq!(settled(0..MANY_OPEN as u64 - 1, true), 0);
+    assert_eq!(settled(0..1_000, false), MAX_UNSIZED, "the blocked batch may be pausing");
+}
+
+#[test]
 fn a_limited_number_of_keys_is_settled_at_a_time() {
     let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(1));
     surroundings.limits().settling_keys = 3;
