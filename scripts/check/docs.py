@@ -295,6 +295,8 @@ def run_examples(page: Path, binary: Path) -> int:
 
 def check_examples() -> list[str]:
     """Return one message for each page with a failing example."""
+    # A background job ignores SIGINT, and the examples would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     binary = Path(os.environ.get("QUORATE_BIN", ""))
     if not binary.is_file():
         return ["set QUORATE_BIN to the path of the quorate binary"]
