@@ -11,7 +11,7 @@ use quorate_client::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-/// Clients that keep running transactions delay a command by this long.
+/// The maximum wait. It is reached if clients keep running transactions.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -38,7 +38,7 @@ pub struct StoredKey {
     pub name: Option<Version>,
     /// When the value expires, in milliseconds since the Unix epoch, or `None` if it never expires.
     pub expiry_ms: Option<u64>,
-    /// Whether a listed key has no value, but a transaction's lock.
+    /// Whether the key is locked by a transaction and has no value.
     #[doc(hidden)]
     pub is_locked_absent: bool,
 }

@@ -53,7 +53,7 @@ struct Session<'a, 'b> {
     sweep: Option<Listing>,
     /// The keys of Redis that have not been copied.
     scan: Option<Scan>,
-    /// When the last flush was noticed, until all keys have been compared again.
+    /// The time of the last flush. It is cleared once all keys have been compared again.
     flushed_at: Option<Instant>,
 }
 
