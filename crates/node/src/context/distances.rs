@@ -62,6 +62,11 @@ impl Distances {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn set(&mut self, peer: NodeId, rtt: Duration) {
+        self.to_peers.insert(peer, rtt);
+    }
+
     pub(crate) fn reported(&mut self, node: NodeId, to_majority: Duration) {
         match to_majority.is_zero() {
             true => self.to_majority.remove(&node),

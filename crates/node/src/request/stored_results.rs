@@ -156,6 +156,13 @@ pub(crate) fn encode_reply(result: &OperationResult) -> Option<Bytes> {
     (out.len() <= MAX_REPLY_BYTES).then(|| out.into())
 }
 
+/// Whether a record holds the replies with these encoded sizes, and has as much room left for those of later rounds. `None` stands
+/// for a reply that is too large.
+pub(crate) fn has_room_for(replies: impl Iterator<Item = Option<usize>>) -> bool {
+    let total: Option<usize> = replies.map(|bytes| Some(RESULT_BYTES + bytes?)).sum();
+    total.is_some_and(|it| it <= MAX_RESULTS_BYTES / 2)
+}
+
 pub(crate) fn decode_reply(mut input: Bytes) -> Option<OperationResult> {
     let kind = input.try_get_u8().ok()?;
     let version = take_version(&mut input)?;

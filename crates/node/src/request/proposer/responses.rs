@@ -4,7 +4,7 @@ use quorate_planted::planted;
 use quorate_quorum::{Failure, ReplicaRecord, SwapEvent};
 use quorate_record::{NodeId, Record, Timestamp, Version};
 
-use super::{Event, Proposer, swap::RunningSwap};
+use super::{Event, Proposer, results::has_unstored_replies, swap::RunningSwap};
 use crate::{
     PeerResponse, PutOutcome, Refusal,
     context::Context,
@@ -94,6 +94,9 @@ impl Proposer {
             return;
         }
         drop(members);
+        if has_unstored_replies(self.queues.open(&round.members)) {
+            return;
+        }
         let first = Preference::first_choice(key, cx);
         self.events.extend(first.map(|to| Event::Yields { to }));
         if preference.preferred_with(first, key, cx) != cx.id {

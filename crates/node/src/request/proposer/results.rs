@@ -14,9 +14,20 @@ use crate::{
     context::Context,
     request::{
         evaluation::Evaluation,
-        stored_results::{Results, decode_reply, encode_reply},
+        pending::PendingOperation,
+        stored_results::{Results, decode_reply, encode_reply, has_room_for},
     },
 };
+
+/// Whether failed attempts have applied forwarded operations whose replies only this node may have. If another coordinator adopted
+/// such an attempt and these operations had gone back to their senders, their outcome would be unknown.
+pub(super) fn has_unstored_replies<'a>(
+    operations: impl Iterator<Item = (u64, &'a PendingOperation)>,
+) -> bool {
+    let copies = operations.filter(|(_, it)| it.is_from_peer());
+    let attempts = copies.flat_map(|(_, it)| &it.retry.attempts);
+    !has_room_for(attempts.map(|it| Some(encode_reply(&it.result)?.len())))
+}
 
 impl Proposer {
     /// Decides which members the attempt with this timestamp applies.

@@ -11,6 +11,7 @@ use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
 use super::{
     Proposer, ReadyKey, Return,
+    results::has_unstored_replies,
     round::{Round, shared_condition},
     swap::{Purpose, RunningSwap},
 };
@@ -285,10 +286,13 @@ impl Proposer {
         }
     }
 
-    /// Returns the waiting operations that can go to the preferred coordinator. With `returns_copies`, that includes those of peers.
+    /// Returns the waiting operations that can go to the preferred coordinator. With `returns_copies`, that includes those of peers,
+    /// unless their replies would be lost.
     fn give_way(&mut self, key: &Key, returns_copies: bool, cx: &mut Context<'_>) {
+        let keeps_applied = returns_copies && has_unstored_replies(self.queues.waiting_for(key));
         let why = |(id, it): (u64, &PendingOperation)| match it.is_from_peer() {
             false => it.can_give_way().then_some((id, Return::GaveWay)),
+            true if keeps_applied && !it.retry.attempts.is_empty() => None,
             true => (returns_copies && it.is_retryable())
                 .then_some((id, Return::Undecided(Some(Refusal::NotOwner)))),
         };

@@ -5,7 +5,7 @@ use quorate_redis::{Command, Completion, Reply as RedisReply};
 use super::*;
 
 /// An operation on the key `k`. Its commands are separated by semicolons.
-fn update(lines: &str) -> Update {
+pub(super) fn update(lines: &str) -> Update {
     let command =
         |line: &str| Command::new(line.split(' ').map(|word| word.to_owned().into()).collect());
     let commands = lines.split("; ").map(|line| command(line).unwrap()).collect();

@@ -34,13 +34,55 @@ impl Case {
 
     /// Begins the round of an operation that n3 has forwarded, and returns the id of its swap.
     fn serve_copy(&mut self, ticket: Ticket<Timestamp, Version>) -> u64 {
+        self.receive_copy(Update::Add(1), ticket);
+        self.begin_round()
+    }
+
+    fn receive_copy(&mut self, update: Update, ticket: Ticket<Timestamp, Version>) {
         let origin = Origin::Peer { node: id("n3"), via: 1, id: 1, format: WireFormat::Tagged };
-        let operation = KeyOperation::new(KeyAction::Update(Update::Add(1)));
+        let operation = KeyOperation::new(KeyAction::Update(update));
         let forward = Forward::new(self.key.clone(), operation, TIMEOUT, u64::MAX);
         self.call(|it, cx| it.serve_forward(origin, forward, Some(ticket), false, cx));
+    }
+
+    fn begin_round(&mut self) -> u64 {
         let swap = self.swap();
         self.call(|it, cx| it.proposer.own_record_read(swap, None, cx));
         swap
+    }
+
+    /// Only this node accepts a phase of a swap, because its peers have promised the key to another coordinator.
+    fn lose_race(&mut self, waiter: Waiter, accepted: PeerResponse, rejected: PeerResponse) {
+        for (from, response) in [("n1", accepted), ("n2", rejected.clone()), ("n3", rejected)] {
+            let cx = &mut self.surroundings.context();
+            self.coordinator.respond(waiter, id(from), Ok(response), cx);
+        }
+    }
+
+    /// Applies `count` forwarded operations that each return a value of `bytes`, in an attempt that loses to a distant coordinator.
+    /// Returns the record of that attempt.
+    fn apply_and_yield(&mut self, count: usize, bytes: usize) -> Record {
+        self.surroundings.distances().set(id("n2"), 100 * MS);
+        let mut tickets = Tickets::new(1);
+        // Only the round of a key that is in use takes several operations.
+        let cx = &mut self.surroundings.context();
+        cx.recent_rounds.note_promise(&self.key, past(3).timestamp, None, cx.now.instant);
+        for _ in 0..count {
+            let ticket = tickets.issue(0).forward(past(1).timestamp);
+            self.receive_copy(redis::update("GETEX k EX 600"), ticket);
+        }
+        let swap = self.begin_round();
+        self.promise(Some(Record::live(past(2), vec![0; bytes])));
+        let sent = self.surroundings.requests().into_iter().find_map(|(_, it)| match it {
+            PeerRequest::Put { record, .. } | PeerRequest::PutAndPromise { record, .. } => {
+                Some(record)
+            }
+            _ => None,
+        });
+        let [stored, outbid] =
+            [PutOutcome::Stored, PutOutcome::Below(past(0).timestamp)].map(PeerResponse::Put);
+        self.lose_race(Waiter::SwapWrite { id: swap, phase: 2 }, stored, outbid);
+        sent.unwrap()
     }
 
     fn respond_late(&mut self, forward: u64, response: PeerResponse) {
@@ -133,6 +175,38 @@ fn a_coordinator_that_yields_puts_an_operation_in_doubt_only_if_it_has_sent_its_
         let (_, to, retry) = sender.copy();
         assert_eq!((to, retry.doubt.is_some()), (id("n3"), has_sent_record));
     }
+}
+
+#[test]
+fn a_coordinator_that_yields_returns_applied_operations_only_if_the_record_has_their_replies() {
+    for (count, bytes, returned) in [(4, 4 << 10, 4), (1, 20 << 10, 0), (16, 4 << 10, 0)] {
+        let mut case = Case::distant();
+        case.apply_and_yield(count, bytes);
+        assert_eq!(case.surroundings.responses().len(), returned, "{count} of {bytes} bytes");
+        assert_eq!(case.coordinator.proposer.len(), count - returned);
+    }
+}
+
+#[test]
+fn a_coordinator_sends_the_large_reply_of_an_attempt_that_its_competitor_has_adopted() {
+    let mut case = Case::distant();
+    let adopted = case.apply_and_yield(1, 20 << 10);
+    case.begin_round();
+    case.promise(Some(adopted));
+    case.store();
+    let [PeerResponse::Forwarded(outcome)] = &case.surroundings.responses()[..] else {
+        panic!("it has not responded once");
+    };
+    assert!(outcome.value_bytes() >= 20 << 10);
+}
+
+#[test]
+fn a_round_with_unstored_replies_does_not_yield_again() {
+    let mut case = Case::distant();
+    let own = PeerResponse::Promised(Some(case.apply_and_yield(1, 20 << 10)));
+    let (swap, outbid) = (case.begin_round(), PeerResponse::Below(past(0).timestamp));
+    case.lose_race(Waiter::Promise { id: swap, phase: 1 }, own, outbid);
+    assert_eq!(case.coordinator.proposer.swap_ids(), [swap]);
 }
 
 #[test]
