@@ -57,6 +57,7 @@ fn a_backup_under_load_has_all_writes_acknowledged_before_it() {
     assert!(refused.stderr.contains("in use by process"), "{refused:?}");
     cluster.stop("n1");
     fs::rename(&dir, &old).unwrap();
+    fs::create_dir_all(dir.join("lost+found")).unwrap();
     let backup = old.join("backups/monday");
     let finished = run(&["restore", backup.to_str().unwrap(), dir.to_str().unwrap()]);
     assert_eq!(finished.code, Some(0), "{finished:?}");

@@ -74,7 +74,8 @@ fn repaired(data_dir: &Path) -> PathBuf {
 
 pub(crate) fn check_new(data_dir: &Path, new_dir: &Path) -> Result<()> {
     let is_empty = match fs::read_dir(new_dir) {
-        Ok(mut entries) => entries.next().is_none(),
+        // The root of a new ext4 file system has this directory.
+        Ok(mut entries) => entries.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => true,
         Err(error) => return Err(error).with_context(|| format!("{}", new_dir.display())),
     };
