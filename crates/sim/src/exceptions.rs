@@ -97,6 +97,8 @@ pub(crate) enum Exception {
     CrowdedPromiseTable,
     /// A fallback that the quorum needs has no room for hints (P9).
     NoHintRoom,
+    /// An owner's memory is full, so a write must first read whether its key exists, and it has no quorum for that.
+    NoExistenceRead,
     /// A queue for requests is full (P8).
     FullQueue,
     /// A node has too many outstanding requests to a peer (P8).
@@ -142,6 +144,7 @@ impl Exception {
             Self::FullPromiseTable => "exception: full promise table",
             Self::CrowdedPromiseTable => "exception: crowded promise table of a cut-off owner",
             Self::NoHintRoom => "exception: no room for hints",
+            Self::NoExistenceRead => "exception: full memory and no read quorum",
             Self::FullQueue => "exception: full queue of requests",
             Self::FullPeerQueue => "exception: too many requests to a peer",
             Self::InjectedTakeBack => "exception: injected race with the coordinator",
@@ -247,6 +250,8 @@ pub(crate) struct ReachedLimits {
     pub(crate) has_crowded_table: bool,
     /// Whether its quorum needs a fallback that has rejected a hint.
     pub(crate) needs_full_fallback: bool,
+    /// Whether it is a write that was rejected without being sent, knew of an owner with full memory, and has had no read quorum.
+    pub(crate) lacks_existence_read: bool,
     pub(crate) has_full_queue: bool,
     pub(crate) has_full_peer_queue: bool,
     /// Whether a site has rejected or queued a request at its node while it, or one that was open when it began, was open.
@@ -285,6 +290,7 @@ impl FailedRequest {
             (E::FullQueue, (is_overloaded || has_timed_out) && limits.has_full_queue),
             (E::FullPeerQueue, limits.has_full_peer_queue),
             (E::NoHintRoom, limits.needs_full_fallback),
+            (E::NoExistenceRead, *cause == Contended && limits.lacks_existence_read),
             (E::UnresponsiveFallback, has_timed_out && faults.has_late_faulty_fallback),
             (E::CutOffCoordinator, has_timed_out && faults.has_cut_off_coordinator),
             (E::DisputedAfterRestart, *cause == Cause::Unnamed && faults.needs_disputed_node),

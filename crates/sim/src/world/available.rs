@@ -15,8 +15,8 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_node::{
-    Command, Consistency, Forward, Input, Level, Node, NotReady, PeerRequest, PeerResponse,
-    Rejection, Reply, Scope, internal::HistoryResponse, internal::ReadyFor,
+    Command, Consistency, Forward, Fullness, Input, Level, Node, NotReady, PeerRequest,
+    PeerResponse, Rejection, Reply, Scope, internal::HistoryResponse, internal::ReadyFor,
 };
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId};
@@ -68,6 +68,8 @@ struct Request {
     /// Whether it is a transaction, or is atomic and has a key that transactions use.
     meets_locks: bool,
     has_context: bool,
+    /// Whether it is a write, and its node knew at the start that an owner's memory is full.
+    needs_existence_read: bool,
     has_short_timeout: bool,
     needs_ready_cluster: bool,
     is_below_level_5: bool,
@@ -188,6 +190,12 @@ impl World {
         let is_atomic = is_update || options.consistency == Some(Consistency::Atomic);
         let has_transactions =
             |key| self.availability.keys.get(key).is_some_and(|it| it.has_transactions);
+        let is_write = matches!(command.scope(), Scope::WriteKey(_));
+        let has_full_owner = key.is_some_and(|key| {
+            let layouts = self.owners_in(node.epoch(), key);
+            let mut owners = layouts.flat_map(|(_, owners)| owners);
+            owners.any(|it| node.shortage(name(it)).memory >= Fullness::Full)
+        });
         let request = Request {
             node: number,
             key: key.cloned(),
@@ -196,11 +204,12 @@ impl World {
             start_us: self.now_us,
             round_start_us: earlier.map(|it| it.start_us).fold(self.now_us, u64::min),
             queue_start_us: at_node.map(|it| it.start_us).fold(self.now_us, u64::min),
-            is_write: matches!(command.scope(), Scope::WriteKey(_)),
+            is_write,
             is_atomic,
             is_update,
             meets_locks: key.map_or(is_update, |key| is_atomic && has_transactions(key)),
             has_context,
+            needs_existence_read: is_write && has_full_owner,
             needs_ready_cluster: options.needs_ready_cluster,
             has_short_timeout: options.timeout.is_some_and(|it| it < self.config.requests.timeout),
             is_below_level_5: nodes.any(|it| it.level() < Level::STORED_RESULTS),

@@ -36,7 +36,7 @@ impl World {
             races: self.races(request, key.unwrap_or(&idle)),
             faults: self.faults(request, reached),
             clocks: self.clocks_during(request),
-            limits: self.reached_limits(request, reached, key.unwrap_or(&idle)),
+            limits: self.reached_limits(request, reached, key.unwrap_or(&idle), reply),
         })
     }
 
@@ -141,6 +141,7 @@ impl World {
         request: &Request,
         reached: Reached,
         key: &KeyActivity,
+        reply: &Reply,
     ) -> ReachedLimits {
         let Request { node, start_us, round_start_us, queue_start_us, .. } = *request;
         let (nodes, since_us, seen) =
@@ -185,6 +186,11 @@ impl World {
             needs_full_fallback: self.healthy_quorum(request, &|_| false)
                 == Some(Reached::WithFallbacks)
                 && self.healthy_quorum(request, &is_full_fallback).is_none(),
+            lacks_existence_read: matches!(reply, Reply::Rejected(_))
+                && request.needs_existence_read
+                && self
+                    .healthy_quorum(&Request { is_write: false, ..request.clone() }, &|_| false)
+                    .is_none(),
             has_full_queue: nodes
                 .iter()
                 .any(|it| seen.has_had(*it, |it| it.full_queue.last_us, waits_since_us)),
