@@ -97,7 +97,7 @@ pub(crate) enum Exception {
     CrowdedPromiseTable,
     /// A fallback that the quorum needs has no room for hints (P9).
     NoHintRoom,
-    /// An owner's memory is full, so a write must first read whether its key exists, and it has no quorum for that.
+    /// A write has no read quorum to check that its key exists, which is required while an owner's memory is full.
     NoExistenceRead,
     /// A queue for requests is full (P8).
     FullQueue,
@@ -250,7 +250,7 @@ pub(crate) struct ReachedLimits {
     pub(crate) has_crowded_table: bool,
     /// Whether its quorum needs a fallback that has rejected a hint.
     pub(crate) needs_full_fallback: bool,
-    /// Whether it is a write that was rejected without being sent, knew of an owner with full memory, and has had no read quorum.
+    /// Whether a write was rejected while an owner's memory was full and no read quorum was available.
     pub(crate) lacks_existence_read: bool,
     pub(crate) has_full_queue: bool,
     pub(crate) has_full_peer_queue: bool,

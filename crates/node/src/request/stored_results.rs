@@ -156,8 +156,8 @@ pub(crate) fn encode_reply(result: &OperationResult) -> Option<Bytes> {
     (out.len() <= MAX_REPLY_BYTES).then(|| out.into())
 }
 
-/// Whether a record holds the replies with these encoded sizes, and has as much room left for those of later rounds. `None` stands
-/// for a reply that is too large.
+/// Whether replies with these encoded sizes fit in half of a record's space for results, which leaves room for later rounds.
+/// `None` stands for a reply that is too large to store.
 pub(crate) fn has_room_for(replies: impl Iterator<Item = Option<usize>>) -> bool {
     let total: Option<usize> = replies.map(|bytes| Some(RESULT_BYTES + bytes?)).sum();
     total.is_some_and(|it| it <= MAX_RESULTS_BYTES / 2)

@@ -19,8 +19,8 @@ use crate::{
     },
 };
 
-/// Whether failed attempts have applied forwarded operations whose replies only this node may have. If another coordinator adopted
-/// such an attempt and these operations had gone back to their senders, their outcome would be unknown.
+/// Whether failed attempts have produced replies to forwarded operations that may not fit in the record. Only this node can send
+/// such replies, so it must keep the operations in case another coordinator adopts the attempt.
 pub(super) fn has_unstored_replies<'a>(
     operations: impl Iterator<Item = (u64, &'a PendingOperation)>,
 ) -> bool {

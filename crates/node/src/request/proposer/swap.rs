@@ -355,7 +355,7 @@ impl RunningSwap {
         self.end = self.end.max(deadline);
     }
 
-    /// Makes the current attempt the last. If it fails, the operations go to another coordinator, including those of peers.
+    /// Makes the current attempt the last. If it fails, forwarded operations are also returned, unless their replies would be lost.
     pub(super) const fn yield_round(&mut self) {
         if let Purpose::Round(round) = &mut self.purpose {
             (round.gives_way, round.returns_copies) = (true, true);

@@ -64,7 +64,7 @@ impl Case {
     fn apply_and_yield(&mut self, count: usize, bytes: usize) -> Record {
         self.surroundings.distances().set(id("n2"), 100 * MS);
         let mut tickets = Tickets::new(1);
-        // Only the round of a key that is in use takes several operations.
+        // A recent promise lets all the operations share the first round.
         let cx = &mut self.surroundings.context();
         cx.recent_rounds.note_promise(&self.key, past(3).timestamp, None, cx.now.instant);
         for _ in 0..count {
