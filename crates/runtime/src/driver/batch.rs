@@ -141,9 +141,10 @@ impl Driver {
             self.batch_opened.notified().await;
             while_growing(|| self.lock().batch.size).await;
             {
-                let batch = &mut self.lock().batch;
-                mem::swap(&mut arrived, &mut batch.arrived);
-                mem::swap(&mut reads, &mut batch.reads);
+                let state = &mut *self.lock();
+                mem::swap(&mut arrived, &mut state.batch.arrived);
+                mem::swap(&mut reads, &mut state.batch.reads);
+                self.separate_large_reads(state, &mut reads, &mut arrived);
             }
             self.begin_all(&mut arrived);
             reads.drain(..).for_each(|group| self.begin_reads(group));
@@ -178,9 +179,8 @@ impl Driver {
         }
     }
 
-    fn begin_reads(&self, mut group: ReadGroup) {
+    fn begin_reads(&self, group: ReadGroup) {
         self.update(|state, now| {
-            self.separate_large_reads(state, &mut group, now);
             self.handle(state, Input::Reads { reads: group.reads, options: group.options }, now);
             if state.node.is_busy() {
                 self.busy.notify_one();

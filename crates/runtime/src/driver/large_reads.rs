@@ -235,24 +235,32 @@ impl Driver {
         }
     }
 
-    /// Takes the reads of large values out of a group, and [starts or defers](Self::begin_or_defer) them one by one.
-    pub(super) fn separate_large_reads(&self, state: &mut State, group: &mut ReadGroup, now: Now) {
-        if group.reads.len() > 1 {
+    /// Moves the reads of large values from their groups to the commands that [start or wait](Self::begin_or_defer) one by one.
+    ///
+    /// Those stay in the order of their arrival. A client that takes its replies in order holds the later values while it waits for
+    /// an earlier one, so a read that was overtaken could wait for that memory until it times out.
+    pub(super) fn separate_large_reads(
+        &self,
+        state: &mut State,
+        groups: &mut [ReadGroup],
+        arrived: &mut Vec<Arrived>,
+    ) {
+        if arrived.len() + groups.iter().map(|group| group.reads.len()).sum::<usize>() > 1 {
             self.detect_large_values(state);
         }
         if !state.large_reads.is_active {
             return;
         }
-        group.reads.retain(|&(request, ref key)| {
-            let is_small = self.large_record_bytes(state, key).is_none();
-            if !is_small {
-                let mut read = ReadCommand::new(key.clone());
-                read.options = *group.options;
-                let command = Box::new(Command::Read(read));
-                self.begin_or_defer(state, Arrived { request, command }, now);
-            }
-            is_small
-        });
+        for ReadGroup { reads, options } in groups {
+            let is_large =
+                |(_, key): &mut (u64, Key)| self.large_record_bytes(state, key).is_some();
+            arrived.extend(reads.extract_if(.., is_large).map(|(request, key)| {
+                let mut read = ReadCommand::new(key);
+                read.options = **options;
+                Arrived { request, command: Box::new(Command::Read(read)) }
+            }));
+        }
+        arrived.sort_by_key(|it| it.request);
     }
 
     /// Checks whether the store has large values, before several reads start at once. Waiting for the first large result would

@@ -16,11 +16,15 @@ use quorate_runtime::{
     internal::Mailbox, this_process,
 };
 
-fn start(dir: &Path) -> Result<Runtime, RuntimeError> {
+fn config(dir: &Path) -> RuntimeConfig {
     let id = NodeId::new("n1").unwrap();
     let layout = Layout::new(vec![LayoutNode::new(RingNode::new(id))], 8, 1, 1, 1).unwrap();
     let node = StartConfig::new(id, layout, this_process(None), LocalOptions::default());
-    Runtime::start(RuntimeConfig::new(dir, node))
+    RuntimeConfig::new(dir, node)
+}
+
+fn start(dir: &Path) -> Result<Runtime, RuntimeError> {
+    Runtime::start(config(dir))
 }
 
 fn read() -> ReadCommand {
@@ -107,6 +111,35 @@ async fn a_mailbox_gets_one_reply_for_each_tag_also_when_the_node_stops() {
     drop(runtime);
     mailbox.execute(1, Box::new(write()));
     assert_eq!(receive(2).await, [(0, Err(Stopped)), (1, Err(Stopped))]);
+}
+
+/// A client that takes its replies in order keeps the later values while it waits for the first.
+#[tokio::test]
+async fn large_reads_get_memory_in_the_order_in_which_they_arrived() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = config(dir.path());
+    config.max_read_bytes = 1 << 20;
+    let runtime = Runtime::start(config).unwrap();
+    let execute = |command| runtime.handle().execute(&Principal::client(), command);
+    execute(Command::Write(WriteCommand::new(read().key, Some(vec![7; 200 << 10].into()))))
+        .await
+        .unwrap();
+    let queued_for = |millis| {
+        let mut read = read();
+        read.options.elapsed = Duration::from_millis(millis);
+        read
+    };
+    let mut with_siblings = read();
+    with_siblings.siblings = true;
+    // Both could overtake the second read: one joins the group of the first, and the other belongs to no group.
+    for later in [queued_for(1), with_siblings] {
+        let reads = [queued_for(1), queued_for(0)].into_iter().chain(vec![later; 8]);
+        let pending: Vec<_> = reads.map(|read| execute(Command::Read(read))).collect();
+        for reply in pending {
+            let reply = reply.await.unwrap();
+            assert!(matches!(reply, Reply::Read(_)), "{reply:?}");
+        }
+    }
 }
 
 #[test]
