@@ -32,6 +32,22 @@ fn p8_short_commands_on_large_values_succeed_within_the_memory_limit() {
 }
 
 #[test]
+fn later_replies_of_a_pipeline_do_not_take_the_memory_that_its_first_read_needs() {
+    const VALUE_BYTES: usize = 7 << 20;
+    let _core = ReservedCore::wait();
+    let cluster = cluster_of(1).field("sync", "os").field("timeout_ms", 60_000).start();
+    let mut redis = cluster.node("n1").redis();
+    // Together, they exceed the memory for reads and the replies that a connection copies.
+    for key in 0..30 {
+        redis.run(&format!("SETRANGE k{key} {} x", VALUE_BYTES - 1));
+    }
+    let later = (1..30).map(|key| words(&format!("GETRANGE k{key} 0 -1")));
+    let requests: Vec<_> = [words("GET k0")].into_iter().chain(later).collect();
+    let lengths: Vec<_> = redis.pipeline(&requests).iter().map(|it| it.text.len()).collect();
+    assert_eq!(lengths, [VALUE_BYTES; 30]);
+}
+
+#[test]
 fn a_pool_of_clients_can_count_the_keys_at_once() {
     let cluster = start();
     let mut clients: Vec<_> = (0..40).map(|_| cluster.node("n1").redis()).collect();

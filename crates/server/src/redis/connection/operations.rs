@@ -11,7 +11,9 @@ use futures_util::{
     future::BoxFuture,
     stream::{FuturesUnordered, StreamExt},
 };
-use quorate_node::{Command, Consistency, RedisCall, RedisTransaction, Reply as NodeReply};
+use quorate_node::{
+    Command, Consistency, RedisCall, RedisTransaction, Reply as NodeReply, RequestOptions,
+};
 use quorate_record::Key;
 use quorate_redis::{
     Batch, Command as RedisCommand, Completion, Family, Reply, Value,
@@ -98,6 +100,12 @@ impl Operations<'_> {
         tag
     }
 
+    fn submit_reads(&mut self, options: &RequestOptions) {
+        if !self.reads.is_empty() {
+            self.mailbox.read_all(self.reads.drain(..), options);
+        }
+    }
+
     fn remove(&mut self, tag: usize) -> (Started, Instant) {
         self.free_tags.push(tag);
         self.started[tag].take().expect("a command has one reply")
@@ -132,11 +140,11 @@ impl Connection<'_> {
                 _ => Operation::Update,
             };
             let tag = operations.insert(Started::Batch(batch, call, kind), now());
+            // Large values get memory in the order of submission, and the earlier replies are sent first.
+            operations.submit_reads(&options);
             operations.mailbox.execute(tag, command);
         }
-        if !operations.reads.is_empty() {
-            operations.mailbox.read_all(operations.reads.drain(..), &options);
-        }
+        operations.submit_reads(&options);
     }
 
     /// Passes the results that have arrived to the pipeline.
