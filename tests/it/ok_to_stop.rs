@@ -1,8 +1,10 @@
 //! `quorate ok-to-stop`. `scripts/check/guide.py` runs it with TLS and tokens.
 
-use std::{env, fs, thread};
+use std::{fs, thread};
 
-use quorate_tests::{Cluster, Finished, PATIENCE, eventually, free_ports, run_in, signal, skip};
+use quorate_tests::{
+    Cluster, Finished, PATIENCE, earlier_release, eventually, free_ports, run_in, signal,
+};
 use rustix::process::Signal;
 
 use crate::{
@@ -54,9 +56,7 @@ fn a_node_is_needed_from_the_shutdown_of_another_until_its_return() {
 
 #[test]
 fn nodes_of_an_earlier_release_are_checked_too() {
-    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
-        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
-    };
+    let Some(earlier) = earlier_release() else { return };
     if newest_level(crate::upgrade::start_release(&earlier).node("n1")) < 3 {
         return; // this release does not report its layout
     }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    env,
     io::{BufRead, BufReader, Read, Write},
     net::{SocketAddr, TcpStream},
     thread,
@@ -10,7 +9,7 @@ use std::{
 };
 
 use quorate_record::Version;
-use quorate_tests::{Cluster, Node, PATIENCE, eventually, eventually_some, now, skip};
+use quorate_tests::{Cluster, Node, PATIENCE, earlier_release, eventually, eventually_some, now};
 use serde_json::{Value, json};
 
 use crate::{
@@ -266,9 +265,7 @@ fn a_token_limits_the_prefix_of_a_watch() {
 
 #[test]
 fn a_cluster_with_an_earlier_release_serves_watches_if_enough_nodes_support_them() {
-    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
-        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
-    };
+    let Some(earlier) = earlier_release() else { return };
     let mut cluster = Cluster::of(3).lay_out();
     set_program(&mut cluster, "n3", Some(&earlier));
     cluster.start_all();

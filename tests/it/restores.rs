@@ -1,8 +1,8 @@
 //! Restoring one node or a whole cluster from node backups.
 
-use std::{env, fs, net::TcpListener, path::PathBuf};
+use std::{fs, net::TcpListener, path::PathBuf};
 
-use quorate_tests::{Cluster, Finished, PATIENCE, eventually, request_with, run, skip};
+use quorate_tests::{Cluster, Finished, PATIENCE, earlier_release, eventually, request_with, run};
 
 use crate::{
     layout::{change, layout},
@@ -268,9 +268,7 @@ fn a_repaired_copy_keeps_the_level_and_the_layout() {
 
 #[test]
 fn backups_restore_from_and_to_an_earlier_release() {
-    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
-        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
-    };
+    let Some(earlier) = earlier_release() else { return };
     let mut cluster = Cluster::of(3).lay_out();
     set_program(&mut cluster, "n1", Some(&earlier));
     cluster.start_all();

@@ -2,12 +2,12 @@
 
 mod transfer;
 
-use std::{env, thread};
+use std::thread;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate_client::{BatchItem, CausalContext, Client, ClientOptions, PutOptions};
 use quorate_tests::{
-    Builder, Cluster, Node, PATIENCE, Reply, eventually, request_with, run_in, skip,
+    Builder, Cluster, Node, PATIENCE, Reply, earlier_release, eventually, request_with, run_in,
 };
 use serde_json::{Value, json};
 
@@ -246,9 +246,7 @@ fn commands_print_siblings_and_write_with_contexts() {
 
 #[test]
 fn contexts_need_level_4_in_an_upgrade_from_an_earlier_release() {
-    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
-        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
-    };
+    let Some(earlier) = earlier_release() else { return };
     let mut cluster = start_release(&earlier);
     if newest_level(cluster.node("n1")) < 4 {
         return contexts_are_rejected_until_the_upgrade_is_finished(cluster);

@@ -1,13 +1,12 @@
 //! A rolling upgrade from an earlier release under load, and the downgrade.
 
 use std::{
-    env,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     thread,
 };
 
 use quorate_client::{Client, ClientError, ClientOptions, GetOptions, PutOptions};
-use quorate_tests::{Builder, Cluster, Node, PATIENCE, eventually, skip};
+use quorate_tests::{Builder, Cluster, Node, PATIENCE, earlier_release, eventually};
 
 use crate::{moves::wait_until_all_are_connected, siblings::wait_for_siblings};
 
@@ -89,9 +88,7 @@ fn start_release_with(path: &str, builder: Builder) -> Cluster {
 
 #[test]
 fn no_request_fails_during_a_rolling_upgrade_and_downgrade() {
-    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
-        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
-    };
+    let Some(earlier) = earlier_release() else { return };
     let mut cluster = start_release(&earlier);
     let addrs: Vec<_> = cluster.nodes().iter().map(|node| node.addr().to_string()).collect();
     let (stop, requests) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -146,9 +143,7 @@ fn no_request_fails_during_a_rolling_upgrade_and_downgrade() {
 
 #[test]
 fn updates_and_redis_commands_are_forwarded_between_releases() {
-    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
-        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
-    };
+    let Some(earlier) = earlier_release() else { return };
     if newest_level(start_release(&earlier).node("n1")) < 4 {
         return; // this release has neither forwarding nor a Redis port
     }
@@ -187,9 +182,7 @@ fn assert_counters_reach(node: &Node, expected: &str) {
 
 #[test]
 fn a_node_of_an_earlier_release_is_ignored_once_the_level_has_risen() {
-    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
-        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
-    };
+    let Some(earlier) = earlier_release() else { return };
     if newest_level(start_release(&earlier).node("n1")) < 3 {
         return; // this release does not report its levels
     }
@@ -217,9 +210,7 @@ fn a_node_of_an_earlier_release_is_ignored_once_the_level_has_risen() {
 
 #[test]
 fn an_upgrade_is_not_finished_through_a_node_of_an_earlier_release() {
-    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
-        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
-    };
+    let Some(earlier) = earlier_release() else { return };
     let mut cluster = start_release(&earlier);
     for id in ["n2", "n3"] {
         cluster.kill(id);

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    env,
     fs::{self, File},
     io::{self, BufRead, BufReader},
     path::PathBuf,
@@ -13,8 +12,8 @@ use std::{
 
 use quorate_client::{Client, ClientOptions, WatchEvent};
 use quorate_tests::{
-    Cluster, Node, PATIENCE, eventually, eventually_some, program, remove_folder, run, run_in,
-    signal, skip,
+    Cluster, Node, PATIENCE, earlier_release, eventually, eventually_some, program, remove_folder,
+    run, run_in, signal,
 };
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -255,9 +254,7 @@ fn the_command_uses_tls_and_tokens_also_at_discovered_nodes() {
 
 #[test]
 fn the_command_watches_an_earlier_release_or_explains_that_it_is_too_old() {
-    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
-        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
-    };
+    let Some(earlier) = earlier_release() else { return };
     let mut cluster = Cluster::of(1).lay_out();
     crate::upgrade::set_program(&mut cluster, "n1", Some(&earlier));
     cluster.start_all();

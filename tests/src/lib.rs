@@ -41,7 +41,7 @@ pub use ports::free_ports;
 pub use program::{Finished, can_mount, program, root, run, run_in};
 pub use relay::Relay;
 pub use separate::rerun_with_separate_addrs;
-pub use skip::skip;
+pub use skip::{earlier_release, skip};
 pub use wait::{PATIENCE, eventually, eventually_some, now, signal};
 
 /// Compiles the examples in the page on counters and locks.

@@ -1,8 +1,6 @@
 //! The overview, and the API behind it.
 
-use std::env;
-
-use quorate_tests::{Cluster, Node, PATIENCE, eventually, eventually_some, skip};
+use quorate_tests::{Cluster, Node, PATIENCE, earlier_release, eventually, eventually_some};
 use serde_json::{Value, json};
 
 use super::Console;
@@ -79,9 +77,7 @@ fn replica_states(at: &Node, key: &str) -> Value {
 
 #[test]
 fn nodes_of_an_earlier_release_report_their_disk_usage_and_their_replicas() {
-    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
-        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
-    };
+    let Some(earlier) = earlier_release() else { return };
     let mut cluster = Cluster::of(3).lay_out();
     upgrade::set_program(&mut cluster, "n3", Some(&earlier));
     cluster.start_all();
