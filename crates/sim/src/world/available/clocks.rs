@@ -49,14 +49,7 @@ impl World {
 
     pub(super) fn clocks_during(&self, request: &Request) -> Clocks {
         let since_us = request.start_us.saturating_sub(NOTICED_WITHIN_US);
-        // A fallback can have a hint for the key.
-        let may_use_fallbacks = request.is_write && request.quorum.sloppy();
-        let nodes =
-            if may_use_fallbacks { (0..self.nodes()).collect() } else { self.nodes_of(request) };
-        let versions =
-            nodes.into_iter().filter_map(|it| self.range(it, |it| it.version_ms, since_us));
-        let highest_ms = versions.map(|(_, most)| most).max().unwrap_or(i64::MIN);
-        let rejects = |node| self.rejects_version(node, highest_ms, since_us);
+        let rejects = self.rejects_versions_of(request);
         let (healthy, faulty): (Vec<_>, Vec<_>) = (0..self.nodes())
             .filter(|it| *it != request.node)
             .partition(|it| self.are_connected(request.node, *it, request.since_us()));
@@ -71,6 +64,19 @@ impl World {
             is_time_disputed: self.has_had_clock_skew() && !self.knows_unix_time(request, since_us),
             awaits_clock: healthy.is_empty() || (lacks_majority && faulty.iter().any(is_dialled)),
         }
+    }
+
+    /// Returns a test for whether the versions that a request can meet are too far ahead for a node.
+    pub(super) fn rejects_versions_of(&self, request: &Request) -> impl Fn(usize) -> bool {
+        let since_us = request.start_us.saturating_sub(NOTICED_WITHIN_US);
+        // A fallback can have a hint for the key.
+        let may_use_fallbacks = request.is_write && request.quorum.sloppy();
+        let nodes =
+            if may_use_fallbacks { (0..self.nodes()).collect() } else { self.nodes_of(request) };
+        let versions =
+            nodes.into_iter().filter_map(|it| self.range(it, |it| it.version_ms, since_us));
+        let highest_ms = versions.map(|(_, most)| most).max().unwrap_or(i64::MIN);
+        move |node| self.rejects_version(node, highest_ms, since_us)
     }
 
     /// Whether the recent versions of a node are too far ahead for any node.

@@ -162,6 +162,12 @@ impl World {
             seen.has_had(it, |it| it.rejected_hints.last_us, start_us)
                 && (it == node || !nodes.contains(&it))
         };
+        let needs_full_fallback_without = |is_excluded: &dyn Fn(usize) -> bool| {
+            self.healthy_quorum(request, is_excluded) == Some(Reached::WithFallbacks)
+                && self
+                    .healthy_quorum(request, &|it| is_excluded(it) || is_full_fallback(it))
+                    .is_none()
+        };
         let waits_since_us = round_start_us.min(queue_start_us).max(since_us);
         // A fallback rejects such a write before it reaches the store.
         let start_ms = self.true_ms() - (self.now_us - start_us) / 1_000;
@@ -183,9 +189,9 @@ impl World {
                 > (self.now_us - start_us) / 2,
             has_full_table: key.full_table_us >= Some(round_start_us),
             has_crowded_table: nodes.iter().any(is_crowded),
-            needs_full_fallback: self.healthy_quorum(request, &|_| false)
-                == Some(Reached::WithFallbacks)
-                && self.healthy_quorum(request, &is_full_fallback).is_none(),
+            // A fallback also stands in for an owner that rejects the version.
+            needs_full_fallback: needs_full_fallback_without(&|_| false)
+                || needs_full_fallback_without(&self.rejects_versions_of(request)),
             lacks_existence_read: matches!(reply, Reply::Rejected(_))
                 && request.needs_existence_read
                 && self
