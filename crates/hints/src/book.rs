@@ -146,12 +146,32 @@ impl HintBook {
             None => self.decide(offer, target, &key, held),
         }
         if is_new {
-            let id = self.take_id();
-            self.looking_up.insert(id, (target, key.clone()));
-            self.actions.push_back(HintAction::LookUp { id, target, key });
+            self.look_up(target, key);
         }
         self.free_space();
         offer
+    }
+
+    /// Removes the hint with `record`, because it is no longer needed. A newer hint for the same target and key stays.
+    #[doc(hidden)]
+    pub fn withdraw(&mut self, target: NodeId, key: Key, record: Record) {
+        let known = self.target(target);
+        let is_new = !known.pairs.contains_key(&key);
+        let pair = known.pairs.entry(key.clone()).or_insert_with(Pair::unknown);
+        if pair.looking_up.is_none() {
+            self.taken(target, &key, &record);
+            return self.free_space();
+        }
+        pair.withdrawn = pair.withdrawn.take().max(Some(record));
+        if is_new {
+            self.look_up(target, key);
+        }
+    }
+
+    fn look_up(&mut self, target: NodeId, key: Key) {
+        let id = self.take_id();
+        self.looking_up.insert(id, (target, key.clone()));
+        self.actions.push_back(HintAction::LookUp { id, target, key });
     }
 
     /// Reports the result of the [`HintAction::LookUp`] with this `id`. `held` is the stored hint,
@@ -161,12 +181,16 @@ impl HintBook {
         let known = self.target(target);
         let Some(pair) = known.pairs.get_mut(&key) else { return };
         let offers = pair.looking_up.take().unwrap_or_default();
+        let withdrawn = pair.withdrawn.take();
         match held {
             Ok(hint) => {
                 *pair = Pair::holding(hint.as_ref().map(Held::from));
                 pair.awaiting_space += 1; // keeps the pair alive until all offers are handled
                 for (offer, held) in offers {
                     self.decide(offer, target, &key, held);
+                }
+                if let Some(record) = withdrawn {
+                    self.taken(target, &key, &record);
                 }
                 self.change(target, &key, |pair| pair.awaiting_space -= 1);
             }
@@ -341,6 +365,15 @@ impl HintBook {
         self.end_delivery(target, &sent);
     }
 
+    /// Ends a batch whose hints cannot all be delivered yet. The next batch follows after a short delay, and has the same size.
+    #[doc(hidden)]
+    pub fn postpone_delivery(&mut self, batch: u64, now: Instant) {
+        let Some((target, known)) = self.delivering(batch) else { return };
+        let sent = known.handoff.end();
+        known.handoff.postpone(now);
+        self.end_delivery(target, &sent);
+    }
+
     /// Reports that `batch` failed without a response from the target. Delivery is retried with
     /// backoff.
     pub fn delivery_failed(&mut self, batch: u64, error: impl Into<String>, now: Instant) {
@@ -379,6 +412,13 @@ impl HintBook {
     /// Returns the next action for the caller to execute, or `None` if no action is pending.
     pub fn poll_action(&mut self) -> Option<HintAction> {
         self.actions.pop_front()
+    }
+
+    /// Whether [`poll_action`](Self::poll_action) would return an action.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_action(&self) -> bool {
+        !self.actions.is_empty()
     }
 
     /// The total size of all hints in bytes, including those that are not yet durable. It exceeds

@@ -86,6 +86,8 @@ pub(crate) struct Pair {
     /// The offers that are waiting for the lookup of the durable hint, or `None` if no lookup is
     /// pending.
     pub(crate) looking_up: Option<Vec<(u64, Held)>>,
+    /// The record whose hint is to be removed after that lookup.
+    pub(crate) withdrawn: Option<Record>,
     /// Whether the hint is being delivered.
     pub(crate) delivering: bool,
     /// The number of offered hints for this pair that are waiting for queue space.

@@ -99,6 +99,11 @@ pub(crate) struct Context<'a> {
 }
 
 impl Environment {
+    /// Whether this node coordinates by the rules of [`Level::PENDING_WRITES`].
+    pub(crate) fn has_pending_writes(&self) -> bool {
+        self.stores_results && self.level >= Level::PENDING_WRITES
+    }
+
     pub(crate) fn context(&mut self, is_voting: bool, load: Load, now: Now) -> Context<'_> {
         Context {
             now,
@@ -226,6 +231,11 @@ impl Context<'_> {
             .map(|(peer, _)| peer)
             .chain([self.id])
             .filter(|it| !self.is_suspended(*it))
+    }
+
+    /// Whether this node coordinates by the rules of [`Level::PENDING_WRITES`].
+    pub(crate) fn has_pending_writes(&self) -> bool {
+        self.stores_results && self.level >= Level::PENDING_WRITES
     }
 
     /// Whether the store may be asked to use the formats of level 5.

@@ -147,6 +147,8 @@ impl HistoryReads {
             self.reported_epoch = status.members.epoch;
             let clock = cx.clock();
             status.oldest_hints.extend(oldest_hints);
+            // A pending write is no copy: its delivery has a new version in the logs.
+            status.oldest_hints.retain(|(target, _)| *target != NodeId::of_pending_writes());
             (status.oldest_lock, status.newest) = (oldest_lock, newest(cx));
             status.ahead_ms =
                 clock.now_ms(cx.now).wrapping_sub(clock.unix_ms(cx.now)).cast_signed();

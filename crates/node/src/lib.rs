@@ -24,7 +24,7 @@ mod testing;
 mod watch;
 
 pub use api::{
-    counters::{Counters, RoundCounters},
+    counters::{Counters, PendingWriteStatus, RoundCounters},
     node_options::NodeOptions,
     notes::{Notes, NotesError},
     operation::{Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult},

@@ -381,7 +381,7 @@ impl Node {
             self.run_issuer(now);
             self.run_membership(now);
             self.run_instances(now);
-            self.handoff.run(context!(self, now));
+            self.run_handoff(now);
             while let Some(target) = self.handoff.poll_dropped() {
                 self.anti_entropy.compare_soon(target, now.instant);
             }
@@ -394,7 +394,7 @@ impl Node {
             self.run_startup(now);
             self.pubsub.run(context!(self, now));
             self.begin_step_reads(now);
-            if !self.environment.routing.has_internal() {
+            if !self.environment.routing.has_internal() && !self.handoff.has_action() {
                 self.parts_have_work = false;
                 return;
             }
@@ -480,6 +480,10 @@ impl Node {
                 Report::Overdue { peer, sent } => self.environment.peers.overdue(peer, sent),
                 Report::Settled { key, is_success } => {
                     self.promises.settled(&key, is_success, &self.environment.limits)
+                }
+                Report::Confirmed { key, record } => self.handoff.confirm(&key, record),
+                Report::Delivered { batch, is_complete } => {
+                    self.handoff.pending_writes_delivered(batch, is_complete, now.instant);
                 }
                 Report::KeepHint { hint, waiter } => {
                     let CurrentEpoch { number, is_keeper, .. } = self.environment.epoch;

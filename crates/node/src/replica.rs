@@ -55,6 +55,11 @@ pub(crate) fn check(
     if !is_owner {
         return Err(Refusal::NotOwner);
     }
+    check_version(record, cx)
+}
+
+/// Checks that the version of a record is not too far ahead.
+pub(crate) fn check_version(record: &Record, cx: &mut Context<'_>) -> Result<(), Refusal> {
     cx.accept_version(record.version.timestamp).map_err(|_| {
         cx.counters.refused_too_far_ahead += 1;
         Refusal::TooFarAhead

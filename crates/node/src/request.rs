@@ -2,9 +2,11 @@
 
 pub(crate) mod admission;
 pub(crate) mod coordinator;
+mod delivery;
 pub(crate) mod direct;
 pub(crate) mod evaluation;
 mod expiry;
+pub(crate) mod fallback;
 pub(crate) mod fast;
 pub(crate) mod forwarder;
 pub(crate) mod header;
@@ -29,7 +31,7 @@ use bytes::Bytes;
 use quorate_quorum::{Condition, Quorum};
 use quorate_record::{Attributes, CausalContext, Key, MediaType, Record, Version};
 
-use self::header::{ClientOperation, Header};
+use self::header::{ClientOperation, Header, Mode};
 pub use self::rules::RequestRules;
 pub(crate) use self::{
     polls::{PollStep, Polls},
@@ -44,8 +46,7 @@ pub(crate) struct KeyRequest {
     pub(crate) key: Key,
     pub(crate) action: Action,
     pub(crate) quorum: Quorum,
-    /// Whether it is linearizable. The quorum is then a strict majority for reads and writes.
-    pub(crate) atomic: bool,
+    pub(crate) mode: Mode,
     pub(crate) wait_for_owners: bool,
     /// The time that is left.
     pub(crate) timeout: Duration,
@@ -59,7 +60,7 @@ impl KeyRequest {
         match self.action {
             Action::Read => u32::from(self.quorum.r() > 1),
             Action::Transaction(_) => 5 * u32::from(self.quorum.w() > 1),
-            _ => u32::from(self.quorum.w() > 1) + u32::from(self.atomic),
+            _ => u32::from(self.quorum.w() > 1) + u32::from(self.mode.is_atomic()),
         }
     }
 
@@ -71,7 +72,7 @@ impl KeyRequest {
 
     /// Converts a request whose TTL has been [resolved](coordinator::resolve_ttl). Its context is dropped.
     pub(crate) fn into_operation(self, request: u64, began: Instant) -> ClientOperation {
-        let Self { key, action, quorum, atomic, wait_for_owners, timeout, extras } = self;
+        let Self { key, action, quorum, mode, wait_for_owners, timeout, extras } = self;
         let WriteExtras { condition, expiry, media_type, .. } =
             extras.map(|extras| *extras).unwrap_or_default();
         let action = match action {
@@ -86,7 +87,7 @@ impl KeyRequest {
             Expiry::AfterMs(_) => unreachable!("the TTL has been resolved"),
         });
         ClientOperation {
-            header: Header { request, key, quorum, atomic, began, deadline: began + timeout },
+            header: Header { request, key, quorum, mode, began, deadline: began + timeout },
             operation: KeyOperation { action, condition, expires_ms },
             wait_for_owners,
         }

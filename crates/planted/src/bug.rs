@@ -508,6 +508,24 @@ bugs! {
         "A round uses a held promise from an earlier second than its operations arrived in.";
     CompactionIgnoresFollowers, "compaction-ignores-followers",
         "Compaction removes segments that a follower has not read yet.";
+    DefaultWriteIsPlain, "default-write-is-plain",
+        "A write with default options is sent at once, and gets a second version if a replica has a newer one.";
+    DefaultReadIsPlain, "default-read-is-plain",
+        "A read with default options neither writes its result back nor waits for a lock.";
+    FallbackLooksStrict, "fallback-looks-strict",
+        "The receipt of a request that has given up atomicity does not say so.";
+    NoPendingWrite, "no-pending-write",
+        "A write is acknowledged without a majority, and its coordinator does not keep it.";
+    DeliveryComparesBallot, "delivery-compares-ballot",
+        "A pending write is dropped if the key's record is newer, although that record only repeats an older value.";
+    DeliveryAlwaysStores, "delivery-always-stores",
+        "The round that delivers a pending write stores it over a later write.";
+    RewriteRenamesAbsent, "rewrite-renames-absent",
+        "A tombstone that a round stores again looks like a new delete.";
+    ExpiryRenames, "expiry-renames",
+        "The tombstone that a round stores for an expired value looks like a new delete.";
+    CommitExpiryRenames, "commit-expiry-renames",
+        "The tombstone that a transaction commits for an expired value looks like a new delete.";
 }
 
 impl Bug {

@@ -10,10 +10,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_planted::planted;
 
-pub use self::contention::LastWrite;
 use self::contention::{Contention, KeyHistory};
 
-/// An atomic write can erase only the first lock of an idle key. This many erased locks show that a key gets ordinary writes.
+/// An atomic write can erase only the first lock of an idle key. This many erased locks show that a key gets plain writes.
 const MAX_ERASED_LOCKS: u32 = 2;
 
 /// Locks and reads the keys of an attempt. `K` is a key, `L` identifies a lock, and `S` is the state of a key for comparison.
@@ -62,9 +61,9 @@ pub struct Observation<L, S> {
     pub lock: Option<L>,
     /// Differs from that of an earlier read if the key has been written since.
     pub state: S,
-    /// The kind of write that has stored the key's value.
-    pub last_write: LastWrite,
-    /// Whether a round has written the record. Otherwise it may come from an ordinary write.
+    /// Whether the key has no lock, and its last write was a plain one.
+    pub has_plain_write: bool,
+    /// Whether a round has written the record. Otherwise it may come from a plain write.
     pub is_from_round: bool,
     /// Whether a transaction has locked the key, or has written it recently.
     pub is_busy: bool,
@@ -262,7 +261,7 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         self.contention.passes
     }
 
-    /// Whether ordinary writes keep erasing the lock of a key that will be written, so that the attempt may never finish.
+    /// Whether plain writes keep erasing the lock of a key that will be written, so that the attempt may never finish.
     pub fn is_overwritten(&self, key: &K) -> bool {
         self.keys.get(key).is_some_and(|it| it.erased_locks >= MAX_ERASED_LOCKS)
     }
@@ -339,12 +338,12 @@ impl<L: Copy + Eq, S: Eq> KeyState<L, S> {
             u32::from(self.is_written && self.lock.is_some() && !found.is_from_round);
         self.lock = self.lock.filter(|_| is_confirmed);
         // Another lock would be erased too.
-        self.wants_lock &= self.is_written || found.last_write != LastWrite::Ordinary;
+        self.wants_lock &= self.is_written || !found.has_plain_write;
         let has_changed = self.state.is_some() && !is_confirmed;
         if has_changed && self.is_needed && !self.wants_lock {
-            is_confirmed = contention.accepts_change(self.history, found.last_write);
+            is_confirmed = contention.accepts_change(self.history, found.has_plain_write);
         }
-        self.history.note(found.last_write, found.is_busy || has_changed);
+        self.history.note(found.has_plain_write, found.is_busy || has_changed);
         self.state = Some(found.state);
         is_confirmed
     }

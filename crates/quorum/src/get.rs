@@ -335,6 +335,12 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         self.replied && self.closed
     }
 
+    /// The result of the first `r` responses, whether or not a blocking repair has completed; `None` until they have arrived.
+    #[doc(hidden)]
+    pub fn unrepaired_receipt(&self) -> Option<GetReceipt<I, P>> {
+        self.read.as_ref().map(|_| self.receipt())
+    }
+
     fn remove_waiting(&mut self, from: &I) -> Option<Waiting<I>> {
         let place = self.waiting.iter().position(|waiting| waiting.node == *from)?;
         Some(self.waiting.remove(place))

@@ -38,7 +38,7 @@ pub use swap::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
-        attempt::{Attempt, AttemptAction, AttemptEvent, LastWrite, Observation, RunVerdict},
+        attempt::{Attempt, AttemptAction, AttemptEvent, Observation, RunVerdict},
         doubts::Doubts,
         journal::{CommitOutcome, Journal},
         results::{ResultList, StoredResult, Verdict},

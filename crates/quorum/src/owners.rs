@@ -90,6 +90,13 @@ impl<I: Clone + Ord> Owners<I> {
         })
     }
 
+    /// The nodes that can stand in for owners.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fallbacks(&self) -> &[I] {
+        &self.fallbacks
+    }
+
     pub(crate) fn are_distinct(&self) -> bool {
         are_distinct(&self.iter().chain(&self.fallbacks).collect::<Vec<_>>())
     }

@@ -2,6 +2,7 @@
 //! same state.
 
 mod event;
+mod relax;
 mod replica;
 #[cfg(test)]
 mod tests;
@@ -50,6 +51,7 @@ pub struct Put<I, V> {
     may_be_stored: bool, // some node may have stored the record
     patience: Duration,
     deadline: Instant,
+    relax_at: Option<Instant>, // see `relax.rs`
     end: Instant,
     armed: Option<Instant>,
     replied: bool,
@@ -205,6 +207,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             may_be_stored: false,
             patience,
             deadline: now + timeout,
+            relax_at: None,
             end: now + timeout + timeout,
             armed: None,
             replied: false,
@@ -252,7 +255,10 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         assert!(owners.are_distinct(), "{TWICE}");
         self.may_be_stored = !self.is_certainly_not_stored();
         self.waiting.clear();
-        let Owners { owners, fallbacks, quorums } = owners;
+        let Owners { owners, fallbacks, mut quorums } = owners;
+        if self.atomic && self.quorums.sloppy() {
+            quorums.make_sloppy();
+        }
         self.quorums = quorums;
         let replica = |(id, layouts)| Replica::new(id, layouts);
         self.replicas = owners.into_iter().map(replica).collect();
@@ -383,6 +389,12 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             && self.quorums.iter().all(is_reachable)
     }
 
+    /// Whether `node` is a voting owner that has the record of the current phase, or a newer one.
+    #[doc(hidden)]
+    pub fn is_confirmed_by(&self, node: &I) -> bool {
+        self.replicas.iter().any(|replica| replica.id == *node && replica.has_confirmed())
+    }
+
     /// The replicas that have not confirmed that they have the record or a newer one.
     fn lacking(&self) -> impl Iterator<Item = &I> {
         self.replicas.iter().filter(|replica| !replica.is_held()).map(|replica| &replica.id)
@@ -458,6 +470,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         self.version = version;
         self.round = next;
         self.waiting.clear();
+        self.relax_at = self.relax_at.map(|_| self.next_relax_at(now));
         for replica in 0..self.replicas.len() {
             let members = self.replicas[replica].restart();
             // Skip replicas that are down: a request pending on one would keep an atomic write from
@@ -492,12 +505,16 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             self.waiting.clear();
             return;
         }
+        self.relax_if_due(now);
+        self.replace_late(|waiting| waiting.late_at.is_some_and(|at| at <= now), now);
+    }
+
+    /// Marks the requests that `is_late` selects as overdue, and sends the record to fallbacks instead.
+    fn replace_late(&mut self, is_late: impl Fn(&Waiting<I>) -> bool, now: Instant) {
         let mut late = BTreeSet::new();
-        for waiting in &mut self.waiting {
-            if waiting.late_at.is_some_and(|at| at <= now) {
-                waiting.late_at = None;
-                late.insert(waiting.replica);
-            }
+        for waiting in self.waiting.iter_mut().filter(|it| is_late(it)) {
+            waiting.late_at = None;
+            late.insert(waiting.replica);
         }
         for replica in late {
             self.replace(replica, now);
@@ -534,6 +551,9 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
                 let answered = if is_last { self.acked(layout) } else { self.answered(layout) };
                 let possible = answered + self.pending(layout);
                 if possible < quorum.w() && !self.replied {
+                    if self.relax() {
+                        return self.decide(now);
+                    }
                     self.send_to_skipped(layout, quorum.w() - possible, now);
                 }
                 self.replace_recovering(layout, quorum.w().saturating_sub(answered), now);
@@ -673,7 +693,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         let late = self.waiting.iter().filter(replaceable).filter_map(|w| w.late_at).min();
         let deadline = (!self.replied).then_some(self.deadline);
         let end = (!self.waiting.is_empty()).then_some(self.end);
-        let next = [late, deadline, end].into_iter().flatten().min();
+        let next = [late, deadline, end, self.relax_wake()].into_iter().flatten().min();
         // Keep an existing earlier timer: firing early is harmless.
         if let Some(at) = next.filter(|next| self.armed.is_none_or(|armed| *next < armed)) {
             self.armed = Some(at);

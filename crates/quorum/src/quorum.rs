@@ -41,6 +41,13 @@ impl Quorum {
         Self { n, r: 1, w: 1, sloppy: false, is_local: true }
     }
 
+    /// The same sizes, with or without fallbacks that count.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_sloppy(self, sloppy: bool) -> Self {
+        Self { sloppy, ..self }
+    }
+
     /// Whether this is a [local](Self::local) quorum.
     #[doc(hidden)]
     #[must_use]
@@ -136,6 +143,11 @@ impl Quorums {
     /// The quorum of the only layout, or of the old layout during a membership change.
     pub(crate) const fn first(&self) -> &Quorum {
         &self.first
+    }
+
+    pub(crate) fn make_sloppy(&mut self) {
+        self.first.sloppy = true;
+        self.second.iter_mut().for_each(|it| it.sloppy = true);
     }
 
     pub(crate) const fn sloppy(&self) -> bool {

@@ -24,6 +24,8 @@ const JOURNAL_INFIX: &[u8] = b"journal/";
 const TRANSACTION_WRITER: u64 = 1 << 62;
 /// The incarnation of the version of an atomic write, or of a round, has this bit.
 const ATOMIC_WRITER: u64 = 1 << 61;
+/// The incarnation of the version that an expired value leaves behind has this bit.
+const EXPIRED_WRITER: u64 = 1 << 60;
 
 /// Identifies one of the journals of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -144,6 +146,14 @@ impl Version {
     #[must_use]
     pub const fn to_atomic(mut self) -> Self {
         self.writer.incarnation |= ATOMIC_WRITER;
+        self
+    }
+
+    /// The client-visible version of a key after the value with this version has expired. It is greater than this one, and
+    /// less than that of any later write.
+    #[must_use]
+    pub const fn to_expired(mut self) -> Self {
+        self.writer.incarnation |= EXPIRED_WRITER;
         self
     }
 

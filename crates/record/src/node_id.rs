@@ -29,6 +29,13 @@ impl NodeId {
             .ok_or_else(|| NodeIdError { text: text.chars().take(2 * MAX_NODE_ID_BYTES).collect() })
     }
 
+    /// The target of the hints that are pending writes. They go to a majority of the key's owners, and not to one node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_pending_writes() -> Self {
+        Self::new("-pending-writes").expect("it is a valid id")
+    }
+
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let named = !bytes.is_empty() && bytes.iter().all(|&byte| is_allowed(byte));
         let mut padded = [0; MAX_NODE_ID_BYTES];

@@ -334,6 +334,15 @@ fn setting(bug: Bug) -> Setting {
         | Bug::RoundBeforeItsSecond => Setting::Profile("history-failover"),
         Bug::KnownValueFetched => Setting::Costs,
         Bug::FastReadIgnoresExpiry => Setting::FastPath("updates"),
+        Bug::DefaultWriteIsPlain
+        | Bug::DefaultReadIsPlain
+        | Bug::FallbackLooksStrict
+        | Bug::NoPendingWrite
+        | Bug::DeliveryComparesBallot
+        | Bug::DeliveryAlwaysStores
+        | Bug::RewriteRenamesAbsent
+        | Bug::ExpiryRenames
+        | Bug::CommitExpiryRenames => Setting::Profile("transactions"),
     }
 }
 

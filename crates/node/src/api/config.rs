@@ -76,6 +76,8 @@ pub struct RequestSettings {
     /// Whether the driver has an interpreter for the scripts of Redis clients. If not, the node leaves forwarded scripts to their
     /// senders.
     pub runs_scripts: bool,
+    /// Whether requests without a consistency level are [plain](crate::Consistency::Plain).
+    pub is_plain_by_default: bool,
 }
 
 impl NodeConfig {
@@ -118,6 +120,7 @@ impl RequestSettings {
             max_value_bytes: MAX_VALUE_BYTES,
             watch_retention: Duration::from_secs(7 * 60),
             runs_scripts: false,
+            is_plain_by_default: false,
         }
     }
 }

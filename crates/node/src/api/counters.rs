@@ -47,3 +47,21 @@ pub struct RoundCounters {
     /// Operations that this node has forwarded to the preferred coordinator of their key.
     pub forwarded: u64,
 }
+
+/// The writes that were acknowledged without a majority of their key's owners, and the requests that have given up atomicity.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PendingWriteStatus {
+    /// The writes that this node keeps until a majority has them, or has a later write.
+    pub count: u64,
+    /// An upper bound for the age of the oldest one, in milliseconds; 0 if there is none.
+    pub oldest_age_ms: u64,
+    /// Pending writes that this node has stored again since it started, because a majority had an earlier value.
+    pub restored: u64,
+    /// Writes that this node has acknowledged without a majority since it started, although no node had room to keep them.
+    pub unprotected: u64,
+    /// The time since the last such write.
+    pub since_unprotected: Option<std::time::Duration>,
+    /// Default requests that this node has answered with a sloppy receipt since it started.
+    pub fallbacks: u64,
+}

@@ -10,6 +10,9 @@ use crate::TraceId;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestOptions {
     /// Sets the defaults of `r`, `w` and `sloppy`. A conditional write is always atomic.
+    ///
+    /// With `None`, a read whose R, or a write whose W, is at least a majority is linearizable unless its receipt is marked as sloppy.
+    /// That needs [`Level::PENDING_WRITES`](crate::Level::PENDING_WRITES).
     pub consistency: Option<Consistency>,
     /// How many replicas must respond to a read.
     pub r: Option<Replicas>,
@@ -35,13 +38,16 @@ pub struct RequestOptions {
 pub enum Consistency {
     /// One replica is enough. Reads may be stale.
     Eventual,
-    /// Strict, overlapping quorums: a read sees all writes that were acknowledged at this level before it started.
+    /// The default behavior, with majorities as R and W, and without fallbacks that stand in for owners.
     Quorum,
-    /// Linearizable, if all requests for the key use this level.
+    /// Linearizable. A request that cannot be fails.
     Atomic,
     /// A majority of the key's owners in the coordinator's zone. A read sees the writes that were acknowledged at this level in
     /// the same zone. Writes still go to all owners, but wait for no other zone.
     Local,
+    /// The configured quorum, in one round trip. Requests do not wait for locks, and are not ordered with atomic ones: a write
+    /// can take effect late or twice.
+    Plain,
 }
 
 /// A number of replicas.

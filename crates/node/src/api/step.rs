@@ -1,4 +1,5 @@
-//! The steps of transactions. Each is an operation on one key, which can be repeated and can take effect late (decision 59).
+//! The steps of transactions (decision 59), and the delivery of a pending write. Each is an operation on one key, which can be
+//! repeated and can take effect late.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_planted::planted;
@@ -32,7 +33,7 @@ pub struct LockedWrite {
     pub record: Record,
 }
 
-/// A step of a transaction.
+/// A step of a transaction, or of a delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Reads the stored record, without waiting for a lock. An absent key is a tombstone at the purge horizon, if there is one.
@@ -61,6 +62,8 @@ pub enum Step {
     },
     /// [Clears](Journal::clear) the writes of this attempt.
     Clear(u64),
+    /// Stores a pending write, unless the key has that write or a later one. The value keeps the version of the write.
+    Deliver(Record),
 }
 
 /// The result of a [`Step`] other than a read.
@@ -74,6 +77,11 @@ pub enum StepResult {
     Unlocked,
     /// The journal after the step, with only the writes that the step has asked for.
     Journal(JournalState),
+    /// The key has the pending write, or a later one.
+    Delivered {
+        /// Whether this step has stored it.
+        was_stored: bool,
+    },
 }
 
 impl LockedWrite {
@@ -91,7 +99,11 @@ impl LockedWrite {
 impl Step {
     /// Whether the step must wait until this lock is released.
     pub(crate) fn waits_for(&self, lock: &Lock) -> bool {
-        matches!(self, Self::Lock(holder) if *holder != lock.holder)
+        match self {
+            Self::Lock(holder) => *holder != lock.holder,
+            Self::Deliver(_) => true,
+            _ => false,
+        }
     }
 
     /// The step is valid only under a version above this.
@@ -99,13 +111,14 @@ impl Step {
         planted!(UnlockBelowVersion, return Timestamp::ZERO);
         match self {
             Self::Unlock { above, .. } => *above,
+            Self::Deliver(write) => write.version.timestamp,
             _ => Timestamp::ZERO,
         }
     }
 
     pub(crate) fn value_bytes(&self) -> usize {
         match self {
-            Self::Unlock { write: Some(record), .. } => value_bytes(record),
+            Self::Unlock { write: Some(record), .. } | Self::Deliver(record) => value_bytes(record),
             Self::Commit(journal) => journal_bytes(journal),
             _ => 0,
         }
@@ -143,6 +156,15 @@ impl Step {
                 let content = write.as_ref().or(record.as_ref()).filter(|_| is_held);
                 (StepResult::Unlocked, content.map(|it| it.rewritten(version, None)))
             }
+            Self::Deliver(write) => {
+                let mut was_stored =
+                    record.as_ref().map(Record::name).or(latest) < Some(write.version);
+                planted!(DeliveryAlwaysStores, was_stored = true);
+                (
+                    StepResult::Delivered { was_stored },
+                    was_stored.then(|| write.rewritten(version, None)),
+                )
+            }
             _ => {
                 let (journal, new) = self.apply_to_journal(record.as_ref(), version);
                 (StepResult::Journal(journal), new)
@@ -164,7 +186,9 @@ impl Step {
             Self::Commit(new) => journal.commit(new.committed, new.greatest, new.writes.clone()),
             Self::Close { lock, .. } => journal.close(lock.holder.attempt),
             Self::Clear(attempt) => journal.clear(*attempt),
-            Self::Read | Self::Lock(_) | Self::Unlock { .. } => unreachable!("it is for a key"),
+            Self::Read | Self::Lock(_) | Self::Unlock { .. } | Self::Deliver(_) => {
+                unreachable!("it is for a key")
+            }
         };
         let new = has_changed.then(|| {
             planted!(

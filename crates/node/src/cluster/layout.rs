@@ -416,7 +416,7 @@ impl ClusterLayout {
     /// Returns `None` while a later epoch is being persisted, because the exchanges so far do not count for that one.
     pub(crate) fn update_progress(
         &mut self,
-        hints: u64,
+        (hints, pending_writes): (u64, u64),
         is_voting: bool,
         expects_follower: bool,
     ) -> Option<bool> {
@@ -427,8 +427,8 @@ impl ClusterLayout {
         let mut is_compared = missing.is_empty();
         planted!(FilledAfterOneExchange, is_compared |= !done.is_empty());
         planted!(FilledByAQuorum, is_compared |= missing.len() < epochs.epoch().before.w());
-        // A hint would be on the same disk as this node's own copy, so two acks could depend on one disk.
-        let mut may_be_filled = *receives && is_voting && hints == 0;
+        // A hint would be on the same disk as this node's own copy, so two acks could depend on one disk. A pending write is no ack.
+        let mut may_be_filled = *receives && is_voting && hints == pending_writes;
         planted!(FilledWithHints, may_be_filled = *receives && is_voting);
         if may_be_filled && is_compared {
             epochs.filled();

@@ -99,8 +99,10 @@ impl Level {
     pub(crate) const BATCHED_READS: Self = Self(6);
     /// The first level with transactions over several keys.
     pub const TRANSACTIONS: Self = Self(6);
+    /// The first level at which default requests are atomic, and a write without a majority is kept until one has decided on it.
+    pub const PENDING_WRITES: Self = Self(7);
     /// The newest level that this release supports.
-    pub const NEWEST: Self = Self(6);
+    pub const NEWEST: Self = Self(7);
 
     /// The level with this number, at least [`OLDEST`](Self::OLDEST).
     #[must_use]

@@ -439,7 +439,7 @@ fn resolve(
         key,
         action: operation.into(),
         quorum,
-        atomic,
+        mode: crate::request::header::Mode::atomic_if(atomic),
         wait_for_owners,
         timeout,
         extras,

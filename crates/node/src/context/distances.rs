@@ -74,6 +74,11 @@ impl Distances {
         };
     }
 
+    /// Whether no peer is distant.
+    pub(crate) fn are_all_near(&self) -> bool {
+        self.to_peers.is_empty()
+    }
+
     /// The round trip from this node to a peer.
     pub(crate) fn to(&self, peer: NodeId) -> Duration {
         self.to_peers.get(&peer).copied().unwrap_or_default()

@@ -43,6 +43,7 @@ pub(crate) enum Origin {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiter {
     Write { id: u64, phase: Round },
+    PendingWrite { id: u64 },
     Issue { id: u64 },
     IssuerPing { id: u64 },
     Read { id: u64 },

@@ -1,4 +1,4 @@
-//! Anti-entropy exchanges, and the purging of tombstones that depends on them.
+//! Hinted handoff, anti-entropy exchanges, and the purging of tombstones that depends on them.
 
 use quorate_membership::PeerState;
 use quorate_planted::planted;
@@ -11,6 +11,13 @@ use crate::{
 };
 
 impl Node {
+    pub(super) fn run_handoff(&mut self, now: Now) {
+        self.handoff.run(context!(self, now));
+        if let Some((batch, writes)) = self.handoff.poll_pending_writes() {
+            self.coordinate(now, |it, cx| it.deliver(batch, writes, cx));
+        }
+    }
+
     /// Schedules an exchange with every co-owner that is up, and returns their number.
     pub(crate) fn schedule_exchanges(&mut self, now: Now) -> usize {
         let peers = &self.environment.peers;

@@ -19,7 +19,9 @@ impl Node {
     /// The rules by which commands are resolved now.
     #[must_use]
     pub fn rules(&self) -> RequestRules {
-        RequestRules::new(self.environment.requests, self.environment.level)
+        let Environment { requests, level, .. } = self.environment;
+        RequestRules::new(requests, level)
+            .with_atomic_defaults(self.environment.has_pending_writes())
     }
 
     /// Checks a command without running it, for example before its value has been received.

@@ -26,6 +26,7 @@ use crate::{
         Action, KeyRequest,
         coordinator::resolve_ttl,
         direct::max_wait_for_node,
+        fallback,
         fast::{
             Compared, FastQuery, FastRequest, FastWrite, MAX_DISTANCE, MAX_OWNERS, call_id,
             place_of,
@@ -51,13 +52,13 @@ impl Node {
         let qualifies = self.may_be_fast(&body)
             && !self.is_fast_path_full()
             && (body.extras.is_none() || resolve_ttl(&mut body, &*context!(self, now)).is_ok());
-        let declined = match (is_read, body.atomic) {
+        let declined = match (is_read, body.mode.is_atomic()) {
             _ if !qualifies => Some(body),
             (true, _) => {
-                let KeyRequest { key, quorum, atomic, timeout, .. } = body;
+                let KeyRequest { key, quorum, mode, timeout, .. } = body;
                 let terms = ReadTerms {
                     quorum,
-                    atomic,
+                    mode,
                     purpose: Purpose::Clients,
                     began: now.instant,
                     timeout,
@@ -68,6 +69,7 @@ impl Node {
             // Rounds would reject its version, so it joins them.
             _ if self.coordinator.is_contended(&body.key, &*context!(self, now)) => Some(body),
             _ if self.writable_token(&body).is_none() => Some(body),
+            _ if fallback::lacks_time(&body, &*context!(self, now)) => Some(body),
             _ => self.begin_query(request, body, now),
         };
         if let Some(body) = declined {
@@ -384,6 +386,19 @@ impl Node {
             (write.held.count_ones() as usize, write.sent, write.header.quorum);
         let mut needed = quorum.w();
         planted!(FastWriteAckedEarly, needed -= 1);
+        let majority = Quorum::majority(quorum.n());
+        if quorum.w() < majority
+            && (needed..majority).contains(&held)
+            && self.environment.has_pending_writes()
+        {
+            // A nearby owner usually responds sooner than a pending write would be synced.
+            let is_near = self.environment.distances.to_majority(self.environment.id).is_zero();
+            return match is_near && sent >= majority {
+                true if held == needed => self.fast.expect_majority(id, now.instant),
+                true => {}
+                false => self.hand_over(id, now),
+            };
+        }
         if !write.has_replied && held >= needed {
             write.has_replied = true;
             let owners = self.environment.ring.owners_of(write.token).copied().enumerate();
@@ -407,7 +422,7 @@ impl Node {
             let took = now.instant.saturating_duration_since(write.header.began);
             let took = self.environment.distances.delay(
                 took,
-                1 + u32::from(write.header.atomic),
+                1 + u32::from(write.header.mode.is_atomic()),
                 &receipt.acks,
             );
             let request = write.header.request;

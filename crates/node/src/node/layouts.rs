@@ -183,7 +183,9 @@ impl Node {
             let (hints, is_voting) = (self.handoff.count(), self.incarnations.is_voting());
             let expects_follower =
                 self.history.expects_follower(self.environment.epoch.number, now.instant);
-            let is_filled = self.layout.update_progress(hints, is_voting, expects_follower);
+            let pending_writes = self.handoff.pending_writes(0).map_or(0, |it| it.count);
+            let is_filled =
+                self.layout.update_progress((hints, pending_writes), is_voting, expects_follower);
             change.is_filled = is_filled.unwrap_or(change.is_filled);
         }
         if let Some(epochs) = self.layout.epochs_mut() {

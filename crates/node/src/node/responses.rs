@@ -46,6 +46,7 @@ impl Node {
         }
         match waiter {
             Waiter::Write { .. }
+            | Waiter::PendingWrite { .. }
             | Waiter::Issue { .. }
             | Waiter::IssuerPing { .. }
             | Waiter::Read { .. }

@@ -10,7 +10,7 @@ use crate::{
     Fullness, NoSpace, Now, Refusal, Rejection, Reply, Shortage, Usage,
     cluster::space::{Fit, HeldWrite},
     context::StepWaiter,
-    request::{Action, KeyRequest},
+    request::{Action, KeyRequest, header::Mode},
 };
 
 impl Node {
@@ -72,7 +72,7 @@ impl Node {
                 let read = KeyRequest {
                     key: body.key.clone(),
                     action: Action::Read,
-                    atomic: false,
+                    mode: Mode::Plain,
                     wait_for_owners: false,
                     extras: None,
                     ..body

@@ -275,6 +275,18 @@ impl Node {
         self.purge.overdue(now.instant)
     }
 
+    /// The writes that wait for a majority, and the requests that have done without one.
+    #[must_use]
+    pub fn pending_writes(&self, now: Now) -> crate::PendingWriteStatus {
+        let held = self.handoff.pending_writes(now.wall_ms);
+        let (count, oldest_age_ms) = held.map_or((0, 0), |it| (it.count, it.oldest_age_ms));
+        crate::PendingWriteStatus {
+            count,
+            oldest_age_ms,
+            ..self.coordinator.pending_write_counts(now.instant)
+        }
+    }
+
     /// Why purging lags, apart from the nodes in [`HorizonStatus::held_back_by`].
     #[doc(hidden)]
     #[must_use]

@@ -1,11 +1,14 @@
 //! Hinted handoff: accepts hints, persists them, and delivers them to their replicas.
+//!
+//! Pending writes are required hints with a [target of their own](NodeId::of_pending_writes). The coordinator
+//! [delivers](crate::request::delivery) them.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::{Duration, Instant},
 };
 
-use quorate_hints::{Handed, HintAction, HintBook, HintOptions, HintRefusal, Offer};
+use quorate_hints::{Handed, HintAction, HintBook, HintOptions, HintRefusal, Offer, TargetStats};
 use quorate_planted::planted;
 use quorate_quorum::Failure;
 use quorate_record::{
@@ -43,6 +46,10 @@ pub(crate) struct Handoff {
     best_effort: BTreeMap<NodeId, BTreeSet<(Key, Version)>>,
     /// The reason of the latest failed lookup, for the offers that the book rejects because of it.
     look_up_failure: Refusal,
+    /// The batch of pending writes that the coordinator has not taken yet.
+    pending_batch: Option<(u64, Vec<(Key, Record)>)>,
+    /// The size of the latest such batch.
+    pending_batch_len: usize,
 }
 
 /// A batch whose hints go to all owners of their keys, because the owners are changing or have changed.
@@ -72,6 +79,9 @@ impl Handoff {
         // detector does not report this node as up.
         book.target_up(id, now.instant);
         book.restore(hints, now.instant, now.wall_ms);
+        if hints.targets.contains_key(&NodeId::of_pending_writes()) {
+            book.target_up(NodeId::of_pending_writes(), now.instant);
+        }
         let dropped = VecDeque::new();
         let (offers, waiters, spread) = (IdMap::default(), IdMap::default(), IdMap::default());
         Self {
@@ -83,6 +93,8 @@ impl Handoff {
             bypassed: BTreeSet::new(),
             best_effort: BTreeMap::new(),
             look_up_failure: Refusal::Damaged,
+            pending_batch: None,
+            pending_batch_len: 0,
         }
     }
 
@@ -95,7 +107,7 @@ impl Handoff {
         self.book.oldest_version()
     }
 
-    /// Handles a coordinator's request to keep a record for `target`, as a fallback.
+    /// Handles a coordinator's request to keep a record for `target` as a fallback, or as a pending write.
     pub(crate) fn accept(
         &mut self,
         origin: Origin,
@@ -105,8 +117,10 @@ impl Handoff {
         mut write_floor: Timestamp,
         cx: &mut Context<'_>,
     ) {
+        let is_pending_write = target == NodeId::of_pending_writes() && cx.has_pending_writes();
         let refusal = match target == cx.id {
             true => Some(Refusal::Malformed),
+            false if is_pending_write => replica::check_version(&record, cx).err(),
             false => replica::check(target, &key, &record, cx).err(),
         };
         let refusal = refusal.or((!cx.epoch.is_keeper).then_some(Refusal::NoHintRoom));
@@ -117,6 +131,9 @@ impl Handoff {
         if record.version.timestamp < write_floor {
             let response = PeerResponse::Put(PutOutcome::Below(write_floor));
             return cx.respond_as_replica(cx.is_voting, origin, response);
+        }
+        if is_pending_write {
+            self.book.target_up(target, cx.now.instant);
         }
         let hint = Hint { target, key, record, kind: HintKind::Owed, added_ms: cx.now.wall_ms };
         self.offer(hint, HintWaiter::Fallback(origin), cx.now.instant);
@@ -223,6 +240,11 @@ impl Handoff {
         self.book.tick(now.instant, now.wall_ms);
     }
 
+    /// Whether [`run`](Self::run) has something to do.
+    pub(crate) fn has_action(&self) -> bool {
+        self.book.has_action()
+    }
+
     /// Executes the book's actions.
     pub(crate) fn run(&mut self, cx: &mut Context<'_>) {
         self.book.set_pause(cx.load.pause);
@@ -269,7 +291,6 @@ impl Handoff {
         mut hints: Vec<(Key, Record)>,
         cx: &mut Context<'_>,
     ) {
-        replica::strip_expired(&mut hints, cx);
         self.book.set_batches_at_once(target, cx.distances.batches_at_once(target));
         let best_effort = self
             .best_effort
@@ -284,6 +305,12 @@ impl Handoff {
             self.book.set_pause(Duration::ZERO);
             return self.book.delivered(batch, &vec![Handed::Dead; hints.len()], cx.now.instant);
         }
+        if target == NodeId::of_pending_writes() {
+            self.pending_batch_len = hints.len();
+            self.pending_batch = Some((batch, hints));
+            return;
+        }
+        replica::strip_expired(&mut hints, cx);
         let goes_to: Vec<_> = hints.iter().map(|(key, _)| cx.hint_goes_to(target, key)).collect();
         if goes_to.iter().all(Option::is_none) {
             let body = PeerRequest::Merge { records: hints };
@@ -323,7 +350,30 @@ impl Handoff {
         self.bypassed = bypassed;
     }
 
-    /// How many hints this node holds.
+    /// The next batch of pending writes to deliver, with its id.
+    pub(crate) const fn poll_pending_writes(&mut self) -> Option<(u64, Vec<(Key, Record)>)> {
+        self.pending_batch.take()
+    }
+
+    /// Drops a pending write, unless a later one has replaced it.
+    pub(crate) fn confirm(&mut self, key: &Key, record: Record) {
+        self.book.withdraw(NodeId::of_pending_writes(), key.clone(), record);
+    }
+
+    /// Ends a batch of pending writes. Backing off after an incomplete one would delay the keys that have a majority.
+    pub(crate) fn pending_writes_delivered(&mut self, batch: u64, is_complete: bool, now: Instant) {
+        match is_complete {
+            true => self.book.delivered(batch, &vec![Handed::Taken; self.pending_batch_len], now),
+            false => self.book.postpone_delivery(batch, now),
+        }
+    }
+
+    /// The pending writes of this node, if it has ever had any.
+    pub(crate) fn pending_writes(&self, wall_ms: u64) -> Option<TargetStats> {
+        self.book.targets(wall_ms).find(|it| it.target == NodeId::of_pending_writes())
+    }
+
+    /// How many hints this node holds, including pending writes.
     pub(crate) fn count(&self) -> u64 {
         self.book.targets(0).map(|target| target.count).sum()
     }

@@ -252,7 +252,7 @@ mod tests {
             key: key("cat"),
             action: Action::Read,
             quorum: Quorum::new(3, 2, 2, true).unwrap(),
-            atomic: false,
+            mode: crate::request::header::Mode::Plain,
             wait_for_owners: false,
             extras: None,
             timeout: MS * 800,

@@ -1,11 +1,12 @@
 //! Coordinates the client requests that the fast path does not handle.
 //!
-//! Four state machines do the work, and only this module knows all of them:
+//! Five state machines do the work, and only this module knows all of them:
 //!
 //! - [`Direct`] sends reads and unconditional writes to the replicas.
 //! - The [`Forwarder`] gets each other operation of this node's clients decided exactly once, here or at a peer.
 //! - The [`Proposer`] decides the queued operations of each key in rounds of CASPaxos.
 //! - [`Transactions`] runs each transaction as steps on single keys, which the other three execute.
+//! - [`Deliveries`] stores pending writes with such steps.
 //!
 //! Calls go down, and events come up. [`Coordinator::pass_events`] delivers them once the call that caused them has returned, so
 //! nothing re-enters a request or a round that is running.
@@ -16,22 +17,24 @@ mod version_wait;
 use std::time::Instant;
 
 use quorate_quorum::internal::Ticket;
-use quorate_record::{Key, MAX_EXPIRY_MS, NodeId, Timestamp, Version, internal::Lock};
+use quorate_record::{Key, MAX_EXPIRY_MS, NodeId, Record, Timestamp, Version, internal::Lock};
 
 use self::version_wait::{VersionWait, VersionWaits};
 use super::{
     Action, KeyRequest,
+    delivery::Deliveries,
     direct::{self, Direct, Entry, HedgePolicy},
     evaluation::WorkResult,
+    fallback::skips_atomic_write,
     forwarder::{self, Earlier, Forwarder, may_join_round},
-    header::ClientOperation,
+    header::{ClientOperation, Mode},
     participants::exceeds_majority,
     proposer::{self, Proposer},
     report::Report,
-    transaction::{self, StepReads, Transactions},
+    transaction::{self, StepOutcome, StepReads, Transactions},
 };
 use crate::{
-    Evaluated, Expiry, Forward, Limits, PeerResponse, Refusal, RoundCounters,
+    Evaluated, Expiry, Forward, Limits, PeerResponse, PendingWriteStatus, Refusal, RoundCounters,
     context::{
         Context,
         quorums::Resize,
@@ -46,6 +49,7 @@ pub(crate) struct Coordinator {
     forwarder: Forwarder,
     proposer: Proposer,
     transactions: Transactions,
+    deliveries: Deliveries,
     /// The reads of transactions that the node has not started yet. They share batches on the fast path.
     step_reads: Vec<StepReads>,
     /// One queue for writes and rounds, so that they get their versions in the order of their arrival.
@@ -80,7 +84,10 @@ impl Coordinator {
         }
         let (key, may_join) = (&new.header.key, may_join_round(&new, cx));
         if !new.operation.is_blind_write()
-            || (may_join && !exceeds_majority(new.header.quorum) && self.is_contended(key, cx))
+            || (may_join
+                && !exceeds_majority(new.header.quorum)
+                && self.is_contended(key, cx)
+                && !skips_atomic_write(&new.header, cx))
         {
             cx.counters.writes += 1;
             return self.forwarder.submit(new, Earlier::Nothing, &mut self.proposer, cx);
@@ -93,11 +100,40 @@ impl Coordinator {
         self.start_write(new, entry, cx);
     }
 
-    fn start_write(&mut self, write: ClientOperation, entry: Entry, cx: &mut Context<'_>) {
+    fn start_write(&mut self, mut write: ClientOperation, mut entry: Entry, cx: &mut Context<'_>) {
+        if skips_atomic_write(&write.header, cx) {
+            (write.header.mode, entry) = (Mode::Fallback, entry.to_plain());
+        }
         let is_bound_for_round = entry.is_announced()
             && exceeds_majority(write.header.quorum)
             && self.is_contended(&write.header.key, cx);
         self.direct.start_write(write, entry, is_bound_for_round, cx);
+    }
+
+    /// Starts a write again as a plain one.
+    fn repeat_write(
+        &mut self,
+        mut write: ClientOperation,
+        is_in_doubt: bool,
+        cx: &mut Context<'_>,
+    ) {
+        if write.header.mode == Mode::Default {
+            write.header.mode = Mode::Fallback;
+        }
+        self.start_write(write, Entry::Repeated { is_in_doubt }, cx);
+    }
+
+    /// Starts to deliver a batch of pending writes, apart from those whose owners may still respond.
+    pub(crate) fn deliver(&mut self, batch: u64, writes: Vec<(Key, Record)>, cx: &mut Context<'_>) {
+        self.deliveries.start(batch, writes, &self.direct.unconfirmed_versions(), cx);
+    }
+
+    /// Passes the outcome of a step to the part that has sent it.
+    pub(crate) fn step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
+        match self.deliveries.has_step(id) {
+            true => self.deliveries.step_ended(id, outcome, cx),
+            false => self.transactions.step_ended(id, outcome, cx),
+        }
     }
 
     /// Passes the events of the parts on, until none has any. Call it after each call that takes a mutable context.
@@ -113,6 +149,8 @@ impl Coordinator {
                 self.direct_event(event, cx);
             } else if let Some(event) = self.transactions.poll_event() {
                 self.transaction_event(event, cx);
+            } else if let Some(step) = self.deliveries.poll_step() {
+                self.transaction_event(transaction::Event::Step(step), cx);
             } else if let Some(key) = self.proposer.poll_ready() {
                 let (preference, tickets) = self.forwarder.for_new_round();
                 self.proposer.start_round(key, preference, tickets, cx);
@@ -146,10 +184,14 @@ impl Coordinator {
                 let entry = if cx.stores_results { Entry::LeftRounds } else { Entry::Declined };
                 self.start_write(*write, entry, cx);
             }
-            forwarder::Event::StepEnded { id, outcome } => {
-                self.transactions.step_ended(id, *outcome, cx)
-            }
+            forwarder::Event::StepEnded { id, outcome } => self.step_ended(id, *outcome, cx),
             forwarder::Event::NeedsMoreOwners(write) => self.direct.wait_after_round(*write, cx),
+            forwarder::Event::WriteFallsBack { write, is_in_doubt } => {
+                self.repeat_write(*write, is_in_doubt, cx)
+            }
+            forwarder::Event::ReadFallsBack { request, reply } => {
+                self.direct.reply_as_fallback(request, *reply, cx)
+            }
         }
     }
 
@@ -161,13 +203,16 @@ impl Coordinator {
             direct::Event::VersionTooLow(write) => {
                 self.start_write(*write, Entry::AnnouncedAgain, cx);
             }
-            direct::Event::NeedsFirstVersion(write) => self.version_waits.push_first(write, cx),
+            direct::Event::Repeat { write, is_in_doubt } => {
+                self.repeat_write(*write, is_in_doubt, cx)
+            }
+            direct::Event::NeedsFirstVersion(write, entry) => {
+                self.version_waits.push_first(write, entry, cx)
+            }
             direct::Event::NeedsNextVersion { write } => {
                 self.version_waits.push(VersionWait::Next { write });
             }
-            direct::Event::StepEnded { id, outcome } => {
-                self.transactions.step_ended(id, *outcome, cx)
-            }
+            direct::Event::StepEnded { id, outcome } => self.step_ended(id, *outcome, cx),
             direct::Event::Writes { key, version } => self.note_write(&key, version),
             direct::Event::OwnerLags { key, version } => {
                 self.proposer.settle_key(key, version, Vec::new(), cx);
@@ -211,6 +256,7 @@ impl Coordinator {
             .or_else(|| self.forwarder.poll_report())
             .or_else(|| self.proposer.poll_report())
             .or_else(|| self.transactions.runner.poll_report())
+            .or_else(|| self.deliveries.poll_report())
     }
 
     /// Queues an operation that a peer has forwarded, unless the peer is better placed to coordinate it.
@@ -308,6 +354,11 @@ impl Coordinator {
     /// Whether the operations of a key wait for its lock on this node.
     pub(crate) fn waits_for_lock(&self, key: &Key) -> bool {
         self.proposer.is_blocked(key)
+    }
+
+    /// The counts since the start. The writes that are pending now are among the hints.
+    pub(crate) fn pending_write_counts(&self, now: Instant) -> PendingWriteStatus {
+        PendingWriteStatus { restored: self.deliveries.restored(), ..self.direct.counts(now) }
     }
 
     pub(crate) fn round_counters(&self) -> RoundCounters {

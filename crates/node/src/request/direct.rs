@@ -8,19 +8,31 @@ mod read;
 mod wait_for_owners;
 mod write;
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
 
-use quorate_planted::buggify;
+use quorate_planted::{buggify, planted};
 use quorate_quorum::{GetEvent, PutEvent};
 use quorate_record::{Key, NodeId, Version};
 
-pub(super) use self::{extra_owners::ExtraOwners, wait_for_owners::WrittenInRound, write::Entry};
+pub(super) use self::{
+    extra_owners::ExtraOwners,
+    wait_for_owners::{PlainRetry, WrittenInRound},
+    write::Entry,
+};
 pub(crate) use self::{
     hedge::{HedgePolicy, is_hanging},
     read::HandedOverRead,
     write::HandedOverWrite,
 };
-use self::{issue::Issue, read::Read, wait_for_owners::OwnersWait, write::Write};
+use self::{
+    issue::Issue,
+    read::Read,
+    wait_for_owners::OwnersWait,
+    write::{Unprotected, Write},
+};
 use super::{
     forwarder::Earlier,
     header::ClientOperation,
@@ -28,7 +40,7 @@ use super::{
     transaction::StepOutcome,
 };
 use crate::{
-    Limits, Refusal,
+    Limits, PendingWriteStatus, Refusal, Reply,
     context::{
         Context,
         ids::{IdMap, sorted},
@@ -47,6 +59,9 @@ pub(crate) struct Direct {
     /// Writes that have met their quorum and whose clients wait for all owners.
     owners_waits: IdMap<OwnersWait>,
     hedge: HedgePolicy,
+    /// The number of default requests that have succeeded with a sloppy receipt.
+    fallbacks: u64,
+    unprotected: Unprotected,
     events: VecDeque<Event>,
     reports: Reports,
 }
@@ -59,7 +74,9 @@ pub(super) enum Event {
     /// An owner has a newer record than the version that an atomic write has announced. The write must start again.
     VersionTooLow(Box<ClientOperation>),
     /// A write cannot start until the clock issues versions.
-    NeedsFirstVersion(Box<ClientOperation>),
+    NeedsFirstVersion(Box<ClientOperation>, Entry),
+    /// A write must start again as a plain one. Its earlier attempt may take effect too if it `is_in_doubt`.
+    Repeat { write: Box<ClientOperation>, is_in_doubt: bool },
     /// A running write waits for [`Direct::issue_next_version`].
     NeedsNextVersion { write: u64 },
     /// A record is being written outside the key's rounds.
@@ -95,7 +112,9 @@ impl Direct {
     /// The id of the client request that a call belongs to.
     pub(super) fn request_of(&self, waiter: Waiter) -> Option<u64> {
         match waiter {
-            Waiter::Write { id, .. } => self.writes.get(&id).map(|it| it.header.request),
+            Waiter::Write { id, .. } | Waiter::PendingWrite { id } => {
+                self.writes.get(&id).map(|it| it.header.request)
+            }
             Waiter::Issue { id } | Waiter::IssuerPing { id } => {
                 self.issues.get(&id).map(|it| it.write.header.request)
             }
@@ -122,6 +141,31 @@ impl Direct {
     /// Rejects a request that has not begun.
     pub(super) fn reject(&mut self, request: u64, why: Refusal, cx: &mut Context<'_>) {
         self.reports.reply(request, why, cx);
+    }
+
+    /// Replies to a default read that could not be atomic.
+    pub(super) fn reply_as_fallback(
+        &mut self,
+        request: u64,
+        mut reply: Reply,
+        cx: &mut Context<'_>,
+    ) {
+        if let Reply::Read(read) = &mut reply {
+            planted!(FallbackLooksStrict, return self.reports.reply(request, reply, cx));
+            read.receipt.sloppy = true;
+            self.fallbacks += 1;
+        }
+        self.reports.reply(request, reply, cx);
+    }
+
+    /// The counts that this part contributes to [`PendingWriteStatus`].
+    pub(super) fn counts(&self, now: Instant) -> PendingWriteStatus {
+        PendingWriteStatus {
+            unprotected: self.unprotected.count,
+            since_unprotected: self.unprotected.latest.map(|at| now.saturating_duration_since(at)),
+            fallbacks: self.fallbacks,
+            ..PendingWriteStatus::default()
+        }
     }
 
     /// Restarts the current phase of each request with the new owners.

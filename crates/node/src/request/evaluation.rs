@@ -65,6 +65,10 @@ pub(crate) struct Attempt {
     pub(crate) found: Option<Record>,
     /// The version of `found`. It is also set for a value that has expired, and to the purge horizon if there is no record.
     pub(crate) latest: Option<Version>,
+    /// The version that clients see, if the value has expired or there is only a purge horizon.
+    pub(crate) absent_since: Option<Version>,
+    /// Whether an expiry leaves the version directly above that of the value, and not a new one.
+    pub(crate) keeps_value_versions: bool,
     /// The reserved versions are the `capacity` consecutive ones up to `last`. Each write gets one of them, and the write whose
     /// value is stored gets `last`.
     pub(crate) last: Version,
@@ -220,7 +224,7 @@ impl Attempt {
         let (last, time) = (self.last, self.time);
         let mut environment = redis_environment(worker, time, self.max_value_bytes);
         environment.has_pubsub = self.has_pubsub;
-        let (mut record, mut latest) = (self.found.clone(), self.latest);
+        let (mut record, mut latest) = (self.found.clone(), self.absent_since.or(self.latest));
         let (mut is_changed, mut results) = (false, Vec::new());
         let mut reply_bytes = 0;
         for ((id, operation), before_last) in operations.zip((0..self.capacity as u64).rev()) {
@@ -230,6 +234,9 @@ impl Attempt {
             match time.has_expired(record.as_ref().and_then(first_expiry_ms)) {
                 Some(false) => {}
                 Some(true) => {
+                    if self.keeps_value_versions {
+                        latest = record.as_ref().map(|it| it.name().to_expired());
+                    }
                     record = record.as_ref().and_then(without_expired);
                     is_changed |= record.is_none();
                 }
@@ -273,7 +280,11 @@ impl Attempt {
             }
         }
         let lock = record.as_ref().and_then(Record::lock).map(Box::new);
-        let record = is_changed.then(|| record.unwrap_or(Record::tombstone(last)));
+        let expired = || match latest.filter(|_| self.keeps_value_versions) {
+            Some(name) => Record::tombstone(name).rewritten(last, None),
+            None => Record::tombstone(last),
+        };
+        let record = is_changed.then(|| record.unwrap_or_else(expired));
         let record = record.map(|record| {
             let seen = results.iter_mut().filter_map(|(_, it)| it.as_mut().ok()?.version_mut());
             seen.filter(|version| **version == record.version).for_each(|version| *version = last);
@@ -352,6 +363,8 @@ mod tests {
             time,
             max_value_bytes: 9,
             has_pubsub: true,
+            absent_since: None,
+            keeps_value_versions: true,
         };
         EvaluationJob::new(
             attempt,

@@ -43,6 +43,9 @@ const _: () = assert!(3 * MAX_BATCHED_READS <= 1 << PLACE_BITS);
 /// Writes are handed over after at most this time. Few take longer, and with a common limit their deadlines are in arrival order.
 const MAX_WRITE_TIME: Duration = Duration::from_millis(400);
 
+/// A write with fewer acks than a majority waits this long for more, before it is handed over and becomes a pending write.
+const MAJORITY_WAIT: Duration = Duration::from_millis(2);
+
 /// A node that handles a deadline later than this is itself delayed, and may not have read its peers' responses yet.
 pub(crate) const MAX_OWN_DELAY: Duration = Duration::from_millis(2);
 
@@ -80,6 +83,8 @@ pub(crate) struct FastPath {
     reads: Deadlines,
     late_reads: Deadlines,
     writes: Deadlines,
+    /// The writes that have their quorum, but no majority.
+    minority_writes: Deadlines,
 }
 
 /// Holds one request. Its id changes with each use, so that late responses match nothing.
@@ -261,7 +266,9 @@ impl FastPath {
 
     fn release(&mut self, place: usize) {
         self.free.push(place);
-        for deadlines in [&mut self.reads, &mut self.late_reads, &mut self.writes] {
+        for deadlines in
+            [&mut self.reads, &mut self.late_reads, &mut self.writes, &mut self.minority_writes]
+        {
             let has_ended = |id: u64| {
                 let slot = &self.slots[slot_of(id)];
                 slot.id != id || slot.request.is_none() || slot_of(id) == place
@@ -308,6 +315,11 @@ impl FastPath {
         is_in_order
     }
 
+    /// Sets the deadline of a write that waits only for a majority.
+    pub(crate) fn expect_majority(&mut self, id: u64, now: Instant) {
+        self.minority_writes.0.push_back((now + MAJORITY_WAIT, call_id(id, 0)));
+    }
+
     /// Removes and returns the next expired deadline, with the id of its request.
     pub(crate) fn poll_due(&mut self, now: Instant) -> Option<(Instant, u64)> {
         for deadlines in [&mut self.reads, &mut self.late_reads, &mut self.writes] {
@@ -315,12 +327,18 @@ impl FastPath {
                 return deadlines.0.pop_front();
             }
         }
+        while let Some(&(at, id)) = self.minority_writes.0.front().filter(|(at, _)| *at <= now) {
+            self.minority_writes.0.pop_front();
+            if matches!(self.get(id), Some(FastRequest::Write(write)) if !write.has_replied) {
+                return Some((at, id));
+            }
+        }
         None
     }
 
     pub(crate) fn next_wake(&self) -> Option<Instant> {
         let first = |deadlines: &Deadlines| deadlines.0.front().map(|&(at, _)| at);
-        let all = [&self.reads, &self.late_reads, &self.writes].map(first);
+        let all = [&self.reads, &self.late_reads, &self.writes, &self.minority_writes].map(first);
         all.into_iter().flatten().min()
     }
 }
@@ -341,7 +359,7 @@ mod tests {
         let (quorum, began) = (quorate_quorum::Quorum::new(3, 2, 2, true).unwrap(), origin());
         let terms = ReadTerms {
             quorum,
-            atomic: false,
+            mode: crate::request::header::Mode::Plain,
             purpose: Purpose::Clients,
             began,
             timeout: MS * 800,

@@ -30,7 +30,8 @@ pub(super) use self::{
 };
 use super::{
     direct::{ExtraOwners, WrittenInRound},
-    header::{ClientOperation, Header},
+    fallback::{self, Fallback},
+    header::{ClientOperation, Header, Mode},
     participants::{is_too_far_ahead, majorities, sees_majority},
     pending::{PendingOperation, RetryState, Route, Sender, indeterminate},
     proposer::{Proposer, Return, may_leave_rounds},
@@ -38,7 +39,7 @@ use super::{
     transaction::StepOutcome,
 };
 use crate::{
-    Level, PeerResponse, Refusal,
+    Level, PeerResponse, Refusal, Reply,
     context::{Context, ids::IdMap, quorums::Resize},
 };
 
@@ -50,6 +51,8 @@ pub(crate) struct Forwarder {
     taken_back: TakenBack,
     /// The writes that need more than a majority, by client request id.
     extra_owners: IdMap<ExtraOwners>,
+    /// The default requests, by their ids.
+    fallbacks: IdMap<Fallback>,
     tickets: Tickets,
     preference: Preference,
     contention: Contention,
@@ -68,6 +71,16 @@ pub(super) enum Event {
     /// Its key has no rounds, so it runs as an atomic write.
     Declined(Box<ClientOperation>),
     NeedsMoreOwners(Box<WrittenInRound>),
+    /// The round of a default write has failed. It may take effect nevertheless if it `is_in_doubt`.
+    WriteFallsBack {
+        write: Box<ClientOperation>,
+        is_in_doubt: bool,
+    },
+    /// The round of a default read has failed.
+    ReadFallsBack {
+        request: u64,
+        reply: Box<Reply>,
+    },
     StepEnded {
         id: u64,
         outcome: Box<StepOutcome>,
@@ -75,18 +88,22 @@ pub(super) enum Event {
 }
 
 /// What has happened to an operation before it needed a round.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Earlier {
     Nothing,
     /// It was [declined](Event::Declined), and has then met another round.
     Declined,
     /// It was sent as an atomic write with this version, which some owners may have stored.
     Sent(Version),
+    /// It is a default read, and has this reply unless its round succeeds.
+    Read(Box<Reply>),
 }
 
 /// Whether an unconditional write can run as part of a round.
 pub(super) fn may_join_round(write: &ClientOperation, cx: &Context<'_>) -> bool {
-    write.header.atomic && cx.can_forward() && (cx.stores_results || level4::may_join_round(write))
+    write.header.mode.is_atomic()
+        && cx.can_forward()
+        && (cx.stores_results || level4::may_join_round(write))
 }
 
 impl Forwarder {
@@ -103,8 +120,22 @@ impl Forwarder {
         proposer: &mut Proposer,
         cx: &mut Context<'_>,
     ) {
-        let ClientOperation { header, operation, wait_for_owners } = new;
-        let Header { request, key, quorum, began, deadline, .. } = header;
+        let Header { request, quorum, began, mode, mut deadline, .. } = new.header;
+        let wait_for_owners = new.wait_for_owners;
+        if mode == Mode::Default && new.operation.is_blind_write() {
+            let Some(earlier_deadline) = fallback::write_round_deadline(&new.header, cx) else {
+                let is_in_doubt = matches!(earlier, Earlier::Sent(_));
+                return self
+                    .events
+                    .push_back(Event::WriteFallsBack { write: Box::new(new), is_in_doubt });
+            };
+            deadline = earlier_deadline;
+            self.fallbacks
+                .insert(request, Fallback::Write { header: new.header.clone(), wait_for_owners });
+        } else if let Earlier::Read(_) = earlier {
+            deadline = fallback::read_round_deadline(&new.header);
+        }
+        let ClientOperation { header: Header { key, .. }, operation, .. } = new;
         if operation.is_blind_write()
             && let Some(extra) = ExtraOwners::new(quorum, wait_for_owners)
         {
@@ -121,6 +152,7 @@ impl Forwarder {
             Earlier::Nothing => {}
             Earlier::Declined => pending.retry.ticket.iter_mut().for_each(Ticket::note_return),
             Earlier::Sent(version) => pending.note_atomic_write(version),
+            Earlier::Read(reply) => _ = self.fallbacks.insert(request, Fallback::Read(reply)),
         }
         self.route(pending, proposer, cx);
     }
@@ -262,7 +294,12 @@ impl Forwarder {
         if cx.stores_results && !cx.owns(cx.id, &key) {
             cx.recent_rounds.note_left(&key, cx.now.instant);
         }
-        let header = Header { request, key, quorum: majorities(cx), atomic: true, began, deadline };
+        let header = match self.fallbacks.remove(&request) {
+            Some(Fallback::Write { header, .. }) => header,
+            _ => {
+                Header { request, key, quorum: majorities(cx), mode: Mode::Atomic, began, deadline }
+            }
+        };
         let mut write = ClientOperation { header, operation, wait_for_owners: false };
         if let Some(extra) = self.extra_owners.remove(&request) {
             extra.restore(&mut write);
@@ -285,6 +322,7 @@ impl Forwarder {
 
     pub(super) fn resize(&mut self, resize: Resize) {
         self.extra_owners.values_mut().for_each(|it| it.resize(resize));
+        self.fallbacks.values_mut().for_each(|it| it.resize(resize));
     }
 
     /// Notes that another node runs a round for this key.
@@ -380,6 +418,9 @@ impl Forwarder {
             self.extra_owners.len(),
             "a write has left its owners behind"
         );
+        let requests = operations().filter_map(PendingOperation::client_request);
+        let with_fallback = requests.filter(|it| self.fallbacks.contains_key(it)).count();
+        assert_eq!(with_fallback, self.fallbacks.len(), "a request has left its fallback behind");
     }
 }
 

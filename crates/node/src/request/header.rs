@@ -7,6 +7,29 @@ use quorate_record::Key;
 
 use crate::KeyOperation;
 
+/// How a request is ordered with the others of its key (decision 62).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Mode {
+    /// By its version alone. It waits for no lock and for no round.
+    Plain,
+    /// It is linearizable, or fails. Its quorum is a strict majority.
+    Atomic,
+    /// It is linearizable, or [falls back](super::fallback). Its quorum is at least a majority, and may allow fallbacks.
+    Default,
+    /// A default write that continues as a plain one. Its receipt says so.
+    Fallback,
+}
+
+impl Mode {
+    pub(crate) const fn atomic_if(is_atomic: bool) -> Self {
+        if is_atomic { Self::Atomic } else { Self::Plain }
+    }
+
+    pub(crate) const fn is_atomic(self) -> bool {
+        matches!(self, Self::Atomic | Self::Default)
+    }
+}
+
 /// Identifies a client's request, and says which replicas it needs by when.
 #[derive(Clone, Debug)]
 pub(crate) struct Header {
@@ -14,14 +37,18 @@ pub(crate) struct Header {
     pub(crate) request: u64,
     pub(crate) key: Key,
     pub(crate) quorum: Quorum,
-    /// Whether it is linearizable. The quorum is then a strict majority for reads and writes.
-    pub(crate) atomic: bool,
+    pub(crate) mode: Mode,
     /// Its latency counts from this time.
     pub(crate) began: Instant,
     pub(crate) deadline: Instant,
 }
 
 impl Header {
+    /// The quorum with which a write starts.
+    pub(crate) const fn write_quorum(&self) -> Quorum {
+        self.quorum.with_sloppy(self.quorum.sloppy() && !self.mode.is_atomic())
+    }
+
     pub(crate) fn timeout(&self) -> Duration {
         self.deadline.saturating_duration_since(self.began)
     }

@@ -241,6 +241,14 @@ impl PendingOperation {
         }
     }
 
+    /// Lets an atomic write that has been overwritten reply with its first version, although a round may have stored it under another.
+    pub(super) fn with_first_version(mut self) -> Self {
+        if let Some(write) = self.retry.ticket.as_mut().and_then(|it| it.atomic_write.as_mut()) {
+            write.round_doubt = None;
+        }
+        self
+    }
+
     /// Whether no earlier attempt can have written another version than this.
     fn can_only_have(&self, version: Version) -> bool {
         self.retry.ticket.is_some_and(|it| !it.has_lost_copy)

@@ -13,7 +13,10 @@ use quorate_planted::planted;
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
-use super::{Action, KeyRequest, header::Header};
+use super::{
+    Action, KeyRequest,
+    header::{Header, Mode},
+};
 use crate::{
     PeerRequest, PeerResponse, StoreOp,
     api::read_batch::{Lookup, LookupResult, LookupResults, Wanted},
@@ -23,7 +26,7 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadTerms {
     pub(crate) quorum: Quorum,
-    pub(crate) atomic: bool,
+    pub(crate) mode: Mode,
     pub(crate) purpose: Purpose,
     pub(crate) began: Instant,
     /// Counted from `began`.
@@ -110,14 +113,14 @@ impl ReadTerms {
     }
 
     pub(crate) fn header(&self, request: u64, key: Key) -> Header {
-        let Self { quorum, atomic, began, timeout, .. } = *self;
-        Header { request, key, quorum, atomic, began, deadline: began + timeout }
+        let Self { quorum, mode, began, timeout, .. } = *self;
+        Header { request, key, quorum, mode, began, deadline: began + timeout }
     }
 
     pub(crate) fn request(&self, key: Key) -> KeyRequest {
-        let Self { quorum, atomic, timeout, .. } = *self;
+        let Self { quorum, mode, timeout, .. } = *self;
         let action = Action::Read;
-        KeyRequest { key, action, quorum, atomic, wait_for_owners: false, timeout, extras: None }
+        KeyRequest { key, action, quorum, mode, wait_for_owners: false, timeout, extras: None }
     }
 
     pub(crate) fn time_left(&self, now: Instant) -> Duration {

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_record::{Hint, Key, NodeId};
+use quorate_record::{Hint, Key, NodeId, Record};
 
 use crate::{
     Reply,
@@ -27,6 +27,10 @@ pub(crate) enum Report {
     Settled { key: Key, is_success: bool },
     /// A hint must be stored for a replica that did not respond.
     KeepHint { hint: Hint, waiter: HintWaiter },
+    /// A majority has this write or a later one, so it is no longer pending.
+    Confirmed { key: Key, record: Record },
+    /// The delivery of a batch of pending writes has ended. It `is_complete` if all of them were confirmed.
+    Delivered { batch: u64, is_complete: bool },
 }
 
 /// The reports of one part of the coordinator that the node has not polled yet.

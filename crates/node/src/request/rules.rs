@@ -4,10 +4,11 @@ mod transactions;
 
 use std::time::Duration;
 
+use quorate_planted::planted;
 use quorate_quorum::{Condition, Quorum, QuorumError};
 use quorate_record::{CausalContext, Key, MAX_EXPIRY_MS, Version, internal::JournalId};
 
-use super::{Action, KeyRequest, WriteExtras};
+use super::{Action, KeyRequest, WriteExtras, header::Mode};
 use crate::{
     Command, Consistency, Expiry, Feature, Level, ListCommand, ListRequest, MAX_LISTED,
     PeerRequest, PollCommand, ReadCommand, Refusal, Rejection, Replicas, RequestOptions,
@@ -31,6 +32,8 @@ const MAX_VERSIONS: usize = 16;
 pub struct RequestRules {
     settings: RequestSettings,
     level: Level,
+    /// Whether default requests are atomic.
+    has_atomic_defaults: bool,
 }
 
 impl RequestRules {
@@ -40,7 +43,43 @@ impl RequestRules {
     /// The rules of a node with these settings in a cluster at `level`.
     #[must_use]
     pub const fn new(settings: RequestSettings, level: Level) -> Self {
-        Self { settings, level }
+        let has_atomic_defaults = level.number() >= Level::PENDING_WRITES.number();
+        Self { settings, level, has_atomic_defaults }
+    }
+
+    /// Overrides what the level implies, for a node whose driver does not support all of it.
+    pub(crate) const fn with_atomic_defaults(self, has_atomic_defaults: bool) -> Self {
+        Self { has_atomic_defaults, ..self }
+    }
+
+    /// The mode of a read or an unconditional write that waits for this many `replicas`.
+    fn mode(&self, options: &RequestOptions, replicas: usize) -> Mode {
+        let is_default = match options.consistency {
+            Some(Consistency::Atomic) => return Mode::Atomic,
+            Some(Consistency::Plain | Consistency::Local) => false,
+            Some(Consistency::Quorum) => true,
+            Some(Consistency::Eventual) | None => !self.settings.is_plain_by_default,
+        };
+        let has_majority = replicas >= Quorum::majority(self.settings.quorum.n());
+        if is_default && has_majority && self.has_atomic_defaults {
+            Mode::Default
+        } else {
+            Mode::Plain
+        }
+    }
+
+    /// The mode of a read with these options and this quorum.
+    pub(crate) fn read_mode(&self, options: &RequestOptions, quorum: Quorum) -> Mode {
+        let mode = self.mode(options, quorum.r());
+        planted!(DefaultReadIsPlain, return Mode::atomic_if(mode == Mode::Atomic));
+        mode
+    }
+
+    /// Whether reads with these options are linearizable, at least while they reach a majority.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_read_atomic(&self, options: &RequestOptions) -> bool {
+        self.quorum(options, false).is_ok_and(|it| self.read_mode(options, it).is_atomic())
     }
 
     /// The current defaults and limits.
@@ -121,7 +160,7 @@ impl RequestRules {
 
         let consistency = always_atomic.map(|_| Consistency::Atomic).or(consistency);
         let (default_r, default_w, default_sloppy) = match consistency {
-            None => (default.r(), default.w(), default.sloppy()),
+            None | Some(Consistency::Plain) => (default.r(), default.w(), default.sloppy()),
             Some(Consistency::Local) => return self.local_quorum(options),
             Some(Consistency::Eventual) => (1, 1, default.sloppy()),
             Some(Consistency::Quorum | Consistency::Atomic) => (majority, majority, false),
@@ -133,7 +172,9 @@ impl RequestRules {
         })?;
 
         let (name, is_enough, needs) = match consistency {
-            None | Some(Consistency::Eventual | Consistency::Local) => return Ok(quorum),
+            None | Some(Consistency::Eventual | Consistency::Local | Consistency::Plain) => {
+                return Ok(quorum);
+            }
             Some(Consistency::Quorum) => ("quorum", r + w > n, "r + w > n"),
             Some(Consistency::Atomic) => ("atomic", r.min(w) >= majority, "majorities as r and w"),
         };
@@ -180,12 +221,18 @@ impl RequestRules {
     }
 
     pub(crate) fn read(&self, read: ReadCommand) -> Result<KeyRequest, Rejection> {
-        let ReadCommand { key, options, .. } = read;
+        let ReadCommand { key, options, siblings } = read;
+        let quorum = self.quorum(&options, false)?;
+        let mode = match self.read_mode(&options, quorum) {
+            // A round would hide the concurrent values that the client is about to merge.
+            Mode::Default if siblings => Mode::Plain,
+            mode => mode,
+        };
         Ok(KeyRequest {
             key,
             action: Action::Read,
-            quorum: self.quorum(&options, false)?,
-            atomic: options.consistency == Some(Consistency::Atomic),
+            quorum,
+            mode,
             wait_for_owners: false,
             timeout: self.time_left(&options)?,
             extras: None,
@@ -209,9 +256,13 @@ impl RequestRules {
             options,
             is_move: _,
         } = write;
-        // With a context, `consistency=atomic` only selects strict majorities.
-        let is_atomic = options.consistency == Some(Consistency::Atomic) && context.is_none();
-        let atomic = condition.is_some() || is_atomic;
+        let mut mode = match (&condition, &context) {
+            (Some(_), _) => Mode::Atomic,
+            // With a context, `consistency=atomic` only selects strict majorities.
+            (None, Some(_)) => Mode::Plain,
+            (None, None) => self.mode(&options, quorum.w()),
+        };
+        planted!(DefaultWriteIsPlain, mode = Mode::atomic_if(mode == Mode::Atomic));
         // Releases without types ignore them, and so does a cluster that may be downgraded to one.
         let media_type = media_type.filter(|_| value.is_some() && self.level >= Level::EXPIRY);
         let extras = WriteExtras { condition, context, expiry, media_type };
@@ -219,7 +270,7 @@ impl RequestRules {
             key,
             action: value.map_or(Action::Delete, Action::Put),
             quorum,
-            atomic,
+            mode,
             wait_for_owners,
             timeout: self.time_left(&options)?,
             extras: extras.boxed(),
@@ -238,7 +289,7 @@ impl RequestRules {
             key,
             action: Action::Update(update),
             quorum,
-            atomic: true,
+            mode: Mode::Atomic,
             wait_for_owners: false,
             timeout: self.time_left(&options)?,
             extras: extras.boxed(),

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, mem, time::Duration};
 
 use quorate_record::Key;
 
-use super::KeyRequest;
+use super::{KeyRequest, header::Mode};
 use crate::context::{ids::IdMap, quorums::Resize};
 
 /// The repeated reads that are in progress.
@@ -23,7 +23,7 @@ pub(super) struct SharedReads {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     key: Key,
-    atomic: bool,
+    mode: Mode,
     timeout: Duration,
 }
 
@@ -105,7 +105,7 @@ impl SharedReads {
 
 impl Group {
     fn of(read: &KeyRequest) -> Self {
-        Self { key: read.key.clone(), atomic: read.atomic, timeout: read.timeout }
+        Self { key: read.key.clone(), mode: read.mode, timeout: read.timeout }
     }
 }
 
@@ -125,7 +125,7 @@ mod tests {
             key: Key::new("cat").unwrap(),
             action: Action::Read,
             quorum: quorum(3, 2),
-            atomic: false,
+            mode: Mode::Plain,
             wait_for_owners: false,
             timeout: Duration::from_secs(1),
             extras: None,
@@ -144,7 +144,7 @@ mod tests {
             read(),
             KeyRequest { key: Key::new("dog").unwrap(), ..read() },
             KeyRequest { quorum: quorum(3, 1), ..read() },
-            KeyRequest { atomic: true, ..read() },
+            KeyRequest { mode: Mode::Atomic, ..read() },
             KeyRequest { timeout: Duration::from_secs(2), ..read() },
         ];
         let mut reads = SharedReads::default();

@@ -70,15 +70,20 @@ pub(crate) fn may_be_from_round(record: &Record) -> bool {
 /// The record of an atomic write, in a form that no round has. An interrupted write finds its outcome by that.
 pub(crate) fn marked_as_write(record: Record) -> Record {
     match record.is_tombstone() {
-        true => {
-            tombstone(record.version, &Results::new(record.version.timestamp, Some(record.version)))
-        }
+        true => tombstone(
+            record.version,
+            None,
+            &Results::new(record.version.timestamp, Some(record.version)),
+        ),
         false => record,
     }
 }
 
-pub(crate) fn tombstone(version: Version, results: &Results) -> Record {
-    Record::tombstone(version).with_results(&Attributes::default(), &encode(results))
+/// A tombstone with results. `name` is the version that clients see, if that is another one.
+pub(crate) fn tombstone(version: Version, name: Option<Version>, results: &Results) -> Record {
+    let mut attributes = Attributes::default();
+    attributes.name = name;
+    Record::tombstone(version).with_results(&attributes, &encode(results))
 }
 
 /// Whether any reply may contain part of a value that has since been replaced.
@@ -241,7 +246,7 @@ mod tests {
         let header = [1, 0, 0, 0, 0, 0, 0, 0, 0];
         let result = [2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 4, 0, 5, 0, 0, 0, 0, 0, 0, 0, 8, 0];
         assert_eq!(encode(&list), [&header[..], &result, &[3, 0, 0, 1, 0, 0, 0, 6]].concat());
-        assert_eq!(results_of(Some(&tombstone(version(1), &list)), Timestamp::ZERO), list);
+        assert_eq!(results_of(Some(&tombstone(version(1), None, &list)), Timestamp::ZERO), list);
     }
 
     #[test]
@@ -265,7 +270,7 @@ mod tests {
     #[test]
     fn a_full_list_keeps_all_operations_and_the_newest_replies() {
         let full = list(vec![Some(Bytes::from(vec![1; MAX_REPLY_BYTES])); MAX_RESULTS]);
-        let stored = results_of(Some(&tombstone(version(1), &full)), Timestamp::ZERO);
+        let stored = results_of(Some(&tombstone(version(1), None, &full)), Timestamp::ZERO);
         assert_eq!((stored.results.len(), stored.since), (MAX_RESULTS, full.since));
         assert!(stored.results[0].reply.is_none() && stored.results.last() == full.results.last());
     }

@@ -21,7 +21,7 @@ mod waiting;
 use quorate_record::{Key, NodeId, Version};
 
 pub(super) use self::steps::{
-    StepFailure, StepOutcome, failed_read, outcome_of_round, refused_step,
+    OpenStep, StepFailure, StepOutcome, Steps, failed_read, outcome_of_round, refused_step,
 };
 pub(crate) use self::{
     pass::{Pass, Run},

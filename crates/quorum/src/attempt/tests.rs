@@ -12,7 +12,7 @@ const fn found(lock: Option<u32>, state: u32) -> AttemptEvent<u32, u32> {
     AttemptEvent::Read(Observation {
         lock,
         state,
-        last_write: LastWrite::Atomic,
+        has_plain_write: false,
         is_from_round: lock.is_some(),
         is_busy: lock.is_some(),
     })
@@ -66,57 +66,41 @@ fn a_reader_asks_for_locks_after_two_unconfirmed_passes() {
 
 #[test]
 fn a_quiet_key_is_locked_last_unless_the_changes_are_scattered() {
-    assert_eq!(locked_after_changes_of("aabc"), ["", "ar", "abr", "abcqr"]);
-    assert_eq!(locked_after_changes_of("ab"), ["", "abcqr"]);
+    assert_eq!(locked_after_changes_of("aabc"), ["", "ar", "abr", "abcopqru"]);
+    assert_eq!(locked_after_changes_of("ab"), ["", "abcopqru"]);
 }
 
 #[test]
-fn a_key_without_a_recent_atomic_write_is_locked_only_if_keys_like_it_keep_getting_one() {
-    assert_eq!(locked_after_changes_of("uo")[1], "abcoqru");
-    assert_eq!(locked_after_changes_of("uv")[1], "abcqruvwxy");
-    assert_eq!(locked_after_changes_of("Pkl")[2], "abcklmnoqr");
-    assert_eq!(locked_after_changes_of("ea")[1], "abcefghiqr");
-}
-
-#[test]
-fn ordinary_writes_cause_no_lock_and_delay_only_two_passes() {
+fn plain_writes_cause_no_lock_and_delay_only_two_passes() {
     assert_eq!(locked_after_changes_of("POU"), ["", "", "valid"]);
     assert_eq!(locked_after_changes_of("PPaa"), ["", "", "", "ar"]);
 }
 
 #[test]
-fn a_reader_stops_locking_a_key_once_an_ordinary_write_has_erased_the_lock() {
+fn a_reader_stops_locking_a_key_once_a_plain_write_has_erased_the_lock() {
     assert_eq!(locked_after_changes_of("aaAAA"), ["", "ar", "r", "r", "valid"]);
 }
 
-/// The keys to lock after each pass, in which one key changes: by an ordinary write if its letter is a capital. At first, `d` is deleted,
-/// `e` to `i` have old atomic writes, `k` to `p` have ordinary records, `u` to `y` have none, and a transaction has just written `r`.
+/// The keys to lock after each pass, in which one key changes: by a plain write if its letter is a capital. At first, `o` and `p`
+/// have plain writes, and a transaction has just written `r`.
 fn locked_after_changes_of(changes: &str) -> Vec<String> {
-    let first = |key| match key {
-        'd' => LastWrite::AtomicDelete,
-        'e'..='i' => LastWrite::EarlierAtomic,
-        'k'..='p' => LastWrite::Ordinary,
-        'u'..='y' => LastWrite::Unknown,
-        _ => LastWrite::Atomic,
-    };
     let mut records: BTreeMap<_, _> =
-        "abcdefghiklmnopqruvwxy".chars().map(|it| (it, (0, first(it)))).collect();
+        "abcopqru".chars().map(|it| (it, (0, matches!(it, 'o' | 'p')))).collect();
     let mut attempt = TestAttempt::start(records.keys().map(|it| (*it, false)), true);
     let mut locked = Vec::new();
     for changed in changes.chars() {
-        let by = if changed.is_uppercase() { LastWrite::Ordinary } else { LastWrite::Atomic };
         while let Some(action) = attempt.poll_action().filter(|it| *it != Run) {
             let (Lock(key) | AttemptAction::Read(key)) = action else { unreachable!() };
             let record = records.get_mut(&key).unwrap();
             if key == changed.to_ascii_lowercase() && attempt.phase == Phase::Reading {
-                *record = (record.0 + 1, by);
+                *record = (record.0 + 1, changed.is_uppercase());
             }
-            let (state, last_write) = *record;
+            let (state, is_plain) = *record;
             let is_erased = key != changed && key == changed.to_ascii_lowercase();
             let lock = attempt.lock(&key).filter(|_| !is_erased);
-            let last_write = if lock.is_some() { LastWrite::Lock } else { last_write };
+            let has_plain_write = is_plain && lock.is_none();
             let is_busy = key == 'r';
-            let found = Observation { lock, state, last_write, is_from_round: true, is_busy };
+            let found = Observation { lock, state, has_plain_write, is_from_round: true, is_busy };
             attempt.handle(
                 &key,
                 if action == Lock(key) { Locked(1) } else { AttemptEvent::Read(found) },

@@ -152,6 +152,11 @@ impl<I: Clone + Ord> Replica<I> {
         fallback.map(|(node, _)| Holder::Fallback(node.clone())).or(kept)
     }
 
+    /// Whether the replica votes, and has the record or a newer one.
+    pub(super) fn has_confirmed(&self) -> bool {
+        matches!(self.own, Some(Answer::Stored | Answer::Superseded))
+    }
+
     /// Whether the replica itself has the record or a newer one.
     pub(super) fn is_held(&self) -> bool {
         self.own.is_some_and(holds)

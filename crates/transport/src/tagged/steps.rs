@@ -36,6 +36,10 @@ pub(super) fn put_step(step: &Step, out: &mut Vec<u8>) {
             out.push(6);
             out.extend(attempt.to_le_bytes());
         }
+        Step::Deliver(write) => {
+            out.push(7);
+            put_record(write, out);
+        }
     }
 }
 
@@ -53,6 +57,7 @@ pub(super) fn read_step(input: &mut Cursor<'_>) -> Option<Option<Step>> {
         [4] => Step::Commit(read_journal(input)?),
         [5] => Step::Close { key: read_key(input)?, lock: Lock::decode(&mut input.rest)? },
         [6] => Step::Clear(input.u64()?),
+        [7] => Step::Deliver(read_record(input)?),
         _ => return Some(None),
     }))
 }
@@ -69,6 +74,7 @@ pub(super) fn put_result(result: &StepResult, out: &mut Vec<u8>) {
             out.push(3);
             put_journal(journal, out);
         }
+        StepResult::Delivered { was_stored } => out.push(4 + u8::from(*was_stored)),
     }
 }
 
@@ -78,6 +84,7 @@ pub(super) fn read_result(input: &mut Cursor<'_>) -> Option<StepResult> {
         [1] => StepResult::Siblings,
         [2] => StepResult::Unlocked,
         [3] => StepResult::Journal(read_journal(input)?),
+        [kind @ (4 | 5)] => StepResult::Delivered { was_stored: kind == 5 },
         _ => return None,
     })
 }
@@ -148,9 +155,12 @@ mod tests {
             (step(Step::Commit(state.clone())), format!("06 04 {content}")),
             (step(Step::Close { key: key(), lock }), format!("06 05 010063 {v} {holder}")),
             (step(Step::Clear(5)), format!("06 06 {t}")),
+            (step(Step::Deliver(Record::tombstone(version))), format!("06 07 {v} 0000")),
             (result(StepResult::Locked(version)), format!("06 00 {v} 00")),
             (result(StepResult::Siblings), "06 01 00".into()),
             (result(StepResult::Unlocked), "06 02 00".into()),
+            (result(StepResult::Delivered { was_stored: false }), "06 04 00".into()),
+            (result(StepResult::Delivered { was_stored: true }), "06 05 00".into()),
             (result(StepResult::Journal(state)), format!("06 03 {content} 00")),
             (
                 request(PeerRequest::CheckLock {

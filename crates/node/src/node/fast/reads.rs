@@ -8,8 +8,7 @@ use quorate_record::{Key, NodeId, Record};
 
 use super::{Node, is_final, nearest_owners};
 use crate::{
-    Command, Consistency, Level, Now, Output, PeerResponse, ReadCommand, ReadReply, Reply,
-    RequestOptions,
+    Command, Level, Now, Output, PeerResponse, ReadCommand, ReadReply, Reply, RequestOptions,
     api::read_batch::{LookupResults, MAX_BATCHED_READS},
     cluster::founding::Founding,
     context::{Environment, routing::Waiter},
@@ -53,7 +52,7 @@ impl Node {
         let rules = self.rules();
         let (quorum, timeout) =
             (rules.quorum(options, false).ok()?, rules.time_left(options).ok()?);
-        let atomic = options.consistency == Some(Consistency::Atomic);
+        let mode = rules.read_mode(options, quorum);
         let qualifies = self.environment.level >= Level::BATCHED_READS
             && self.environment.stores_results
             && options.trace.is_none()
@@ -64,7 +63,7 @@ impl Node {
             && !self.is_fast_path_full();
         qualifies.then_some(ReadTerms {
             quorum,
-            atomic,
+            mode,
             purpose: Purpose::Clients,
             began: now.instant,
             timeout,

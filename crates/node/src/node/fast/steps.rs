@@ -7,7 +7,7 @@ use crate::{
     Now,
     api::read_batch::MAX_BATCHED_READS,
     request::{
-        header::Header,
+        header::{Header, Mode},
         read_batch::{Purpose, Read, ReadTerms},
         transaction::{StepReads, StepReply},
     },
@@ -30,7 +30,8 @@ impl Node {
 
     fn begin_steps(&mut self, headers: &[Header], purpose: Purpose, now: Now) {
         let Header { quorum, began, deadline, .. } = headers[0];
-        let terms = ReadTerms { quorum, atomic: true, purpose, began, timeout: deadline - began };
+        let terms =
+            ReadTerms { quorum, mode: Mode::Atomic, purpose, began, timeout: deadline - began };
         let reads = headers.iter().map(|it| (it.request, it.key.clone()));
         let declined = match self.allows_fast_path(quorum) && !self.is_fast_path_full() {
             true => self.begin_batch(reads, terms, now),
@@ -57,7 +58,7 @@ impl Node {
         self.observe_newest(Some(newest), None, now);
         self.coordinate(now, |it, cx| {
             for (step, found) in results {
-                it.transactions_mut().step_ended(step, Ok(StepReply::Found(found)), cx);
+                it.step_ended(step, Ok(StepReply::Found(found)), cx);
             }
         });
     }

@@ -27,6 +27,7 @@ impl Coordinator {
         let Self { direct, forwarder, proposer, transactions, .. } = self;
         match waiter {
             Waiter::Write { id, phase } => direct.write_responded(id, from, phase, outcome, cx),
+            Waiter::PendingWrite { id } => direct.holder_responded(id, from, outcome.ok(), cx),
             Waiter::Issue { id } => direct.issuer_responded(id, outcome, cx),
             Waiter::IssuerPing { id } => {
                 let has_responded = matches!(outcome, Ok(PeerResponse::Pong { .. }));
@@ -57,11 +58,11 @@ impl Coordinator {
         match timer {
             Timer::Write(id) => direct.write_timer_fired(id, cx),
             Timer::Read(id) => direct.read_timer_fired(id, cx),
-            Timer::BlockedRead(id) => direct.blocked_read_timed_out(id),
+            Timer::BlockedRead(id) => direct.blocked_read_timed_out(id, cx),
             Timer::WaitForOwners(id) => direct.owners_timer_fired(id, cx),
             Timer::VersionWait(id) => {
-                if let Some(request) = version_waits.remove_first(id) {
-                    direct.reject(request, Refusal::TooLate, cx);
+                if let Some((request, entry)) = version_waits.remove_first(id) {
+                    direct.reject_write(request, entry, Refusal::TooLate, cx);
                 }
             }
             Timer::Forwards => forwarder.check_forwards(proposer, cx),

@@ -15,7 +15,7 @@ pub(super) struct VersionWaits(VecDeque<VersionWait>);
 #[derive(Debug)]
 pub(super) enum VersionWait {
     /// A write that has not begun, and the id of its timer.
-    First { timer: u64, write: Box<ClientOperation> },
+    First { timer: u64, write: Box<ClientOperation>, entry: Entry },
     /// A write that needs another version.
     Next { write: u64 },
     /// A swap that needs versions.
@@ -31,17 +31,22 @@ impl VersionWaits {
         self.0.push_back(wait);
     }
 
-    pub(super) fn push_first(&mut self, write: Box<ClientOperation>, cx: &mut Context<'_>) {
+    pub(super) fn push_first(
+        &mut self,
+        write: Box<ClientOperation>,
+        entry: Entry,
+        cx: &mut Context<'_>,
+    ) {
         let timer = cx.fresh_id();
         cx.set_timer(write.header.deadline, Timer::VersionWait(timer));
-        self.push(VersionWait::First { timer, write });
+        self.push(VersionWait::First { timer, write, entry });
     }
 
-    /// Removes the write whose timer has fired, and returns the id of its request.
-    pub(super) fn remove_first(&mut self, fired: u64) -> Option<u64> {
+    /// Removes the write whose timer has fired, and returns the id of its request with its entry.
+    pub(super) fn remove_first(&mut self, fired: u64) -> Option<(u64, Entry)> {
         let (place, request) = self.0.iter().enumerate().find_map(|(place, wait)| match wait {
-            VersionWait::First { timer, write } if *timer == fired => {
-                Some((place, write.header.request))
+            VersionWait::First { timer, write, entry } if *timer == fired => {
+                Some((place, (write.header.request, *entry)))
             }
             _ => None,
         })?;
@@ -81,9 +86,9 @@ impl Coordinator {
         }
         for wait in mem::take(&mut self.version_waits.0) {
             match wait {
-                VersionWait::First { timer, write } => {
+                VersionWait::First { timer, write, entry } => {
                     cx.clear_timer(write.header.deadline, Timer::VersionWait(timer));
-                    self.start_write(*write, Entry::New, cx);
+                    self.start_write(*write, entry, cx);
                 }
                 VersionWait::Next { write } => self.direct.issue_next_version(write, cx),
                 VersionWait::Swap { swap, .. } => self.proposer.issue_versions(swap, cx),
@@ -95,9 +100,9 @@ impl Coordinator {
     pub(crate) fn refuse_waiting(&mut self, why: &Refusal, cx: &mut Context<'_>) {
         for wait in mem::take(&mut self.version_waits.0) {
             match wait {
-                VersionWait::First { timer, write } => {
+                VersionWait::First { timer, write, entry } => {
                     cx.clear_timer(write.header.deadline, Timer::VersionWait(timer));
-                    self.direct.reject(write.header.request, why.clone(), cx);
+                    self.direct.reject_write(write.header.request, entry, why.clone(), cx);
                 }
                 VersionWait::Next { write } => self.direct.deny_version(write, why.clone(), cx),
                 VersionWait::Swap { swap, .. } => {

@@ -48,6 +48,11 @@ impl ExtraOwners {
         write.wait_for_owners = self.waits_for_all;
     }
 
+    /// Whether the write still lacks its quorum.
+    pub(crate) const fn is_unmet(&self) -> bool {
+        self.unmet.is_some()
+    }
+
     pub(crate) fn resize(&mut self, resize: Resize) {
         self.unmet = self.unmet.map(|it| resize.quorum(it));
     }

@@ -28,7 +28,7 @@ use crate::{
     request::{
         expiry::{first_visible_expiry_ms, without_expired},
         forwarder::Earlier,
-        header::{ClientOperation, Header},
+        header::{ClientOperation, Header, Mode},
         participants::participants,
         report::Report,
         stored_results::may_be_from_round,
@@ -333,9 +333,9 @@ impl Direct {
     }
 
     /// Continues an atomic read as part of a round, instead of waiting for a replica that may never respond.
-    pub(crate) fn blocked_read_timed_out(&mut self, id: u64) {
+    pub(crate) fn blocked_read_timed_out(&mut self, id: u64, cx: &Context<'_>) {
         if let Some(read) = self.reads.get_mut(&id).filter(|read| !read.has_replied) {
-            self.events.push_back(read.continue_in_round());
+            self.events.push_back(read.continue_in_round(cx));
         }
     }
 
@@ -358,13 +358,17 @@ impl Direct {
             let wait = MIN_BLOCKED_WAIT.max(cx.distances.farthest(owners));
             cx.set_timer(*read.blocked_until.insert(now + wait), Timer::BlockedRead(id));
         }
-        let mut deletes_expired = read.header.atomic && cx.has_promises;
+        let mut deletes_expired = read.header.mode.is_atomic() && cx.has_promises;
         planted!(ExpiredLeftAsItIs, deletes_expired = false);
-        let mut minds_locks = read.header.atomic;
+        let mut minds_locks = read.header.mode.is_atomic();
         planted!(ReadIgnoresLock, minds_locks = read.is_step);
         while let Some(action) = read.get.poll_action() {
             match action {
                 GetAction::Send { to, .. } if read.is_passed_over && cx.is_marked_down(to) => {
+                    read.get.handle(GetEvent::Failed { from: to }, now);
+                }
+                // A hint cannot take part in a write-back, and a lost race is no reason to give up atomicity.
+                GetAction::Send { to, from_hints: true, .. } if read.written_back.is_some() => {
                     read.get.handle(GetEvent::Failed { from: to }, now);
                 }
                 GetAction::Send { to, hedge: true, .. }
@@ -406,7 +410,7 @@ impl Direct {
                     let time_left = read.header.time_left(now);
                     let within = time_left.max(REPAIR_TIMEOUT);
                     let key = read.header.key.clone();
-                    let body = if read.header.atomic && cx.has_promises {
+                    let body = if read.header.mode.is_atomic() && cx.has_promises {
                         read.written_back = Some(payload.clone());
                         PeerRequest::WriteBack { key, record: payload }
                     } else {
@@ -418,8 +422,14 @@ impl Direct {
                     cx.replace_timer(&mut read.timer, at, Timer::Read(id));
                 }
                 GetAction::Reply(_) if read.has_replied => {}
+                GetAction::Reply(Ok(receipt))
+                    if receipt.sloppy && read.header.mode == Mode::Default =>
+                {
+                    read.has_replied = true;
+                    self.reply_as_fallback(read.header.request, read.reply_with(receipt, cx), cx);
+                }
                 GetAction::Reply(Err(GetError::TooFewReplicas { .. })) if continues_as_swap => {
-                    self.events.push_back(read.continue_in_round());
+                    self.events.push_back(read.continue_in_round(cx));
                 }
                 // The holder of a lock may have taken effect already. A step leaves the lock and the expiry to its transaction.
                 GetAction::Reply(Ok(GetReceipt { found: Some(found), .. }))
@@ -427,7 +437,7 @@ impl Direct {
                 {
                     self.events.push_back(match read.is_step {
                         true => read.end_step(Ok(Some(found))),
-                        false => read.continue_in_round(),
+                        false => read.continue_in_round(cx),
                     });
                 }
                 // Delete the expired value. Otherwise a coordinator whose clock is behind would return it again.
@@ -436,7 +446,7 @@ impl Direct {
                         && has_expired(&receipt, cx) == Some(true)
                         && !receipt.found.as_ref().is_some_and(Record::is_sibling_set) =>
                 {
-                    self.events.push_back(read.continue_in_round());
+                    self.events.push_back(read.continue_in_round(cx));
                 }
                 GetAction::Reply(result) if read.is_step => {
                     let result = match result {
@@ -448,46 +458,30 @@ impl Direct {
                     };
                     self.events.push_back(read.end_step(result));
                 }
-                GetAction::Reply(Ok(receipt)) if has_expired(&receipt, cx).is_none() => {
+                GetAction::Reply(Ok(receipt)) => {
                     read.has_replied = true;
-                    cx.counters.refused_clock_ahead += 1;
-                    self.reports.reply(read.header.request, Refusal::ClockAhead, cx);
-                }
-                GetAction::Reply(result) => {
-                    read.has_replied = true;
-                    match &result {
-                        Ok(receipt) => {
-                            let took = now.saturating_duration_since(read.header.began);
-                            let took = cx.distances.delay(
-                                took,
-                                1 + u32::from(read.written_back.is_some()),
-                                &receipt.from,
-                            );
-                            self.reports.push(Report::Succeeded { took });
-                        }
-                        Err(GetError::TimedOut { .. }) => self.reports.push(Report::TimedOut),
-                        Err(_) => {}
+                    if has_expired(&receipt, cx).is_some() {
+                        let took = now.saturating_duration_since(read.header.began);
+                        let round_trips = 1 + u32::from(read.written_back.is_some());
+                        let took = cx.distances.delay(took, round_trips, &receipt.from);
+                        self.reports.push(Report::Succeeded { took });
+                    } else {
+                        cx.counters.refused_clock_ahead += 1;
                     }
-                    let reason = read.reason.clone();
-                    let reply = match result {
-                        Ok(mut receipt) => {
-                            let is_buried = |found: &mut Record| found.version.is_buried();
-                            if receipt.found.take_if(is_buried).is_some() {
-                                receipt.repaired.retain(|node| !read.absent.contains(node));
-                            }
-                            if has_expired(&receipt, cx) == Some(true) {
-                                receipt.found = receipt.found.as_ref().and_then(without_expired);
-                            }
-                            let changing_owners = cx.changing_owners(&read.header.key);
-                            Reply::Read(ReadReply {
-                                changing_owners,
-                                is_local: read.header.quorum.is_local(),
-                                ..ReadReply::new(receipt)
-                            })
+                    self.reports.reply(read.header.request, read.reply_with(receipt, cx), cx);
+                }
+                GetAction::Reply(Err(error)) => {
+                    read.has_replied = true;
+                    if matches!(error, GetError::TimedOut { .. }) {
+                        self.reports.push(Report::TimedOut);
+                    }
+                    let failure = RequestFailure::new(error, read.reason.clone(), false);
+                    match read.fallback_reply(cx) {
+                        Some(reply) => self.reply_as_fallback(read.header.request, reply, cx),
+                        None => {
+                            self.reports.reply(read.header.request, Reply::ReadFailed(failure), cx)
                         }
-                        Err(error) => Reply::ReadFailed(RequestFailure::new(error, reason, false)),
-                    };
-                    self.reports.reply(read.header.request, reply, cx);
+                    }
                 }
             }
         }
@@ -512,13 +506,38 @@ fn has_expired(receipt: &GetReceipt<NodeId, Record>, cx: &Context<'_>) -> Option
 
 impl Read {
     /// Passes this atomic read to a round, which determines the current value despite promises.
-    fn continue_in_round(&mut self) -> Event {
+    fn continue_in_round(&mut self, cx: &Context<'_>) -> Event {
         self.has_replied = true;
         let action =
             if self.is_step { KeyAction::Step(Box::new(Step::Read)) } else { KeyAction::Read };
         let (header, operation) = (self.header.clone(), KeyOperation::new(action));
         let read = ClientOperation { header, operation, wait_for_owners: false };
-        Event::NeedsRound(Box::new(read), Earlier::Nothing)
+        let fallback = self.fallback_reply(cx).map(Box::new);
+        Event::NeedsRound(Box::new(read), fallback.map_or(Earlier::Nothing, Earlier::Read))
+    }
+
+    /// The reply that a plain read would have given, if this is a default read that has had R responses.
+    fn fallback_reply(&self, cx: &Context<'_>) -> Option<Reply> {
+        let receipt = (self.header.mode == Mode::Default).then(|| self.get.unrepaired_receipt())?;
+        Some(self.reply_with(receipt?, cx))
+    }
+
+    /// The reply for a client, which sees neither implicit tombstones nor expired values.
+    fn reply_with(&self, mut receipt: GetReceipt<NodeId, Record>, cx: &Context<'_>) -> Reply {
+        let Some(has_expired) = has_expired(&receipt, cx) else {
+            return Refusal::ClockAhead.into();
+        };
+        if receipt.found.take_if(|found| found.version.is_buried()).is_some() {
+            receipt.repaired.retain(|node| !self.absent.contains(node));
+        }
+        if has_expired {
+            receipt.found = receipt.found.as_ref().and_then(without_expired);
+        }
+        Reply::Read(ReadReply {
+            changing_owners: cx.changing_owners(&self.header.key),
+            is_local: self.header.quorum.is_local(),
+            ..ReadReply::new(receipt)
+        })
     }
 
     fn end_step(&mut self, result: Result<Option<Record>, StepFailure>) -> Event {
@@ -535,7 +554,7 @@ impl Read {
         hedge_after: Duration,
         cx: &Context<'_>,
     ) -> Self {
-        let (time_left, atomic) = (header.time_left(began), header.atomic);
+        let (time_left, atomic) = (header.time_left(began), header.mode.is_atomic());
         // This node first, then prompt peers, then by distance; a stable sort keeps the ring order among equals.
         let owners = participants(&header.key, header.quorum, false, cx).sorted_by_key(|&node| {
             let distance = (!cx.peers.is_prompt(node), cx.peers.rtt(node));

@@ -16,7 +16,10 @@ use crate::{
         quorums::Resize,
         routing::{Timer, Waiter},
     },
-    request::{header::Header, report::Report},
+    request::{
+        header::{ClientOperation, Header},
+        report::Report,
+    },
 };
 
 /// How often missing owners are polled. They may receive the record from a hint or an exchange.
@@ -37,6 +40,7 @@ pub(super) struct OwnersWait {
     poll_after: Duration,
     /// Set if a round has applied the write.
     extra: Option<ExtraOwners>,
+    fallback: Option<PlainRetry>,
 }
 
 /// An atomic write that a round has stored on a majority, and that needs further owners.
@@ -47,6 +51,14 @@ pub(crate) struct WrittenInRound {
     pub(crate) written: WriteReply,
     pub(crate) extra: ExtraOwners,
     pub(crate) deadline: Instant,
+    pub(crate) fallback: Option<PlainRetry>,
+}
+
+/// A default write that starts again as a plain one if it still lacks its quorum `at` this time. Until it ends, it keeps its admission slot.
+#[derive(Debug)]
+pub(crate) struct PlainRetry {
+    pub(crate) at: Instant,
+    pub(crate) write: Box<ClientOperation>,
 }
 
 impl OwnersWait {
@@ -59,6 +71,7 @@ impl OwnersWait {
             asked: BTreeSet::new(),
             poll_after: POLL_EVERY,
             extra: None,
+            fallback: None,
         }
     }
 
@@ -85,7 +98,7 @@ impl Direct {
 
     /// Delays the reply to an atomic write that a round has stored on a majority.
     pub(crate) fn wait_after_round(&mut self, write: WrittenInRound, cx: &mut Context<'_>) {
-        let WrittenInRound { request, key, mut written, mut extra, deadline } = write;
+        let WrittenInRound { request, key, mut written, mut extra, deadline, fallback } = write;
         let receipt = &mut written.receipt;
         extra.majority.clone_from(&receipt.acks);
         receipt.lacking.extend(
@@ -97,14 +110,17 @@ impl Direct {
         let wait = OwnersWait {
             poll_after: FIRST_POLL_AFTER_ROUND,
             extra: Some(extra),
+            fallback,
             ..OwnersWait::new(request, key, written, deadline)
         };
         self.begin_wait(cx.fresh_id(), wait, cx);
     }
 
     fn begin_wait(&mut self, id: u64, wait: OwnersWait, cx: &mut Context<'_>) {
-        // The write releases its admission slot, but still counts as open.
-        self.reports.push(Report::Left);
+        if wait.fallback.is_none() {
+            // The write releases its admission slot, but still counts as open.
+            self.reports.push(Report::Left);
+        }
         cx.set_timer(wait.deadline.min(cx.now.instant + wait.poll_after), Timer::WaitForOwners(id));
         self.owners_waits.insert(id, wait);
         self.end_wait_if_complete(id, cx);
@@ -166,6 +182,13 @@ impl Direct {
     pub(crate) fn owners_timer_fired(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(wait) = self.owners_waits.get_mut(&id) else { return };
         let now = cx.now.instant;
+        let lacks_quorum = wait.extra.as_ref().is_some_and(ExtraOwners::is_unmet);
+        if let Some(PlainRetry { write, .. }) =
+            wait.fallback.take_if(|it| lacks_quorum && now >= it.at)
+        {
+            self.owners_waits.remove(&id);
+            return self.events.push_back(Event::Repeat { write, is_in_doubt: true });
+        }
         if now >= wait.deadline {
             return self.end_wait(id, cx);
         }
@@ -178,7 +201,9 @@ impl Direct {
             cx.call_within(RESPONSE_TIMEOUT, owner, body, Waiter::WaitForOwners { id });
         }
         wait.poll_after = POLL_EVERY.min(2 * wait.poll_after);
-        cx.set_timer(wait.deadline.min(now + wait.poll_after), Timer::WaitForOwners(id));
+        let until =
+            wait.fallback.as_ref().filter(|_| lacks_quorum).map_or(wait.deadline, |it| it.at);
+        cx.set_timer(until.min(now + wait.poll_after), Timer::WaitForOwners(id));
     }
 
     /// Stops waiting for nodes that no longer own the key.
@@ -187,6 +212,9 @@ impl Direct {
         wait.asked.clear();
         wait.written.receipt.lacking.retain(|owner| cx.owns(*owner, &wait.key));
         wait.extra.iter_mut().for_each(|it| it.resize(resize));
+        if let Some(PlainRetry { write, .. }) = &mut wait.fallback {
+            write.header.quorum = resize.quorum(write.header.quorum);
+        }
         wait.recount(cx);
         self.end_wait_if_complete(id, cx);
     }
@@ -209,7 +237,12 @@ impl Direct {
 
     /// Replies to the client. The timer may stay set: it does nothing when it fires.
     fn end_wait(&mut self, id: u64, cx: &mut Context<'_>) {
-        if let Some(OwnersWait { request, written, extra, .. }) = self.owners_waits.remove(&id) {
+        if let Some(OwnersWait { request, written, extra, fallback, .. }) =
+            self.owners_waits.remove(&id)
+        {
+            if fallback.is_some() {
+                self.reports.push(Report::Left);
+            }
             let failure = extra.and_then(|it| it.failure(&written.receipt));
             cx.reply(request, failure.unwrap_or(Reply::Written(written)));
         }

@@ -1,6 +1,7 @@
 //! Coordinates unconditional writes.
 
 mod announce;
+mod pending_write;
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,9 @@ use quorate_planted::planted;
 use quorate_quorum::{Failure, Outcome, Put, PutAction, PutError, PutEvent, PutReceipt, Round};
 use quorate_record::{Hint, HintKind, NodeId, Record, Timestamp, Version};
 
-use super::{Direct, Event, patience, was_sent};
+use self::pending_write::Unconfirmed;
+pub(super) use self::pending_write::Unprotected;
+use super::{Direct, Event, max_wait_for_node, patience, was_sent};
 use crate::{
     PeerRequest, PeerResponse, PutOutcome, Refusal, Reply, RequestFailure, WriteReply,
     api::peer::value_bytes,
@@ -18,7 +21,7 @@ use crate::{
         routing::{Timer, Waiter},
     },
     request::{
-        header::{ClientOperation, Header},
+        header::{ClientOperation, Header, Mode},
         participants::{is_too_far_ahead, participants},
         record_of,
         report::Report,
@@ -39,7 +42,7 @@ pub(super) struct Write {
     wait_for_owners: bool,
     /// The replicas that the fast path has already sent the record to.
     already_sent: Vec<NodeId>,
-    /// Whether the client has its reply, possibly from the fast path.
+    /// Whether its outcome is decided, possibly on the fast path. Only a pending write or further owners can delay the reply.
     pub(super) has_replied: bool,
     entry: Entry,
     /// Whether it is an atomic write in its first phase.
@@ -48,6 +51,8 @@ pub(super) struct Write {
     is_bound_for_round: bool,
     /// Whether a promise or a write floor has rejected its sibling set.
     is_set_outbid: bool,
+    /// Set while it has its quorum, but no majority.
+    unconfirmed: Option<Box<Unconfirmed>>,
 }
 
 /// How a write has come to the coordinator.
@@ -64,12 +69,28 @@ pub(crate) enum Entry {
     AnnouncedAgain,
     /// It is announced after its key has left the rounds. If it joins a round after all, it stays there.
     LeftRounds,
+    /// It starts again as a plain write. Its earlier attempt may take effect too if it `is_in_doubt`.
+    Repeated {
+        is_in_doubt: bool,
+    },
 }
 
 impl Entry {
     /// Whether the write has been counted before.
     const fn is_restart(self) -> bool {
-        matches!(self, Self::Declined | Self::AnnouncedAgain | Self::LeftRounds)
+        matches!(
+            self,
+            Self::Declined | Self::AnnouncedAgain | Self::LeftRounds | Self::Repeated { .. }
+        )
+    }
+
+    /// The entry of a default write that gives up atomicity before it has sent anything.
+    pub(crate) const fn to_plain(self) -> Self {
+        if self.is_restart() { Self::Repeated { is_in_doubt: false } } else { Self::New }
+    }
+
+    const fn is_in_doubt(self) -> bool {
+        matches!(self, Self::Repeated { is_in_doubt: true })
     }
 
     pub(crate) const fn is_announced(self) -> bool {
@@ -98,17 +119,19 @@ impl Direct {
     ) {
         if is_too_far_ahead(&new.header.key, new.header.quorum, cx) {
             cx.counters.refused_clock_ahead += 1;
-            return self.reject(new.header.request, Refusal::ClockAhead, cx);
+            return self.reject_write(new.header.request, entry, Refusal::ClockAhead, cx);
         }
-        let mut atomic = new.header.atomic;
-        planted!(NoFirstPhase, atomic = false);
+        let mut mode = new.header.mode;
+        planted!(NoFirstPhase, mode = Mode::Plain);
+        let atomic = mode.is_atomic();
         // Other atomic writes get their version after the replicas have reported theirs.
         let version = match !atomic || entry.is_announced() {
             true => cx.issue_version(),
             false => Some(cx.clock().greatest_version()),
         };
-        if version.is_none() && !entry.is_announced() {
-            return self.events.push_back(Event::NeedsFirstVersion(Box::new(new)));
+        // Another node could run the round of an atomic write, but a default write is to leave no promises on an idle key.
+        if version.is_none() && (!entry.is_announced() || mode == Mode::Default) {
+            return self.events.push_back(Event::NeedsFirstVersion(Box::new(new), entry));
         }
         cx.counters.writes += u64::from(!entry.is_restart());
         let Some(version) = version else {
@@ -119,8 +142,32 @@ impl Direct {
             true => marked_as_write(record_of(operation, version.to_atomic())),
             false => record_of(operation, version),
         };
-        let write = Write::new(Header { atomic, ..header }, record, wait_for_owners, entry, cx);
+        let write = Write::new(Header { mode, ..header }, record, wait_for_owners, entry, cx);
         self.begin_write(Write { is_bound_for_round: is_bound_for_round && atomic, ..write }, cx);
+    }
+
+    /// Fails a write whose current attempt has not begun.
+    pub(crate) fn reject_write(
+        &mut self,
+        request: u64,
+        entry: Entry,
+        why: Refusal,
+        cx: &mut Context<'_>,
+    ) {
+        if !entry.is_in_doubt() {
+            return self.reject(request, why, cx);
+        }
+        let (needed, outcome) = (cx.requests.quorum.w(), Outcome::Indeterminate);
+        let error = match why {
+            Refusal::TooLate => PutError::TimedOut { needed, acked: 0, outcome },
+            _ => PutError::TooFewReplicas { needed, acked: 0, outcome },
+        };
+        let failure = RequestFailure::new(error, Some(why), false);
+        self.reports.reply(
+            request,
+            Reply::WriteFailed { failure, version: None, is_conditional: false },
+            cx,
+        );
     }
 
     pub(super) fn begin_write(&mut self, write: Write, cx: &mut Context<'_>) {
@@ -140,18 +187,22 @@ impl Direct {
         let was_sent = |node: &NodeId| owners.iter().any(|(owner, _)| owner == node);
         let is_down = |node: &NodeId| !was_sent(node) && cx.is_down(*node);
         let (nodes, timeout) =
-            (participants(&header.key, header.quorum, true, cx), header.timeout());
+            (participants(&header.key, header.write_quorum(), true, cx), header.timeout());
         let (version, patience) = (record.version, patience(timeout));
         let mut put =
             Put::start_in(nodes, false, is_down, version, patience, timeout, header.began);
-        if header.atomic {
+        let atomic = header.mode.is_atomic();
+        if atomic {
             put = put.after_version_query();
+        }
+        if may_relax(&header) {
+            put.allow_relaxing(header.began);
         }
         for (owner, _) in owners.iter().filter(|(_, call)| call.is_none()) {
             let stored = PutEvent::Stored { from: *owner, round: Round::First };
             put.handle(stored, cx.now.instant);
         }
-        let entry = if header.atomic && cx.stores_results { Entry::Announced } else { Entry::New };
+        let entry = if atomic && cx.stores_results { Entry::Announced } else { Entry::New };
         let write = Write {
             calls: owners.iter().filter_map(|(_, call)| *call).collect(),
             already_sent: owners.into_iter().map(|(owner, _)| owner).collect(),
@@ -166,8 +217,9 @@ impl Direct {
         let Some(mut write) = self.writes.remove(&id) else { return };
         write.calls.clear();
         write.header.quorum = resize.quorum(write.header.quorum);
-        let owners = participants(&write.header.key, write.header.quorum, true, cx);
+        let owners = participants(&write.header.key, write.header.write_quorum(), true, cx);
         write.put.relocate(owners, |node| cx.is_down(*node), cx.now.instant);
+        self.relocate_pending_write(id, &mut write, cx);
         self.run_write(id, write, cx);
     }
 
@@ -215,7 +267,8 @@ impl Direct {
             Ok(PeerResponse::Put(PutOutcome::Stored)) => PutEvent::Stored { from, round: phase },
             Ok(PeerResponse::Put(PutOutcome::Superseded(by))) => {
                 // An atomic write has one version only.
-                let plain = self.writes.get(&id).is_some_and(|write| !write.header.atomic);
+                let plain =
+                    self.writes.get(&id).is_some_and(|write| !write.header.mode.is_atomic());
                 let again = plain && phase > Round::First;
                 cx.counters.superseded_again += u64::from(again);
                 PutEvent::Superseded { from, round: phase, by }
@@ -300,7 +353,7 @@ impl Direct {
         if self
             .writes
             .get(&id)
-            .is_some_and(|write| write.header.atomic && write.entry.is_announced())
+            .is_some_and(|write| write.header.mode.is_atomic() && write.entry.is_announced())
         {
             return self.end_announcement(id, cx);
         }
@@ -314,7 +367,7 @@ impl Direct {
             return self.events.push_back(Event::NeedsNextVersion { write: id });
         };
         if let Some(write) = self.writes.get_mut(&id) {
-            cx.counters.second_rounds += u64::from(!write.header.atomic);
+            cx.counters.second_rounds += u64::from(!write.header.mode.is_atomic());
             write.record.version = version;
         }
         self.write_event(id, PutEvent::Restamped { version }, cx);
@@ -360,31 +413,27 @@ impl Direct {
                 PutAction::SetTimer { at } => {
                     cx.replace_timer(&mut write.timer, at, Timer::Write(id));
                 }
+                PutAction::Reply(Err(error)) if write.falls_back_after(error, cx) => {
+                    write.release(id, cx);
+                    let write = write.into_operation();
+                    return self.events.push_back(Event::Repeat { write, is_in_doubt: false });
+                }
                 PutAction::Reply(result) => {
                     (write.has_replied, write.is_querying) = (true, false);
-                    match &result {
-                        Ok(receipt) => {
-                            let took = cx.now.instant.saturating_duration_since(write.header.began);
-                            let took = cx.distances.delay(
-                                took,
-                                1 + u32::from(write.header.atomic),
-                                &receipt.acks,
-                            );
-                            self.reports.push(Report::Succeeded { took });
-                        }
-                        Err(PutError::TimedOut { .. }) => self.reports.push(Report::TimedOut),
-                        Err(_) => {}
-                    }
                     match result {
-                        Ok(receipt) => self.write_succeeded(id, &write, receipt, cx),
+                        Ok(receipt) => self.quorum_reached(id, &mut write, receipt, cx),
                         Err(error) => {
+                            if matches!(error, PutError::TimedOut { .. }) {
+                                self.reports.push(Report::TimedOut);
+                            }
                             self.reports.reply(write.header.request, write.failed(error), cx)
                         }
                     }
                 }
             }
         }
-        if write.put.is_done() {
+        self.end_pending_write_if_confirmed(id, &mut write, cx);
+        if write.put.is_done() && !write.awaits_holder() {
             return write.release(id, cx);
         }
         self.writes.insert(id, write);
@@ -398,9 +447,18 @@ impl Direct {
         &mut self,
         id: u64,
         write: &Write,
-        receipt: PutReceipt<NodeId, Version>,
+        mut receipt: PutReceipt<NodeId, Version>,
         cx: &mut Context<'_>,
     ) {
+        let Header { mode, began, .. } = write.header;
+        let took = cx.now.instant.saturating_duration_since(began);
+        let took = cx.distances.delay(took, 1 + u32::from(mode.is_atomic()), &receipt.acks);
+        self.reports.push(Report::Succeeded { took });
+        let mut is_fallback = mode == Mode::Fallback;
+        planted!(FallbackLooksStrict, is_fallback = false);
+        receipt.sloppy |= is_fallback;
+        self.fallbacks +=
+            u64::from(receipt.sloppy && matches!(mode, Mode::Default | Mode::Fallback));
         // The expiry of a set is that of other values.
         let expires_ms = write.record.expiry_ms().filter(|_| !write.record.is_sibling_set());
         let changing_owners = cx.changing_owners(&write.header.key);
@@ -426,17 +484,26 @@ impl Write {
         entry: Entry,
         cx: &Context<'_>,
     ) -> Self {
-        let now = cx.now.instant;
+        let (now, first_began) = (cx.now.instant, header.began);
         // The time before a restart does not count as latency.
         let header = Header { began: now.min(header.deadline), ..header };
-        let (atomic, timeout) = (header.atomic, header.timeout());
+        let (atomic, timeout) = (header.mode.is_atomic(), header.timeout());
         let version = match atomic && entry.is_announced() {
             true => Version::buried(Timestamp::ZERO),
             false => record.version,
         };
-        let owners = participants(&header.key, header.quorum, true, cx);
+        let owners = participants(&header.key, header.write_quorum(), true, cx);
         let is_down = |node: &NodeId| cx.is_down(*node);
-        let put = Put::start_in(owners, atomic, is_down, version, patience(timeout), timeout, now);
+        let mut put =
+            Put::start_in(owners, atomic, is_down, version, patience(timeout), timeout, now);
+        if may_relax(&header) {
+            put.allow_relaxing(now);
+        }
+        if header.mode == Mode::Fallback && now >= first_began + max_wait_for_node(timeout) {
+            let owns = |node: &NodeId| *node != cx.id && cx.owns(*node, &header.key);
+            let responded = |node| cx.peers.evidence(node, now).and_then(|it| it.last_answered);
+            put.skip_patience(|node| owns(node) && responded(*node) < Some(first_began), now);
+        }
         Self { wait_for_owners, is_querying: atomic, ..Self::with_put(header, record, put, entry) }
     }
 
@@ -461,6 +528,7 @@ impl Write {
             is_querying: false,
             is_bound_for_round: false,
             is_set_outbid: false,
+            unconfirmed: None,
         }
     }
 
@@ -501,9 +569,17 @@ impl Write {
         }
     }
 
+    /// Whether a plain write may succeed where this one has failed. Once the record may be stored, fallbacks have counted already.
+    fn falls_back_after(&self, error: PutError, cx: &Context<'_>) -> bool {
+        self.header.mode == Mode::Default
+            && error.outcome() == Outcome::Rejected
+            && cx.now.instant < self.header.deadline
+            && (self.header.quorum.sloppy() || self.reason.is_some())
+    }
+
     fn failed(&self, mut error: PutError) -> Reply {
-        if self.record.is_sibling_set() {
-            // The issuer has stored it.
+        // The issuer of a sibling set has stored it.
+        if self.record.is_sibling_set() || self.entry.is_in_doubt() {
             error = error.with_outcome(Outcome::Indeterminate);
         }
         let is_contended = matches!(error, PutError::TooFewReplicas { .. })
@@ -511,6 +587,11 @@ impl Write {
         let failure = RequestFailure::new(error, self.reason.clone(), is_contended);
         Reply::WriteFailed { failure, version: None, is_conditional: false }
     }
+}
+
+/// Whether the hints of an atomic write may count toward its quorum if too few owners store it.
+fn may_relax(header: &Header) -> bool {
+    header.mode == Mode::Default && header.quorum.sloppy()
 }
 
 /// Advances the clock past the floor of a replica that has rejected a write, even if this write is not retried. A floor that is

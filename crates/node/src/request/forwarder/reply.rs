@@ -1,6 +1,6 @@
 //! Sends the outcome of an operation to its sender.
 
-use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt, Round};
+use quorate_quorum::{GetError, GetReceipt, Outcome, PutError, PutReceipt, Round};
 
 use super::{Event, Forwarder, take_back::SLOW_ROUND_TRIPS};
 use crate::{
@@ -8,7 +8,9 @@ use crate::{
     Reply, RequestFailure, UpdateReply, WriteReply,
     context::Context,
     request::{
-        direct::WrittenInRound,
+        direct::{PlainRetry, WrittenInRound},
+        fallback::Fallback,
+        header::ClientOperation,
         pending::{PendingOperation, Sender},
         proposer::Proposer,
         report::Report,
@@ -30,7 +32,16 @@ impl Forwarder {
         cx: &mut Context<'_>,
     ) {
         let outcome = pending.final_outcome(outcome, cx);
+        let is_default =
+            pending.client_request().is_some_and(|it| self.fallbacks.contains_key(&it));
         let pending = match &outcome {
+            Ok(OperationOutcome::Failed { failure, .. })
+                if is_default
+                    && failure.lacks_only_version()
+                    && cx.now.instant < pending.deadline =>
+            {
+                return self.route(pending.with_first_version(), proposer, cx);
+            }
             Ok(outcome) if cx.now.instant < pending.deadline => {
                 self.retry_or_await_copies(pending, outcome, proposer, cx)
             }
@@ -55,6 +66,29 @@ impl Forwarder {
         outcome: Result<OperationOutcome, Refusal>,
         cx: &mut Context<'_>,
     ) {
+        let (fallback, extra) =
+            (self.fallbacks.remove(&request), self.extra_owners.remove(&request));
+        let is_decided = matches!(outcome, Ok(OperationOutcome::Decided { .. }));
+        let plain = match fallback {
+            Some(Fallback::Read(reply)) if !is_decided => {
+                return self.events.push_back(Event::ReadFallsBack { request, reply });
+            }
+            Some(Fallback::Write { header, wait_for_owners }) => Some(ClientOperation {
+                header,
+                operation: pending.operation.clone(),
+                wait_for_owners,
+            }),
+            _ => None,
+        };
+        let plain = match plain {
+            Some(write) if !is_decided => {
+                let is_in_doubt = matches!(&outcome, Ok(OperationOutcome::Failed { failure, .. }) if failure.error.outcome() == Outcome::Indeterminate);
+                return self
+                    .events
+                    .push_back(Event::WriteFallsBack { write: Box::new(write), is_in_doubt });
+            }
+            plain => plain,
+        };
         match &outcome {
             Ok(OperationOutcome::Decided { acks, .. }) => {
                 let took = cx.now.instant.saturating_duration_since(pending.began);
@@ -69,10 +103,13 @@ impl Forwarder {
             _ => {}
         }
         let reply = outcome.map_or_else(Reply::from, |outcome| reply_to(&pending, outcome, cx));
-        match (reply, self.extra_owners.remove(&request)) {
+        match (reply, extra) {
             (Reply::Written(written), Some(extra)) => {
-                let PendingOperation { key, deadline, .. } = pending;
-                let write = WrittenInRound { request, key, written, extra, deadline };
+                let PendingOperation { key, deadline: at, .. } = pending;
+                let deadline = plain.as_ref().map_or(at, |it| it.header.deadline);
+                let plain = plain.filter(|it| extra.is_unmet() && it.header.quorum.sloppy());
+                let fallback = plain.map(|write| PlainRetry { at, write: Box::new(write) });
+                let write = WrittenInRound { request, key, written, extra, deadline, fallback };
                 self.events.push_back(Event::NeedsMoreOwners(Box::new(write)));
             }
             (reply, _) => self.reports.reply(request, reply, cx),

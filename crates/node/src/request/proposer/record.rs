@@ -151,6 +151,13 @@ fn stored_form(
     }
     // Locking and unlocking keep the version that clients see, even that of an absent key.
     attributes.name = attributes.name.or_else(|| content.as_ref()?.attributes().name);
+    let mut names_absent_key = is_rewrite && swapping.keeps_value_versions;
+    planted!(RewriteRenamesAbsent, names_absent_key = false);
+    if names_absent_key && attributes.name.is_none() {
+        // A key without a record has its purge horizon. The epoch's floor could be above a pending write.
+        let absent = Version::buried(Timestamp::ZERO);
+        attributes.name = Some(content.as_ref().map_or(absent, |it| it.version));
+    }
     let mut lock = content.as_ref().and_then(Record::lock);
     planted!(RewriteDropsLock, lock.take_if(|_| is_rewrite));
     let mut results = match &mut swapping.purpose {

@@ -219,8 +219,10 @@ impl RunningSwap {
         if let Some(rest) = without_expired(&record) {
             return found(rest);
         }
-        let payload =
-            stored_results::tombstone(record.version, &results_of(Some(&record), Timestamp::ZERO));
+        let mut name = self.keeps_value_versions.then(|| record.name().to_expired());
+        planted!(ExpiryRenames, name = None);
+        let results = results_of(Some(&record), Timestamp::ZERO);
+        let payload = stored_results::tombstone(record.version, name, &results);
         let deleted = ReplicaRecord { name: None, is_held: false, payload, ..found(record) };
         planted!(ExpiredLeftAsItIs, return deleted);
         self.swap.write_in_any_case();

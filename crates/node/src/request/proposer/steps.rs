@@ -106,6 +106,8 @@ impl Proposer {
         let attempt = Attempt {
             id,
             latest: found.as_ref().map(|found| found.version),
+            absent_since: found.as_ref().filter(|it| !it.is_held).map(|it| it.payload.name()),
+            keeps_value_versions: swapping.keeps_value_versions,
             found: found.filter(|found| found.is_held).map(|found| found.payload),
             last,
             capacity: round.capacity,

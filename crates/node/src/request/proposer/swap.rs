@@ -54,6 +54,8 @@ pub(super) struct RunningSwap {
     held: Option<Version>,
     /// Whether the swap has begun at level 5.
     pub(super) stores_results: bool,
+    /// Whether only a write changes the version that clients see of an absent key.
+    pub(super) keeps_value_versions: bool,
     /// Whether an owner's driver supports only the requests of level 4.
     pub(super) has_older_owner: bool,
     /// A record that the owners need not send.
@@ -129,6 +131,7 @@ impl Proposer {
             base: Base::default(),
             held: held_promise,
             stores_results: cx.stores_results,
+            keeps_value_versions: cx.has_pending_writes(),
             has_older_owner: false,
             known: None,
             needs_own_record,

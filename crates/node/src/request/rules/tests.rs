@@ -71,7 +71,10 @@ fn a_conditional_write_is_atomic_and_accepts_no_other_quorum() {
         }
     };
     let request = rules(Level::NEWEST).write(put(create(|_| ())), || START_MS).unwrap();
-    assert_eq!((request.atomic, request.quorum), (true, Quorum::new(3, 2, 2, false).unwrap()));
+    assert_eq!(
+        (request.mode, request.quorum),
+        (Mode::Atomic, Quorum::new(3, 2, 2, false).unwrap())
+    );
 
     assert_eq!(
         invalid(create(|it| it.options = options(Consistency::Quorum))),

@@ -6,6 +6,7 @@ use quorate_quorum::Quorum;
 use quorate_record::Key;
 
 use super::{RequestRules, check_condition, check_expiry, check_writable};
+use crate::request::header::Mode;
 use crate::{
     Feature, ItemAction, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, RedisTransaction, Rejection,
     RequestOptions, TransactionCommand, TransactionItem,
@@ -55,7 +56,7 @@ impl RequestRules {
             key,
             action: Action::Transaction(Box::new(Program::new(body))),
             quorum,
-            atomic: true,
+            mode: Mode::Atomic,
             wait_for_owners: false,
             timeout: self.time_left(options)?,
             extras: None,

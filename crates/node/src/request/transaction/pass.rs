@@ -40,6 +40,8 @@ pub(crate) struct Pass {
     pub(super) writer: Writer,
     pub(crate) time: UnixTime,
     pub(super) max_value_bytes: usize,
+    /// Whether an expiry leaves the version directly above that of the value, and not a new one.
+    pub(super) keeps_value_versions: bool,
 }
 
 /// The result of running the transactions of an attempt.
@@ -84,6 +86,7 @@ impl Pass {
             writer: cx.clock().writer(),
             time: cx.unix_time(Quorum::majority(cx.ring.owners())),
             max_value_bytes: cx.requests.max_value_bytes,
+            keeps_value_versions: cx.has_pending_writes(),
         }
     }
 
@@ -115,11 +118,18 @@ impl Pass {
                 .filter(move |key| self.time.has_expired(expiry_ms(key)) == has_expired)
         };
         // Otherwise a node whose clock is behind would return the value again.
-        let deleted = Record::tombstone(values.next_version());
-        let deletes: Writes =
-            expiring(Some(true)).map(|key| (key.clone(), deleted.clone())).collect();
-        let (has_deleted, disputed) = (!deletes.is_empty(), Vec::from_iter(expiring(None)));
-        values.write(deletes);
+        let new_version = values.next_version();
+        let delete = |key: &Key| {
+            let mut keeps_version = self.keeps_value_versions;
+            planted!(CommitExpiryRenames, keeps_version = false);
+            Record::tombstone(if keeps_version {
+                self.values[key].name().to_expired()
+            } else {
+                new_version
+            })
+        };
+        values.write(expiring(Some(true)).map(|key| (key.clone(), delete(key))).collect());
+        let disputed = Vec::from_iter(expiring(None));
 
         let mut environment = redis_environment(worker, self.time, self.max_value_bytes);
         // A value that a read has found alive must not expire before the commands run.
@@ -155,7 +165,11 @@ impl Pass {
             }
         }
         (run.writes, run.greatest) = values.into_writes();
-        planted!(ExpiredLeftByCommit, run.writes.retain(|_, it| *it != deleted || !has_deleted));
+        planted!(
+            ExpiredLeftByCommit,
+            run.writes
+                .retain(|key, it| !expiring(Some(true)).any(|it| it == key) || *it != delete(key))
+        );
         run
     }
 

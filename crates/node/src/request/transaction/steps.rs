@@ -10,7 +10,7 @@ use crate::{
     api::step::{Step, StepResult},
     context::{Context, ids::IdMap, routing::Timer},
     request::{
-        header::{ClientOperation, Header},
+        header::{ClientOperation, Header, Mode},
         participants::majorities,
     },
 };
@@ -33,16 +33,16 @@ pub(crate) enum StepReply {
 
 /// The open steps of one part. `P` says what each is for.
 #[derive(Debug)]
-pub(super) struct Steps<P> {
+pub(crate) struct Steps<P> {
     open: IdMap<OpenStep<P>>,
     ready: VecDeque<Box<ClientOperation>>,
 }
 
 #[derive(Debug)]
-pub(super) struct OpenStep<P> {
-    pub(super) key: Key,
-    pub(super) step: Step,
-    pub(super) purpose: P,
+pub(crate) struct OpenStep<P> {
+    pub(crate) key: Key,
+    pub(crate) step: Step,
+    pub(crate) purpose: P,
     pub(super) failures: u32,
     timeout: Duration,
 }
@@ -54,7 +54,7 @@ impl<P> Default for Steps<P> {
 }
 
 impl<P> Steps<P> {
-    pub(super) fn send(&mut self, key: Key, step: Step, purpose: P, cx: &mut Context<'_>) {
+    pub(crate) fn send(&mut self, key: Key, step: Step, purpose: P, cx: &mut Context<'_>) {
         self.send_within(Duration::ZERO, key, step, purpose, cx);
     }
 
@@ -104,21 +104,21 @@ impl<P> Steps<P> {
         let (began, quorum) = (cx.now.instant, majorities(cx));
         let (key, deadline) = (key.clone(), began + *timeout);
         self.ready.push_back(Box::new(ClientOperation {
-            header: Header { request: id, key, quorum, atomic: true, began, deadline },
+            header: Header { request: id, key, quorum, mode: Mode::Atomic, began, deadline },
             operation: KeyOperation::new(KeyAction::Step(Box::new(step.clone()))),
             wait_for_owners: false,
         }));
     }
 
-    pub(super) fn poll(&mut self) -> Option<Box<ClientOperation>> {
+    pub(crate) fn poll(&mut self) -> Option<Box<ClientOperation>> {
         self.ready.pop_front()
     }
 
-    pub(super) fn contains(&self, id: u64) -> bool {
+    pub(crate) fn contains(&self, id: u64) -> bool {
         self.open.contains_key(&id)
     }
 
-    pub(super) fn end(&mut self, id: u64) -> Option<OpenStep<P>> {
+    pub(crate) fn end(&mut self, id: u64) -> Option<OpenStep<P>> {
         self.open.remove(&id)
     }
 }

@@ -6,6 +6,7 @@ use quorate_quorum::{Condition, Quorum};
 use quorate_record::Record;
 
 use super::*;
+use crate::request::header::Mode;
 use crate::{
     Expiry, Output, PeerRequest, PutOutcome, Reply, WriteReply,
     context::routing::Internal,
@@ -20,7 +21,7 @@ fn request(action: Action) -> KeyRequest {
         key: key("cat"),
         action,
         quorum: Quorum::new(3, 2, 2, true).unwrap(),
-        atomic: false,
+        mode: Mode::Plain,
         wait_for_owners: false,
         timeout: TIMEOUT,
         extras: None,
@@ -208,7 +209,7 @@ fn answers_that_no_longer_count_are_replaced() {
 
 fn atomic(action: Action) -> KeyRequest {
     let quorum = Quorum::new(3, 2, 2, false).unwrap();
-    KeyRequest { quorum, atomic: true, ..request(action) }
+    KeyRequest { quorum, mode: Mode::Atomic, ..request(action) }
 }
 
 /// The peers that got requests since the last call, sorted.
@@ -359,7 +360,7 @@ fn a_read_from_the_fast_path_goes_on_whichever_replica_it_has_contacted() {
                 request: 1,
                 key: key("k"),
                 quorum: Quorum::new(3, 2, 2, false).unwrap(),
-                atomic: false,
+                mode: Mode::Plain,
                 began: now,
                 deadline: now + TIMEOUT,
             },

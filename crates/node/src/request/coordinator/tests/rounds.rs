@@ -6,6 +6,7 @@ use quorate_quorum::{Condition, Outcome, Quorum};
 use quorate_record::{CausalContext, Key, Record, SiblingSet, Timestamp, Version};
 
 use super::*;
+use crate::request::header::Mode;
 use crate::{
     Capacity, Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult, PeerRequest,
     PutOutcome, Refusal, Reply, Update, UpdateError, WireFormat,
@@ -59,7 +60,7 @@ impl Case {
             key: self.key.clone(),
             action,
             quorum: Quorum::new(3, 2, 2, false).unwrap(),
-            atomic: true,
+            mode: Mode::Atomic,
             wait_for_owners: false,
             timeout,
             extras: WriteExtras { condition, ..WriteExtras::default() }.boxed(),

@@ -82,11 +82,11 @@ impl Write {
                 PeerRequest::Announce { key, timestamp: self.record.version.timestamp }
             }
             Entry::MaybeContended => PeerRequest::VersionOrContended { key },
-            Entry::New | Entry::Declined => PeerRequest::Version { key },
+            Entry::New | Entry::Declined | Entry::Repeated { .. } => PeerRequest::Version { key },
         }
     }
 
-    fn into_operation(self) -> Box<ClientOperation> {
+    pub(super) fn into_operation(self) -> Box<ClientOperation> {
         let (written, media_type) = self.record.into_written();
         let action =
             written.value.map_or(KeyAction::Delete, |value| KeyAction::Put { value, media_type });

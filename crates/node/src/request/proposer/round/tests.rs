@@ -29,6 +29,8 @@ fn evaluated(operations: &[KeyOperation], found: Option<Record>, ms: u64) -> Eva
         time,
         max_value_bytes: 100,
         has_pubsub: true,
+        absent_since: None,
+        keeps_value_versions: true,
     };
     attempt.evaluate((0..).zip(operations), None)
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_quorum::{
     Outcome, Quorum,
-    internal::{Attempt, AttemptAction, AttemptEvent, LastWrite, Observation},
+    internal::{Attempt, AttemptAction, AttemptEvent, Observation},
 };
 use quorate_record::{
     Key, Record, Timestamp, Version,
@@ -52,8 +52,6 @@ pub(super) struct Running {
     /// The values that were read last.
     pub(super) values: Arc<BTreeMap<Key, Record>>,
     read_bytes: usize,
-    /// The keys whose ordinary values have expired since they were first read.
-    expired: BTreeSet<Key>,
     /// The timestamp of the newest record that it has read.
     pub(super) greatest: Timestamp,
     /// Its part of [`Runner::read_keys`].
@@ -103,7 +101,6 @@ impl Runner {
             values: Arc::default(),
             read_keys: if holder.is_some() { 0 } else { members().map(|it| it.keys.len()).sum() },
             read_bytes: 0,
-            expired: BTreeSet::new(),
             greatest: Timestamp::ZERO,
             read_time: None,
             began: cx.now.instant,
@@ -211,7 +208,7 @@ impl Runner {
         }
     }
 
-    /// Aborts the Redis requests that can run key by key instead, if ordinary writes keep erasing the lock of one of their keys.
+    /// Aborts the Redis requests that can run key by key instead, if plain writes keep erasing the lock of one of their keys.
     fn split_if_overwritten(&mut self, id: u64, key: &Key, cx: &mut Context<'_>) {
         let Some(running) = self.running.get(&id).filter(|it| it.machine.is_overwritten(key))
         else {
@@ -237,17 +234,10 @@ impl Runner {
     ) -> Observation<Version, KeyState> {
         let mut version = found.as_ref().map(Record::name);
         planted!(PassIgnoresHorizon, version.take_if(|it| it.is_buried()));
-        let now_ms = cx.clock().unix_ms(cx.now);
-        let running = self.running.get_mut(&id);
-        let last_write = match running.is_some_and(|it| it.note_expiry(key, found.as_ref(), now_ms))
-        {
-            true => LastWrite::Ordinary,
-            false => found.as_ref().map_or(LastWrite::Unknown, |it| last_write(it, cx)),
-        };
         let observation = Observation {
             lock: found.as_ref().and_then(Record::lock).map(|it| it.version),
             state: KeyState { version, epoch: cx.epoch.number },
-            last_write,
+            has_plain_write: found.as_ref().is_some_and(has_plain_write),
             is_from_round: found
                 .as_ref()
                 .is_some_and(|it| it.is_locked() || it.results().is_some()),
@@ -371,21 +361,6 @@ impl Runner {
 }
 
 impl Running {
-    /// Returns whether a key is absent because its ordinary value has expired. The tombstone that a read then stores is no sign of
-    /// atomic writes.
-    fn note_expiry(&mut self, key: &Key, found: Option<&Record>, now_ms: u64) -> bool {
-        let is_gone =
-            |it: &Record| it.is_absent() && !it.is_locked() && !it.name().is_of_transaction();
-        let has_expired =
-            |it: &Record| !it.name().is_atomic() && it.expiry_ms().is_some_and(|ms| ms <= now_ms);
-        if !found.is_none_or(is_gone) {
-            self.expired.remove(key);
-        } else if self.values.get(key).is_some_and(has_expired) {
-            self.expired.insert(key.clone());
-        }
-        self.expired.contains(key)
-    }
-
     fn keep(&mut self, key: &Key, found: Option<Record>) {
         let mut record = found.unwrap_or_else(never_written);
         self.greatest = self.greatest.max(record.version.timestamp);
@@ -413,15 +388,9 @@ impl Running {
     }
 }
 
-fn last_write(record: &Record, cx: &Context<'_>) -> LastWrite {
-    match record.name() {
-        _ if record.is_locked() => LastWrite::Lock,
-        name if name.is_buried() => LastWrite::Unknown,
-        name if !name.is_atomic() => LastWrite::Ordinary,
-        _ if record.is_absent() => LastWrite::AtomicDelete,
-        name if is_recent(name, cx) => LastWrite::Atomic,
-        _ => LastWrite::EarlierAtomic,
-    }
+fn has_plain_write(record: &Record) -> bool {
+    let name = record.name();
+    !(record.is_locked() || name.is_buried() || name.is_atomic())
 }
 
 /// Whether a transaction has locked this record, or has written its value recently.

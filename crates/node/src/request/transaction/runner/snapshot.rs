@@ -14,7 +14,7 @@ use crate::{
     api::peer::value_bytes,
     context::Context,
     request::{
-        header::Header,
+        header::{Header, Mode},
         participants::majorities,
         transaction::{
             StepReads,
@@ -61,7 +61,7 @@ impl Runner {
             request: cx.fresh_id(),
             key: key.clone(),
             quorum,
-            atomic: true,
+            mode: Mode::Atomic,
             began,
             deadline,
         };
