@@ -29,9 +29,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 ROOT = Path(__file__).resolve().parents[2]
-PLAIN = Case()
+DEFAULT = Case()
 TTL = Case(query="?ttl_ms=3600000")
 ATOMIC = Case(query="?consistency=atomic", get_query="?consistency=atomic")
+PLAIN = Case(query="?consistency=plain", get_query="?consistency=plain")
 CREATE = Case(put_fields=("If-None-Match: *",))
 CLOCK_TICKS = 100
 HTTP, RESP = "Quorate, HTTP", "Quorate, Redis protocol"
@@ -58,7 +59,7 @@ def build_load_generator() -> str:
 
 def drive_redis(generator: str, nodes: Cluster, mix: str, pipeline: int = 1) -> Turn:
     """Put servers under load through the Redis protocol."""
-    command = [generator, ",".join(nodes.addresses), mix, *map(str, (PLAIN.connections, pipeline, PLAIN.keys, 1))]
+    command = [generator, ",".join(nodes.addresses), mix, *map(str, (DEFAULT.connections, pipeline, DEFAULT.keys, 1))]
     before = nodes.cpu_ticks()
     output = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
     requests, microseconds, failed = map(int, output.split()[1:])
@@ -75,18 +76,20 @@ def start_stores(stack: ExitStack, binary: Path, load: Callable[..., Turn], othe
     """Start and fill the stores, and return their cases."""
     # Values with a TTL and new keys get clusters of their own, so that they do not change what the other cases read.
     (http, resp), (expiring, _), (growing, _) = (stack.enter_context(quorate(binary)) for _ in range(3))
-    fill(http, PLAIN)
+    fill(http, DEFAULT)
     fill(expiring, TTL)
     rows = [
-        Row(HTTP, "GET", partial(drive, http, PLAIN, "get")),
+        Row(HTTP, "GET", partial(drive, http, DEFAULT, "get")),
         Row(HTTP, "GET of a value with a TTL", partial(drive, expiring, TTL, "get"), (HTTP, "GET")),
         Row(HTTP, "Atomic GET", partial(drive, http, ATOMIC, "get"), (HTTP, "GET")),
-        Row(HTTP, "PUT", partial(drive, http, PLAIN, "put")),
+        Row(HTTP, "Plain GET", partial(drive, http, PLAIN, "get"), (HTTP, "GET")),
+        Row(HTTP, "PUT", partial(drive, http, DEFAULT, "put")),
         Row(HTTP, "PUT with a TTL", partial(drive, expiring, TTL, "put"), (HTTP, "PUT")),
         Row(HTTP, "Atomic PUT", partial(drive, http, ATOMIC, "put"), (HTTP, "PUT")),
-        Row(HTTP, "PUT of a new key", partial(drive, growing, PLAIN, "create"), (HTTP, "PUT")),
+        Row(HTTP, "Plain PUT", partial(drive, http, PLAIN, "put"), (HTTP, "PUT")),
+        Row(HTTP, "PUT of a new key", partial(drive, growing, DEFAULT, "create"), (HTTP, "PUT")),
         Row(HTTP, "Conditional create", partial(drive, growing, CREATE, "create"), (HTTP, "PUT")),
-        Row(HTTP, "Add to one counter", partial(drive, growing, PLAIN, "add"), (HTTP, "PUT")),
+        Row(HTTP, "Add to one counter", partial(drive, growing, DEFAULT, "add"), (HTTP, "PUT")),
     ]
     names = [Path(other).name.removesuffix("-server").capitalize() for other in others]
     stores = [(name, stack.enter_context(redis(other)), "set-wait") for name, other in zip(names, others, strict=True)]

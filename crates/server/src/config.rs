@@ -70,6 +70,8 @@ pub struct ClusterConfig {
     pub w: usize,
     /// Whether quorums are sloppy, so that fallback nodes may stand in for unreachable replicas.
     pub sloppy: bool,
+    /// Whether requests without a consistency level are plain, instead of atomic while they reach a majority.
+    pub is_plain_by_default: bool,
     /// Whether a read repairs stale replicas before or after it responds.
     pub read_repair: ReadRepair,
     /// The deadline for client requests that do not specify one.
@@ -224,6 +226,7 @@ impl ClusterConfig {
             r: majority,
             w: majority,
             sloppy: true,
+            is_plain_by_default: false,
             read_repair: ReadRepair::Async,
             timeout: Duration::from_millis(800),
             hint_ttl: Duration::from_secs(3 * 3600),

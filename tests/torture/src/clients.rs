@@ -59,9 +59,9 @@ pub(crate) struct RequestRecord {
 /// The consistency mode of all requests for a key. It is determined by the key's number modulo 3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Family {
-    /// Strict quorums.
+    /// Plain requests with strict quorums.
     Strict,
-    /// Strict and sloppy quorums at random.
+    /// Plain requests with strict and sloppy quorums at random.
     Mixed,
     /// `consistency=atomic`.
     Atomic,
@@ -213,8 +213,8 @@ fn message(addr: SocketAddr, request: &OpRequest) -> Vec<u8> {
         // The final reads from a single node are not atomic.
         (true, Call::Put { .. } | Call::Delete { .. }) => "consistency=atomic".to_owned(),
         (true, Call::Get) if *needed > 1 => "consistency=atomic".to_owned(),
-        (_, Call::Get) => format!("r={needed}&sloppy={sloppy}"),
-        (_, _) => format!("w={needed}&sloppy={sloppy}"),
+        (_, Call::Get) => format!("consistency=plain&r={needed}&sloppy={sloppy}"),
+        (_, _) => format!("consistency=plain&w={needed}&sloppy={sloppy}"),
     };
     let key = String::from_utf8_lossy(key.as_bytes());
     let len = body.len();

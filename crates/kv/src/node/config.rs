@@ -31,6 +31,7 @@ pub struct Config {
     tokens: Access,
     tls: Option<TlsFiles>,
     serves_clients: bool,
+    is_plain_by_default: bool,
     pub(super) consistency: Option<quorate_node::Consistency>,
     pub(super) is_new_cluster: bool,
 }
@@ -152,9 +153,8 @@ impl Config {
         self
     }
 
-    /// Makes [`Consistency::Atomic`](crate::Consistency::Atomic) the default for all requests. A
-    /// key is linearizable if all clients use that level for it. Reads and writes then need a
-    /// majority of the replicas, and take a little longer.
+    /// Makes [`Consistency::Atomic`](crate::Consistency::Atomic) the default for all requests. Without
+    /// a majority of the replicas, they then fail instead of falling back to a sloppy quorum.
     #[must_use]
     pub fn atomic(self) -> Self {
         Self { consistency: Some(quorate_node::Consistency::Atomic), ..self }
@@ -166,6 +166,14 @@ impl Config {
     #[must_use]
     pub fn local_quorums(self) -> Self {
         Self { consistency: Some(quorate_node::Consistency::Local), ..self }
+    }
+
+    /// Makes requests without a consistency level plain, like `"consistency": "plain"` in `nodes.json`. They take one round trip, do
+    /// not wait for locks, and are not ordered with atomic requests. This also applies to the node's HTTP clients, so set it on all
+    /// nodes. For the application's own calls, it replaces [`atomic`](Self::atomic) and [`local_quorums`](Self::local_quorums).
+    #[must_use]
+    pub fn plain(self) -> Self {
+        Self { is_plain_by_default: true, consistency: None, ..self }
     }
 
     /// Declares that the cluster has never had data, like `quorate serve --new-cluster`. The
@@ -187,6 +195,7 @@ impl Config {
             tokens: Access::default(),
             tls: None,
             serves_clients: true,
+            is_plain_by_default: false,
             consistency: None,
             is_new_cluster: false,
         }
@@ -205,6 +214,7 @@ impl Config {
         let mut cluster = self.cluster_config().map_err(invalid)?;
         cluster.add_tokens(&self.tokens).map_err(invalid)?;
         cluster.add_own_token();
+        cluster.is_plain_by_default |= self.is_plain_by_default;
         cluster.tls = self.tls.clone().or(cluster.tls);
         let tls = cluster.load_tls(id, Path::new("the TLS files")).map_err(ServeError::from)?;
         let (mut listen, mut join_as, mut join, mut seed) = (None, None, None, None);
@@ -299,4 +309,17 @@ fn parse(
         errors.problems.iter_mut().for_each(|problem| problem.place = None);
         errors
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn plain_sets_the_default_of_the_node() {
+        for (config, is_plain) in [(Config::single(), false), (Config::single().plain(), true)] {
+            let (options, _) = config.resolve(Path::new("unused")).await.unwrap();
+            assert_eq!(options().config.is_plain_by_default, is_plain);
+        }
+    }
 }

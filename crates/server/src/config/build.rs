@@ -26,6 +26,7 @@ pub(super) const FIELDS: &[&str] = &[
     "r",
     "w",
     "sloppy",
+    "consistency",
     "read_repair",
     "timeout_ms",
     "hint_ttl_s",
@@ -97,6 +98,13 @@ pub(super) fn build(
     });
     fields.set("spread_zones", &mut config.spread_zones, problems, Ok);
     fields.set("sloppy", &mut config.sloppy, problems, Ok);
+    fields.set("consistency", &mut config.is_plain_by_default, problems, |text: String| match text
+        .as_str()
+    {
+        "default" => Ok(false),
+        "plain" => Ok(true),
+        _ => Err(r#"must be "default" or "plain""#.to_owned()),
+    });
     fields.set("read_repair", &mut config.read_repair, problems, |text: String| parsed(&text));
     fields.set("timeout_ms", &mut config.timeout, problems, |Millis(it)| check_timeout(it));
     fields.set("hint_ttl_s", &mut config.hint_ttl, problems, |Seconds(ttl)| long(ttl));

@@ -11,8 +11,10 @@ macro_rules! described {
 impl ClusterConfig {
     /// The settings that make a request behave differently unless all nodes agree on them.
     pub(crate) fn shared_settings(&self) -> BTreeMap<String, String> {
+        let consistency = if self.is_plain_by_default { "plain" } else { "default" };
         BTreeMap::from(described! {
             "sloppy" => self.sloppy,
+            "consistency" => format_args!("{consistency}"),
             "read_repair" => self.read_repair,
             "timeout_ms" => self.timeout.as_millis(),
             "anti_entropy" => self.anti_entropy,

@@ -42,8 +42,12 @@ pub(super) async fn call(
 /// Parses the query string. Returns the command and the `strict` flag, which makes an incomplete
 /// list an error.
 fn parse(query: &str) -> Result<(ListCommand, bool), Problem> {
-    let names = ["prefix", "after", "after_base64", "limit", "strict", "timeout_ms"];
-    let [prefix, after, after_base64, limit, strict, timeout] = params::named(query, names)?;
+    let names = ["prefix", "after", "after_base64", "limit", "strict", "timeout_ms", "consistency"];
+    let [prefix, after, after_base64, limit, strict, timeout, consistency] =
+        params::named(query, names)?;
+    if consistency.is_some_and(|text| text != b"plain") {
+        return Err(Problem::bad("consistency", "a list is always `plain`"));
+    }
     let mut request = ListCommand::new(prefix.unwrap_or_default().into());
     request.options.timeout =
         timeout.map(|text| params::duration("timeout_ms", &text)).transpose()?;

@@ -179,7 +179,11 @@ fn level(text: &[u8]) -> Result<Consistency, Problem> {
         b"quorum" => Ok(Consistency::Quorum),
         b"atomic" => Ok(Consistency::Atomic),
         b"local" => Ok(Consistency::Local),
-        _ => Err(Problem::bad("consistency", "must be `eventual`, `local`, `quorum` or `atomic`")),
+        b"plain" => Ok(Consistency::Plain),
+        _ => Err(Problem::bad(
+            "consistency",
+            "must be `eventual`, `local`, `plain`, `quorum` or `atomic`",
+        )),
     }
 }
 
