@@ -66,6 +66,7 @@ fn options(args: &BenchArgs) -> Result<RunOptions, Usage> {
     check_local(args.consistency, is_global, "--r, --w, --conditions or --mix add")?;
     options.routes_to_owners = args.route_to_owners;
     options.local_quorums = args.consistency.is_some_and(|it| it.local);
+    options.plain = args.consistency.is_some_and(|it| it.plain);
     Ok(options)
 }
 

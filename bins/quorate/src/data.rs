@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use quorate_client::{
-    Conditional, Content, FoundContent, GetOptions, PutOptions, Quorums, Replicas, Written,
+    Conditional, Content, FoundContent, GetOptions, Match, PutOptions, Quorums, Replicas, Written,
 };
 use quorate_record::{Key, MAX_VALUE_BYTES};
 use quorate_transfer::Entry;
@@ -42,7 +42,10 @@ pub(crate) fn put(args: PutArgs) -> Result<ExitCode> {
     let (bytes, client) = (key.as_bytes(), &nodes.client);
     let call = async {
         let outcome = match (args.if_match, &args.context) {
-            (Some(version), _) => client.replace(bytes, &version, value, &options).await,
+            (Some(Match::Version(version)), _) => {
+                client.replace(bytes, &version, value, &options).await
+            }
+            (Some(_), _) => client.create(bytes, value, &options).await,
             (_, Some(context)) => client
                 .put_with_context(bytes, context, value, &options)
                 .await

@@ -38,7 +38,7 @@ pub(crate) fn run(args: &TransactionArgs) -> Result<ExitCode> {
     };
     let results = block_on(call).context("transaction")?;
     let line = |(index, result): (usize, &ItemResult)| match items[index].parts().operation {
-        _ if args.json => json_line(key(index), result),
+        ref operation if args.json => json_line(key(index), operation, result),
         ItemOperation::Get | ItemOperation::Add(..) => {
             let value = result.value.as_ref().map(|it| format!("\t{}", escape::bytes(it)));
             format!("{}{}\n", escape::bytes(key(index)), value.unwrap_or_default())
@@ -51,12 +51,15 @@ pub(crate) fn run(args: &TransactionArgs) -> Result<ExitCode> {
 }
 
 /// The value is in base64, as in `get --json`.
-fn json_line(key: &[u8], result: &ItemResult) -> String {
+fn json_line(key: &[u8], operation: &ItemOperation, result: &ItemResult) -> String {
     let mut line = match str::from_utf8(key) {
         Ok(key) => json!({ "key": key }),
         Err(_) => json!({ "key_base64": STANDARD.encode(key) }),
     };
     line["version"] = result.version.map(|it| it.to_string()).into();
+    if *operation == ItemOperation::Get {
+        line["match"] = result.to_match().to_string().into();
+    }
     result.value.iter().for_each(|it| line["value"] = STANDARD.encode(it).into());
     result.expires_ms.iter().for_each(|ms| line["expires_ms"] = (*ms).into());
     result.media_type.iter().for_each(|it| line["content_type"] = it.as_str().into());

@@ -225,3 +225,10 @@ def test_an_update_keeps_the_expiry_only_on_request(cluster: Cluster, make_clien
         assert expiry_after_update(ttl=7200) not in (first, None)
         assert expiry_after_update() is None
         assert expiry_after_update(keep_ttl=True) is None
+
+
+def test_plain_calls_write_and_read(cluster: Cluster, make_client: MakeClient) -> None:
+    key = "plain"
+    with make_client(cluster.addrs, timeout=30) as store:
+        store.put(key, "a", consistency="plain", timeout=30)
+        assert store.get(key, consistency="plain", timeout=30) == b"a"

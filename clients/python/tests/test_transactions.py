@@ -41,6 +41,18 @@ def test_items_run_in_order_and_a_failed_one_undoes_the_others(cluster: Cluster,
         assert store.get(count) == b"3"
 
 
+def test_the_match_of_a_get_is_a_condition_also_for_an_absent_key(cluster: Cluster, make_client: MakeClient) -> None:
+    key = uuid4().hex
+    with make_client(cluster.addrs, timeout=LONG_S) as store:
+        for value in ["first", "second"]:
+            [found] = store.transaction([Item.get(key)], timeout=LONG_S)
+            store.transaction([Item.put(key, value, if_match=found.match)], timeout=LONG_S)
+            with pytest.raises(ConditionError):
+                store.transaction([Item.put(key, "late", if_match=found.match)], timeout=LONG_S)
+            with pytest.raises(ConditionError):
+                store.put(key, "late", if_match=found.match, timeout=LONG_S)
+
+
 @pytest.mark.parametrize("ending", ["write", "return", "raise"])
 def test_a_function_that_has_read_half_of_a_transfer_runs_again(cluster: Cluster, ending: str) -> None:
     one, other, copy = (uuid4().hex for _ in range(3))

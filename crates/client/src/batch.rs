@@ -1,6 +1,6 @@
 //! Batches, which send many operations in one request: `POST /batch`.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -39,6 +39,27 @@ pub enum ItemOperation {
     Expire(Expires),
 }
 
+/// The state in which a get has found its key, as a condition for [`BatchItem::if_unchanged`]. Unlike a version, it also exists for
+/// an absent key.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Match {
+    /// The key has no value.
+    Absent,
+    /// The key's value has this version.
+    Version(Version),
+}
+
+impl fmt::Display for Match {
+    /// Formats it like the field `match` of the HTTP API.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Absent => f.write_str("absent"),
+            Self::Version(version) => version.fmt(f),
+        }
+    }
+}
+
 /// The result of one [`BatchItem`].
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +88,10 @@ pub struct BatchResult {
     /// For a read in [`Client::batch_with_siblings`], the context for a write that replaces
     /// `siblings`.
     pub context: Option<CausalContext>,
+    /// Whether the operation had a sloppy quorum, or could not be atomic.
+    pub is_sloppy: bool,
+    /// Whether the batch only reads, and all of its results are from one snapshot.
+    pub is_snapshot: bool,
 }
 
 impl BatchItem {
@@ -120,6 +145,15 @@ impl BatchItem {
         Self(ItemParts { if_match: Some(*version), ..self.0 })
     }
 
+    /// Makes the write conditional: it takes effect only if the key is still in the state that a get has found, with or without a value.
+    #[must_use]
+    pub fn if_unchanged(self, found: Match) -> Self {
+        match found {
+            Match::Absent => self.if_absent(),
+            Match::Version(version) => self.if_match(&version),
+        }
+    }
+
     /// Makes the write replace only the values that `context` has seen, as
     /// [`Client::put_with_context`] does.
     #[must_use]
@@ -144,6 +178,10 @@ impl BatchItem {
 
     const fn is_update(&self) -> bool {
         matches!(self.0.operation, ItemOperation::Add(..) | ItemOperation::Expire(_))
+    }
+
+    const fn is_always_atomic(&self) -> bool {
+        self.is_update() || self.0.if_absent || self.0.if_match.is_some()
     }
 
     fn to_json(&self) -> Value {
@@ -178,6 +216,16 @@ impl BatchItem {
 }
 
 impl BatchResult {
+    /// For a get, the condition that its key has not changed since. `None` if the get has failed.
+    #[must_use]
+    pub fn to_match(&self) -> Option<Match> {
+        match self.status {
+            404 => Some(Match::Absent),
+            200 | 300 => self.version.map(Match::Version),
+            _ => None,
+        }
+    }
+
     /// The [`value`](Self::value) as a counter, or `None` if it is missing or not an integer.
     #[must_use]
     pub fn counter(&self) -> Option<i64> {
@@ -187,10 +235,11 @@ impl BatchResult {
 
 impl Client {
     /// Runs up to 256 operations concurrently, and returns their results in the same order.
-    /// `options` applies to all of them.
+    /// `options` applies to all of them, except for `wait_for_owners`, which a batch does not support.
     ///
     /// Items are independent: the batch is not atomic, and some items may fail while others
-    /// succeed. Check the [`status`](BatchResult::status) of each result.
+    /// succeed. Check the [`status`](BatchResult::status) of each result. A batch that only
+    /// reads is a [snapshot](BatchResult::is_snapshot) if possible.
     ///
     /// # Errors
     /// [`ClientError`] if the request as a whole fails. After
@@ -200,8 +249,7 @@ impl Client {
         items: impl IntoIterator<Item = BatchItem>,
         options: &PutOptions,
     ) -> Result<Vec<BatchResult>, ClientError> {
-        let target = target::of_batch(options, self.quorums());
-        self.send_batch(target, items.into_iter().collect(), options).await
+        self.send_batch(items.into_iter().collect(), options, |target| target).await
     }
 
     /// Runs a [`batch`](Self::batch) in which each read returns all
@@ -215,16 +263,18 @@ impl Client {
         items: impl IntoIterator<Item = BatchItem>,
         options: &PutOptions,
     ) -> Result<Vec<BatchResult>, ClientError> {
-        let target = siblings::with_siblings(target::of_batch(options, self.quorums()));
-        self.send_batch(target, items.into_iter().collect(), options).await
+        self.send_batch(items.into_iter().collect(), options, siblings::with_siblings).await
     }
 
     async fn send_batch(
         &self,
-        target: String,
         items: Vec<BatchItem>,
         options: &PutOptions,
+        add_parameters: fn(String) -> String,
     ) -> Result<Vec<BatchResult>, ClientError> {
+        let mut quorums = self.quorums();
+        quorums.plain &= !items.iter().any(BatchItem::is_always_atomic);
+        let target = add_parameters(target::of_batch(options, quorums));
         let is_update = items.iter().any(BatchItem::is_update);
         let call = HttpCall { is_update, ..self.client_call(Method::POST, target, body(&items)?) };
         let is_write = items.iter().any(BatchItem::is_write);
@@ -249,10 +299,11 @@ pub(crate) fn results(body: &[u8], count: usize) -> Result<Vec<BatchResult>, Cli
 
 fn read(body: &[u8]) -> Option<Vec<BatchResult>> {
     let answer: Value = serde_json::from_slice(body).ok()?;
-    answer.get("results")?.as_array()?.iter().map(result).collect()
+    let is_snapshot = answer["snapshot"] == true;
+    answer.get("results")?.as_array()?.iter().map(|it| result(it, is_snapshot)).collect()
 }
 
-fn result(result: &Value) -> Option<BatchResult> {
+fn result(result: &Value, is_snapshot: bool) -> Option<BatchResult> {
     let text = |name: &str| result.get(name).and_then(Value::as_str);
     let status = u16::try_from(result.get("status")?.as_u64()?).ok()?;
     let value = text("value").map(|text| STANDARD.decode(text)).transpose().ok()?;
@@ -277,6 +328,8 @@ fn result(result: &Value) -> Option<BatchResult> {
         sibling_count,
         siblings,
         context,
+        is_sloppy: result["sloppy"] == true,
+        is_snapshot,
     })
 }
 

@@ -20,6 +20,7 @@ use crate::{
     lock::LockQueues,
     members::Members,
     node::Endpoint,
+    plain::PlainOmission,
     pool::{HttpAnswer, HttpCall, Pool, SendState},
     target, transaction, update, wait,
 };
@@ -58,6 +59,7 @@ pub struct Client {
     options: ClientOptions,
     quorums: Quorums,
     pub(crate) lock_queues: LockQueues,
+    pub(crate) plain_omission: PlainOmission,
 }
 
 /// The result of a successful write.
@@ -134,7 +136,13 @@ impl Client {
 
     fn of_members(members: Members, options: ClientOptions) -> Self {
         let (members, lock_queues) = (Arc::new(members), LockQueues::default());
-        Self { members, options, quorums: Quorums::default(), lock_queues }
+        Self {
+            members,
+            options,
+            quorums: Quorums::default(),
+            lock_queues,
+            plain_omission: PlainOmission::default(),
+        }
     }
 
     /// Sets the default consistency level and quorums for all of this client's requests. Any option
@@ -532,6 +540,7 @@ impl Client {
             options,
             quorums: Quorums::default(),
             lock_queues: self.lock_queues.clone(),
+            plain_omission: self.plain_omission.clone(),
         }
     }
 
@@ -550,7 +559,20 @@ impl Client {
         kind: CallKind,
         timeout: Option<Duration>,
     ) -> Result<HttpAnswer, ClientError> {
-        let after = timeout.unwrap_or(self.options.timeout);
+        let timeout = timeout.unwrap_or(self.options.timeout);
+        if self.quorums.plain {
+            // Boxed to keep the futures of all other calls small.
+            return Box::pin(self.call_plain(call, kind, timeout)).await;
+        }
+        self.call_with_retries(call, kind, timeout).await
+    }
+
+    pub(crate) async fn call_with_retries(
+        &self,
+        call: &HttpCall,
+        kind: CallKind,
+        after: Duration,
+    ) -> Result<HttpAnswer, ClientError> {
         let deadline = instant_after(after);
         let mut known = self.members.known();
         let mut at = known.first(call.place);

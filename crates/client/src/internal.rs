@@ -14,7 +14,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
 pub use self::{cluster::*, layout::*, repair::*, status::*, top::*};
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, Quorums, Replicas};
 pub use crate::{
     answer::needs_upgrade,
     batch::{ItemOperation, ItemParts},
@@ -27,6 +27,14 @@ pub const REQUIRED_LEVEL_HEADER: &str = "quorate-required-level";
 
 /// The header for the client token of a request that also needs an operator's.
 pub const CLIENT_TOKEN_HEADER: &str = "quorate-client-token";
+
+/// A client for plain requests that wait for majorities. It shares the nodes and connections of `client`.
+#[must_use]
+pub fn with_plain_majorities(client: &Client) -> Client {
+    let majority = Some(Replicas::Quorum);
+    let quorums = Quorums { r: majority, w: majority, plain: true, ..Quorums::default() };
+    client.share().with_quorums(quorums)
+}
 
 /// Requests `path` from the node at `addr`, without retries, and parses the response.
 pub async fn get_json<T: DeserializeOwned>(

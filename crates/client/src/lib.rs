@@ -41,6 +41,7 @@ mod lock;
 mod members;
 mod node;
 mod options;
+mod plain;
 mod pool;
 mod resolver;
 mod siblings;
@@ -53,7 +54,7 @@ mod update;
 mod wait;
 mod watch;
 
-pub use batch::{BatchItem, BatchResult};
+pub use batch::{BatchItem, BatchResult, Match};
 pub use client::{Client, Conditional, Found, Written};
 pub use connection::Connection;
 pub use content::{Content, FoundContent};

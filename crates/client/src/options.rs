@@ -67,18 +67,18 @@ impl Default for ClientOptions {
     }
 }
 
-/// The consistency level of a read or write. If a call sets none, the cluster's configured quorums
-/// apply.
+/// The consistency level of a read or write.
+///
+/// A call without a level is linearizable, unless its receipt says `quorum=sloppy` or the cluster is configured otherwise. The levels
+/// `local` and `plain` are fields of [`Quorums`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
     /// One replica is enough (R=1 and W=1), so a read may miss an acknowledged write. This is
     /// weaker than the default quorums, which apply if no level is set.
     Eventual,
-    /// Strict majority quorums: a read sees every write at this level that was acknowledged before
-    /// the read began.
+    /// The default behavior, with majorities as R and W, and without fallback nodes.
     Quorum,
-    /// The key behaves as a linearizable register, provided that all of its reads and writes use
-    /// this level.
+    /// Linearizable. A call that cannot be fails, instead of falling back to a sloppy quorum.
     Atomic,
 }
 
@@ -137,12 +137,18 @@ pub struct Quorums {
     /// It does not apply to calls that have a consistency level or a quorum, nor to conditional writes, updates and locks, which are
     /// always atomic.
     pub local: bool,
+    /// Whether requests are plain (`consistency=plain`): they take one round trip, do not wait for locks, and are not ordered with
+    /// atomic requests. It also works with nodes of earlier releases, whose requests are plain by default.
+    ///
+    /// It does not apply to calls that have a consistency level or are [`local`](Self::local), nor to conditional writes, updates,
+    /// batches that contain them, transactions and locks.
+    pub plain: bool,
 }
 
 impl Quorums {
     /// The settings for requests that are always atomic.
     pub(crate) const fn global(self) -> Self {
-        Self { local: false, ..self }
+        Self { local: false, plain: false, ..self }
     }
 }
 

@@ -9,6 +9,8 @@ use crate::{GetOptions, PutOptions, Quorums, content::Expiry};
 
 pub(crate) const TRANSACTION_PATH: &str = "/transaction";
 
+const PLAIN: &str = "consistency=plain";
+
 /// The maximum timeout that a node accepts.
 const MAX_TIMEOUT_MS: u128 = 60_000;
 
@@ -68,9 +70,17 @@ pub(crate) fn with_parameter(mut target: String, name: &str, value: impl Display
     target
 }
 
+/// Removes `consistency=plain` from `target`. Returns `None` if it has no such parameter.
+pub(crate) fn without_plain(target: &str) -> Option<String> {
+    let (path, query) = target.split_once('?')?;
+    let (plain, others): (Vec<_>, Vec<_>) = query.split('&').partition(|it| *it == PLAIN);
+    let mark = if others.is_empty() { "" } else { "?" };
+    plain.first().map(|_| format!("{path}{mark}{}", others.join("&")))
+}
+
 fn of_key(
     key: &[u8],
-    Quorums { consistency, r, w, local }: Quorums,
+    Quorums { consistency, r, w, local, plain }: Quorums,
     sloppy: Option<bool>,
     timeout: Option<Duration>,
     wait: bool,
@@ -88,6 +98,7 @@ fn of_key(
         sloppy.map(|sloppy| format!("sloppy={sloppy}")),
         consistency.map(|level| format!("consistency={level}")),
         is_local.then(|| "consistency=local".to_owned()),
+        (plain && consistency.is_none() && !is_local).then(|| PLAIN.to_owned()),
         timeout
             .map(|timeout| format!("timeout_ms={}", timeout.as_millis().clamp(1, MAX_TIMEOUT_MS))),
         wait.then(|| "wait=owners".to_owned()),
@@ -114,7 +125,8 @@ mod tests {
     #[test]
     fn the_options_of_a_call_override_the_defaults_of_the_client() {
         let (r, w) = (Some(Replicas::All), Some(Replicas::One));
-        let defaults = Quorums { consistency: Some(Consistency::Quorum), r, w, local: false };
+        let defaults =
+            Quorums { consistency: Some(Consistency::Quorum), r, w, ..Quorums::default() };
         let get = GetOptions { consistency: Some(Consistency::Eventual), ..GetOptions::default() };
         assert_eq!(super::of_read(b"k", &get, defaults), "/kv/k?r=all&w=one&consistency=eventual");
         let put = PutOptions { w: Some(Replicas::Count(2)), ..PutOptions::default() };

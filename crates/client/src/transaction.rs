@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 pub use self::function::{Transaction, TransactionSource, transact};
 use crate::{
-    BatchItem, BatchResult, Client, ClientError, Consistency, GetOptions, PutOptions,
+    BatchItem, BatchResult, Client, ClientError, Consistency, GetOptions, Match, PutOptions,
     answer::{CallFailure, CallKind},
     batch,
     pool::{HttpAnswer, HttpCall},
@@ -74,6 +74,12 @@ struct ItemProblem {
 }
 
 impl ItemResult {
+    /// For a get, the condition that its key has not changed since. Pass it to [`if_unchanged`](BatchItem::if_unchanged).
+    #[must_use]
+    pub fn to_match(&self) -> Match {
+        self.version.map_or(Match::Absent, Match::Version)
+    }
+
     /// The [`value`](Self::value) as a counter, or `None` if it is missing or not an integer.
     #[must_use]
     pub fn counter(&self) -> Option<i64> {
@@ -98,7 +104,7 @@ impl Client {
     /// }
     /// ```
     ///
-    /// Transactions are always atomic, so set only the timeout in `options`. Other writes to the same keys should be atomic too.
+    /// Transactions are always atomic, so set only the timeout in `options`.
     ///
     /// # Errors
     /// [`TransactionError`]. The client never retries after [`ClientError::Indeterminate`].

@@ -15,7 +15,7 @@ pub use node::{
 #[cfg(feature = "node")]
 pub use quorate_client::{
     BatchItem, Consistency, Content, Expires, GetOptions, ItemResult, LeaseLost, ListedKey,
-    LockOptions, Position, PutOptions, Replicas, TransactionItem, WatchError, WatchEvent,
+    LockOptions, Match, Position, PutOptions, Replicas, TransactionItem, WatchError, WatchEvent,
 };
 #[cfg(feature = "node")]
 pub use quorate_node::UpdateError;

@@ -127,10 +127,12 @@ pub async fn run_adds(
 pub struct RunOptions {
     /// The kind of the writes.
     pub writes: Writes,
-    /// Whether plain requests go to an owner of their key, instead of the connection's node.
+    /// Whether reads and unconditional writes go to an owner of their key, instead of the connection's node.
     pub routes_to_owners: bool,
-    /// Whether plain requests use [local quorums](quorate_client::Quorums::local).
+    /// Whether they use [local quorums](quorate_client::Quorums::local).
     pub local_quorums: bool,
+    /// Whether they are [plain](quorate_client::Quorums::plain).
+    pub plain: bool,
 }
 
 /// How a run writes.
@@ -173,8 +175,8 @@ pub async fn run_with(
     if writes == Writes::Conditional {
         sessions.iter_mut().try_for_each(Session::expect_conditions)?;
     }
-    if options.routes_to_owners || options.local_quorums {
-        let clients = plain_clients(plan, options).await?;
+    if options.routes_to_owners || options.local_quorums || options.plain {
+        let clients = preferring_clients(plan, options).await?;
         sessions.iter_mut().for_each(|session| session.use_client(&clients));
     }
     let mut sum_before = None;
@@ -209,6 +211,8 @@ pub async fn run_with(
     let mut report = LoadReport::new(plan, stopped, &mut run.state().tally);
     if options.local_quorums {
         report.setup.consistency.get_or_insert_with(|| "local".to_owned());
+    } else if options.plain {
+        report.setup.consistency.get_or_insert_with(|| "plain".to_owned());
     }
     let Some((counters, before)) = sum_before else { return Ok(report) };
     let after = counters.sum().await;
@@ -217,9 +221,12 @@ pub async fn run_with(
 }
 
 /// Creates one client for each node of the plan, which prefers that node.
-async fn plain_clients(plan: &Plan, options: RunOptions) -> Result<Vec<Arc<Client>>, AddressError> {
+async fn preferring_clients(
+    plan: &Plan,
+    options: RunOptions,
+) -> Result<Vec<Arc<Client>>, AddressError> {
     let mut quorums = Quorums::default();
-    quorums.local = options.local_quorums;
+    (quorums.local, quorums.plain) = (options.local_quorums, options.plain);
     let mut clients = Vec::new();
     for (index, node) in plan.nodes.iter().enumerate() {
         let nodes = plan.nodes[index..].iter().chain(&plan.nodes[..index]);

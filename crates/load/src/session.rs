@@ -23,7 +23,7 @@ pub(crate) struct Session {
     put: PutOptions,
     /// The client for conditional writes, if the run measures them.
     conditional: Option<Client>,
-    /// The client that replaces `connection` for plain requests, if they are routed or local.
+    /// The client that replaces `connection` for reads and unconditional writes, if they are routed, local or plain.
     plain: Option<Arc<Client>>,
     /// The client for batched writes during preloading. `None` afterwards, or if the node has
     /// failed or does not support batches.

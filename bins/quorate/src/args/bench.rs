@@ -92,7 +92,7 @@ pub(crate) struct BenchArgs {
     /// The write quorum: a number, one, quorum or all.
     #[arg(long, env = "QUORATE_W", value_parser = replicas, value_name = "COUNT")]
     pub(crate) w: Option<Replicas>,
-    /// The consistency mode: eventual, local, quorum or atomic.
+    /// The consistency mode: eventual, local, plain, quorum or atomic.
     #[arg(long, env = "QUORATE_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
     pub(crate) consistency: Option<Quorums>,
     /// Send each plain request to an owner of its key, like a client that knows the ring.

@@ -3,7 +3,7 @@
 use std::{ffi::OsString, time::Duration};
 
 use clap::Args;
-use quorate_client::{CausalContext, Consistency, Position, Quorums, Replicas};
+use quorate_client::{CausalContext, Consistency, Match, Position, Quorums, Replicas};
 use quorate_record::Version;
 use quorate_server::config::parse_duration;
 
@@ -20,9 +20,10 @@ pub(crate) struct PutArgs {
     /// Write only if the key has no value. Otherwise print the current version and exit with 1.
     #[arg(long, env = "QUORATE_IF_ABSENT", value_parser = clap::builder::FalseyValueParser::new(), conflicts_with_all = ["if_match", "wait_owners"])]
     pub(crate) if_absent: bool,
-    /// Write only if the current value has this version or ETag, with or without quotes. Otherwise exit with 1.
-    #[arg(long, env = "QUORATE_IF_MATCH", value_parser = strong_etag, value_name = "VERSION", conflicts_with = "wait_owners")]
-    pub(crate) if_match: Option<Version>,
+    /// Write only if the current value has this version or ETag, with or without quotes, or with `absent` if there is none.
+    /// Otherwise exit with 1.
+    #[arg(long, env = "QUORATE_IF_MATCH", value_parser = matching, value_name = "VERSION", conflicts_with = "wait_owners")]
+    pub(crate) if_match: Option<Match>,
     /// Replace only the values that this context from `get --siblings` has seen, and keep all others as siblings. The
     /// context `none` has seen nothing.
     #[arg(long, env = "QUORATE_PUT_CONTEXT", value_parser = context, allow_hyphen_values = true, conflicts_with_all = ["if_absent", "if_match", "ttl"])]
@@ -37,7 +38,7 @@ pub(crate) struct PutArgs {
     /// with 1, although the value is stored.
     #[arg(long, env = "QUORATE_WAIT_OWNERS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) wait_owners: bool,
-    /// The consistency level: eventual, local, quorum or atomic. Default: the cluster's quorums.
+    /// The consistency level: eventual, local, plain, quorum or atomic. Default: the cluster's setting.
     #[arg(long, env = "QUORATE_PUT_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
     pub(crate) consistency: Option<Quorums>,
     /// The read quorum: a number of replicas, one, quorum or all.
@@ -73,7 +74,7 @@ pub(crate) struct DeleteArgs {
     /// Do not ask for confirmation with --prefix.
     #[arg(long, env = "QUORATE_YES", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) yes: bool,
-    /// The consistency level: eventual, local, quorum or atomic. Default: the cluster's quorums.
+    /// The consistency level: eventual, local, plain, quorum or atomic. Default: the cluster's setting.
     #[arg(long, env = "QUORATE_DELETE_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
     pub(crate) consistency: Option<Quorums>,
     /// The read quorum: a number of replicas, one, quorum or all.
@@ -172,7 +173,7 @@ pub(crate) struct KeyArgs {
     /// not an error.
     #[arg(long, env = "QUORATE_GET_SIBLINGS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) siblings: bool,
-    /// The consistency level: eventual, local, quorum or atomic. Default: the cluster's quorums.
+    /// The consistency level: eventual, local, plain, quorum or atomic. Default: the cluster's setting.
     #[arg(long, env = "QUORATE_GET_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
     pub(crate) consistency: Option<Quorums>,
     /// The read quorum: a number of replicas, one, quorum or all.
@@ -211,6 +212,14 @@ pub(super) fn strong_etag(text: &str) -> Result<Version, String> {
     etag(text)
 }
 
+/// Parses the field `match` of a get's result, or an `ETag`.
+pub(super) fn matching(text: &str) -> Result<Match, String> {
+    match text.trim().trim_matches('"') {
+        "absent" => Ok(Match::Absent),
+        _ => strong_etag(text).map(Match::Version),
+    }
+}
+
 /// Parses a context. One that was cut out of a response header often ends with a carriage return.
 fn context(text: &str) -> Result<CausalContext, String> {
     text.trim().parse::<CausalContext>().map_err(|error| error.to_string())
@@ -233,10 +242,10 @@ pub(super) fn consistency(text: &str) -> Result<Quorums, String> {
     let levels = [Consistency::Eventual, Consistency::Quorum, Consistency::Atomic];
     let mut quorums = Quorums::default();
     quorums.consistency = levels.into_iter().find(|level| level.to_string() == text);
-    quorums.local = text == "local";
+    (quorums.local, quorums.plain) = (text == "local", text == "plain");
     (quorums != Quorums::default())
         .then_some(quorums)
-        .ok_or_else(|| "expected eventual, quorum or atomic, or local".to_owned())
+        .ok_or_else(|| "expected eventual, quorum or atomic, or local or plain".to_owned())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use quorate_client::{Content, Expires, TransactionItem};
 use quorate_record::Key;
 use quorate_server::config::parse_duration;
 
-use super::{ClientArgs, data::strong_etag, update::expires};
+use super::{ClientArgs, data::matching, update::expires};
 use crate::{Usage, database::Database, escape};
 
 #[derive(Debug, Args)]
@@ -75,7 +75,7 @@ impl<'a> Words<'a> {
         if self.skip("if-absent") {
             Ok(item.if_absent())
         } else if self.skip("if-match") {
-            Ok(item.if_match(&strong_etag(self.text("VERSION")?)?))
+            Ok(item.if_unchanged(matching(self.text("VERSION")?)?))
         } else if operation == "check" {
             Err("a check needs if-absent or if-match VERSION".into())
         } else {

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode, b64encode
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
+from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from quorate_kv._arguments import check_flag, check_seconds, to_bytes, to_int
+from quorate_kv._arguments import check_seconds, to_bytes, to_int
 from quorate_kv._errors import BadAnswerError
-from quorate_kv._request import Call, Options, key_bytes, tag
+from quorate_kv._request import ABSENT, Call, Options, headers_of_write, key_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -78,6 +79,8 @@ class ItemResult:
     """The content type of the value that a get has found, if it has one."""
     expires_ms: int | None
     """When the value expires, in milliseconds since the Unix epoch."""
+    match: str | None = field(default=None, compare=False)
+    """For a get: the `if_match` that holds while the key is unchanged. Unlike `version`, it is never `None`."""
 
 
 def transaction_call(items: Sequence[Item], timeout: float | None, client_timeout: float) -> Call:
@@ -105,6 +108,8 @@ def read_results(answer: Answer) -> list[ItemResult]:
                 b64decode(result["value"], validate=True) if "value" in result else None,
                 result.get("content_type"),
                 result.get("expires_ms"),
+                # This equals the field `match`, which earlier releases do not send.
+                ABSENT if result.get("status") == HTTPStatus.NOT_FOUND else result["version"],
             )
             for result in json.loads(answer.body)["results"]
         ]
@@ -118,11 +123,8 @@ def _item(op: str, key: str | bytes, fields: dict[str, object]) -> Item:
 
 
 def _condition(if_match: str | None, *, if_absent: bool = False) -> dict[str, object]:
-    check_flag("if_absent", if_absent)
-    return {
-        "if_match": None if if_match is None else tag("if_match", if_match),
-        "if_none_match": "*" if if_absent else None,
-    }
+    headers = headers_of_write(if_absent=if_absent, if_match=if_match)
+    return {"if_match": headers.get("If-Match"), "if_none_match": headers.get("If-None-Match")}
 
 
 def _millis(ttl: float | None) -> int | None:

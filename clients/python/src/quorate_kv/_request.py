@@ -14,13 +14,17 @@ from quorate_kv._errors import RefusedError
 Replicas: TypeAlias = int | Literal["one", "quorum", "all"]
 """How many replicas must respond to a read or acknowledge a write."""
 
-Consistency: TypeAlias = Literal["eventual", "local", "quorum", "atomic"]
+Consistency: TypeAlias = Literal["eventual", "local", "plain", "quorum", "atomic"]
 """The consistency mode of a call.
 
-With `quorum`, a read sees every write that was acknowledged before the read began. With `atomic`, the key is
-linearizable, provided that all its reads and writes use this mode. With `local`, a call waits only for the zone of the
-node that gets it, and a read sees the writes that were acknowledged in that zone.
+By default, a call is linearizable unless its receipt says `quorum=sloppy`. With `atomic`, it fails instead. `quorum`
+is the default with majorities and without fallback nodes. With `plain`, a call takes one round trip, and is not ordered
+with atomic ones. With `local`, it waits only for the zone of the node that gets it, and a read sees the writes that
+were acknowledged in that zone.
 """
+
+ABSENT = "absent"
+"""The `if_match` for a key without a value. It is sent as `If-None-Match: *`, which earlier releases support too."""
 
 MAX_KEY_BYTES = 1024
 _MAX_BODY_BYTES = {"PUT": 8 << 20, "POST": 12 << 20}
@@ -137,9 +141,9 @@ def headers_of_write(
     """Return the headers for a write's condition, content type and context."""
     check_flag("if_absent", if_absent)
     headers = {}
-    if if_absent:
+    if if_absent or if_match == ABSENT:
         headers["If-None-Match"] = "*"
-    if if_match is not None:
+    if if_match is not None and if_match != ABSENT:
         headers["If-Match"] = tag("if_match", if_match)
     if content_type is not None:
         headers["Content-Type"] = header_value("content_type", content_type)

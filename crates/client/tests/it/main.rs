@@ -5,6 +5,7 @@
 mod answers;
 mod connection;
 mod discovery;
+mod plain;
 mod retries;
 mod server;
 mod siblings;

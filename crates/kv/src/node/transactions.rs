@@ -22,7 +22,7 @@ impl Node {
     /// Runs up to 1,024 items in order and atomically, and returns their results. A key may appear more than once. A conflict with
     /// another transaction makes this one wait, not fail.
     ///
-    /// Transactions are always atomic, so `options` should set only a timeout. Other writes to the same keys should be atomic too.
+    /// Transactions are always atomic, so `options` should set only a timeout.
     ///
     /// # Errors
     /// [`TransactionError`]. After [`NodeError::Indeterminate`], either all of the writes take effect or none.
