@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_client::{
     BatchItem, BatchResult, Client, ClientError, Consistency, GetOptions, PutOptions,
-    internal::needs_upgrade,
+    internal::{ItemOperation, needs_upgrade, with_plain_majorities},
 };
 use quorate_record::{Key, Sibling};
 use tokio::{task::JoinSet, time::sleep};
@@ -50,6 +50,18 @@ where
 /// consistency is weaker.
 pub(crate) fn strict_get() -> GetOptions {
     GetOptions { consistency: Some(Consistency::Quorum), ..GetOptions::default() }
+}
+
+/// The client and the options for reads at a consistency level.
+///
+/// Reads at `Quorum` are sent as plain reads of majorities. Transfers read many keys, and must neither wait for their locks nor cause
+/// writes, as an atomic read of an expired value does. They use conditions where the order matters.
+fn reader(client: &Client, consistency: Consistency) -> (Client, GetOptions) {
+    let mut options = read_options(consistency);
+    if consistency == Consistency::Quorum {
+        (options.consistency, options.sloppy) = (None, Some(false));
+    }
+    (with_plain_majorities(client), options)
 }
 
 pub(crate) fn read_options(consistency: Consistency) -> GetOptions {
@@ -120,7 +132,11 @@ pub(crate) async fn batch(
     if count == 0 {
         return Vec::new();
     }
-    let options = write_options(consistency);
+    let (reader, read) = reader(client, consistency);
+    let (mut client, mut options) = (client, write_options(consistency));
+    if items.iter().all(|item| item.parts().operation == ItemOperation::Get) {
+        (client, options.consistency, options.sloppy) = (&reader, read.consistency, read.sloppy);
+    }
     let succeeded =
         |result: BatchResult| matches!(result.status, 200 | 204 | 404).then_some(result);
     match client.batch(items, &options).await {
@@ -143,9 +159,9 @@ pub(crate) async fn read_values(
     batched: Option<BatchResult>,
     consistency: Consistency,
 ) -> Result<Vec<Sibling>, TransferError> {
-    let (bytes, options) = (key.as_bytes(), read_options(consistency));
+    let (bytes, (client, options)) = (key.as_bytes(), reader(client, consistency));
     let read_error = |source| failed("read", key, source);
-    // Start with a plain read, because nodes of earlier releases reject a read of siblings.
+    // Start with a read of the newest value, because nodes of earlier releases reject a read of siblings.
     let (count, newest, media_type, expires_ms) = match batched {
         Some(it) => (it.sibling_count, it.version.zip(it.value), it.media_type, it.expires_ms),
         None => {
