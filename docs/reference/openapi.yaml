@@ -211,7 +211,7 @@ paths:
       operationId: batch
       tags: [values]
       summary: Run several independent operations
-      description: Conditions belong in the items. An `If-Match` or `If-None-Match` header is rejected.
+      description: A batch that only reads is one snapshot if possible. Conditions and contexts belong in the items. A conditional header is rejected, and so is `Quorate-Context` if an item writes.
       security: [{clientToken: []}]
       parameters:
         - {$ref: "#/components/parameters/r"}
@@ -240,6 +240,7 @@ paths:
                 required: [results]
                 properties:
                   results: {type: array, items: {$ref: "#/components/schemas/Result"}}
+                  snapshot: {type: boolean, description: Whether the batch only reads and its results are one snapshot.}
         "400": {$ref: "#/components/responses/BadRequest"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -299,6 +300,7 @@ paths:
       summary: List keys by prefix
       security: [{clientToken: []}]
       parameters:
+        - {name: consistency, in: query, description: A list is always plain., schema: {enum: [plain]}}
         - {name: prefix, in: query, description: List only keys with this prefix. Internal keys are listed only under their own prefix., schema: {type: string, maxLength: 1024}}
         - {name: after, in: query, description: Start after this key., schema: {type: string, maxLength: 1024}}
         - {name: limit, in: query, description: The maximum number of keys per page., schema: {type: integer, minimum: 1, maximum: 1000}}
@@ -1091,7 +1093,7 @@ components:
     r: {name: r, in: query, description: Replicas that must respond., schema: {$ref: "#/components/schemas/Replicas"}}
     w: {name: w, in: query, description: Replicas that must acknowledge., schema: {$ref: "#/components/schemas/Replicas"}}
     sloppy: {name: sloppy, in: query, description: Whether fallback nodes may replace replicas that are down., schema: {$ref: "#/components/schemas/Flag"}}
-    consistency: {name: consistency, in: query, description: The consistency mode., schema: {enum: [eventual, local, quorum, atomic]}}
+    consistency: {name: consistency, in: query, description: "The consistency mode. Without it, a request is linearizable unless its receipt says `quorum=sloppy`.", schema: {enum: [eventual, local, plain, quorum, atomic]}}
     timeout_ms: {name: timeout_ms, in: query, description: The request deadline in milliseconds., schema: {type: integer, minimum: 1, maximum: 60000}}
     wait: {name: wait, in: query, description: Respond only when all owners of the key have stored the write., schema: {enum: [owners]}}
     wait_ms: {name: wait_ms, in: query, description: 'Long poll: wait up to this many milliseconds for the version to differ from `If-None-Match`.', schema: {type: integer, minimum: 1, maximum: 60000}}
@@ -1103,7 +1105,7 @@ components:
     context: {name: Quorate-Context, in: header, description: 'Replace only the values that this context has seen. It cannot be combined with a condition or an expiry.', schema: {$ref: "#/components/schemas/Context"}}
     ifNoneMatch: {name: If-None-Match, in: header, description: '304 if the value has one of these ETags, which may be weak or unquoted.', schema: {type: string}}
     ifMatch: {name: If-Match, in: header, description: '412 if the value has none of these ETags. Quotes are optional; 400 if all are weak.', schema: {type: string}}
-    writeIfMatch: {name: If-Match, in: header, description: 'Write only if the value has one of these ETags, or with `*` if the key has any value. Quotes are optional; 400 if all are weak.', schema: {type: string}}
+    writeIfMatch: {name: If-Match, in: header, description: 'Write only if the value has one of these ETags, with `*` if the key has any value, or with `absent` if it has none. Quotes are optional; 400 if all are weak.', schema: {type: string}}
     writeIfNoneMatch: {name: If-None-Match, in: header, description: 'Write only if there is no value.', schema: {enum: ["*"]}}
 
   headers:
@@ -1273,7 +1275,7 @@ components:
         key: {type: string, minLength: 1, maxLength: 1024}
         key_base64: {type: string, contentEncoding: base64}
         value: {type: string, contentEncoding: base64}
-        if_match: {type: string}
+        if_match: {type: [string, "null"], description: "The `match` of a get, or what `If-Match` accepts. `null` means no condition."}
         if_none_match: {enum: ["*"]}
         expires_ms: {type: integer, minimum: 100000000000}
         copied_expires_ms: {type: integer, minimum: 100000000000, maximum: 281474976710655, description: "Instead of `expires_ms`, for a time that may be more than ten years ahead."}
@@ -1288,6 +1290,8 @@ components:
       properties:
         status: {type: integer}
         version: {type: [string, "null"]}
+        match: {type: string, description: "For a get, also of an absent key: the `if_match` that holds while the key is unchanged."}
+        sloppy: {const: true, description: The item had a sloppy quorum or could not be atomic.}
         value: {type: string, contentEncoding: base64}
         expires_ms: {type: integer}
         content_type: {type: string}

@@ -13,7 +13,7 @@ use quorate_tests::{
 use serde_json::{Value, json};
 
 /// Starts a cluster, and waits until its nodes have reached the newest level.
-fn start(builder: Builder) -> Cluster {
+pub(crate) fn start(builder: Builder) -> Cluster {
     let cluster = builder.field("timeout_ms", 30_000).flag("--new-cluster").start();
     for node in cluster.nodes() {
         eventually("the level rises", PATIENCE, || {
@@ -53,8 +53,8 @@ fn items_run_in_order_and_a_failed_one_is_named_and_undoes_the_others() {
         {"status": 200, "version": version, "value": "NQ=="},
         {"status": 200, "version": version, "value": "Nw=="},
         {"status": 204, "version": version},
-        {"status": 200, "version": version, "value": "YQ=="},
-        {"status": 404, "version": null},
+        {"status": 200, "version": version, "match": version, "value": "YQ=="},
+        {"status": 404, "version": null, "match": "absent"},
         {"status": 204, "version": null},
     ]);
     assert_eq!(results, expected);
@@ -271,5 +271,26 @@ fn a_backup_after_a_crash_contains_only_whole_transactions() {
         let own = lines.iter().filter(|it| it["key"].as_str().unwrap_or("").starts_with(node.id()));
         let values: Vec<_> = own.map(|it| &it["value"]).collect();
         assert_eq!(values, [values[0]; KEYS]);
+    }
+}
+
+#[test]
+fn the_match_of_a_get_is_a_condition_also_for_an_absent_key() {
+    let cluster = start(Cluster::of(1));
+    let (node, addr) = (cluster.node("n1"), cluster.node("n1").addr().to_string());
+    let put_if =
+        |found: &Value| json!({"op": "put", "key": "seat", "value": "", "if_match": found});
+    for _absent_then_present in 0..2 {
+        let found = send(node, &[], [get("seat")]).json()["results"][0]["match"].take();
+        send(node, &[], [put_if(&found)]).expect_status(200);
+        send(node, &[], [put_if(&found)]).expect_status(412);
+    }
+    send(node, &[], [put_if(&Value::Null)]).expect_status(200);
+
+    let quorate = |line: &str| run(&line.split(' ').chain(["--node", &addr]).collect::<Vec<_>>());
+    let found: Value = serde_json::from_str(&quorate("transaction --json get a").stdout).unwrap();
+    assert_eq!(found["match"], "absent");
+    for line in ["transaction put a 1 if-match absent", "put b 1 --if-match absent"] {
+        assert_eq!([quorate(line).code, quorate(line).code], [Some(0), Some(1)], "{line}");
     }
 }

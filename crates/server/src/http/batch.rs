@@ -1,8 +1,11 @@
 //! `POST /batch`: several reads and writes in one request. The batch is not atomic: its items run
-//! concurrently, and each can fail independently.
+//! concurrently, and each can fail independently. A batch that only reads is a [snapshot] if possible.
 //!
 //! A batch can be rejected as a whole only before its first item starts. From then on the response is `200`, because
 //! clients retry a rejected batch and would repeat its writes.
+
+mod plain;
+mod snapshot;
 
 use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 
@@ -12,6 +15,7 @@ use quorate_node::{
     Command, ItemAction, ReadCommand, ReadReply, Scope, TransactionItem, UpdateCommand,
     UpdateReply, WriteCommand, WriteReply,
 };
+use quorate_record::Version;
 use quorate_runtime::{Budget, Held, Principal, Share};
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -20,13 +24,14 @@ use tokio::time::Instant;
 use super::{
     Answer, answer,
     body::Upload,
+    conditions,
     failure::{self, Submitted, SuccessRef},
     items::{self, Form, ItemForm},
     json,
     params::KeyParams,
     problem::Problem,
     service::{FREE_ANSWER_BYTES, Service, no_room},
-    siblings::{self, SiblingForm},
+    siblings::{self, QUORATE_CONTEXT, SiblingForm},
     update,
 };
 
@@ -39,10 +44,13 @@ const MAX_RUNNING: usize = 32;
 #[derive(Serialize)]
 struct Results {
     results: Vec<ItemResult>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    snapshot: Option<bool>,
 }
 
 #[derive(Serialize)]
 #[serde(untagged)]
+#[expect(clippy::large_enum_variant, reason = "nearly all results are of the large variant")]
 pub(super) enum ItemResult {
     Done {
         status: u16,
@@ -52,9 +60,21 @@ pub(super) enum ItemResult {
     Failed(Map<String, Value>),
 }
 
+impl ItemResult {
+    fn new(result: Result<(StatusCode, RecordForm), Problem>, service: &Service) -> Self {
+        match result {
+            Ok((status, record)) => Self::Done { status: status.as_u16(), record },
+            Err(problem) => Self::Failed(service.with_members(problem).shown()),
+        }
+    }
+}
+
 #[derive(Default, Serialize)]
 pub(super) struct RecordForm {
     pub(super) version: Option<String>,
+    /// For a get: the `if_match` that holds while the key is unchanged.
+    #[serde(rename = "match", skip_serializing_if = "Option::is_none")]
+    if_match: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,6 +87,22 @@ pub(super) struct RecordForm {
     sibling_count: Option<usize>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     siblings: Vec<SiblingForm>,
+    /// Whether the receipt of a single request would say `quorum=sloppy`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    sloppy: bool,
+}
+
+impl RecordForm {
+    /// The result of a get that has found a value with this version, without the value.
+    pub(super) fn found(version: Version) -> Self {
+        let version = Some(version.to_string());
+        Self { if_match: version.clone(), version, ..Self::default() }
+    }
+
+    /// The result of a get that has found no value.
+    pub(super) fn absent() -> Self {
+        Self { if_match: Some(conditions::ABSENT.to_owned()), ..Self::default() }
+    }
 }
 
 /// Tracks the memory of the values in a response. It is reserved before each value is encoded.
@@ -106,8 +142,29 @@ impl ValueMemory {
 
 /// An item that has been started, or was rejected before it could start.
 enum Running<'a> {
-    Started { submitted: Submitted, method: Method, since: Instant, _share: Share<&'a Budget> },
+    Started {
+        submitted: Submitted,
+        method: Method,
+        since: Instant,
+        has_fallen_back: bool,
+        _share: Share<&'a Budget>,
+    },
     Rejected(Problem),
+}
+
+/// A batch that has been accepted.
+struct Batch<'a> {
+    service: &'a Service,
+    principal: &'a Principal,
+    came: Instant,
+    timeout: Duration,
+}
+
+/// The results of a batch's items.
+struct Finished {
+    results: Vec<ItemResult>,
+    memory: ValueMemory,
+    is_snapshot: bool,
 }
 
 /// Executes a batch. If any item is invalid, none is started.
@@ -118,11 +175,8 @@ pub(super) async fn call(
 ) -> Result<Answer, Problem> {
     let came = Instant::now();
     let params = items::options(parts, "batch")?;
-    service
-        .node()
-        .rules()
-        .quorum(&params.options, false)
-        .map_err(|why| failure::rejection(&why))?;
+    let rules = service.node().rules();
+    rules.quorum(&params.options, false).map_err(|why| failure::rejection(&why))?;
 
     // The body is freed after parsing, but its memory reservation is kept to cover the parsed
     // items.
@@ -139,31 +193,37 @@ pub(super) async fn call(
     if keys.windows(2).any(|two| two[0] == two[1]) {
         return Err(Problem::bad("items", "a key appears more than once"));
     }
+    let has_writes = items.iter().any(|item| !matches!(item, Command::Read(_)));
+    if has_writes && parts.headers.contains_key(QUORATE_CONTEXT) {
+        let detail = "a batch cannot have this header; set `context` on an item";
+        return Err(Problem::bad(QUORATE_CONTEXT.as_str(), detail));
+    }
 
     let principal = &service.current_rights(parts)?;
 
     // No error may be returned from here on.
-    let (mut results, mut running) = (Vec::with_capacity(items.len()), VecDeque::new());
-    let mut memory = ValueMemory::new(service);
-    for item in items {
-        if running.len() == MAX_RUNNING {
-            results.extend(end(service, running.pop_front(), &mut memory).await);
-        }
-        running.push_back(start(service, principal, item, came.elapsed()));
-    }
-    while !running.is_empty() {
-        results.extend(end(service, running.pop_front(), &mut memory).await);
-    }
-    Ok(response(results, memory.encoded_bytes, memory.held))
+    let batch = Batch { service, principal, came, timeout: rules.timeout(&params.options) };
+    let Finished { results, memory, is_snapshot } = if snapshot::applies(&items, &params, &rules) {
+        // Boxed to keep the futures of all other requests small.
+        Box::pin(batch.read_snapshot(items)).await
+    } else {
+        batch.run(items).await
+    };
+    Ok(response(results, Some(is_snapshot), memory.encoded_bytes, memory.held))
 }
 
 /// Builds the response, which keeps the reservation `held` until it is written. `encoded_bytes` is the length of its values.
-pub(super) fn response(results: Vec<ItemResult>, encoded_bytes: usize, held: Held) -> Answer {
+pub(super) fn response(
+    results: Vec<ItemResult>,
+    snapshot: Option<bool>,
+    encoded_bytes: usize,
+    held: Held,
+) -> Answer {
     /// The buffer space to reserve for a typical result, excluding its value. Growing the buffer
     /// later would copy the values and double its size.
-    const RESULT_BYTES: usize = 128;
+    const RESULT_BYTES: usize = 192;
     let capacity = encoded_bytes + (results.len() + 1) * RESULT_BYTES;
-    let body = answer::json_line_with_capacity(&Results { results }, capacity);
+    let body = answer::json_line_with_capacity(&Results { results, snapshot }, capacity);
     let mut response = answer::with_body(StatusCode::OK, Some("application/json"), body);
     response.extensions_mut().insert(Arc::new(held));
     response
@@ -209,50 +269,76 @@ fn command(mut form: ItemForm, service: &Service, params: &KeyParams) -> Result<
     }
 }
 
-/// Starts an item. `elapsed` is the time since the batch arrived, and counts against the item's
-/// timeout.
-fn start<'a>(
-    service: &'a Service,
-    principal: &Principal,
-    mut command: Command,
-    elapsed: Duration,
-) -> Running<'a> {
-    let _share = match service.request_place() {
-        Ok(share) => share,
-        Err(problem) => return Running::Rejected(failure::not_started(problem, &command, service)),
-    };
-    let method = match &command {
-        Command::Write(write) if write.value.is_some() => Method::PUT,
-        Command::Write(_) => Method::DELETE,
-        Command::Update(command) => update::method(command),
-        _ => Method::GET,
-    };
-    if let Some(options) = command.options_mut() {
-        options.elapsed = elapsed;
+impl Batch<'_> {
+    /// Executes the items independently.
+    async fn run(&self, items: Vec<Command>) -> Finished {
+        let (mut results, mut running) = (Vec::with_capacity(items.len()), VecDeque::new());
+        let mut memory = ValueMemory::new(self.service);
+        for item in items {
+            if running.len() == MAX_RUNNING {
+                results.extend(self.end(running.pop_front(), &mut memory).await);
+            }
+            running.push_back(self.start(item));
+        }
+        while !running.is_empty() {
+            results.extend(self.end(running.pop_front(), &mut memory).await);
+        }
+        Finished { results, memory, is_snapshot: false }
     }
-    let submitted = Submitted::new(service, principal, command);
-    Running::Started { submitted, method, since: Instant::now(), _share }
+
+    /// Starts an item. The time since the batch arrived counts against the item's timeout.
+    fn start(&self, mut command: Command) -> Running<'_> {
+        let (service, elapsed) = (self.service, self.came.elapsed());
+        let _share = match service.request_place() {
+            Ok(share) => share,
+            Err(problem) => {
+                return Running::Rejected(failure::not_started(problem, &command, service));
+            }
+        };
+        let method = match &command {
+            Command::Write(write) if write.value.is_some() => Method::PUT,
+            Command::Write(_) => Method::DELETE,
+            Command::Update(command) => update::method(command),
+            _ => Method::GET,
+        };
+        if let Some(options) = command.options_mut() {
+            options.elapsed = elapsed;
+        }
+        let has_fallen_back =
+            elapsed > self.timeout / 2 && plain::fall_back(&mut command, &service.node().rules());
+        let submitted = Submitted::new(service, self.principal, command);
+        Running::Started { submitted, method, since: Instant::now(), has_fallen_back, _share }
+    }
+
+    /// Waits for an item to finish and returns its result.
+    async fn end(
+        &self,
+        running: Option<Running<'_>>,
+        memory: &mut ValueMemory,
+    ) -> Option<ItemResult> {
+        let result = match running? {
+            Running::Rejected(problem) => Err(problem),
+            Running::Started { mut submitted, method, since, has_fallen_back, _share } => {
+                let result = submitted.reply(self.service).await.and_then(|success| {
+                    let (status, record) = shown(success.contents(), memory)?;
+                    let sloppy = has_fallen_back || is_sloppy(success.contents());
+                    Ok((status, RecordForm { sloppy, ..record }))
+                });
+                let status = result.as_ref().map_or_else(Problem::status, |(status, _)| *status);
+                self.service.node().answered(&method, status, since.elapsed());
+                result
+            }
+        };
+        Some(ItemResult::new(result, self.service))
+    }
 }
 
-/// Waits for an item to finish and returns its result.
-async fn end(
-    service: &Service,
-    running: Option<Running<'_>>,
-    memory: &mut ValueMemory,
-) -> Option<ItemResult> {
-    let result = match running? {
-        Running::Rejected(problem) => Err(problem),
-        Running::Started { mut submitted, method, since, _share } => {
-            let result = submitted.reply(service).await.and_then(|it| shown(it.contents(), memory));
-            let status = result.as_ref().map_or_else(Problem::status, |(status, _)| *status);
-            service.node().answered(&method, status, since.elapsed());
-            result
-        }
-    };
-    Some(match result {
-        Ok((status, record)) => ItemResult::Done { status: status.as_u16(), record },
-        Err(problem) => ItemResult::Failed(service.with_members(problem).shown()),
-    })
+fn is_sloppy(success: SuccessRef<'_>) -> bool {
+    match success {
+        SuccessRef::Read(read) => read.receipt.sloppy,
+        SuccessRef::Written(written) => written.receipt.sloppy,
+        SuccessRef::Updated(_) => false,
+    }
 }
 
 fn shown(
@@ -278,11 +364,13 @@ fn shown(
             let expires_ms = receipt.found.as_ref().and_then(|record| record.expires_ms);
             let version = receipt.found.as_ref().map(|record| record.version.to_string());
             let context = siblings.as_ref().map(|all| all.context.to_string());
-            let form = RecordForm { version, context, ..RecordForm::default() };
             let Some(value) = receipt.found.as_ref().and_then(|record| record.value.as_ref())
             else {
+                let form = RecordForm { version, context, ..RecordForm::absent() };
                 return Ok((StatusCode::NOT_FOUND, form));
             };
+            let form =
+                RecordForm { if_match: version.clone(), version, context, ..RecordForm::default() };
             if let Some(all) = siblings.as_ref().filter(|all| all.values.len() > 1) {
                 memory.reserve(all.values.iter().map(|sibling| sibling.value.len()).sum())?;
                 let siblings = all.values.iter().map(SiblingForm::from).collect();

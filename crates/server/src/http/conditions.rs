@@ -1,10 +1,13 @@
 use std::str;
 
-use hyper::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use hyper::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use quorate_node::Condition;
 use quorate_record::Version;
 
-use super::{problem::Problem, receipt};
+use super::{problem::Problem, receipt, siblings::QUORATE_CONTEXT};
+
+/// The tag in `If-Match` that matches a key without a value. It lets a client pass on the result of any read as a condition.
+pub(super) const ABSENT: &str = "absent";
 
 /// The maximum number of versions in the condition of a write.
 const MAX_VERSIONS: usize = 16;
@@ -25,23 +28,38 @@ pub(super) enum Precondition {
     Failed,
 }
 
-/// Parses the condition of a write from `If-Match` and `If-None-Match`. Date preconditions are
-/// ignored, because values have no modification date (RFC 9110 §13.1.4).
+/// Parses the condition of a write from `If-Match` and `If-None-Match`.
 ///
 /// # Errors
-/// `400` if a tag is malformed, if there are too many tags, or if `If-None-Match` is not `*`.
+/// `400` if a tag is malformed, if there are too many tags, if `If-None-Match` is not `*`, or if the only condition is a date.
 pub(super) fn of_write(headers: &HeaderMap) -> Result<Option<Condition<Version>>, Problem> {
     let expected = headers.contains_key(IF_MATCH).then(|| versions(headers)).transpose()?;
     if !headers.contains_key(IF_NONE_MATCH) {
+        // RFC 9110 §13.1.4 would ignore the date, but that turns a conditional write into an unconditional one.
+        if expected.is_none() && headers.contains_key(IF_UNMODIFIED_SINCE) {
+            let detail = "values have no modification date; use If-Match with a version";
+            return Err(Problem::bad(IF_UNMODIFIED_SINCE.as_str(), detail));
+        }
         return Ok(expected);
     }
     let is_any = |value: &hyper::header::HeaderValue| value.as_bytes().trim_ascii() == b"*";
     if !headers.get_all(IF_NONE_MATCH).iter().all(is_any) {
         return Err(Problem::bad("if-none-match", "only * is supported on a write"));
     }
-    // With both headers, the value would have to exist and be absent, so the condition never holds.
-    let neither = || Condition::AnyOf(Vec::new());
-    Ok(Some(expected.map_or(Condition::Absent, |_| neither())))
+    Ok(Some(match expected {
+        None | Some(Condition::Absent) => Condition::Absent,
+        // The value would have to exist and be absent, so the condition never holds.
+        Some(_) => Condition::AnyOf(Vec::new()),
+    }))
+}
+
+/// Rejects a request that changes something, and has a condition or a context that its route cannot evaluate.
+pub(super) fn check_unconditional(headers: &HeaderMap) -> Result<(), Problem> {
+    let names = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, QUORATE_CONTEXT];
+    match names.iter().find(|name| headers.contains_key(*name)) {
+        Some(name) => Err(Problem::bad(name.as_str(), "this path does not support the header")),
+        None => Ok(()),
+    }
 }
 
 /// Parses the `If-Match` header of a write.
@@ -51,6 +69,9 @@ fn versions(headers: &HeaderMap) -> Result<Condition<Version>, Problem> {
     let tags: Vec<Tag<'_>> = tags(headers, &IF_MATCH).collect();
     if tags == [Tag::Any] {
         return Ok(Condition::Present);
+    }
+    if tags == [Tag::Unquoted(ABSENT.as_bytes())] || tags == [Tag::Strong(ABSENT.as_bytes())] {
+        return Ok(Condition::Absent);
     }
     if tags.is_empty() || tags.len() > MAX_VERSIONS || tags.contains(&Tag::Any) {
         return Err(bad("expected *, or 1 to 16 versions separated by commas"));
@@ -241,6 +262,8 @@ mod tests {
         for (name, value, expected) in [
             (IF_NONE_MATCH, "*", Condition::Absent),
             (IF_MATCH, " * ", Condition::Present),
+            (IF_MATCH, "absent", Condition::Absent),
+            (IF_MATCH, "\"absent\"", Condition::Absent),
             (IF_MATCH, "\"0000000000000001-n1.5f\"", Condition::AnyOf(vec![one])),
             (IF_MATCH, "\"a,b\" ,, \"0000000000000001-n1.5f\"", Condition::AnyOf(vec![one])),
             (IF_MATCH, "0000000000000001-n1.5f", Condition::AnyOf(vec![one])),
@@ -262,6 +285,9 @@ mod tests {
             (IF_MATCH, "W/\"0000000000000001-n1.5f\""),
             (IF_MATCH, "W/0000000000000001-n1.5f"),
             (IF_MATCH, "a"),
+            (IF_MATCH, "null"),
+            (IF_MATCH, "absent, 0000000000000001-n1.5f"),
+            (IF_UNMODIFIED_SINCE, "Sun, 06 Nov 1994 08:49:37 GMT"),
             (IF_MATCH, "\"a"),
             (IF_MATCH, "\""),
             (IF_MATCH, "*, \"a\""),

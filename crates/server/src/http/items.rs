@@ -3,7 +3,7 @@
 use std::fmt;
 
 use hyper::{
-    header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH},
+    header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE},
     http::request::Parts,
 };
 use quorate_node::{ItemAction, TransactionItem};
@@ -75,7 +75,11 @@ pub(super) fn options(parts: &Parts, request: &str) -> Result<KeyParams, Problem
         let detail = format!("set it on each put of the {request}");
         return Err(Problem::bad(value::name_of(expiry), detail));
     }
-    for (header, field) in [(IF_MATCH, "if_match"), (IF_NONE_MATCH, "if_none_match")] {
+    for (header, field) in [
+        (IF_MATCH, "if_match"),
+        (IF_NONE_MATCH, "if_none_match"),
+        (IF_UNMODIFIED_SINCE, "if_match"),
+    ] {
         if parts.headers.contains_key(&header) {
             let detail = format!("a {request} cannot have this header; set `{field}` on an item");
             return Err(Problem::bad(header.as_str(), detail));

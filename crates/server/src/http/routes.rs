@@ -13,7 +13,7 @@ use super::{
     admit::{self, Class},
     batch,
     body::Upload,
-    cluster,
+    cluster, conditions,
     connection::{Ambiguity, Pace},
     exposition, history, index, internal, kv,
     listeners::Scope,
@@ -206,6 +206,9 @@ impl Service {
         if let Route::Transaction = route {
             // Boxed to keep the futures of all other requests small.
             return Box::pin(transaction::call(self, parts, upload, pace)).await;
+        }
+        if !parts.method.is_safe() {
+            conditions::check_unconditional(&parts.headers)?;
         }
         let _share = match route.class() {
             Class::Client | Class::Peer | Class::Stream => Some(self.request_place()?),

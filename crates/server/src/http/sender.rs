@@ -50,13 +50,18 @@ impl Observed {
     }
 
     pub(super) fn end(&self, reply: &Reply, service: &Service) {
+        self.end_with_bytes(crate::admin::traffic::value_bytes(reply, self.bytes), service);
+    }
+
+    /// Ends a request that has read or written this many bytes of values.
+    pub(super) fn end_with_bytes(&self, bytes: usize, service: &Service) {
         let Some(environment) = service.node().environment() else { return };
         let request = Request {
             command_number: LAST_COMMAND - self.kind,
             command: COMMANDS[self.kind],
             key: Some(&self.key),
             count: 1,
-            bytes: crate::admin::traffic::value_bytes(reply, self.bytes),
+            bytes,
             took: self.began.elapsed(),
         };
         environment.traffic.record(&request, || client(self.token.as_deref()));

@@ -184,15 +184,15 @@ async fn response(
         None if has_writes => service.wait_for_room(counted_bytes).await,
         None => return Err(rejected(no_room())),
     };
-    Ok(batch::response(results.into_iter().map(shown).collect(), encoded_bytes, held))
+    Ok(batch::response(results.into_iter().map(shown).collect(), None, encoded_bytes, held))
 }
 
 fn shown(result: ItemResult) -> batch::ItemResult {
     let mut record = RecordForm::default();
     let status = match result {
         ItemResult::Found { version, value, expires_ms, media_type } => {
-            (record.version, record.expires_ms) = (Some(version.to_string()), expires_ms);
-            record.value = Some(STANDARD.encode(value));
+            record = RecordForm::found(version);
+            (record.value, record.expires_ms) = (Some(STANDARD.encode(value)), expires_ms);
             record.content_type = media_type.map(|it| it.as_str().to_owned());
             StatusCode::OK
         }
@@ -201,7 +201,10 @@ fn shown(result: ItemResult) -> batch::ItemResult {
             record.value = value.map(|value| STANDARD.encode(value));
             if record.value.is_some() { StatusCode::OK } else { StatusCode::NO_CONTENT }
         }
-        ItemResult::NotFound => StatusCode::NOT_FOUND,
+        ItemResult::NotFound => {
+            record = RecordForm::absent();
+            StatusCode::NOT_FOUND
+        }
         _ => StatusCode::NO_CONTENT,
     };
     batch::ItemResult::Done { status: status.as_u16(), record }

@@ -37,10 +37,13 @@ async fn each_item_has_the_result_that_it_would_have_by_itself() {
     let found = get_receipt(Some(Record::live(version(1), "meow")));
     server.node.says(read(found));
     let item = json!([{"op": "get", "key": "cat"}]);
-    let value = json!([{"status": 200, "version": known, "value": "bWVvdw=="}]);
+    let value = json!([{"status": 200, "version": known, "match": known, "value": "bWVvdw=="}]);
     assert_eq!(results(&server, "", item.clone()).await, value);
     server.node.says(read(get_receipt(None)));
-    assert_eq!(results(&server, "", item).await, json!([{"status": 404, "version": null}]));
+    assert_eq!(
+        results(&server, "", item).await,
+        json!([{"status": 404, "version": null, "match": "absent"}])
+    );
 
     let failed = Reply::ConditionFailed { current: None };
     *server.node.conditional_reply.lock().unwrap() = Some(failed);

@@ -8,6 +8,7 @@ mod connections;
 pub(super) mod fake;
 mod heads;
 mod peers;
+mod snapshots;
 mod tokens;
 mod transactions;
 mod usual;

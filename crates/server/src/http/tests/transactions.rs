@@ -37,7 +37,11 @@ async fn a_condition_in_a_header_is_rejected_and_nothing_starts() {
         ("POST /transaction", "if-match", "*", "`if_match`"),
         ("POST /transaction", "if-none-match", "*", "`if_none_match`"),
         ("POST /transaction", "quorate-context", "none", "`if_match`"),
+        ("POST /transaction", "if-unmodified-since", "today", "`if_match`"),
         ("POST /batch", "if-match", "*", "`if_match`"),
+        ("POST /batch", "quorate-context", "none", "`context`"),
+        ("POST /internal/put", "if-match", "*", "does not support"),
+        ("POST /admin/snapshot", "if-none-match", "*", "does not support"),
         ("POST /batch", "if-none-match", "*", "`if_none_match`"),
     ] {
         let items = body([json!({"op": "delete", "key": "a"})]);

@@ -1,0 +1,139 @@
+//! Reads the keys of a batch as one snapshot, with a read-only transaction.
+//!
+//! A transaction fails in cases in which separate reads succeed: siblings, large values, a stuck lock, a missing majority, or one
+//! forbidden key. The batch then consists of separate reads.
+
+use std::{pin::pin, time::Duration};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use hyper::{Method, StatusCode};
+use quorate_node::{
+    Command, Consistency, ItemAction, Reply, RequestOptions, RequestRules, TransactionCommand,
+    TransactionItem,
+};
+use quorate_quorum::Quorum;
+use tokio::time::timeout_at;
+
+use super::{Batch, Finished, ItemResult, RecordForm, ValueMemory, plain};
+use crate::http::{params::KeyParams, problem::Problem, sender::Observed};
+
+/// The separate reads start after this fraction of the timeout at the latest, because they may need most of it.
+const HEDGE_DIVISOR: u32 = 8;
+/// The transaction gets this fraction of the timeout.
+const TIMEOUT_DIVISOR: u32 = 2;
+
+/// Whether a batch should be a snapshot.
+pub(super) fn applies(items: &[Command], params: &KeyParams, rules: &RequestRules) -> bool {
+    // A transaction reads majorities, which is not enough for a client that has asked for more replicas.
+    let is_majority = |quorum: Quorum| quorum.r() == Quorum::majority(quorum.n());
+    // This is false until the upgrade is finished, unlike the result for `consistency=atomic`.
+    let mut default = RequestOptions::default();
+    default.consistency = Some(Consistency::Quorum);
+    !params.siblings
+        && items.iter().all(|item| matches!(item, Command::Read(_)))
+        && rules.is_read_atomic(&params.options)
+        && rules.is_read_atomic(&default)
+        && rules.quorum(&params.options, false).is_ok_and(is_majority)
+}
+
+impl Batch<'_> {
+    /// Executes `reads`, as a snapshot if possible.
+    pub(super) async fn read_snapshot(&self, reads: Vec<Command>) -> Finished {
+        if reads.len() < 2 {
+            // One atomic read is a snapshot by itself.
+            let finished = self.run(reads).await;
+            let is_atomic =
+                |it: &_| matches!(it, ItemResult::Done { record, .. } if !record.sloppy);
+            return Finished { is_snapshot: finished.results.iter().all(is_atomic), ..finished };
+        }
+        let observed: Vec<_> = reads.iter().map(|it| Observed::start(it, self.principal)).collect();
+        let values = match self.transaction_or_reads(&reads).await {
+            Ok(values) => values,
+            Err(separate) => return separate,
+        };
+        let mut memory = ValueMemory::new(self.service);
+        let (mut results, mut absent) = (Vec::with_capacity(reads.len()), Vec::new());
+        for ((value, read), observed) in values.into_iter().zip(reads).zip(observed) {
+            let quorate_node::ItemResult::Found { version, value, expires_ms, media_type } = value
+            else {
+                absent.push((results.len(), read));
+                results.push(ItemResult::new(
+                    Ok((StatusCode::NOT_FOUND, RecordForm::absent())),
+                    self.service,
+                ));
+                continue;
+            };
+            observed.inspect(|it| it.end_with_bytes(value.len(), self.service));
+            let record = memory.reserve(value.len()).map(|()| RecordForm {
+                value: Some(STANDARD.encode(value)),
+                expires_ms,
+                content_type: media_type.map(|it| it.as_str().to_owned()),
+                ..RecordForm::found(version)
+            });
+            let status = record.as_ref().map_or_else(Problem::status, |_| StatusCode::OK);
+            self.service.node().answered(&Method::GET, status, self.came.elapsed());
+            results.push(ItemResult::new(record.map(|it| (status, it)), self.service));
+        }
+        self.add_tombstone_versions(&mut results, absent).await;
+        Finished { results, memory, is_snapshot: true }
+    }
+
+    /// Returns the results of the transaction, or else those of separate reads.
+    async fn transaction_or_reads(
+        &self,
+        reads: &[Command],
+    ) -> Result<Vec<quorate_node::ItemResult>, Finished> {
+        let mut transaction = pin!(self.transaction(reads, self.timeout / TIMEOUT_DIVISOR));
+        let mut separate = pin!(async { self.run(reads.to_vec()).await });
+        let hedge_at = self.came + self.timeout / HEDGE_DIVISOR;
+        let values = match timeout_at(hedge_at, &mut transaction).await {
+            Ok(values) => values,
+            Err(_) => tokio::select! {
+                values = &mut transaction => values,
+                finished = &mut separate => return transaction.await.ok_or(finished),
+            },
+        };
+        match values {
+            Some(values) => Ok(values),
+            None => Err(separate.await),
+        }
+    }
+
+    async fn transaction(
+        &self,
+        reads: &[Command],
+        timeout: Duration,
+    ) -> Option<Vec<quorate_node::ItemResult>> {
+        let _slot = self.service.request_place().ok()?;
+        let item = |command: &Command| match command {
+            Command::Read(read) => Some(TransactionItem::new(read.key.clone(), ItemAction::Get)),
+            _ => None,
+        };
+        let mut command = TransactionCommand::new(reads.iter().map(item).collect::<Option<_>>()?);
+        command.options.trace = reads.first()?.options()?.trace;
+        (command.options.timeout, command.options.elapsed) = (Some(timeout), self.came.elapsed());
+        let command = Command::Transaction(command).into();
+        match self.service.node().execute(self.principal, command).await {
+            Ok(Reply::Committed(values)) => Some(values),
+            _ => None,
+        }
+    }
+
+    /// Reads the `absent` keys again, because a transaction does not return the versions of tombstones, and imports need them. A key
+    /// that has been written since the snapshot gets no version.
+    async fn add_tombstone_versions(
+        &self,
+        results: &mut [ItemResult],
+        absent: Vec<(usize, Command)>,
+    ) {
+        let (positions, mut reads): (Vec<_>, Vec<_>) = absent.into_iter().unzip();
+        reads.iter_mut().filter_map(Command::options_mut).for_each(plain::make_plain);
+        for (position, read) in positions.into_iter().zip(self.run(reads).await.results) {
+            if let ItemResult::Done { status: 404, record: tombstone } = read
+                && let ItemResult::Done { record, .. } = &mut results[position]
+            {
+                record.version = tombstone.version;
+            }
+        }
+    }
+}
