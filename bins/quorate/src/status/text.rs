@@ -137,13 +137,20 @@ fn all_up(report: &Report<'_>) -> String {
     format!("All {} nodes are up{detail}.", members.len())
 }
 
-/// A clause about the hints on all members, if they hold any.
+/// A clause about the hints and pending writes on all members, if they hold any.
 fn hints(report: &Report<'_>) -> Option<String> {
-    match report.members.iter().map(|it| it.page.status.hints).sum::<u64>() {
+    let statuses = || report.members.iter().map(|it| &it.page.status);
+    let hints = match statuses().map(|it| it.hints).sum::<u64>() {
         0 => None,
         1 => Some("1 hint is waiting for delivery".to_owned()),
         count => Some(format!("{count} hints are waiting for delivery")),
-    }
+    };
+    let pending = match statuses().map(|it| it.pending_writes).sum::<u64>() {
+        0 => None,
+        1 => Some("1 pending write is waiting for a majority".to_owned()),
+        count => Some(format!("{count} pending writes are waiting for a majority")),
+    };
+    hints.into_iter().chain(pending).reduce(|hints, pending| format!("{hints}, and {pending}"))
 }
 
 /// Formats one row per member, with `-` for unknown values. `lag` is the number of hints that other nodes hold for the
@@ -214,6 +221,11 @@ fn notes(report: &Report<'_>) -> Vec<String> {
             notes.push(format!("{id} cannot reach {}: {why}", listed(&unreachable, "or")));
         }
         notes.extend(missing_data(member));
+        match member.page.status.pending_writes {
+            0 => {}
+            1 => notes.push(format!("{} holds 1 pending write", member.id)),
+            count => notes.push(format!("{} holds {count} pending writes", member.id)),
+        }
     }
     for (id, page) in &report.outsiders {
         notes.push(match page.status.reason.as_deref().filter(|_| page.status.epoch == epoch) {

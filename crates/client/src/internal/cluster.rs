@@ -149,6 +149,7 @@ pub enum WarningKind {
     DiskFull,
     MemoryFull,
     StuckLock,
+    UnprotectedWrites,
     OutdatedRelease,
     PurgeStalled,
     DiskLow,

@@ -13,6 +13,7 @@ pub struct Hints {
     pub oldest_age_ms: u64,
     pub targets: Vec<String>,
     pub per_target: BTreeMap<String, TargetHints>,
+    pub pending_writes: PendingWrites,
     pub delivered: u64,
     pub dead: u64,
     pub damaged: u64,
@@ -21,6 +22,16 @@ pub struct Hints {
     pub refused: u64,
     pub max_bytes: u64,
     pub wal: String,
+}
+
+/// The acknowledged writes that a node keeps until a majority has them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PendingWrites {
+    pub count: u64,
+    pub oldest_age_ms: u64,
+    pub restored: u64,
+    pub unprotected: u64,
 }
 
 /// The hints for one node, and the state of their delivery.

@@ -39,6 +39,7 @@ pub struct NodeStatus {
     pub keys: u64,
     pub bytes: u64,
     pub hints: u64,
+    pub pending_writes: u64,
     pub hint_bytes: u64,
     /// The sum of the differences in the latest comparison with each peer, once all have been compared.
     pub differs: Option<u64>,

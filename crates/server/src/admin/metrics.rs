@@ -158,6 +158,14 @@ fn counters(view: &View<'_>, registry: &mut Registry) {
     add("hints_expired", "Best-effort hints dropped because they expired", hints.expired);
     add("hints_evicted", "Best-effort hints evicted to free space", hints.evicted);
     add("hints_refused", "Hints that this node rejected", hints.refused);
+    let pending = view.node.pending_writes(view.now);
+    add("plain_fallbacks", "Default requests that fell back to plain ones", pending.fallbacks);
+    add("restored_writes", "Pending writes stored again over an earlier value", pending.restored);
+    add(
+        "unprotected_writes",
+        "Writes acknowledged without a majority and without room for a pending write",
+        pending.unprotected,
+    );
     let store = view.data_dir.store().stats();
     add("heals", "Damaged records requested from the other owners", done.heals);
     add("healed_records", "Damaged records that were repaired", store.healed);
@@ -179,7 +187,13 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
         registry.register(name, help, gauge);
     };
     let hints = view.node.hints().stats(view.now.wall_ms);
-    add("hints", "Hints stored for other replicas", hints.count);
+    add(
+        "hints",
+        "Hints stored for other replicas",
+        super::held_hints::count(view.node, view.now.wall_ms),
+    );
+    let pending = view.node.pending_writes(view.now);
+    add("pending_writes", "Acknowledged writes that wait for a majority", pending.count);
     add("hints_bytes", "Size of the stored hints", hints.bytes);
     add(
         "open_requests",

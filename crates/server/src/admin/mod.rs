@@ -3,6 +3,7 @@
 mod addresses;
 mod empty_start;
 mod events;
+mod held_hints;
 mod host;
 mod last_backup;
 pub(crate) mod layouts;

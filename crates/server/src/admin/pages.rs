@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use crate::{
     RequiredAuth,
     admin::Environment,
+    admin::held_hints,
     admin::overview::Observed,
     config::ClusterConfig,
     http::{DebugPage, ShownKey},
@@ -59,7 +60,9 @@ impl View<'_> {
     fn hints(&self) -> wire::Hints {
         let book = self.node.hints();
         let all = book.stats(self.now.wall_ms);
-        let targets: Vec<_> = book.targets(self.now.wall_ms).collect();
+        let targets: Vec<_> =
+            book.targets(self.now.wall_ms).filter(|it| held_hints::is_node(it.target)).collect();
+        let pending = self.node.pending_writes(self.now);
         let owing = targets.iter().filter(|target| target.count > 0);
         let per_target = targets
             .iter()
@@ -76,11 +79,17 @@ impl View<'_> {
             })
             .collect();
         wire::Hints {
-            count: all.count,
+            count: held_hints::count(self.node, self.now.wall_ms),
             bytes: all.bytes,
             oldest_age_ms: all.oldest_age_ms,
             targets: owing.map(|target| target.target.to_string()).collect(),
             per_target,
+            pending_writes: wire::PendingWrites {
+                count: pending.count,
+                oldest_age_ms: pending.oldest_age_ms,
+                restored: pending.restored,
+                unprotected: pending.unprotected,
+            },
             delivered: all.delivered,
             dead: all.dead,
             damaged: all.damaged,
@@ -281,7 +290,8 @@ impl View<'_> {
             }),
             keys: store.keys,
             bytes: store.live_bytes,
-            hints: hints.count,
+            hints: held_hints::count(self.node, self.now.wall_ms),
+            pending_writes: self.node.pending_writes(self.now).count,
             hint_bytes: hints.bytes,
             differs: self.differs(),
             compared_ms: self.compared().map(|(_, ago)| millis(ago)),
@@ -377,6 +387,7 @@ impl View<'_> {
         });
         wire::Convergence {
             node: self.node.writer().node.to_string(),
+            // This includes pending writes, because delivering one can change the replicas.
             hints: self.node.hints().stats(self.now.wall_ms).count,
             peers,
             ranges: ranges.collect(),

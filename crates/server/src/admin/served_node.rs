@@ -170,7 +170,7 @@ impl ServedNode {
         let (mut activity, now) = (self.observed.activity(), now());
         let store = self.handle.data_dir().store().stats();
         (activity.keys, activity.tombstones) = (store.keys, store.tombstones);
-        activity.hints = self.handle.inspect(|node| node.hints().stats(now.wall_ms).count);
+        activity.hints = self.handle.inspect(|node| super::held_hints::count(node, now.wall_ms));
         activity.uptime_ms =
             millis(now.instant.saturating_duration_since(self.environment.started));
         let release = [

@@ -91,6 +91,8 @@ fn replicas_are_equal_only_if_no_node_reports_a_difference_or_holds_hints() {
     assert!(first_line(&status).contains("some keys differ"));
     status["nodes"]["n2"]["hints"] = 1.into();
     assert_eq!(first_line(&status), "All 3 nodes are up; 1 hint is waiting for delivery.");
+    status["nodes"]["n1"]["pending_writes"] = 2.into();
+    assert!(first_line(&status).ends_with(", and 2 pending writes are waiting for a majority."));
 }
 
 #[test]

@@ -28,7 +28,10 @@ use quorate_record::{Key, NodeId};
 use quorate_ring::Ring;
 use serde_json::Value;
 
-use crate::admin::pages::{View, millis};
+use crate::admin::{
+    held_hints,
+    pages::{View, millis},
+};
 use summary::{Condition, NodeState};
 
 pub(crate) use figures::{Figures, Snapshot};
@@ -175,7 +178,7 @@ impl View<'_> {
             let (reads, writes) = lacking(&after.ring(), after.r(), after.w());
             (unreadable, unwritable) = (unreadable.max(reads), unwritable.max(writes));
         }
-        let hints = self.node.hints().stats(self.now.wall_ms).count;
+        let hints = held_hints::count(self.node, self.now.wall_ms);
         let epoch = self.node.layout().map(|status| status.epoch);
         let those = |wanted| {
             let ids = nodes.iter().map(|(id, _)| *id);
@@ -235,7 +238,8 @@ impl View<'_> {
         let own = self.node.writer().node;
         let peers = self.node.peers().map(|peer| (peer.id, is_counted(&peer)));
         let nodes: Vec<_> = once((own, self.node.recovery().is_none())).chain(peers).collect();
-        let hints = self.node.hints().targets(self.now.wall_ms);
+        let hints =
+            self.node.hints().targets(self.now.wall_ms).filter(|it| held_hints::is_node(it.target));
         let received_at = |id| self.node.usage_received_at(id).unwrap_or(self.now.instant);
         Snapshot {
             admin_addrs: nodes.iter().map(|(id, _)| (*id, self.operated_at(*id))).collect(),

@@ -7,7 +7,7 @@ use quorate_node::internal::PurgeDelay;
 use quorate_record::NodeId;
 
 use super::warnings::warning;
-use crate::admin::pages::View;
+use crate::admin::{held_hints, pages::View};
 
 /// Purging stops briefly whenever a node restarts.
 const MAX_STALL: Duration = Duration::from_secs(10);
@@ -73,9 +73,12 @@ impl View<'_> {
         let is_overdue = |time| time > if is_short { MAX_STALL } else { MAX_ROUND };
         Some(match self.node.purge_delay(self.now) {
             Some(PurgeDelay::Hints { target, age }) => {
-                let cause = format!(
-                    "because {own} has not delivered its hints to {target}. See /debug/hints on {own}"
-                );
+                let held = match held_hints::is_node(target) {
+                    true => format!("hints to {target}"),
+                    false => "pending writes".to_owned(),
+                };
+                let cause =
+                    format!("because {own} has not delivered its {held}. See /debug/hints on {own}");
                 stopped(own, &cause, is_overdue(age))
             }
             Some(PurgeDelay::Watch) if !is_overdue(stalled_for) => PurgeObstacle {

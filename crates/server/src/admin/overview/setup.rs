@@ -69,6 +69,7 @@ impl View<'_> {
         let empty_start = self.environment.empty_start.warning(own, reload.lists_peers);
         let texts = [
             (WarningKind::StuckLock, self.stuck_locks()),
+            (WarningKind::UnprotectedWrites, self.unprotected_writes()),
             (WarningKind::OutdatedRelease, self.outdated_peers()),
             (WarningKind::CertificateExpiring, self.certificate_expiry(own)),
             (WarningKind::ClockOffset, self.clock_offset(own)),

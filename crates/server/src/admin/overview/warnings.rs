@@ -1,5 +1,7 @@
 //! The conditions that need an operator before they cause an outage.
 
+use std::time::Duration;
+
 use quorate_client::internal::{Warning, WarningKind};
 use quorate_membership::PeerState;
 use quorate_node::Fullness;
@@ -10,6 +12,8 @@ use crate::admin::{layouts::listed, pages::View};
 
 /// A forwarded update that meets one conflict takes this many round trips.
 const ROUND_TRIPS_PER_TIMEOUT: u32 = 6;
+/// How long the warning about an unprotected write lasts.
+const UNPROTECTED_WARNING: Duration = Duration::from_secs(15 * 60);
 
 pub(super) fn warning(kind: WarningKind, node: NodeId, text: String) -> Warning {
     Warning { kind, node: node.to_string(), text }
@@ -95,6 +99,18 @@ impl View<'_> {
             self.node.writer().node,
             oldest.holder,
             listed(owners.copied()),
+        ))
+    }
+
+    /// The text of the warning about writes that this node has recently acknowledged without keeping them as pending writes.
+    pub(super) fn unprotected_writes(&self) -> Option<String> {
+        self.node
+            .pending_writes(self.now)
+            .since_unprotected
+            .filter(|it| *it < UNPROTECTED_WARNING)?;
+        Some(format!(
+            "{} has acknowledged writes without a majority and had no room for hints, so atomic requests can undo them. Restore its connection to the other nodes, and raise hint_max_bytes or free its disk.",
+            self.node.writer().node,
         ))
     }
 
