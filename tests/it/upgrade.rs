@@ -1,5 +1,7 @@
 //! A rolling upgrade from an earlier release under load, and the downgrade.
 
+mod mixed_load;
+
 use std::{
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     thread,
