@@ -50,7 +50,6 @@ struct Results {
 
 #[derive(Serialize)]
 #[serde(untagged)]
-#[expect(clippy::large_enum_variant, reason = "nearly all results are of the large variant")]
 pub(super) enum ItemResult {
     Done {
         status: u16,
@@ -141,6 +140,7 @@ impl ValueMemory {
 }
 
 /// An item that has been started, or was rejected before it could start.
+#[expect(clippy::large_enum_variant, reason = "nearly all items are started")]
 enum Running<'a> {
     Started {
         submitted: Submitted,
