@@ -51,6 +51,9 @@ pub enum LayoutError {
     /// An address is too long.
     #[error("the address of node {0} is longer than {MAX_ADDR_BYTES} bytes")]
     Address(NodeId),
+    /// A node has the id under which nodes store their pending writes.
+    #[error("the node id {0} is reserved")]
+    ReservedId(NodeId),
 }
 
 impl LayoutNode {
@@ -71,7 +74,7 @@ impl Layout {
     /// Creates a layout from nodes in any order.
     ///
     /// # Errors
-    /// [`LayoutError`] if the ring or a quorum is invalid, or an address is too long.
+    /// [`LayoutError`] if the ring or a quorum is invalid, an address is too long, or an id is reserved.
     pub fn new(
         mut nodes: Vec<LayoutNode>,
         vnodes: u32,
@@ -84,6 +87,10 @@ impl Layout {
             |node: &&LayoutNode| node.addr.as_ref().is_some_and(|addr| addr.len() > MAX_ADDR_BYTES);
         if let Some(node) = nodes.iter().find(is_long) {
             return Err(LayoutError::Address(node.place.id));
+        }
+        let reserved = NodeId::of_pending_writes();
+        if nodes.iter().any(|node| node.place.id == reserved) {
+            return Err(LayoutError::ReservedId(reserved));
         }
         if !(1..=n).contains(&r) || !(1..=n).contains(&w) {
             return Err(LayoutError::Quorum { r, w, n });

@@ -247,6 +247,13 @@ mod tests {
     }
 
     #[test]
+    fn an_expiry_is_ordered_between_its_value_and_the_next_write() {
+        for value in [version(7), version(7).to_atomic()] {
+            assert!(value < value.to_expired() && value.to_expired() < version(8));
+        }
+    }
+
+    #[test]
     fn a_lock_changes_nothing_for_clients_and_keeps_the_record_alive() {
         let attributes = Attributes { media_type: MediaType::new("a/b"), ..Attributes::default() };
         let value = Record { expires_ms: Some(9), ..Record::live(version(7), "meow") };

@@ -716,3 +716,14 @@ fn the_oldest_version_covers_durable_pending_and_offered_hints() {
     driver.delivered(batch, &[Handed::Taken]);
     assert_eq!((driver.book.oldest_version(), driver.book.stats(0).count), (None, 0));
 }
+
+#[test]
+fn withdrawing_a_record_removes_its_hint_and_keeps_a_newer_one() {
+    for (ms, expected) in [(1, vec![]), (2, vec![forget("n2", "cat", 2)])] {
+        let mut driver = Driver::holding(HintOptions::default(), [required("n2", "cat", 2)]);
+        driver.actions.clear();
+        driver.book.withdraw(node("n2"), key("cat"), required("n2", "cat", ms).record);
+        driver.serve();
+        assert_eq!(driver.actions, expected);
+    }
+}

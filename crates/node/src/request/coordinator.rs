@@ -181,7 +181,11 @@ impl Coordinator {
     fn forwarder_event(&mut self, event: forwarder::Event, cx: &mut Context<'_>) {
         match event {
             forwarder::Event::Declined(write) => {
-                let entry = if cx.stores_results { Entry::LeftRounds } else { Entry::Declined };
+                let entry = match write.header.mode.is_atomic() {
+                    true if cx.stores_results => Entry::LeftRounds,
+                    true => Entry::Declined,
+                    false => Entry::Repeated { is_in_doubt: true },
+                };
                 self.start_write(*write, entry, cx);
             }
             forwarder::Event::StepEnded { id, outcome } => self.step_ended(id, *outcome, cx),

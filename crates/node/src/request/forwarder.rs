@@ -95,6 +95,8 @@ pub(crate) enum Earlier {
     Declined,
     /// It was sent as an atomic write with this version, which some owners may have stored.
     Sent(Version),
+    /// It is a plain write, and rounds have rejected all of its versions at too many owners. Others may have stored one.
+    Outbid,
     /// It is a default read, and has this reply unless its round succeeds.
     Read(Box<Reply>),
 }
@@ -122,9 +124,10 @@ impl Forwarder {
     ) {
         let Header { request, quorum, began, mode, mut deadline, .. } = new.header;
         let wait_for_owners = new.wait_for_owners;
-        if mode == Mode::Default && new.operation.is_blind_write() {
+        let is_outbid = matches!(earlier, Earlier::Outbid);
+        if is_outbid || (mode == Mode::Default && new.operation.is_blind_write()) {
             let Some(earlier_deadline) = fallback::write_round_deadline(&new.header, cx) else {
-                let is_in_doubt = matches!(earlier, Earlier::Sent(_));
+                let is_in_doubt = is_outbid || matches!(earlier, Earlier::Sent(_));
                 return self
                     .events
                     .push_back(Event::WriteFallsBack { write: Box::new(new), is_in_doubt });
@@ -150,7 +153,9 @@ impl Forwarder {
         self.ensure_ticket(&mut pending, cx);
         match earlier {
             Earlier::Nothing => {}
-            Earlier::Declined => pending.retry.ticket.iter_mut().for_each(Ticket::note_return),
+            Earlier::Declined | Earlier::Outbid => {
+                pending.retry.ticket.iter_mut().for_each(Ticket::note_return)
+            }
             Earlier::Sent(version) => pending.note_atomic_write(version),
             Earlier::Read(reply) => _ = self.fallbacks.insert(request, Fallback::Read(reply)),
         }

@@ -874,3 +874,43 @@ fn an_atomic_write_tries_a_replica_that_is_down_when_another_one_fails() {
     assert_eq!(case.on(failed), [send("c", Second)]);
     assert!(!case.put.is_contended());
 }
+
+/// The second phase of an atomic write that may count the fallback d.
+fn relaxing() -> Case {
+    let nodes = ["a", "b", "c", "d"];
+    let mut case = Case::new(&nodes, &[], 2, false);
+    let owners = Owners::of_one(&nodes, Quorum::new(3, 2, 2, false).unwrap());
+    let put = Put::start_in(owners, false, |_| false, VERSION, PATIENCE, TIMEOUT, case.start);
+    case.put = put.after_version_query();
+    case.put.allow_relaxing(case.start);
+    case.actions();
+    case
+}
+
+fn is_sloppy(actions: &[Action]) -> Option<bool> {
+    actions.iter().find_map(|action| match action {
+        Reply(result) => Some(result.as_ref().unwrap().sloppy),
+        _ => None,
+    })
+}
+
+#[test]
+fn a_write_that_may_relax_counts_no_hint_while_a_majority_can_respond() {
+    let mut case = relaxing();
+    case.on(stored("a"));
+    assert!(case.on(refused("b")).contains(&send_hint("d", "b", First)));
+    assert_eq!(is_sloppy(&case.on(stored("d"))), None);
+    assert_eq!(is_sloppy(&case.on(stored("c"))), Some(false));
+}
+
+#[test]
+fn a_write_relaxes_when_its_last_owner_fails_or_is_overdue() {
+    for is_overdue in [false, true] {
+        let mut case = relaxing();
+        for event in [stored("a"), refused("b"), stored("d")] {
+            case.on(event);
+        }
+        let actions = if is_overdue { case.fire_at(PATIENCE) } else { case.on(refused("c")) };
+        assert_eq!(is_sloppy(&actions), Some(true), "{actions:?}");
+    }
+}

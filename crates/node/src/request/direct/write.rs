@@ -21,6 +21,7 @@ use crate::{
         routing::{Timer, Waiter},
     },
     request::{
+        forwarder::Earlier,
         header::{ClientOperation, Header, Mode},
         participants::{is_too_far_ahead, participants},
         record_of,
@@ -418,6 +419,12 @@ impl Direct {
                     let write = write.into_operation();
                     return self.events.push_back(Event::Repeat { write, is_in_doubt: false });
                 }
+                PutAction::Reply(Err(error)) if write.joins_round_after(error, cx) => {
+                    write.release(id, cx);
+                    return self
+                        .events
+                        .push_back(Event::NeedsRound(write.into_operation(), Earlier::Outbid));
+                }
                 PutAction::Reply(result) => {
                     (write.has_replied, write.is_querying) = (true, false);
                     match result {
@@ -575,6 +582,16 @@ impl Write {
             && error.outcome() == Outcome::Rejected
             && cx.now.instant < self.header.deadline
             && (self.header.quorum.sloppy() || self.reason.is_some())
+    }
+
+    /// Whether this is a plain write that rounds keep outbidding. Default requests cause such rounds, and must not make it fail.
+    fn joins_round_after(&self, error: PutError, cx: &Context<'_>) -> bool {
+        matches!(error, PutError::TooFewReplicas { .. })
+            && self.put.is_contended()
+            && !self.header.mode.is_atomic()
+            && !self.record.is_sibling_set()
+            && cx.has_pending_writes()
+            && cx.now.instant < self.header.deadline
     }
 
     fn failed(&self, mut error: PutError) -> Reply {

@@ -1,6 +1,7 @@
 //! Sends the outcome of an operation to its sender.
 
 use quorate_quorum::{GetError, GetReceipt, Outcome, PutError, PutReceipt, Round};
+use quorate_record::{NodeId, Record};
 
 use super::{Event, Forwarder, take_back::SLOW_ROUND_TRIPS};
 use crate::{
@@ -10,7 +11,7 @@ use crate::{
     request::{
         direct::{PlainRetry, WrittenInRound},
         fallback::Fallback,
-        header::ClientOperation,
+        header::{ClientOperation, Mode},
         pending::{PendingOperation, Sender},
         proposer::Proposer,
         report::Report,
@@ -69,26 +70,24 @@ impl Forwarder {
         let (fallback, extra) =
             (self.fallbacks.remove(&request), self.extra_owners.remove(&request));
         let is_decided = matches!(outcome, Ok(OperationOutcome::Decided { .. }));
-        let plain = match fallback {
+        let (mut first_read, mut plain) = (None, None);
+        match fallback {
             Some(Fallback::Read(reply)) if !is_decided => {
                 return self.events.push_back(Event::ReadFallsBack { request, reply });
             }
-            Some(Fallback::Write { header, wait_for_owners }) => Some(ClientOperation {
-                header,
-                operation: pending.operation.clone(),
-                wait_for_owners,
-            }),
-            _ => None,
-        };
-        let plain = match plain {
-            Some(write) if !is_decided => {
-                let is_in_doubt = matches!(&outcome, Ok(OperationOutcome::Failed { failure, .. }) if failure.error.outcome() == Outcome::Indeterminate);
-                return self
-                    .events
-                    .push_back(Event::WriteFallsBack { write: Box::new(write), is_in_doubt });
+            Some(Fallback::Read(reply)) => first_read = Some(reply),
+            Some(Fallback::Write { header, wait_for_owners }) => {
+                let operation = pending.operation.clone();
+                plain = Some(ClientOperation { header, operation, wait_for_owners });
             }
-            plain => plain,
-        };
+            None => {}
+        }
+        if let Some(write) = plain.take_if(|_| !is_decided) {
+            // A write that is not atomic was sent before its round.
+            let is_in_doubt = !write.header.mode.is_atomic() || is_indeterminate(&outcome);
+            let write = Box::new(write);
+            return self.events.push_back(Event::WriteFallsBack { write, is_in_doubt });
+        }
         match &outcome {
             Ok(OperationOutcome::Decided { acks, .. }) => {
                 let took = cx.now.instant.saturating_duration_since(pending.began);
@@ -102,7 +101,16 @@ impl Forwarder {
             }
             _ => {}
         }
-        let reply = outcome.map_or_else(Reply::from, |outcome| reply_to(&pending, outcome, cx));
+        let mut reply = outcome.map_or_else(Reply::from, |outcome| reply_to(&pending, outcome, cx));
+        match (&mut reply, first_read.as_deref(), &plain) {
+            (Reply::Read(read), Some(Reply::Read(first)), _) => {
+                add_responses(&mut read.receipt, &first.receipt, |it| cx.owns(it, &pending.key))
+            }
+            (Reply::Written(written), _, Some(plain)) => {
+                written.receipt.sloppy = plain.header.mode == Mode::Fallback;
+            }
+            _ => {}
+        }
         match (reply, extra) {
             (Reply::Written(written), Some(extra)) => {
                 let PendingOperation { key, deadline: at, .. } = pending;
@@ -114,6 +122,24 @@ impl Forwarder {
             }
             (reply, _) => self.reports.reply(request, reply, cx),
         }
+    }
+}
+
+fn is_indeterminate(outcome: &Result<OperationOutcome, Refusal>) -> bool {
+    matches!(outcome, Ok(OperationOutcome::Failed { failure, .. }) if failure.error.outcome() == Outcome::Indeterminate)
+}
+
+/// Adds the nodes that have responded to a read before its round, if it needs more than the round's majority.
+fn add_responses(
+    receipt: &mut GetReceipt<NodeId, Record>,
+    first: &GetReceipt<NodeId, Record>,
+    is_owner: impl Fn(NodeId) -> bool,
+) {
+    if first.r > receipt.r {
+        let others = Vec::from_iter(first.from.iter().filter(|it| !receipt.from.contains(it)));
+        receipt.sloppy = others.iter().any(|it| !is_owner(**it));
+        receipt.from.extend(others);
+        receipt.r = first.r;
     }
 }
 

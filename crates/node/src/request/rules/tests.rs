@@ -125,3 +125,27 @@ fn time_spent_in_the_front_end_counts_against_the_timeout() {
     assert_eq!(left(MS * 300), Ok(MS * 500));
     assert_eq!(left(MS * 800), Err(Refusal::Overloaded.into()));
 }
+
+#[test]
+fn requests_with_a_majority_are_atomic_from_level_7_unless_they_are_plain() {
+    let with = |consistency, count| RequestOptions {
+        consistency,
+        r: Some(Replicas::Count(count)),
+        ..RequestOptions::default()
+    };
+    let settings = *rules(Level::NEWEST).settings();
+    let plain = RequestSettings { is_plain_by_default: true, ..settings };
+    for (options, expected) in [
+        (with(None, 1), [false, false, false]),
+        (with(None, 2), [true, false, false]),
+        (with(Some(Consistency::Plain), 3), [false, false, false]),
+        (with(Some(Consistency::Quorum), 2), [true, true, false]),
+        (with(Some(Consistency::Atomic), 2), [true, true, true]),
+    ] {
+        let cases =
+            [(settings, Level::NEWEST), (plain, Level::NEWEST), (settings, Level::TRANSACTIONS)];
+        let is_atomic =
+            cases.map(|(it, level)| RequestRules::new(it, level).is_read_atomic(&options));
+        assert_eq!(is_atomic, expected, "{options:?}");
+    }
+}

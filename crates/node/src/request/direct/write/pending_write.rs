@@ -52,7 +52,7 @@ impl Direct {
         let quorum = write.header.quorum;
         let is_majority =
             !receipt.sloppy && quorum.w() >= Quorum::majority(quorum.n()) && !quorum.is_local();
-        // A sibling set is merged into the record of a round, and not replaced by it.
+        // A round cannot store a sibling set again, because its record would cover the dots (P12).
         let mut is_safe = is_majority
             || !cx.has_pending_writes()
             || write.record.is_sibling_set()
