@@ -12,8 +12,8 @@ use crate::{
     internal::{RECORDED_COSTS, cost_table, run_steady_traffic},
     run_with,
     scripts::{
-        self, Script, backups, changes, floors, history, machines, plain_writes, promises, purges,
-        retries, rounds, siblings, suspensions, transactions, votes,
+        self, Script, backups, changes, floors, history, machines, modes, plain_writes, promises,
+        purges, retries, rounds, siblings, suspensions, transactions, votes,
     },
 };
 
@@ -334,15 +334,16 @@ fn setting(bug: Bug) -> Setting {
         | Bug::RoundBeforeItsSecond => Setting::Profile("history-failover"),
         Bug::KnownValueFetched => Setting::Costs,
         Bug::FastReadIgnoresExpiry => Setting::FastPath("updates"),
-        Bug::DefaultWriteIsPlain
-        | Bug::DefaultReadIsPlain
-        | Bug::FallbackLooksStrict
-        | Bug::NoPendingWrite
-        | Bug::DeliveryComparesBallot
-        | Bug::DeliveryAlwaysStores
-        | Bug::RewriteRenamesAbsent
-        | Bug::ExpiryRenames
-        | Bug::CommitExpiryRenames => Setting::Profile("transactions"),
+        Bug::NoPendingWrite | Bug::DeliveryComparesBallot => {
+            Setting::Script(modes::lock_hides_a_write)
+        }
+        Bug::DeliveryAlwaysStores => Setting::Script(modes::write_overtakes_a_delivery),
+        Bug::RewriteRenamesAbsent => Setting::Script(modes::failed_update_repeats_a_delete),
+        Bug::ExpiryRenames => Setting::Script(modes::read_meets_an_expired_value),
+        Bug::CommitExpiryRenames => Setting::Script(modes::locked_value_expires),
+        Bug::DefaultWriteIsPlain => Setting::Script(modes::write_is_slow),
+        Bug::FallbackLooksStrict => Setting::Script(modes::write_falls_back),
+        Bug::DefaultReadIsPlain => Setting::Profile("mixed"),
     }
 }
 

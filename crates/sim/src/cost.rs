@@ -4,8 +4,9 @@ use std::{fmt::Write as _, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_node::{
-    Command, Condition, Consistency, ItemAction, NodeOptions, ReadCommand, RedisCall, Reply,
-    RequestOptions, TransactionCommand, TransactionItem, UpdateCommand, WriteCommand,
+    Command, Condition, Consistency, Expiry, ItemAction, NodeOptions, ReadCommand, RedisCall,
+    Replicas, Reply, RequestOptions, TransactionCommand, TransactionItem, UpdateCommand,
+    WriteCommand,
 };
 use quorate_record::{Key, MAX_VALUE_BYTES};
 
@@ -37,6 +38,11 @@ const KINDS: &[Kind] = &[
     ("get, absent", &[get], get),
     ("put", &[put], put),
     ("delete", &[put], |key| Command::Write(WriteCommand::new(key, None))),
+    ("plain get", &[put], |key| plain(get(key))),
+    ("plain put", &[put], |key| plain(put(key))),
+    ("plain delete", &[put], |key| plain(Command::Write(WriteCommand::new(key, None)))),
+    ("put, w=1", &[put], put_with_one_ack),
+    ("get, expired", &[|key| write(key, |it| it.expiry = Some(Expiry::AfterMs(10)))], get),
     ("put with context", &[get], |key| write(key, |it| it.context = Some(Default::default()))),
     ("atomic get", &[put], |key| atomic(get(key))),
     ("atomic put", &[put], |key| atomic(put(key))),
@@ -77,6 +83,14 @@ pub fn cost_table() -> String {
             }
         });
     }
+    add_rows(&mut table, "put, w=1, alone", &key, (1, put_with_one_ack), |world, node| {
+        for other in (0..NODES).filter(|it| *it != node) {
+            world.cut(node, other);
+            world.cut(other, node);
+        }
+        world.run_for(Duration::from_secs(5));
+        execute(world, [node], &put_with_one_ack(key.clone()));
+    });
     for (kind, count, request) in CONTENDED_KINDS {
         add_rows(&mut table, kind, &key, (*count, *request), |world, _| {
             for _ in 0..2 {
@@ -206,6 +220,10 @@ fn put(key: Key) -> Command {
     write(key, |_| {})
 }
 
+fn put_with_one_ack(key: Key) -> Command {
+    write(key, |it| it.options.w = Some(Replicas::Count(1)))
+}
+
 fn put_large(key: Key) -> Command {
     write(key, |it| it.value = Some(vec![b'x'; 100_000].into()))
 }
@@ -233,6 +251,11 @@ fn add(key: Key) -> Command {
 /// A script that increments a counter.
 fn script(key: Key) -> Command {
     operation(key, &["EVAL", "add", "1", KEY, "1"])
+}
+
+fn plain(mut command: Command) -> Command {
+    command.options_mut().expect("it is a client's command").consistency = Some(Consistency::Plain);
+    command
 }
 
 pub(crate) fn atomic(mut command: Command) -> Command {

@@ -56,8 +56,8 @@ pub(crate) enum Exception {
     ForgottenRound,
     /// An atomic write is retried during a failure or a layout change, and overwritten before it learns its version (P13).
     OverwrittenWrite,
-    /// An atomic request races with a write that is not atomic (P13).
-    OrdinaryWrite,
+    /// An atomic request races with a plain write (P13).
+    PlainWrite,
     /// A conditional or atomic request outbids a write with a context, which only its issuer could give another version.
     OutbidContext,
     /// An owner responds after a write with a context has arrived, gets that write, and then has a fault (P12).
@@ -125,7 +125,7 @@ impl Exception {
             Self::FailureBehindClock => "exception: coordinator fails with a clock that is behind",
             Self::ForgottenRound => "exception: write overwrites a forgotten round",
             Self::OverwrittenWrite => "exception: retried write is overwritten",
-            Self::OrdinaryWrite => "exception: race with an ordinary write",
+            Self::PlainWrite => "exception: race with a plain write",
             Self::OutbidContext => "exception: a round outbids a write with a context",
             Self::IssuerFailsAfterResponse => "exception: issuer fails after it has responded",
             Self::UnresponsiveFallback => "exception: unresponsive fallback",
@@ -195,7 +195,7 @@ pub(crate) struct Races {
     /// Whether such a write has followed a round that an owner may have forgotten.
     pub(crate) is_beside_forgotten_round: bool,
     /// Whether a write that is not atomic has been open since its round began.
-    pub(crate) is_beside_ordinary_write: bool,
+    pub(crate) is_beside_plain_write: bool,
 }
 
 /// The faults outside the healthy quorum of a [`FailedRequest`].
@@ -318,7 +318,7 @@ impl FailedRequest {
                 *cause == ResultErased && clocks.are_versions_ahead && faults.has_failing_node,
             ),
             (E::ForgottenRound, is_erased && races.is_beside_forgotten_round),
-            (E::OrdinaryWrite, is_erased && races.is_beside_ordinary_write),
+            (E::PlainWrite, is_erased && races.is_beside_plain_write),
             (E::PurgedResult, *cause == ResultErased && limits.is_below_horizon),
             (
                 E::InjectedTakeBack,

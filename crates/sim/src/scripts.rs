@@ -6,6 +6,7 @@ pub(crate) mod changes;
 pub(crate) mod floors;
 pub(crate) mod history;
 pub(crate) mod machines;
+pub(crate) mod modes;
 pub(crate) mod plain_writes;
 pub(crate) mod promises;
 pub(crate) mod purges;
@@ -25,7 +26,7 @@ pub(crate) mod votes;
 use std::time::Duration;
 
 use quorate_layout::{Layout, Question};
-use quorate_node::{Command, NodeOptions, Operation, PeerRequest, Reply};
+use quorate_node::{Command, Level, NodeOptions, Operation, PeerRequest, Reply};
 use quorate_record::Key;
 
 use crate::{
@@ -44,8 +45,10 @@ pub(crate) type Scripted = Run;
 
 /// Runs a script, lets the cluster settle, and returns the violations. The seed decides the delays.
 pub(crate) fn run(script: Script, seed: u64) -> Vec<String> {
-    let world =
+    let mut world =
         World::before_start(WorldOptions { seed, nodes: MACHINES, ..WorldOptions::default() });
+    // A schedule depends on the messages of its requests, so each one that is to be atomic says so.
+    world.config.requests.is_plain_by_default = true;
     let profile = ElasticMix::Disks.profile();
     let mut scenario =
         Scenario { timeout: Duration::from_secs(20), ..Scenario::draw(seed, &profile) };
@@ -104,6 +107,11 @@ impl Scripted {
         self.world.change_layouts(members, 3);
         self.world.start_all(members..members + joining);
         self.wait_ms(2_000);
+    }
+
+    /// Stays at the last level without pending writes, which would be a further copy of a write with one ack.
+    fn without_pending_writes(&mut self) {
+        self.world.set_level(Level::TRANSACTIONS);
     }
 
     /// Sets the options of the nodes that start from now on.
@@ -250,6 +258,13 @@ mod tests {
         history::write_arrives_after_the_floor,
         machines::error_precedes_a_power_failure,
         machines::second_process_starts,
+        modes::failed_update_repeats_a_delete,
+        modes::lock_hides_a_write,
+        modes::locked_value_expires,
+        modes::read_meets_an_expired_value,
+        modes::write_falls_back,
+        modes::write_is_slow,
+        modes::write_overtakes_a_delivery,
         plain_writes::hot_key_leaves_its_rounds,
         plain_writes::result_outlasts_plain_writes,
         plain_writes::slow_key_leaves_its_rounds,

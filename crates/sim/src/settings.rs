@@ -42,6 +42,8 @@ pub struct Settings {
     pub has_little_memory: bool,
     /// Whether the clients send transactions, among atomic requests for the same keys.
     pub has_transactions: bool,
+    /// Whether those requests also use the default mode and the plain ones.
+    pub mixes_modes: bool,
     /// Whether a follower archives all changes, and every second that it can restore is checked.
     pub has_follower: bool,
 }
@@ -78,6 +80,7 @@ impl Default for Settings {
             has_pubsub: false,
             has_little_memory: false,
             has_transactions: false,
+            mixes_modes: false,
             has_follower: false,
         }
     }

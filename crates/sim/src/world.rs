@@ -21,6 +21,7 @@ pub(crate) mod log_reads;
 mod meter;
 mod nodes;
 mod owed;
+mod pending_writes;
 mod plain_writes;
 mod promises;
 mod purges;
@@ -142,6 +143,7 @@ pub struct World {
     broken: Vec<String>,
     pub(crate) broken_keys: BTreeSet<Key>,
     purges: Purges,
+    pending_writes: pending_writes::PendingWrites,
     attempts: attempts::Attempts,
     health: health::Health,
     availability: available::Availability,
@@ -219,6 +221,7 @@ impl World {
             broken: Vec::new(),
             broken_keys: BTreeSet::new(),
             purges: Purges::default(),
+            pending_writes: pending_writes::PendingWrites::default(),
             attempts: attempts::Attempts::default(),
             health: health::Health::default(),
             availability: available::Availability::default(),
@@ -243,9 +246,10 @@ impl World {
     }
 
     fn found(&mut self, founding: Layout) {
-        let retention = self.config.requests.watch_retention;
+        let earlier = self.config.requests;
         self.config.requests = ClusterConfig::new(founding.clone()).requests;
-        self.config.requests.watch_retention = retention;
+        self.config.requests.watch_retention = earlier.watch_retention;
+        self.config.requests.is_plain_by_default = earlier.is_plain_by_default;
         self.layouts = Layouts::new(founding.clone());
         self.config.founding = founding;
     }

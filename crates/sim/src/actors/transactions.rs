@@ -1,9 +1,10 @@
-//! Clients that mix transactions with atomic requests on small groups of keys.
+//! Clients that mix transactions with requests for single keys, on small groups of keys.
 //!
 //! Each add has a bit of its own, and each put a number above those bits, so no two writes of a key store the same number. When
 //! the history of a group is as long as a [search](search) can take, its clients move on to a new group.
 
 mod history;
+mod modes;
 pub(crate) mod redis;
 mod search;
 
@@ -13,7 +14,7 @@ use std::{
 };
 
 use quorate_node::{
-    Command, Condition, Expiry, ItemAction, ItemError, ItemResult, ReadCommand, Reply,
+    Command, Condition, Expiry, ItemAction, ItemError, ItemResult, Level, ReadCommand, Reply,
     TransactionCommand, TransactionItem, UpdateCommand, WriteCommand,
 };
 use quorate_quorum::Outcome;
@@ -21,6 +22,7 @@ use quorate_record::{Key, Version, parse_integer};
 
 use self::{
     history::{ADD_BITS, Call, Expected, Item, KEYS, Op, Seen, Told},
+    modes::Mode,
     search::MAX_OPS,
 };
 use super::Actor;
@@ -45,6 +47,9 @@ pub(crate) struct Transactions {
     scenario: Scenario,
     /// How many operations have not been started.
     left: u64,
+    mixes_modes: bool,
+    /// Whether all nodes have reached the level at which default requests are atomic.
+    is_upgraded: bool,
     /// The idle clients by the time of their next request.
     due: BTreeSet<(u64, usize)>,
     groups: Vec<Group>,
@@ -67,6 +72,10 @@ struct Group {
     redis: f64,
     /// Whether values are copied between the keys. A number then no longer identifies a write.
     has_copies: bool,
+    /// The chance that a read or an unconditional write of one key is plain.
+    plain: f64,
+    /// After this many operations, all conditions fail. Nothing then hides the loss of an earlier write.
+    writes_until: usize,
     ops: Vec<Op>,
     adds: [u32; KEYS],
     /// The value of each key that a client has seen last.
@@ -98,6 +107,16 @@ impl Actor for Transactions {
         let group = &mut self.groups[group];
         let op = &mut group.ops[index];
         op.end_us = micros(result.at);
+        op.mode = op.mode.after(&result.reply);
+        if op.mode == Mode::Plain
+            && let Ok(Reply::Written(written)) = &result.reply
+        {
+            world.note_if_unprotected(
+                op.node,
+                &group.keys[op.items[0].key],
+                written.receipt.version,
+            );
+        }
         op.told = told(&result.reply, &op.items).unwrap_or_else(|| {
             world.breaks(format!("[answers] {op} ends in {:?}", result.reply));
             Told::Unknown
@@ -129,6 +148,8 @@ impl Transactions {
         Self {
             random: Random::stream(scenario.seed, "transactions"),
             left: if settings.has_transactions { scenario.operations } else { 0 },
+            mixes_modes: settings.mixes_modes,
+            is_upgraded: settings.level >= Level::PENDING_WRITES,
             due: (0..scenario.clients).map(|client| (START_US, client)).collect(),
             groups: Vec::new(),
             active: Vec::new(),
@@ -165,19 +186,7 @@ impl Transactions {
         self.active.retain(|it| !self.groups[*it].is_used_up());
         while self.active.len() < 2 {
             let number = self.groups.len();
-            let key = |key| Key::new(format!("group{number}/{key}")).expect("a short key");
-            self.groups.push(Group {
-                keys: std::array::from_fn(key),
-                size: *self.random.pick(&[2, 3, KEYS]),
-                singles: *self.random.pick(&[0.0, 0.2, 0.5, 0.8]),
-                reads: *self.random.pick(&[0.2, 0.2, 0.5]),
-                redis: *self.random.pick(&[0.0, 0.5, 0.9]),
-                has_copies: self.random.chance(0.25),
-                ops: Vec::new(),
-                adds: [0; KEYS],
-                last: [None; KEYS],
-                has_final_read: false,
-            });
+            self.groups.push(Group::new(number, self.mixes_modes, &mut self.random));
             self.active.push(number);
         }
         self.active[if self.random.chance(self.scenario.hot) { 0 } else { self.random.index(2) }]
@@ -203,8 +212,20 @@ impl Transactions {
             false if is_redis => redis::command(&items, &group.keys, &mut self.random),
             false => Command::Transaction(TransactionCommand::new(sent.collect())),
         };
-        *command.options_mut().expect("it is a client's") =
-            options::atomic(false, timeout, &mut self.random);
+        let has_modes = self.mixes_modes
+            && matches!(
+                command,
+                Command::Read(_) | Command::Write(WriteCommand { condition: None, .. })
+            );
+        let (mut mode, options) = match has_modes {
+            true => Mode::draw(group.plain, timeout, &mut self.random),
+            false => (Mode::Atomic, options::atomic(false, timeout, &mut self.random)),
+        };
+        self.is_upgraded = self.is_upgraded || world.have_all_reached(Level::PENDING_WRITES);
+        if mode != Mode::Atomic && !self.is_upgraded {
+            mode = Mode::Unprotected;
+        }
+        *command.options_mut().expect("it is a client's") = options;
         let request = world.submit_with_deadline(node, command, Deadline::after(timeout));
         self.waiting.insert(request, (client, number, group.ops.len()));
         for (fault, is_used) in [
@@ -214,30 +235,24 @@ impl Transactions {
             world.coverage().add(fault.name(), is_used.into());
         }
         let (start_us, end_us, told) = (world.now_us(), u64::MAX, Told::Unknown);
-        group.ops.push(Op { node: name(node), start_us, end_us, is_single, items, told });
+        group.ops.push(Op { node: name(node), start_us, end_us, is_single, mode, items, told });
     }
 
-    /// Checks that each group's history is strictly serializable. Returns each violation with that history.
-    pub(crate) fn judge(
-        &self,
-        clocks: &ClockHistory,
-        coverage: &mut Coverage,
-    ) -> Vec<(String, String)> {
+    /// Checks that each group's history is strictly serializable, and loses no write. Returns each violation with that history.
+    pub(crate) fn judge(&self, clocks: &ClockHistory, world: &mut World) -> Vec<(String, String)> {
         let mut violations = Vec::new();
-        for (number, Group { ops, has_copies, .. }) in self.groups.iter().enumerate() {
-            coverage.count(SEARCHES);
-            let violation = match search::serialize(ops, clocks, MAX_STEPS) {
-                Verdict::Linearizable => history::check_versions(ops).err().filter(|_| !has_copies),
-                Verdict::Broken(what) => Some(what),
-                Verdict::Abandoned => {
-                    coverage.count(SEARCHES_ABANDONED);
-                    None
+        for (number, group) in self.groups.iter().enumerate() {
+            let violation = match group.check_order(clocks, world.coverage()) {
+                Err(what) => Some(("serializable", what)),
+                Ok(()) if self.mixes_modes => {
+                    group.check_writes_last(world).err().map(|it| ("lasting", it))
                 }
+                Ok(()) => None,
             };
-            violations.extend(violation.map(|what| {
-                let lines: Vec<String> = ops.iter().map(Op::to_string).collect();
+            violations.extend(violation.map(|(checker, what)| {
+                let lines: Vec<String> = group.ops.iter().map(Op::to_string).collect();
                 let table = format!("group{number}\n{}\n", lines.join("\n"));
-                (format!("[serializable] group{number}: {what}"), table)
+                (format!("[{checker}] group{number}: {what}"), table)
             }));
         }
         violations
@@ -245,6 +260,36 @@ impl Transactions {
 }
 
 impl Group {
+    fn new(number: usize, mixes_modes: bool, random: &mut Random) -> Self {
+        let key = |key| Key::new(format!("group{number}/{key}")).expect("a short key");
+        let group = Self {
+            keys: std::array::from_fn(key),
+            size: *random.pick(&[2, 3, KEYS]),
+            singles: *random.pick(&[0.0, 0.2, 0.5, 0.8]),
+            reads: *random.pick(&[0.2, 0.2, 0.5]),
+            redis: *random.pick(&[0.0, 0.5, 0.9]),
+            has_copies: random.chance(0.25),
+            plain: 0.0,
+            writes_until: OPS_PER_GROUP,
+            ops: Vec::new(),
+            adds: [0; KEYS],
+            last: [None; KEYS],
+            has_final_read: false,
+        };
+        if !mixes_modes {
+            return group;
+        }
+        // The replies of Redis commands have no versions.
+        Self {
+            singles: *random.pick(&[0.5, 0.8, 0.9]),
+            redis: 0.0,
+            has_copies: false,
+            plain: *random.pick(&[0.0, 0.1, 0.5, 1.0]),
+            writes_until: *random.pick(&[8, 16, 28, OPS_PER_GROUP]),
+            ..group
+        }
+    }
+
     fn is_used_up(&self) -> bool {
         self.ops.len() >= OPS_PER_GROUP || self.adds.iter().any(|it| it + 4 > ADD_BITS)
     }
@@ -300,6 +345,8 @@ impl Group {
                 Some((number, version)) => Expected::Value { number, version },
                 None => Expected::Absent,
             });
+            let must_fail = call.is_write() && self.ops.len() >= self.writes_until;
+            let expected = if must_fail { Some(Expected::never()) } else { expected };
             items.push(Item { key, call, expected });
             // The value that is copied may have an expiry.
             if matches!(call, Call::Copy { .. }) {
@@ -307,6 +354,33 @@ impl Group {
             }
         }
         items
+    }
+
+    fn check_order(&self, clocks: &ClockHistory, coverage: &mut Coverage) -> Result<(), String> {
+        coverage.count(SEARCHES);
+        let ops = modes::linearizable_part(&self.ops);
+        match search::serialize(&ops, clocks, MAX_STEPS) {
+            Verdict::Linearizable if self.has_copies => Ok(()),
+            Verdict::Linearizable => {
+                history::check_versions(&ops, &modes::repeatable_numbers(&ops))
+            }
+            Verdict::Broken(what) => Err(what),
+            Verdict::Abandoned => {
+                coverage.count(SEARCHES_ABANDONED);
+                Ok(())
+            }
+        }
+    }
+
+    fn check_writes_last(&self, world: &World) -> Result<(), String> {
+        modes::check_versions_rise(&self.ops)?;
+        match self.ops.last().map(|it| &it.told) {
+            Some(Told::Done(last)) if self.has_final_read => {
+                let lost = self.keys.each_ref().map(|key| world.lost_pending_write(key));
+                modes::check_last_writes(&self.ops, last, lost)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn transaction_item(&self, item: &Item) -> TransactionItem {

@@ -344,7 +344,11 @@ impl Workload {
         let id = match &mut attempt.request.command {
             // Another node may coordinate an atomic write, so only its value can identify the attempt.
             Command::Write(WriteCommand { key, value: Some(value), options, .. })
-                if options.consistency == Some(Consistency::Atomic) =>
+                if !world.config.requests.is_plain_by_default
+                    || matches!(
+                        options.consistency,
+                        Some(Consistency::Atomic | Consistency::Quorum)
+                    ) =>
             {
                 let (id, other) = self.values.make(key, value.len());
                 *value = other;

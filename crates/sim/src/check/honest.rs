@@ -9,7 +9,7 @@ use super::violation::{Violation, ViolationKind};
 /// is valid:
 ///
 /// - The receipt of a success, including "not found", lists at least the required number of distinct nodes.
-/// - All nodes of a strict receipt own the key, and a request without fallbacks gets a strict receipt.
+/// - All nodes of a strict receipt own the key, and so do those of a request that excludes fallbacks.
 /// - The receipt of "not found" lists only owners, and fallbacks that may hold a hint for the key. Such a fallback can
 ///   be listed because its hint may be older than a delete whose tombstone the owners have purged.
 ///
@@ -95,7 +95,9 @@ fn receipt_faults(
     if counted < needed {
         faults.push(ViolationKind::TooFew { counted, needed });
     }
-    if !strict && !op.request.sloppy {
+    // A request that gives up atomicity gets a sloppy receipt, even if only owners count.
+    let may_fall_back = needed > owners.len() / 2 && nodes.iter().all(|it| owners.contains(it));
+    if !strict && !op.request.sloppy && !may_fall_back {
         faults.push(ViolationKind::Sloppy);
     }
 }

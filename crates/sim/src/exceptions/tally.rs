@@ -37,7 +37,9 @@ impl Limits {
             "transactions"
             | "transaction-purges"
             | "transaction-limits"
-            | "transaction-upgrade" => Self { min_checked_percent: 40, ..usual },
+            | "transaction-upgrade"
+            | "mixed"
+            | "mixed-upgrade" => Self { min_checked_percent: 40, ..usual },
             // Nearly all of its runs have extra processes.
             "processes" => Self { min_checked: 0, min_checked_percent: 0, ..usual },
             _ => usual,

@@ -84,6 +84,39 @@ pub(super) fn profiles() -> Vec<Profile> {
                 DISTANCE,
             )
         },
+        with_all_faults(
+            "mixed",
+            "requests in all modes on the keys of transactions, with TTLs, partitions and lost disks",
+            TTLS,
+        ),
+        Profile {
+            forgets: true,
+            ..with_all_faults(
+                "mixed-upgrade",
+                "the profile mixed with purges, while an upgrade from level 6 is finished",
+                TTLS,
+            )
+        },
+        Profile {
+            timeout: std::time::Duration::from_secs(40),
+            operations: 60..=120,
+            atomic: 1.0,
+            ..Profile::of_deployment(
+                "mixed-regions",
+                "requests in all modes in zones that are up to 250 ms apart, with partitions",
+                &[CONDITIONS, EXPIRY, DISTANCE, PARTITION],
+            )
+        },
+        with_layouts(
+            "mixed-layouts",
+            "requests in all modes during layout changes, with lost disks",
+            BRIEF,
+        ),
+        with_layouts(
+            "mixed-suspensions",
+            "requests in all modes in two zones, while absent members are suspended and return",
+            RARE,
+        ),
         with_layouts(
             "transaction-layouts",
             "transactions during layout changes, with lost disks",
@@ -99,13 +132,20 @@ pub(super) fn profiles() -> Vec<Profile> {
 
 /// The settings of the profile with this name; `None` if it is not one of these.
 pub(super) fn settings(name: &str) -> Option<Settings> {
-    let usual = Settings { has_transactions: true, ..Settings::default() };
+    let mixed = name.strip_prefix("mixed");
+    let mixes_modes = mixed.is_some();
+    let usual = Settings { has_transactions: true, mixes_modes, ..Settings::default() };
     let with_layouts = Settings { layout_changes: Some(ElasticMix::Conditions), ..usual };
-    Some(match name.strip_prefix("transaction")? {
+    Some(match mixed.or_else(|| name.strip_prefix("transaction"))? {
         "-limits" => Settings { has_small_limits: true, ..usual },
-        "-upgrade" => Settings { level: Level::STORED_RESULTS, finishes_upgrade: true, ..usual },
+        "-upgrade" => {
+            let level = if mixes_modes { Level::TRANSACTIONS } else { Level::STORED_RESULTS };
+            Settings { level, finishes_upgrade: true, ..usual }
+        }
         "-layouts" => with_layouts,
-        "-suspensions" => Settings { suspends: true, ..with_layouts },
+        "-suspensions" => {
+            Settings { suspends: true, has_local_quorums: mixes_modes, ..with_layouts }
+        }
         _ => usual,
     })
 }

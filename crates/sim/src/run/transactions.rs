@@ -10,7 +10,11 @@ impl Run {
             return;
         }
         self.actors.operator.check_level(&mut self.world);
-        self.wait_for(|run| run.open_request().or_else(|| run.unfinished()));
+        self.wait_for(|run| {
+            run.open_request()
+                .or_else(|| run.unfinished())
+                .or_else(|| run.world.undelivered_pending_write())
+        });
         while self.world.broken().is_empty()
             && self.actors.transactions.read_final_state(&mut self.world)
         {

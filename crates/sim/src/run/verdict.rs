@@ -40,9 +40,7 @@ impl Run {
             self.actors.workload.swaps.judge(&self.clocks, &outbid, self.world.coverage());
         violations.extend(swapped);
         tables.extend(swap_tables);
-        for (violation, table) in
-            self.actors.transactions.judge(&self.clocks, self.world.coverage())
-        {
+        for (violation, table) in self.actors.transactions.judge(&self.clocks, &mut self.world) {
             violations.push(violation);
             tables.push(table);
         }

@@ -56,7 +56,9 @@ pub(crate) fn slow_write_follows_a_dot(cluster: &mut Scripted) {
     cluster.holds_back().base = |_, _, request| matches!(request, PeerRequest::RaiseFloor);
     cluster.wait_ms(1_500);
     cluster.add_item(0, &key);
-    let write = cluster.actors.carts.write(key, false);
+    let mut write = cluster.actors.carts.write(key, false);
+    write.options.consistency = Some(quorate_node::Consistency::Plain);
+    write.options.sloppy = Some(false);
     cluster.send(OUTSIDER, Command::Write(write));
 }
 

@@ -7,6 +7,7 @@
 mod activity;
 mod clocks;
 mod failures;
+mod fallbacks;
 mod pubsub;
 mod quorums;
 mod sites;
@@ -19,7 +20,7 @@ use quorate_node::{
     PeerResponse, Rejection, Reply, Scope, internal::HistoryResponse, internal::ReadyFor,
 };
 use quorate_quorum::Quorum;
-use quorate_record::{Key, NodeId};
+use quorate_record::{Key, NodeId, Version};
 
 use self::{
     activity::{KeyActivity, NodeActivity},
@@ -63,6 +64,10 @@ struct Request {
     queue_start_us: u64,
     is_write: bool,
     is_atomic: bool,
+    /// Whether it is atomic unless it falls back.
+    is_default: bool,
+    /// Whether its node has sent a plain write of its key since it began.
+    has_plain_write: bool,
     /// Whether it is an update or a conditional write.
     is_update: bool,
     /// Whether it is a transaction, or is atomic and has a key that transactions use.
@@ -91,6 +96,11 @@ impl Request {
         self.start_us.saturating_sub(LEAD_US)
     }
 
+    /// Whether it is a write that has not been atomic, or has given that up.
+    const fn is_plain_write(&self) -> bool {
+        self.is_write && !self.is_atomic && (self.has_plain_write || self.has_context)
+    }
+
     fn is_for(&self, key: &Key) -> bool {
         self.key.as_ref() == Some(key)
     }
@@ -106,7 +116,13 @@ impl Availability {
     }
 
     /// Notes a request that a node sends to a peer.
-    pub(super) fn note_sent(&mut self, from: usize, to: usize, body: &PeerRequest, now_us: u64) {
+    pub(super) fn note_sent(
+        &mut self,
+        (from, to): (usize, usize),
+        body: &PeerRequest,
+        promised: &BTreeSet<Version>,
+        now_us: u64,
+    ) {
         for request in self.open.values_mut().filter(|it| it.node == from) {
             match body {
                 PeerRequest::Issue(it)
@@ -114,7 +130,9 @@ impl Availability {
                 {
                     request.issuers.push(to);
                 }
-                PeerRequest::Put { key, .. } if request.is_for(key) => {
+                PeerRequest::Put { key, record, .. } if request.is_for(key) => {
+                    request.has_plain_write |=
+                        !record.version.is_atomic() && !promised.contains(&record.version);
                     request.sent_us.insert(to, now_us);
                 }
                 PeerRequest::Forward(it) if request.meets_locks && request.key.is_none() => {
@@ -188,9 +206,8 @@ impl World {
         let earlier = self.availability.open.values().filter(|it| it.key.as_ref() == key);
         let at_node = self.availability.open.values().filter(|it| it.node == number);
         let is_atomic = is_update || options.consistency == Some(Consistency::Atomic);
-        let has_transactions =
-            |key| self.availability.keys.get(key).is_some_and(|it| it.has_transactions);
         let is_write = matches!(command.scope(), Scope::WriteKey(_));
+        let needed = if is_write { quorum.w() } else { quorum.r() };
         let has_full_owner = key.is_some_and(|key| {
             let layouts = self.owners_in(node.epoch(), key);
             let mut owners = layouts.flat_map(|(_, owners)| owners);
@@ -207,7 +224,13 @@ impl World {
             is_write,
             is_atomic,
             is_update,
-            meets_locks: key.map_or(is_update, |key| is_atomic && has_transactions(key)),
+            is_default: !is_atomic
+                && !has_context
+                && key.is_some()
+                && self.is_default(node, options, needed),
+            has_plain_write: false,
+            meets_locks: key
+                .map_or(is_update, |key| is_atomic && self.availability.has_transactions(key)),
             has_context,
             needs_existence_read: is_write && has_full_owner,
             needs_ready_cluster: options.needs_ready_cluster,
@@ -292,7 +315,9 @@ impl World {
         } else if reached == Reached::WithFallbacks {
             self.coverage.count("available: writes among them that need a fallback");
         }
-        let Some(failure) = self.failure(request, reached, reply) else { return };
+        let Some(failure) = self.failure(request, reached, reply) else {
+            return self.check_fallback(id, request, reached, reply);
+        };
         let exception = failure.exception().or_else(|| self.exception_behind_locks(request, reply));
         self.excuse_or_break(exception, || {
             let (node, reply) = (name(request.node), describe_reply(reply));

@@ -216,6 +216,7 @@ impl World {
         let now_us = self.now_us();
         self.lost_disks += 1;
         self.machines[node].undelivered.disk_lost(now_us);
+        self.pending_writes.disk_lost(node);
         self.machines[node].replace_disk(FaultFs::new());
         self.forget_epoch(node);
     }
@@ -233,6 +234,7 @@ impl World {
         let now_us = self.now_us();
         self.lost_disks += 1;
         self.machines[node].undelivered.disk_lost(now_us);
+        self.pending_writes.disk_lost(node);
         // The faults of the disk that was copied do not belong to its files.
         copy.set_fault(None);
         copy.set_capacity(None);

@@ -8,6 +8,9 @@ use crate::network::{Passage, micros};
 /// A timeout is meant to allow this many messages and syncs in sequence. One that takes longer than its share is a fault.
 const STEPS_PER_TIMEOUT: u32 = 16;
 
+/// A longer delay is a fault whatever the timeout is, because it can make the failure detector mark a peer down.
+const MAX_DELAY_US: u64 = 1_000_000;
+
 /// The times until which faults have lasted, or will last.
 #[derive(Debug, Default)]
 pub(super) struct Health {
@@ -29,7 +32,9 @@ impl World {
 
     /// Whether a message or a sync that begins now and ends at `at_us` is too slow for the default timeout.
     pub(super) fn is_late(&self, at_us: u64) -> bool {
-        at_us > self.now_us + micros(self.config.requests.timeout / STEPS_PER_TIMEOUT)
+        at_us
+            > self.now_us
+                + micros(self.config.requests.timeout / STEPS_PER_TIMEOUT).min(MAX_DELAY_US)
     }
 
     /// Notes a fault if a message on this connection is lost, corrupted or late.

@@ -267,6 +267,10 @@ impl World {
         self.layouts.latest().epoch.suspension(self.machines[node].id)
     }
 
+    pub(super) fn was_suspended_since(&self, node: usize, first: u64) -> bool {
+        self.layouts.decided.range(first..).any(|(_, it)| it.epoch.suspension(name(node)).is_some())
+    }
+
     pub(super) fn was_resumed(&self, node: usize) -> bool {
         self.layouts
             .decided

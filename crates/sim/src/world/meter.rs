@@ -35,11 +35,16 @@ impl World {
         meter.bytes += frame.len();
     }
 
-    /// Counts a sync if it has made a record or a promise durable.
-    pub(super) fn meter_sync(&mut self, node: usize, results: &[(u64, StoreResult)]) {
+    /// Counts a sync if it has made a record, a promise or a hint durable.
+    pub(super) fn meter_sync(
+        &mut self,
+        node: usize,
+        is_of_hints: bool,
+        results: &[(u64, StoreResult)],
+    ) {
         let (Some(meter), machine) = (&mut self.meter, &self.machines[node]) else { return };
         let is_of_key =
             |id| machine.applying.contains_key(id) || machine.promising.contains_key(id);
-        meter.syncs += usize::from(results.iter().any(|(id, _)| is_of_key(id)));
+        meter.syncs += usize::from(results.iter().any(|(id, _)| is_of_hints || is_of_key(id)));
     }
 }

@@ -141,6 +141,11 @@ impl World {
         Ok(Local::renew(fs, Path::new(DATA_DIR), above, self.wall_ms(node))?)
     }
 
+    /// Whether all nodes are running, at this level or a later one.
+    pub(crate) fn have_all_reached(&self, level: Level) -> bool {
+        self.members().into_iter().all(|node| self.node(node).is_some_and(|it| it.level() >= level))
+    }
+
     /// Checks that the level of a data directory never decreases.
     pub(super) fn check_level(&mut self, node: usize, level: Level) {
         let before = std::mem::replace(&mut self.machines[node].level, level);

@@ -90,6 +90,7 @@ impl World {
     /// Passes a store operation to the invariant checks before it is executed.
     fn note_store_op(&mut self, node: usize, process: &Process, id: u64, op: &StoreOp) {
         self.availability.note_served(node, process.node.epoch(), op, self.now_us);
+        self.note_pending_write(node, op);
         match op {
             StoreOp::Write { key, record, floor, .. } => {
                 if !self.promised.contains(&record.version) {
@@ -188,7 +189,7 @@ impl World {
             self.plan(micros(again).max(self.now_us), Happening::Turn { node, life, which });
         }
         self.trace.note(&[self.now_us, 10, node as u64, which as u64, results.len() as u64]);
-        self.meter_sync(node, &results);
+        self.meter_sync(node, matches!(which, Which::Hints), &results);
         if let Some(usage) = usage {
             self.input(node, Input::Usage(usage));
         }

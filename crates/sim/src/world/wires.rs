@@ -222,7 +222,8 @@ impl World {
         if let PeerMessage::Request { body, .. } = &envelope.message
             && let Some(connection) = self.network.connection(number)
         {
-            self.availability.note_sent(connection.dialer, connection.acceptor, body, self.now_us);
+            let link = (connection.dialer, connection.acceptor);
+            self.availability.note_sent(link, body, &self.promised, self.now_us);
         }
         self.note_passage(number, passages[0]);
         self.meter_message(&envelope.message);

@@ -2,9 +2,14 @@
 //!
 //! The specification shares no code with the node.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
-use quorate_record::{NodeId, Version};
+use quorate_record::{NodeId, Timestamp, Version};
+
+use super::modes::Mode;
 
 /// The number of keys in a group.
 pub(super) const KEYS: usize = 4;
@@ -18,6 +23,7 @@ pub(super) struct Op {
     pub(super) start_us: u64,
     pub(super) end_us: u64,
     pub(super) is_single: bool,
+    pub(super) mode: Mode,
     pub(super) items: Vec<Item>,
     pub(super) told: Told,
 }
@@ -93,6 +99,13 @@ pub(super) struct Value {
 /// The values of the keys.
 pub(super) type State = [Option<Value>; KEYS];
 
+impl Expected {
+    /// A condition that no value meets.
+    pub(super) fn never() -> Self {
+        Self::Value { number: -1, version: Version::buried(Timestamp::ZERO) }
+    }
+}
+
 impl Call {
     pub(super) const fn expires_ms(self) -> Option<u64> {
         match self {
@@ -101,7 +114,7 @@ impl Call {
         }
     }
 
-    const fn is_write(self) -> bool {
+    pub(super) const fn is_write(self) -> bool {
         !matches!(self, Self::Get | Self::Check)
     }
 }
@@ -174,7 +187,8 @@ impl Op {
 }
 
 /// Checks that each value has one version, and that the writes of an operation share a version above those that it has read.
-pub(super) fn check_versions(ops: &[Op]) -> Result<(), String> {
+/// The `repeated` numbers can have several versions.
+pub(super) fn check_versions(ops: &[Op], repeated: &BTreeSet<i64>) -> Result<(), String> {
     let done = || {
         ops.iter().filter_map(|op| match &op.told {
             Told::Done(results) => Some((op, op.items.iter().zip(results))),
@@ -185,6 +199,7 @@ pub(super) fn check_versions(ops: &[Op]) -> Result<(), String> {
     for (op, items) in done() {
         for (item, seen) in items {
             if let Some((number, version)) = item.number_after(seen).zip(seen.version)
+                && !repeated.contains(&number)
                 && *versions.entry((item.key, number)).or_insert(version) != version
             {
                 return Err(format!("a value has another version in {op}"));
@@ -209,8 +224,11 @@ pub(super) fn check_versions(ops: &[Op]) -> Result<(), String> {
 
 impl fmt::Display for Op {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { node, start_us, end_us, is_single, items, told } = self;
+        let Self { node, start_us, end_us, is_single, mode, items, told } = self;
         write!(f, "{start_us} {end_us} {node}{}", if *is_single { "" } else { " transaction" })?;
+        if *mode != Mode::Atomic {
+            write!(f, " {mode:?}")?;
+        }
         for (index, Item { key, call, expected }) in items.iter().enumerate() {
             write!(f, " [{key} {call:x?}")?;
             match expected {

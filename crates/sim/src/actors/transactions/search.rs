@@ -53,7 +53,9 @@ pub(super) fn serialize(ops: &[Op], clocks: &ClockHistory, max_steps: u32) -> Ve
             open.extend(outcomes(op).map(|after| (placed | bit, after, used)));
         }
         for (bit, op) in outside(&unknown, used).filter(|(_, op)| op.start_us <= now_us) {
-            later.extend(outcomes(op).map(|after| (placed, after, used | bit)));
+            // A plain write can take effect again.
+            let used = if op.mode.is_linearizable() { used | bit } else { used };
+            later.extend(outcomes(op).map(|after| (placed, after, used)));
         }
     }
     Verdict::Abandoned
@@ -91,14 +93,25 @@ fn outcomes(
 mod tests {
     use super::*;
     use crate::{
-        actors::transactions::history::{Call, Item, Seen},
+        actors::transactions::{
+            history::{Call, Item, Seen},
+            modes::Mode,
+        },
         name,
     };
 
     fn op(time_us: (u64, u64), calls: [Call; 2], told: Told) -> Op {
         let items =
             (0..).zip(calls).map(|(key, call)| Item { key, call, expected: None }).collect();
-        Op { node: name(0), start_us: time_us.0, end_us: time_us.1, is_single: false, items, told }
+        Op {
+            node: name(0),
+            start_us: time_us.0,
+            end_us: time_us.1,
+            is_single: false,
+            mode: Mode::Atomic,
+            items,
+            told,
+        }
     }
 
     fn done(numbers: [Option<i64>; 2]) -> Told {

@@ -34,7 +34,7 @@ pub(super) struct KeyActivity {
     /// An update or a conditional write has changed it.
     update_us: Option<u64>,
     /// A write that is not atomic has ended.
-    pub(super) ordinary_write_us: Option<u64>,
+    pub(super) plain_write_us: Option<u64>,
     /// An owner has received a record whose version was not promised.
     pub(super) write_us: Option<u64>,
     /// An owner has received such a record, and there had been no update within [`RECENT_UPDATE_US`].
@@ -125,8 +125,8 @@ impl KeyActivity {
         );
         if request.is_update && has_written {
             self.update_us = Some(now_us);
-        } else if request.is_write && !request.is_atomic {
-            self.ordinary_write_us = Some(now_us);
+        } else if request.is_plain_write() {
+            self.plain_write_us = Some(now_us);
         }
     }
 

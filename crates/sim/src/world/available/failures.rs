@@ -40,7 +40,7 @@ impl World {
         })
     }
 
-    fn timeout_us(&self) -> u64 {
+    pub(super) fn timeout_us(&self) -> u64 {
         micros(self.config.requests.timeout)
     }
 
@@ -61,8 +61,8 @@ impl World {
             is_beside_write_of_idle_key: key.idle_write_us >= round_start_us,
             is_beside_forgotten_round: key.write_over_round_us >= Some(write_since_us)
                 && self.nodes_of(request).into_iter().any(may_have_forgotten),
-            is_beside_ordinary_write: key.ordinary_write_us >= round_start_us
-                || others().any(|it| it.is_write && !it.is_atomic),
+            is_beside_plain_write: key.plain_write_us >= round_start_us
+                || others().any(Request::is_plain_write),
         }
     }
 

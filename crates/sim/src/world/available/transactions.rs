@@ -14,6 +14,10 @@ use crate::{
 };
 
 impl Availability {
+    pub(super) fn has_transactions(&self, key: &Key) -> bool {
+        self.keys.get(key).is_some_and(|it| it.has_transactions)
+    }
+
     /// Does nothing unless the command is a transaction.
     pub(super) fn note_transaction(&mut self, command: &Command) {
         let keys: Vec<(Key, bool)> = match command {

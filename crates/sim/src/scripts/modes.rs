@@ -1,0 +1,183 @@
+//! Default and plain requests on one key (decision 62). In most schedules, a node that is cut off acknowledges a write alone, and a
+//! round of the other two owners then stores the key again.
+
+use quorate_node::{
+    Command, Condition, Expiry, ItemAction, PeerRequest, ReadCommand, Replicas, Reply,
+    TransactionCommand, TransactionItem, UpdateCommand, WriteCommand,
+};
+use quorate_record::Key;
+
+use super::{Scripted, moves_records, transactions::is_for};
+
+/// Long enough for the failure detector, and for the delivery of hints.
+const SETTLE_MS: u64 = 4_000;
+/// The old value outlasts the start of the partition.
+const TTL_MS: u64 = SETTLE_MS + 1_000;
+
+/// A default write has been read and overwritten by the time that it reaches a second owner.
+pub(crate) fn write_is_slow(cluster: &mut Scripted) {
+    begin(cluster, 3);
+    cluster.holds_back().base = |from, _, it| from == 0 && matches!(it, PeerRequest::Put { .. });
+    let slow = cluster.world.submit(0, Command::Write(write("slow")));
+    cluster.wait_ms(30);
+    cluster.execute(0, Command::Read(ReadCommand::new(key())));
+    put(cluster, 1, write("later"));
+    cluster.world.holds_back = None;
+    cluster.reply_to(slow);
+    check_ends_with(cluster, "later");
+}
+
+/// The first phase of a default write gets no responses, but all owners store the plain write that follows.
+pub(crate) fn write_falls_back(cluster: &mut Scripted) {
+    begin(cluster, 4);
+    hold(cluster, |_, _, it| matches!(it, PeerRequest::Announce { .. }));
+    match cluster.execute(0, Command::Write(write("value"))) {
+        Some(Reply::Written(written)) if written.receipt.sloppy => {}
+        reply => cluster.world.breaks(format!("[honest] a fallback ends with {reply:?}")),
+    }
+}
+
+/// A failed transaction locks and unlocks the old value.
+pub(crate) fn lock_hides_a_write(cluster: &mut Scripted) {
+    write_alone(cluster, write("old"));
+    lock_and_fail(cluster);
+    check_ends_with(cluster, "alone");
+}
+
+/// A failed update stores an earlier delete again, which only one of its two owners has.
+pub(crate) fn failed_update_repeats_a_delete(cluster: &mut Scripted) {
+    cut_off(cluster, write("old"));
+    cluster.holds_back().base = |_, to, it| to == 2 && moves_records(it);
+    put_alone(cluster, 1, WriteCommand::new(key(), None));
+    cluster.wait_ms(5);
+    put_alone(cluster, 0, write("alone"));
+    cluster.wait_ms(5);
+    let mut update = UpdateCommand::add(key(), 1);
+    update.condition = Some(Condition::Present);
+    cluster.world.submit(1, Command::Update(update));
+    cluster.wait_until("it is stored again", |it| it.version(1, &key()) > it.version(0, &key()));
+    cluster.world.holds_back = None;
+    check_ends_with(cluster, "alone");
+}
+
+/// A default read deletes the old value, which has expired.
+pub(crate) fn read_meets_an_expired_value(cluster: &mut Scripted) {
+    write_alone(cluster, expiring());
+    cluster.wait_ms(TTL_MS);
+    assert_eq!(read(cluster), None);
+    check_ends_with(cluster, "alone");
+}
+
+/// The old value expires while a transaction has it locked. The transaction fails, and its commit deletes the value.
+pub(crate) fn locked_value_expires(cluster: &mut Scripted) {
+    write_alone(cluster, expiring());
+    let expiry_ms = cluster.world.record(1, &key()).and_then(|it| it.expiry_ms());
+    cluster.wait_ms(expiry_ms.expect("it expires") - cluster.world.true_ms() - 100);
+    hold(cluster, |_, _, it| is_for(it, b"absent"));
+    let request = cluster.world.submit(1, failing_transaction());
+    cluster.wait_ms(200);
+    cluster.world.holds_back = None;
+    cluster.reply_to(request);
+    check_ends_with(cluster, "alone");
+}
+
+/// A later write arrives between the two steps of the delivery.
+pub(crate) fn write_overtakes_a_delivery(cluster: &mut Scripted) {
+    write_alone(cluster, write("old"));
+    lock_and_fail(cluster);
+    hold(cluster, |from, _, it| {
+        from == 0
+            && matches!(
+                it,
+                PeerRequest::ForwardWithTicket(..)
+                    | PeerRequest::Prepare(_)
+                    | PeerRequest::Promise { .. }
+            )
+    });
+    cluster.world.join_all();
+    cluster.wait_ms(SETTLE_MS);
+    put(cluster, 1, write("later"));
+    cluster.world.holds_back = None;
+    check_ends_with(cluster, "later");
+}
+
+fn begin(cluster: &mut Scripted, nodes: usize) {
+    cluster.world.config.requests.is_plain_by_default = false;
+    cluster.begin(nodes, 0);
+}
+
+fn hold(cluster: &mut Scripted, filter: fn(usize, usize, &PeerRequest) -> bool) {
+    (cluster.holds_back().base, cluster.holds_back().tagged) = (filter, filter);
+}
+
+/// Stores the `old` value, and cuts off the first of three nodes.
+fn cut_off(cluster: &mut Scripted, old: WriteCommand) {
+    begin(cluster, 3);
+    put(cluster, 1, old);
+    cluster.wait_ms(100);
+    cluster.part(&[0], &[1, 2]);
+    cluster.wait_ms(SETTLE_MS);
+}
+
+/// Then lets that node acknowledge a write.
+fn write_alone(cluster: &mut Scripted, old: WriteCommand) {
+    cut_off(cluster, old);
+    put_alone(cluster, 0, write("alone"));
+    cluster.wait_ms(100);
+}
+
+fn put_alone(cluster: &mut Scripted, node: usize, mut write: WriteCommand) {
+    write.options.w = Some(Replicas::Count(1));
+    put(cluster, node, write);
+}
+
+fn failing_transaction() -> Command {
+    let delete = |key| TransactionItem::new(key, ItemAction::Delete);
+    let mut failing = delete(Key::new("absent").expect("a short key"));
+    failing.condition = Some(Condition::Present);
+    Command::Transaction(TransactionCommand::new(vec![delete(key()), failing]))
+}
+
+fn lock_and_fail(cluster: &mut Scripted) {
+    let reply = cluster.execute(1, failing_transaction());
+    assert!(matches!(reply, Some(Reply::ItemFailed { .. })), "{reply:?}");
+    cluster.wait_ms(100);
+    assert!(cluster.world.version(1, &key()) > cluster.world.version(0, &key()), "it has no lock");
+}
+
+/// Ends the partition, and reads the key once no write is pending.
+fn check_ends_with(cluster: &mut Scripted, expected: &str) {
+    cluster.world.join_all();
+    cluster.wait_ms(SETTLE_MS);
+    cluster.wait_until("it is delivered", |world| world.undelivered_pending_write().is_none());
+    let found = read(cluster);
+    if found.as_deref() != Some(expected.as_bytes()) {
+        cluster.world.breaks(format!("[lasting] the key ends as {found:?}, and not as {expected}"));
+    }
+}
+
+fn key() -> Key {
+    Key::new("key").expect("a short key")
+}
+
+fn write(value: &'static str) -> WriteCommand {
+    WriteCommand::new(key(), Some(value.into()))
+}
+
+fn expiring() -> WriteCommand {
+    let mut write = write("old");
+    write.expiry = Some(Expiry::AfterMs(TTL_MS));
+    write
+}
+
+fn put(cluster: &mut Scripted, node: usize, write: WriteCommand) {
+    let reply = cluster.execute(node, Command::Write(write));
+    assert!(matches!(reply, Some(Reply::Written(_))), "{reply:?}");
+}
+
+fn read(cluster: &mut Scripted) -> Option<bytes::Bytes> {
+    match cluster.execute(1, Command::Read(ReadCommand::new(key()))) {
+        Some(Reply::Read(read)) => read.receipt.found.and_then(|it| it.value),
+        reply => panic!("the read fails: {reply:?}"),
+    }
+}
