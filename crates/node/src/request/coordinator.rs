@@ -362,7 +362,10 @@ impl Coordinator {
 
     /// The counts since the start. The writes that are pending now are among the hints.
     pub(crate) fn pending_write_counts(&self, now: Instant) -> PendingWriteStatus {
-        PendingWriteStatus { restored: self.deliveries.restored(), ..self.direct.counts(now) }
+        let mut status = PendingWriteStatus::default();
+        self.direct.add_counts(&mut status, now);
+        self.deliveries.add_counts(&mut status, now);
+        status
     }
 
     pub(crate) fn round_counters(&self) -> RoundCounters {

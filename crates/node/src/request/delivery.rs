@@ -3,18 +3,20 @@
 //! An atomic read usually shows that a majority has the write or a later one. Otherwise a round stores it. Both steps can be repeated,
 //! so a write whose step fails just stays pending.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Instant};
 
 use quorate_planted::planted;
 use quorate_record::{Key, Record, Version};
 
 use super::{
+    direct::Unprotected,
     header::ClientOperation,
-    participants::sees_majority,
+    participants::{majorities, participants, sees_majority},
     report::{Report, Reports},
     transaction::{OpenStep, StepOutcome, StepReply, Steps},
 };
 use crate::{
+    PendingWriteStatus,
     api::step::{Step, StepResult},
     context::Context,
 };
@@ -29,6 +31,8 @@ pub(super) struct Deliveries {
     open: usize,
     is_complete: bool,
     restored: u64,
+    /// The writes that this node has given up in order to leave.
+    unprotected: Unprotected,
     reports: Reports,
 }
 
@@ -43,7 +47,10 @@ impl Deliveries {
     ) {
         (self.batch, self.is_complete) = (batch, true);
         for (key, write) in writes {
-            if sees_majority(&key, cx) && !skipped.contains(&write.version) {
+            if blocks_leaving(&key, cx) {
+                self.unprotected.note(cx.now.instant);
+                self.reports.push(Report::Confirmed { key, record: write });
+            } else if sees_majority(&key, cx) && !skipped.contains(&write.version) {
                 self.open += 1;
                 self.steps.send(key, Step::Read, write, cx);
             } else {
@@ -85,9 +92,10 @@ impl Deliveries {
         }
     }
 
-    /// The number of writes that rounds have stored since the start.
-    pub(super) const fn restored(&self) -> u64 {
-        self.restored
+    /// Adds what this part has counted since the start.
+    pub(super) fn add_counts(&self, status: &mut PendingWriteStatus, now: Instant) {
+        status.restored += self.restored;
+        self.unprotected.add_to(status, now);
     }
 
     pub(super) fn poll_step(&mut self) -> Option<Box<ClientOperation>> {
@@ -97,4 +105,13 @@ impl Deliveries {
     pub(super) fn poll_report(&mut self) -> Option<Report> {
         self.reports.poll()
     }
+}
+
+/// Whether this node is leaving, and the key cannot have a majority until it has left, because owners are lost or suspended. The
+/// owners and fallbacks that have acknowledged the write still keep it.
+fn blocks_leaving(key: &Key, cx: &Context<'_>) -> bool {
+    let may_vote = |owner: &_| !cx.epoch.suspended.contains(owner);
+    cx.epoch.change.is_some()
+        && !cx.epoch.is_keeper
+        && !participants(key, majorities(cx), true, cx).has_write_quorum(may_vote)
 }

@@ -21,18 +21,14 @@ pub(super) use self::{
     extra_owners::ExtraOwners,
     wait_for_owners::{PlainRetry, WrittenInRound},
     write::Entry,
+    write::Unprotected,
 };
 pub(crate) use self::{
     hedge::{HedgePolicy, is_hanging},
     read::HandedOverRead,
     write::HandedOverWrite,
 };
-use self::{
-    issue::Issue,
-    read::Read,
-    wait_for_owners::OwnersWait,
-    write::{Unprotected, Write},
-};
+use self::{issue::Issue, read::Read, wait_for_owners::OwnersWait, write::Write};
 use super::{
     forwarder::Earlier,
     header::ClientOperation,
@@ -158,14 +154,10 @@ impl Direct {
         self.reports.reply(request, reply, cx);
     }
 
-    /// The counts that this part contributes to [`PendingWriteStatus`].
-    pub(super) fn counts(&self, now: Instant) -> PendingWriteStatus {
-        PendingWriteStatus {
-            unprotected: self.unprotected.count,
-            since_unprotected: self.unprotected.latest.map(|at| now.saturating_duration_since(at)),
-            fallbacks: self.fallbacks,
-            ..PendingWriteStatus::default()
-        }
+    /// Adds what this part has counted since the start.
+    pub(super) fn add_counts(&self, status: &mut PendingWriteStatus, now: Instant) {
+        status.fallbacks += self.fallbacks;
+        self.unprotected.add_to(status, now);
     }
 
     /// Restarts the current phase of each request with the new owners.

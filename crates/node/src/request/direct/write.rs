@@ -10,7 +10,7 @@ use quorate_quorum::{Failure, Outcome, Put, PutAction, PutError, PutEvent, PutRe
 use quorate_record::{Hint, HintKind, NodeId, Record, Timestamp, Version};
 
 use self::pending_write::Unconfirmed;
-pub(super) use self::pending_write::Unprotected;
+pub(crate) use self::pending_write::Unprotected;
 use super::{Direct, Event, max_wait_for_node, patience, was_sent};
 use crate::{
     PeerRequest, PeerResponse, PutOutcome, Refusal, Reply, RequestFailure, WriteReply,

@@ -11,7 +11,7 @@ use quorate_record::{NodeId, Version};
 
 use super::{Direct, Event, Write};
 use crate::{
-    PeerRequest, PeerResponse, PutOutcome,
+    PeerRequest, PeerResponse, PendingWriteStatus, PutOutcome,
     context::{Context, routing::Waiter},
     request::{
         direct::max_wait_for_node,
@@ -33,11 +33,23 @@ pub(super) struct Unconfirmed {
     holders: Vec<NodeId>,
 }
 
-/// The writes that were acknowledged without a majority, although no node had room for them.
+/// The writes that were acknowledged without a majority, and that no node keeps.
 #[derive(Debug, Default)]
 pub(crate) struct Unprotected {
-    pub(crate) count: u64,
-    pub(crate) latest: Option<Instant>,
+    count: u64,
+    latest: Option<Instant>,
+}
+
+impl Unprotected {
+    pub(crate) const fn note(&mut self, now: Instant) {
+        (self.count, self.latest) = (self.count + 1, Some(now));
+    }
+
+    pub(crate) fn add_to(&self, status: &mut PendingWriteStatus, now: Instant) {
+        let since = self.latest.map(|at| now.saturating_duration_since(at));
+        status.unprotected += self.count;
+        status.since_unprotected = status.since_unprotected.into_iter().chain(since).min();
+    }
 }
 
 impl Direct {
@@ -143,8 +155,7 @@ impl Direct {
     fn ask_next_holder(&mut self, id: u64, write: &mut Write, cx: &mut Context<'_>) {
         let Some(unconfirmed) = &mut write.unconfirmed else { return };
         let Some(holder) = unconfirmed.next_holder(cx) else {
-            self.unprotected.count += 1;
-            self.unprotected.latest = Some(cx.now.instant);
+            self.unprotected.note(cx.now.instant);
             return self.release_reply(id, write, cx);
         };
         unconfirmed.holders.push(holder);
