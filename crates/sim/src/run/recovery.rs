@@ -67,6 +67,10 @@ impl Run {
         let before = self.world.now();
         self.finish_transactions();
         healed += self.world.now() - before;
+        if self.settings.has_transactions {
+            // The last reads can write back to a majority, and leave the other owners to anti-entropy.
+            healed = healed.max(self.world.now().saturating_sub(HINTS_WITHIN));
+        }
         while !self.is_settled() {
             if self.world.now() - healed > limit
                 && self.scenario.node.anti_entropy_interval.is_none()

@@ -9,7 +9,7 @@ use crate::network::{Passage, micros};
 const STEPS_PER_TIMEOUT: u32 = 16;
 
 /// A longer delay is a fault whatever the timeout is, because it can make the failure detector mark a peer down.
-const MAX_DELAY_US: u64 = 1_000_000;
+const MAX_DELAY_US: u64 = 500_000;
 
 /// The times until which faults have lasted, or will last.
 #[derive(Debug, Default)]

@@ -177,12 +177,14 @@ impl World {
         let mut of_key = of_key.take_while(|((other, _), _)| other == key);
         let has_expired = of_key
             .any(|(_, expiry_ms)| *expiry_ms <= horizon.wall_ms().max(self.purges.stripped_ms));
+        // A write with one ack does not survive the loss or the suspension of that node (P1).
         if version.timestamp < horizon
             && !is_held
             && !is_deleted
             && !has_expired
             && self.is_settled_owner(node, key)
             && !self.has_rotted_on_all(acks, key, version)
+            && !(acks.len() == 1 && self.lost_pending_write(key) >= Some(version))
         {
             let node = name(node);
             let what = format!("[horizon] {node} takes {key} {version} for deleted");
