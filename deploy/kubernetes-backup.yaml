@@ -50,7 +50,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: "quorate:0.1.3"
+              image: "quorate:0.1.4"
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false

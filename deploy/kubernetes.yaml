@@ -7,7 +7,7 @@
 #
 # Clients in any namespace can reach the cluster at http://quorate.quorate:9001 and redis://quorate.quorate:6379.
 #
-# Before you apply this file, replace `quorate:0.1.3` with your image, and set the size and storage class of the volumes.
+# Before you apply this file, replace `quorate:0.1.4` with your image, and set the size and storage class of the volumes.
 # The volume settings cannot be changed here later. Use local disks or network block storage, so that synced writes are
 # durable; see "Disks and file systems" in docs/operations/running.md.
 #
@@ -159,7 +159,7 @@ spec:
           labelSelector: {matchLabels: {app.kubernetes.io/name: "quorate"}}
       containers:
         - name: quorate
-          image: "quorate:0.1.3"
+          image: "quorate:0.1.4"
           imagePullPolicy: IfNotPresent
           resources:
             limits:

@@ -1,4 +1,4 @@
-# Publishes the archives, the container image and the site of a version, when its tag (such as v0.1.3) is pushed.
+# Publishes the archives, the container image and the site of a version, when its tag (such as v0.1.4) is pushed.
 #
 # This workflow has not been run: it is only checked with actionlint. The scripts that it calls are the ones used locally.
 name: release
