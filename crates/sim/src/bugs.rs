@@ -376,16 +376,17 @@ fn hunt_in(
     profile: &Profile,
     seeds: impl IntoIterator<Item = u64>,
 ) -> Option<FoundBug> {
+    // Atomic defaults would hide the bugs of plain requests in half of the seeds.
+    let usual = profile.settings();
+    let usual = Settings { is_plain_by_default: !usual.mixes_modes, ..usual };
     let mut tried = 0;
     seeds.into_iter().find_map(|seed| {
         tried += 1;
         let run = |settings| run_with(&Scenario::draw(seed, profile), settings, false).violations;
         let violations = || match setting {
-            Setting::Profile(..) => run(profile.settings()),
-            Setting::FastPath(_) => {
-                run(Settings { fast_path: FastPath::AllNodes, ..profile.settings() })
-            }
-            Setting::Level4(_) => run(Settings { level: Level::FORWARDING, ..profile.settings() }),
+            Setting::Profile(..) => run(usual),
+            Setting::FastPath(_) => run(Settings { fast_path: FastPath::AllNodes, ..usual }),
+            Setting::Level4(_) => run(Settings { level: Level::FORWARDING, ..usual }),
             Setting::SteadyTraffic => run_steady_traffic(seed).broken().to_vec(),
             Setting::Costs if cost_table() == RECORDED_COSTS => Vec::new(),
             Setting::Costs => vec!["[cost] the table has changed".to_owned()],

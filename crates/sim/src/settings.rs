@@ -44,6 +44,8 @@ pub struct Settings {
     pub has_transactions: bool,
     /// Whether those requests also use the default mode and the plain ones.
     pub mixes_modes: bool,
+    /// Whether requests without a consistency level are plain. Otherwise the seed decides, unless the run mixes modes.
+    pub is_plain_by_default: bool,
     /// Whether a follower archives all changes, and every second that it can restore is checked.
     pub has_follower: bool,
 }
@@ -81,6 +83,7 @@ impl Default for Settings {
             has_little_memory: false,
             has_transactions: false,
             mixes_modes: false,
+            is_plain_by_default: false,
             has_follower: false,
         }
     }

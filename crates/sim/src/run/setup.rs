@@ -28,8 +28,8 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
     world.check_availability(&scenario.sites, scenario.has_extra_processes());
     world.set_defaults(options::default_quorum(scenario), scenario.timeout);
     world.set_level(settings.level);
-    world.config.requests.is_plain_by_default =
-        !settings.mixes_modes && Random::stream(scenario.seed, "plain by default").chance(0.5);
+    world.config.requests.is_plain_by_default = settings.is_plain_by_default
+        || (!settings.mixes_modes && Random::stream(scenario.seed, "plain by default").chance(0.5));
     world.config.fast_path = settings.fast_path;
     if settings.suspends && Random::stream(scenario.seed, "automatic suspension").chance(0.6) {
         world.config.suspend_after = Some(Duration::from_millis(300));
