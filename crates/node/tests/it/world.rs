@@ -423,7 +423,10 @@ impl World {
         let first = self.next_request + 1;
         self.next_request += keys.len() as u64;
         let reads = (first..).zip(keys.iter().cloned()).collect();
-        self.report(at, Input::Reads { reads, options: Box::new(request_options(quorum(false))) });
+        // A default read would delete an expired value in a round, and these stores have no promises.
+        let mut options = Box::new(request_options(quorum(false)));
+        options.consistency = Some(quorate_node::Consistency::Plain);
+        self.report(at, Input::Reads { reads, options });
         (first..=self.next_request).map(|request| self.answer_to(request)).collect()
     }
 

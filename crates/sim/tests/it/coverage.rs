@@ -22,7 +22,10 @@ fn missing(mut wanted: Vec<&'static str>, profiles: &[&str]) -> Vec<&'static str
         let mut coverage = world.coverage().clone();
         for name in profiles {
             let profile = Profile::named(name).expect("a profile");
-            let report = run_with(&Scenario::draw(seed, &profile), profile.settings(), false);
+            // Only plain reads queue repairs, and rarely enough of them.
+            let mut settings = profile.settings();
+            settings.is_plain_by_default = true;
+            let report = run_with(&Scenario::draw(seed, &profile), settings, false);
             assert_eq!(report.violations, [""; 0], "{name} {seed}");
             coverage.merge(&report.coverage);
         }

@@ -5,7 +5,7 @@ use quorate_node::{Consistency, Level, Node, Refusal, Rejection, Reply, RequestO
 use super::{Request, World, name, quorums::Reached};
 use crate::{
     describe::describe_reply,
-    exceptions::{Cause, FailedRequest},
+    exceptions::{Cause, FailedRequest, Skip},
 };
 
 impl World {
@@ -42,6 +42,10 @@ impl World {
             && self.reaches_journals(&atomic))
         {
             return;
+        }
+        // Without patience, it takes a healthy owner for an unresponsive one.
+        if self.availability.was_hasty(request) {
+            return self.coverage.count(Skip::InjectedFault.name());
         }
         // The reply does not say why the atomic attempt has failed.
         let failed = Reply::Rejected(Rejection::Refused(Refusal::TooLate));

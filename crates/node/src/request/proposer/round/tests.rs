@@ -75,8 +75,11 @@ fn a_value_that_is_seen_as_expired_is_deleted() {
     let read = KeyOperation::new(KeyAction::Read);
     let evaluation = evaluated(&[add(Some(START_MS)), read], None, 9);
     assert_eq!(results(&evaluation)[1], OperationResult::Read(None));
+    let OperationResult::Written { version, .. } = results(&evaluation)[0] else {
+        panic!("it adds")
+    };
     let written = evaluation.record.map(Record::as_written);
-    assert_eq!(written, Some(Record::tombstone(version(9).to_expired())));
+    assert_eq!(written, Some(Record::tombstone(version.to_expired())));
 }
 
 #[test]
