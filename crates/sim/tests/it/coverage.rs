@@ -15,16 +15,19 @@ const EXCEPTIONS: [&str; 1] = [
 const MAX_SEEDS: u64 = 300;
 
 /// Runs seeds of these profiles and of layout changes until all `wanted` names are counted. Returns those that are not.
-fn missing(mut wanted: Vec<&'static str>, profiles: &[&str]) -> Vec<&'static str> {
+fn missing(
+    mut wanted: Vec<&'static str>,
+    profiles: &[&str],
+    is_plain_by_default: bool,
+) -> Vec<&'static str> {
     for seed in 0..MAX_SEEDS {
         let (report, mut world) = run_elastic(seed, false);
         assert_eq!(report.violations, [""; 0], "layouts {seed}");
         let mut coverage = world.coverage().clone();
         for name in profiles {
             let profile = Profile::named(name).expect("a profile");
-            // Only plain reads queue repairs, and rarely enough of them.
             let mut settings = profile.settings();
-            settings.is_plain_by_default = true;
+            settings.is_plain_by_default = is_plain_by_default;
             let report = run_with(&Scenario::draw(seed, &profile), settings, false);
             assert_eq!(report.violations, [""; 0], "{name} {seed}");
             coverage.merge(&report.coverage);
@@ -63,7 +66,8 @@ fn seeds_reach_every_input_and_command() {
                 "pubsub",
                 "history-calm",
                 "transactions"
-            ]
+            ],
+            false
         ),
         [""; 0]
     );
@@ -72,7 +76,11 @@ fn seeds_reach_every_input_and_command() {
 #[test]
 fn seeds_reach_every_capacity() {
     assert_eq!(
-        missing(capacity_names().collect(), &["queues", "tables", "watches", "carts", "counters"]),
+        missing(
+            capacity_names().collect(),
+            &["queues", "tables", "watches", "carts", "counters"],
+            true
+        ),
         [""; 0]
     );
 }
