@@ -180,6 +180,7 @@ impl Node {
             token,
             record: record.clone(),
             held: 0,
+            acked: 0,
             sent: cx.ring.owners_of(token).filter(|it| !cx.is_suspended(**it)).count(),
             has_replied: false,
         };
@@ -381,9 +382,8 @@ impl Node {
     /// Counts an owner's ack, and replies once there are W.
     fn held(&mut self, id: u64, now: Now) {
         let Some(FastRequest::Write(write)) = self.fast.get(id) else { return };
-        write.held |= 1 << place_of(id);
         let (held, sent, quorum) =
-            (write.held.count_ones() as usize, write.sent, write.header.quorum);
+            (write.note_stored(place_of(id)), write.sent, write.header.quorum);
         let mut needed = quorum.w();
         planted!(FastWriteAckedEarly, needed -= 1);
         let majority = Quorum::majority(quorum.n());
@@ -416,7 +416,7 @@ impl Node {
                 owners.filter(|(_, it)| !self.environment.epoch.suspended.contains(it))
             {
                 let list =
-                    if write.is_held(place) { &mut receipt.acks } else { &mut receipt.lacking };
+                    if write.is_acked(place) { &mut receipt.acks } else { &mut receipt.lacking };
                 list.push(owner);
             }
             let took = now.instant.saturating_duration_since(write.header.began);

@@ -151,6 +151,8 @@ pub(crate) struct FastWrite {
     pub(crate) record: Record,
     /// The owners that have stored the record: one bit per index in the preference list.
     pub(crate) held: u16,
+    /// The first W of them. The receipt names these, even if the reply has waited for a majority.
+    pub(crate) acked: u16,
     /// The number of owners that are not suspended, and so get the record.
     pub(crate) sent: usize,
     pub(crate) has_replied: bool,
@@ -159,6 +161,20 @@ pub(crate) struct FastWrite {
 impl FastWrite {
     pub(crate) fn is_held(&self, place: usize) -> bool {
         self.held >> place & 1 == 1
+    }
+
+    /// Notes that the owner with this index has stored the record. Returns how many have.
+    pub(crate) fn note_stored(&mut self, place: usize) -> usize {
+        self.held |= 1 << place;
+        let count = self.held.count_ones() as usize;
+        if count <= self.header.quorum.w() {
+            self.acked = self.held;
+        }
+        count
+    }
+
+    pub(crate) fn is_acked(&self, place: usize) -> bool {
+        self.acked >> place & 1 == 1
     }
 }
 

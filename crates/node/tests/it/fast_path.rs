@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_node::{Level, Reply};
+use quorate_quorum::Quorum;
 
 use crate::world::{World, id, key, quorum, without_anti_entropy, written};
 
@@ -61,6 +62,16 @@ fn usual_requests_stay_on_the_fast_path_and_leave_nothing_open() {
     world.run(Duration::from_secs(2));
     assert_eq!(world.node(id(1)).open_requests(), 0);
     assert_eq!(world.node(id(1)).hints().stats(0).count, 0);
+}
+
+#[test]
+fn a_receipt_names_w_owners_although_its_write_has_waited_for_a_majority() {
+    let mut world = World::at_level(Level::PENDING_WRITES, true);
+    written(world.put(id(1), "first", "meow", quorum(true))); // waits for the clock's ceiling
+    let before = world.node(id(1)).answered_on_fast_path();
+    let one = Quorum::new(3, 1, 1, true).unwrap();
+    assert_eq!(written(world.put(id(1), "cat", "meow", one)).acks.len(), 1);
+    assert_eq!(world.node(id(1)).answered_on_fast_path() - before, 1);
 }
 
 #[test]
