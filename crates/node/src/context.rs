@@ -91,6 +91,8 @@ pub(crate) struct Context<'a> {
     pub(crate) level: Level,
     /// Whether this node coordinates by the rules of [`Level::STORED_RESULTS`].
     pub(crate) stores_results: bool,
+    /// See [`Environment::has_pending_writes`].
+    pub(crate) has_pending_writes: bool,
     pub(crate) recent_rounds: &'a mut RecentRounds,
     pub(crate) counters: &'a mut Counters,
     times_full: &'a mut TimesFull,
@@ -120,6 +122,7 @@ impl Environment {
             has_promises: self.has_promises,
             level: self.level,
             stores_results: self.stores_results,
+            has_pending_writes: self.has_pending_writes(),
             recent_rounds: &mut self.recent_rounds,
             counters: &mut self.counters,
             times_full: &mut self.times_full,
@@ -231,11 +234,6 @@ impl Context<'_> {
             .map(|(peer, _)| peer)
             .chain([self.id])
             .filter(|it| !self.is_suspended(*it))
-    }
-
-    /// Whether this node coordinates by the rules of [`Level::PENDING_WRITES`].
-    pub(crate) fn has_pending_writes(&self) -> bool {
-        self.stores_results && self.level >= Level::PENDING_WRITES
     }
 
     /// Whether the store may be asked to use the formats of level 5.

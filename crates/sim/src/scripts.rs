@@ -259,6 +259,8 @@ mod tests {
         machines::error_precedes_a_power_failure,
         machines::second_process_starts,
         modes::failed_update_repeats_a_delete,
+        modes::hot_key_has_short_timeouts,
+        modes::hot_key_loses_two_owners,
         modes::lock_hides_a_write,
         modes::locked_value_expires,
         modes::read_meets_an_expired_value,

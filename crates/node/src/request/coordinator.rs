@@ -364,6 +364,7 @@ impl Coordinator {
     pub(crate) fn pending_write_counts(&self, now: Instant) -> PendingWriteStatus {
         let mut status = PendingWriteStatus::default();
         self.direct.add_counts(&mut status, now);
+        self.forwarder.add_counts(&mut status);
         self.deliveries.add_counts(&mut status, now);
         status
     }

@@ -39,7 +39,7 @@ use super::{
     transaction::StepOutcome,
 };
 use crate::{
-    Level, PeerResponse, Refusal, Reply,
+    Level, PeerResponse, PendingWriteStatus, Refusal, Reply,
     context::{Context, ids::IdMap, quorums::Resize},
 };
 
@@ -61,6 +61,8 @@ pub(crate) struct Forwarder {
     /// When this node last responded to a forwarded operation.
     responded: Option<Instant>,
     forwarded: u64,
+    /// The number of default writes that have fallen back, and then succeeded in a round.
+    fallbacks_in_rounds: u64,
     events: VecDeque<Event>,
     reports: Reports,
 }
@@ -101,6 +103,17 @@ pub(crate) enum Earlier {
     Read(Box<Reply>),
 }
 
+impl Earlier {
+    /// The fallback of a request that has no time for a round.
+    fn without_round(self, new: ClientOperation) -> Event {
+        let is_in_doubt = matches!(self, Self::Outbid | Self::Sent(_));
+        match self {
+            Self::Read(reply) => Event::ReadFallsBack { request: new.header.request, reply },
+            _ => Event::WriteFallsBack { write: Box::new(new), is_in_doubt },
+        }
+    }
+}
+
 /// Whether an unconditional write can run as part of a round.
 pub(super) fn may_join_round(write: &ClientOperation, cx: &Context<'_>) -> bool {
     write.header.mode.is_atomic()
@@ -122,21 +135,21 @@ impl Forwarder {
         proposer: &mut Proposer,
         cx: &mut Context<'_>,
     ) {
-        let Header { request, quorum, began, mode, mut deadline, .. } = new.header;
+        let Header { request, quorum, began, mode, deadline, .. } = new.header;
         let wait_for_owners = new.wait_for_owners;
         let is_outbid = matches!(earlier, Earlier::Outbid);
-        if is_outbid || (mode == Mode::Default && new.operation.is_blind_write()) {
-            let Some(earlier_deadline) = fallback::write_round_deadline(&new.header, cx) else {
-                let is_in_doubt = is_outbid || matches!(earlier, Earlier::Sent(_));
-                return self
-                    .events
-                    .push_back(Event::WriteFallsBack { write: Box::new(new), is_in_doubt });
-            };
-            deadline = earlier_deadline;
+        let may_fall_back = is_outbid || (mode == Mode::Default && new.operation.is_blind_write());
+        let deadline = match earlier {
+            Earlier::Read(_) => fallback::read_round_deadline(&new.header, cx),
+            _ if may_fall_back => fallback::write_round_deadline(&new.header, cx),
+            _ => Some(deadline),
+        };
+        let Some(deadline) = deadline else {
+            return self.events.push_back(earlier.without_round(new));
+        };
+        if may_fall_back {
             self.fallbacks
                 .insert(request, Fallback::Write { header: new.header.clone(), wait_for_owners });
-        } else if let Earlier::Read(_) = earlier {
-            deadline = fallback::read_round_deadline(&new.header);
         }
         let ClientOperation { header: Header { key, .. }, operation, .. } = new;
         if operation.is_blind_write()
@@ -376,6 +389,11 @@ impl Forwarder {
     /// The number of copies that were sent since the start.
     pub(super) const fn forwarded(&self) -> u64 {
         self.forwarded
+    }
+
+    /// Adds what this part has counted since the start.
+    pub(super) const fn add_counts(&self, status: &mut PendingWriteStatus) {
+        status.fallbacks += self.fallbacks_in_rounds;
     }
 
     /// The client request that a forwarded copy belongs to.

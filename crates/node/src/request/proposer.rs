@@ -6,6 +6,7 @@
 mod deltas;
 mod erasure;
 mod held_promises;
+mod hints;
 mod leave;
 mod locks;
 mod queue;

@@ -101,6 +101,56 @@ pub(crate) fn write_overtakes_a_delivery(cluster: &mut Scripted) {
     check_ends_with(cluster, "later");
 }
 
+/// A default write joins the rounds of a counter while one owner is down. Its hint lets a read succeed after a second one has failed.
+#[cfg(test)]
+pub(crate) fn hot_key_loses_two_owners(cluster: &mut Scripted) {
+    begin(cluster, 5);
+    let owners = cluster.world.owners_of(&key());
+    let isolate = |cluster: &mut Scripted, node| {
+        cluster.part(&[node], &Vec::from_iter((0..5).filter(|it| *it != node)));
+        cluster.wait_ms(SETTLE_MS);
+    };
+    isolate(cluster, owners[2]);
+    cluster.execute(owners[0], Command::Update(UpdateCommand::add(key(), 1)));
+    put(cluster, owners[0], write("5"));
+    cluster.wait_ms(100);
+    isolate(cluster, owners[1]);
+    let reply = cluster.execute(owners[0], Command::Read(ReadCommand::new(key())));
+    let Some(Reply::Read(read)) = reply else { panic!("the read fails: {reply:?}") };
+    assert_eq!(read.receipt.found.and_then(|it| it.value), Some("5".into()));
+}
+
+/// Each of three distant nodes has clients that add to, write and read one key. The writes and reads have only a few round trips.
+#[cfg(test)]
+pub(crate) fn hot_key_has_short_timeouts(cluster: &mut Scripted) {
+    use std::time::Duration;
+
+    cluster.world.config.requests.is_plain_by_default = false;
+    cluster.world.found_in_zones(3, 3, 3, Duration::from_millis(10));
+    cluster.wait_ms(SETTLE_MS);
+    for timeout_ms in [100, 130, 160, 200] {
+        let mut requests = Vec::new();
+        for node in (0..3).cycle().take(24) {
+            cluster.world.submit(node, Command::Update(UpdateCommand::add(key(), 1)));
+            for mut command in [Command::Write(write("5")), Command::Read(ReadCommand::new(key()))]
+            {
+                command.options_mut().expect("it has options").timeout =
+                    Some(Duration::from_millis(timeout_ms));
+                cluster.world.run_for(Duration::from_millis(13));
+                requests.push(cluster.world.submit(node, command));
+            }
+        }
+        for request in requests {
+            let reply = cluster.reply_to(request);
+            assert!(
+                matches!(reply, Some(Reply::Written(_) | Reply::Read(_))),
+                "{timeout_ms} ms: {reply:?}"
+            );
+        }
+        cluster.wait_ms(1_500);
+    }
+}
+
 fn begin(cluster: &mut Scripted, nodes: usize) {
     cluster.world.config.requests.is_plain_by_default = false;
     cluster.begin(nodes, 0);

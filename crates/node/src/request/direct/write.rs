@@ -33,6 +33,8 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) header: Header,
+    /// When its first attempt began. The header has the start of this one.
+    first_began: Instant,
     record: Record,
     put: Put<NodeId, Version>,
     /// The next version has to exceed this.
@@ -511,7 +513,12 @@ impl Write {
             let responded = |node| cx.peers.evidence(node, now).and_then(|it| it.last_answered);
             put.skip_patience(|node| owns(node) && responded(*node) < Some(first_began), now);
         }
-        Self { wait_for_owners, is_querying: atomic, ..Self::with_put(header, record, put, entry) }
+        Self {
+            first_began,
+            wait_for_owners,
+            is_querying: atomic,
+            ..Self::with_put(header, record, put, entry)
+        }
     }
 
     const fn with_put(
@@ -521,6 +528,7 @@ impl Write {
         entry: Entry,
     ) -> Self {
         Self {
+            first_began: header.began,
             header,
             record,
             put,
@@ -590,7 +598,7 @@ impl Write {
             && self.put.is_contended()
             && !self.header.mode.is_atomic()
             && !self.record.is_sibling_set()
-            && cx.has_pending_writes()
+            && cx.has_pending_writes
             && cx.now.instant < self.header.deadline
     }
 

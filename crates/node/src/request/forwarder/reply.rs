@@ -1,7 +1,7 @@
 //! Sends the outcome of an operation to its sender.
 
 use quorate_quorum::{GetError, GetReceipt, Outcome, PutError, PutReceipt, Round};
-use quorate_record::{NodeId, Record};
+use quorate_record::{Key, NodeId, Record};
 
 use super::{Event, Forwarder, take_back::SLOW_ROUND_TRIPS};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     Reply, RequestFailure, UpdateReply, WriteReply,
     context::Context,
     request::{
-        direct::{PlainRetry, WrittenInRound},
+        direct::{ExtraOwners, PlainRetry, WrittenInRound},
         fallback::Fallback,
         header::{ClientOperation, Mode},
         pending::{PendingOperation, Sender},
@@ -60,6 +60,7 @@ impl Forwarder {
         }
     }
 
+    /// Replies to a client, or lets a default request fall back.
     fn reply(
         &mut self,
         request: u64,
@@ -70,25 +71,33 @@ impl Forwarder {
         let (fallback, extra) =
             (self.fallbacks.remove(&request), self.extra_owners.remove(&request));
         let is_decided = matches!(outcome, Ok(OperationOutcome::Decided { .. }));
-        let (mut first_read, mut plain) = (None, None);
-        match fallback {
-            Some(Fallback::Read(reply)) if !is_decided => {
-                return self.events.push_back(Event::ReadFallsBack { request, reply });
+        let fallback = match fallback {
+            Some(fallback) if !is_decided => {
+                return self.events.push_back(fall_back(request, fallback, pending, &outcome));
             }
-            Some(Fallback::Read(reply)) => first_read = Some(reply),
-            Some(Fallback::Write { header, wait_for_owners }) => {
-                let operation = pending.operation.clone();
-                plain = Some(ClientOperation { header, operation, wait_for_owners });
+            fallback => fallback,
+        };
+        self.report_latency(&pending, &outcome, cx);
+        let mut reply = outcome.map_or_else(Reply::from, |outcome| reply_to(&pending, outcome, cx));
+        if let Some(fallback) = &fallback {
+            self.complete_receipt(&mut reply, fallback, &pending.key, cx);
+        }
+        match (reply, extra) {
+            (Reply::Written(written), Some(extra)) => {
+                let write = written_in_round(request, pending, written, extra, fallback);
+                self.events.push_back(Event::NeedsMoreOwners(Box::new(write)));
             }
-            None => {}
+            (reply, _) => self.reports.reply(request, reply, cx),
         }
-        if let Some(write) = plain.take_if(|_| !is_decided) {
-            // A write that is not atomic was sent before its round.
-            let is_in_doubt = !write.header.mode.is_atomic() || is_indeterminate(&outcome);
-            let write = Box::new(write);
-            return self.events.push_back(Event::WriteFallsBack { write, is_in_doubt });
-        }
-        match &outcome {
+    }
+
+    fn report_latency(
+        &mut self,
+        pending: &PendingOperation,
+        outcome: &Result<OperationOutcome, Refusal>,
+        cx: &Context<'_>,
+    ) {
+        match outcome {
             Ok(OperationOutcome::Decided { acks, .. }) => {
                 let took = cx.now.instant.saturating_duration_since(pending.began);
                 let took = cx.distances.delay(took, SLOW_ROUND_TRIPS, acks);
@@ -101,28 +110,67 @@ impl Forwarder {
             }
             _ => {}
         }
-        let mut reply = outcome.map_or_else(Reply::from, |outcome| reply_to(&pending, outcome, cx));
-        match (&mut reply, first_read.as_deref(), &plain) {
-            (Reply::Read(read), Some(Reply::Read(first)), _) => {
-                add_responses(&mut read.receipt, &first.receipt, |it| cx.owns(it, &pending.key))
+    }
+
+    /// Adds what has happened before the round to the receipt of a default request.
+    fn complete_receipt(
+        &mut self,
+        reply: &mut Reply,
+        fallback: &Fallback,
+        key: &Key,
+        cx: &Context<'_>,
+    ) {
+        match (reply, fallback) {
+            (Reply::Read(read), Fallback::Read(first)) => {
+                if let Reply::Read(first) = &**first {
+                    add_responses(&mut read.receipt, &first.receipt, |it| cx.owns(it, key));
+                }
             }
-            (Reply::Written(written), _, Some(plain)) => {
-                written.receipt.sloppy = plain.header.mode == Mode::Fallback;
+            (Reply::Written(written), Fallback::Write { header, .. })
+                if header.mode == Mode::Fallback =>
+            {
+                written.receipt.sloppy = true;
+                self.fallbacks_in_rounds += 1;
             }
             _ => {}
         }
-        match (reply, extra) {
-            (Reply::Written(written), Some(extra)) => {
-                let PendingOperation { key, deadline: at, .. } = pending;
-                let deadline = plain.as_ref().map_or(at, |it| it.header.deadline);
-                let plain = plain.filter(|it| extra.is_unmet() && it.header.quorum.sloppy());
-                let fallback = plain.map(|write| PlainRetry { at, write: Box::new(write) });
-                let write = WrittenInRound { request, key, written, extra, deadline, fallback };
-                self.events.push_back(Event::NeedsMoreOwners(Box::new(write)));
-            }
-            (reply, _) => self.reports.reply(request, reply, cx),
+    }
+}
+
+/// Continues a default request whose round has failed.
+fn fall_back(
+    request: u64,
+    fallback: Fallback,
+    pending: PendingOperation,
+    outcome: &Result<OperationOutcome, Refusal>,
+) -> Event {
+    match fallback {
+        Fallback::Read(reply) => Event::ReadFallsBack { request, reply },
+        Fallback::Write { header, wait_for_owners } => {
+            // A write that is not atomic was sent before its round.
+            let is_in_doubt = !header.mode.is_atomic() || is_indeterminate(outcome);
+            let write = ClientOperation { header, operation: pending.operation, wait_for_owners };
+            Event::WriteFallsBack { write: Box::new(write), is_in_doubt }
         }
     }
+}
+
+/// A write that needs more owners than the majority of its round.
+fn written_in_round(
+    request: u64,
+    pending: PendingOperation,
+    written: WriteReply,
+    extra: ExtraOwners,
+    fallback: Option<Fallback>,
+) -> WrittenInRound {
+    let PendingOperation { key, operation, deadline: at, .. } = pending;
+    let Some(Fallback::Write { header, wait_for_owners }) = fallback else {
+        return WrittenInRound { request, key, written, extra, deadline: at, fallback: None };
+    };
+    let (deadline, may_retry) = (header.deadline, extra.is_unmet() && header.quorum.sloppy());
+    let write = ClientOperation { header, operation, wait_for_owners };
+    let fallback = may_retry.then(|| PlainRetry { at, write: Box::new(write) });
+    WrittenInRound { request, key, written, extra, deadline, fallback }
 }
 
 fn is_indeterminate(outcome: &Result<OperationOutcome, Refusal>) -> bool {

@@ -29,6 +29,8 @@ pub(super) struct Round {
     pub(super) is_key_reused: bool,
     /// Whether all members have left. The swap may still wait for the remaining owners.
     pub(super) has_ended: bool,
+    /// Whether it has ended with an unconditional write among its members.
+    pub(super) has_blind_write: bool,
     /// The results that the record of the latest attempt lists; `None` below level 5.
     pub(super) results: Option<Results>,
     /// The members that the latest attempt does not apply, and why.
@@ -53,6 +55,7 @@ impl Round {
             returns_copies: false,
             is_key_reused: false,
             has_ended: false,
+            has_blind_write: false,
             results: None,
             verdicts: Vec::new(),
             failed: 0,

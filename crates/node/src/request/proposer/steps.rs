@@ -214,6 +214,8 @@ impl Proposer {
         let Purpose::Round(round) = &mut swapping.purpose else { return };
         let members = std::mem::take(&mut round.members);
         round.has_ended = true;
+        round.has_blind_write =
+            self.queues.open(&members).any(|(_, it)| it.operation.is_blind_write());
         let is_plain = result.is_ok() && self.queues.open(&members).all(|(_, it)| it.is_plain());
         let has_applied_all = round.verdicts.is_empty();
         let lock = round.lock().filter(|_| result.is_ok());

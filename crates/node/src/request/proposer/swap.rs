@@ -5,14 +5,14 @@
 use std::time::{Duration, Instant};
 
 use quorate_quorum::{Goal, Owners, Quorum, Swap, SwapAction, SwapError, SwapEvent};
-use quorate_record::{ClockError, Hint, HintKind, Key, NodeId, Record, Stamp, Timestamp, Version};
+use quorate_record::{ClockError, Key, NodeId, Record, Stamp, Timestamp, Version};
 
 use super::{Event, Proposer, deltas::Base, record::SentRecord, round::Round};
 use crate::{
     OperationOutcome, PeerRequest, PeerResponse, Refusal, RequestFailure,
     api::peer::Prepare,
     context::{
-        Context, HintWaiter,
+        Context,
         clock::UnixTime,
         routing::{Timer, Waiter},
     },
@@ -131,7 +131,7 @@ impl Proposer {
             base: Base::default(),
             held: held_promise,
             stores_results: cx.stores_results,
-            keeps_value_versions: cx.has_pending_writes(),
+            keeps_value_versions: cx.has_pending_writes,
             has_older_owner: false,
             known: None,
             needs_own_record,
@@ -216,6 +216,7 @@ impl Proposer {
     }
 
     fn carry_out_actions(&mut self, id: u64, swapping: &mut RunningSwap, cx: &mut Context<'_>) {
+        let mut lacking = Vec::new();
         while let Some(action) = swapping.swap.poll_action() {
             let time_left = swapping.end.saturating_duration_since(cx.now.instant);
             match action {
@@ -241,17 +242,7 @@ impl Proposer {
                     let body = self.write_request(swapping, to, phase, record, cx);
                     swapping.send_write(id, to, phase, body, cx);
                 }
-                SwapAction::Lacking { node } => {
-                    if let Some(record) = swapping.sent.as_ref().map(|sent| sent.record.clone()) {
-                        let (key, kind, added_ms) =
-                            (swapping.key.clone(), HintKind::BEST_EFFORT, cx.now.wall_ms);
-                        let hint = Hint { target: node, key, record, kind, added_ms };
-                        // No write has this id, so nothing waits for the outcome.
-                        let phase = quorate_quorum::Round::First;
-                        let waiter = HintWaiter::Write { id, replica: node, phase };
-                        self.reports.push(Report::KeepHint { hint, waiter });
-                    }
-                }
+                SwapAction::Lacking { node } => lacking.push(node),
                 SwapAction::SetTimer { at } => {
                     cx.replace_timer(&mut swapping.timer, at, Timer::Swap(id));
                 }
@@ -267,6 +258,9 @@ impl Proposer {
                 }
                 _ => {}
             }
+        }
+        if !lacking.is_empty() {
+            self.leave_hints(id, swapping, &lacking, cx);
         }
     }
 }

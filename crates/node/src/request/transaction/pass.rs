@@ -86,7 +86,7 @@ impl Pass {
             writer: cx.clock().writer(),
             time: cx.unix_time(Quorum::majority(cx.ring.owners())),
             max_value_bytes: cx.requests.max_value_bytes,
-            keeps_value_versions: cx.has_pending_writes(),
+            keeps_value_versions: cx.has_pending_writes,
         }
     }
 

@@ -10,7 +10,11 @@ use super::{Direct, Entry, Event, Write};
 use crate::{
     KeyAction, KeyOperation, PeerRequest, PeerResponse,
     context::{Context, routing::Waiter},
-    request::{forwarder::Earlier, header::ClientOperation, participants::exceeds_majority},
+    request::{
+        forwarder::Earlier,
+        header::{ClientOperation, Header, Mode},
+        participants::exceeds_majority,
+    },
 };
 
 impl Direct {
@@ -90,8 +94,11 @@ impl Write {
         let (written, media_type) = self.record.into_written();
         let action =
             written.value.map_or(KeyAction::Delete, |value| KeyAction::Put { value, media_type });
+        // Whether a default write falls back depends on its whole timeout.
+        let began =
+            if self.header.mode == Mode::Default { self.first_began } else { self.header.began };
         Box::new(ClientOperation {
-            header: self.header,
+            header: Header { began, ..self.header },
             operation: KeyOperation { expires_ms: written.expires_ms, ..KeyOperation::new(action) },
             wait_for_owners: self.wait_for_owners,
         })

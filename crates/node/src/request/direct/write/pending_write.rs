@@ -66,7 +66,7 @@ impl Direct {
             !receipt.sloppy && quorum.w() >= Quorum::majority(quorum.n()) && !quorum.is_local();
         // A round cannot store a sibling set again, because its record would cover the dots (P12).
         let mut is_safe = is_majority
-            || !cx.has_pending_writes()
+            || !cx.has_pending_writes
             || write.record.is_sibling_set()
             || write.has_majority(cx);
         planted!(NoPendingWrite, is_safe = true);
