@@ -180,7 +180,7 @@ pub(super) async fn call(
 
     // The body is freed after parsing, but its memory reservation is kept to cover the parsed
     // items.
-    let mut received = service.collect(upload, MAX_BYTES).await?;
+    let mut received = service.collect(upload, MAX_BYTES, params.options.timeout).await?;
     let form: Form<MAX_ITEMS> = json::parse(&mem::take(&mut received.bytes))?;
     let items = form.items.into_iter().map(|item| command(item, service, &params));
     let items: Vec<Command> = items.collect::<Result<_, _>>()?;

@@ -7,10 +7,15 @@ use hyper::{
     body::{Body, Frame, Incoming},
     header::{EXPECT, HeaderMap},
 };
-use quorate_runtime::{Budget, Share};
+
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{HttpLimits, problem::Problem, stall::Progress};
+use super::{
+    HttpLimits,
+    body_memory::{BodyMemory, Reservation},
+    problem::Problem,
+    stall::Progress,
+};
 
 /// A request body that may not have been read yet.
 pub(super) struct Upload {
@@ -28,7 +33,14 @@ enum State {
 /// A complete request body, with its reservation in the memory budget for bodies.
 pub(super) struct Received<'a> {
     pub(super) bytes: Bytes,
-    _share: Share<&'a Budget>,
+    reservation: Reservation<'a>,
+}
+
+impl Received<'_> {
+    /// How long it has waited for memory, which counts against the timeout of its request.
+    pub(super) const fn waited(&self) -> Duration {
+        self.reservation.waited
+    }
 }
 
 /// The most memory that is allocated up front on the basis of `Content-Length`.
@@ -58,16 +70,20 @@ impl Upload {
     ///
     /// # Errors
     /// `413` if the body exceeds `most_bytes` (without reading it, if `Content-Length` already
-    /// does), `503` if the memory budget for bodies is exhausted, `408` if the body arrives too
+    /// does), `503` if it gets no memory within `max_wait`, `408` if the body arrives too
     /// slowly, and `400` if it is truncated.
     pub(super) async fn collect<'a>(
         &mut self,
         most_bytes: usize,
         limits: &HttpLimits,
-        budget: &'a Budget,
+        (memory, max_wait): (&'a BodyMemory, Duration),
         evicts: impl Fn() -> bool,
     ) -> Result<Received<'a>, Problem> {
-        let full = || Problem::overloaded("too many bodies are being received");
+        let full = || {
+            Problem::overloaded(
+                "too many bodies are being received, and the memory for them is full",
+            )
+        };
         let announced = match self.incoming.size_hint().exact() {
             Some(len) => match usize::try_from(len) {
                 Ok(len) if len <= most_bytes => Some(len),
@@ -75,15 +91,10 @@ impl Upload {
             },
             None => None,
         };
-        if !budget.has(announced.unwrap_or(0)) {
-            return Err(full());
-        }
-        // Memory is reserved as bytes arrive, not from `Content-Length`. Otherwise a client could
-        // block others by declaring a large body and sending nothing.
-        let mut share = budget.take(0).expect("an empty share always fits");
+        let mut reservation = memory.reserve(announced, max_wait).ok_or_else(full)?;
         let mut bytes = BytesMut::new();
         if let State::Finished = self.state {
-            return Ok(Received { bytes: bytes.freeze(), _share: share });
+            return Ok(Received { bytes: bytes.freeze(), reservation });
         }
         self.state = State::Coming;
         let mut waiting = None;
@@ -93,7 +104,7 @@ impl Upload {
                 None => {
                     let (start, progress) =
                         waiting.get_or_insert_with(|| (Instant::now(), Progress::start()));
-                    let due = *start + limits.body_due(bytes.len());
+                    let due = *start + reservation.waited + limits.body_due(bytes.len());
                     // Boxed to keep the timer out of the future, since small bodies never need it.
                     Box::pin(self.next_frame(due, progress, &evicts)).await?
                 }
@@ -110,14 +121,19 @@ impl Upload {
             if data.len() > most_bytes - bytes.len() {
                 return Err(Problem::too_large(most_bytes));
             }
-            if !share.grow(data.len()) {
+            let waited = reservation.waited;
+            if !reservation.grow(data.len()).await {
                 return Err(full().closing());
+            }
+            // The client was not slow meanwhile.
+            if let Some((_, progress)) = waiting.as_mut().filter(|_| reservation.waited > waited) {
+                *progress = Progress::start();
             }
             if announced == Some(data.len()) {
                 self.state = State::Finished;
                 let is_shared = data.len() >= MIN_SHARED_BYTES;
                 let bytes = if is_shared { data } else { Bytes::copy_from_slice(&data) };
-                return Ok(Received { bytes, _share: share });
+                return Ok(Received { bytes, reservation });
             }
             if bytes.is_empty() {
                 bytes.reserve(announced.unwrap_or(data.len()).min(MAX_ADVANCE_BYTES));
@@ -131,7 +147,7 @@ impl Upload {
         if announced.is_some_and(|len| len != bytes.len()) {
             return Err(cut_short());
         }
-        Ok(Received { bytes: bytes.freeze(), _share: share })
+        Ok(Received { bytes: bytes.freeze(), reservation })
     }
 
     async fn next_frame(
@@ -176,13 +192,13 @@ impl Upload {
     pub(super) async fn ignore(
         &mut self,
         limits: &HttpLimits,
-        budget: &Budget,
+        memory: &BodyMemory,
         evicts: impl Fn() -> bool,
     ) -> Result<(), Problem> {
         if let State::Finished = self.state {
             return Ok(());
         }
-        self.collect(MAX_IGNORED_BYTES, limits, budget, evicts).await.map(drop)
+        self.collect(MAX_IGNORED_BYTES, limits, (memory, Duration::ZERO), evicts).await.map(drop)
     }
 
     /// Whether the client is still waiting for `100 Continue`. It may send the body anyway, so the

@@ -43,7 +43,7 @@ struct KeysForm {
 pub(super) async fn put(service: &Service, upload: &mut Upload) -> Result<Answer, Problem> {
     let settings = service.settings();
     let most_bytes = settings.max_value_bytes.saturating_mul(4) / 3 + MAX_BODY_BYTES;
-    let received = service.collect(upload, most_bytes).await?;
+    let received = service.collect(upload, most_bytes, None).await?;
     let form: PutForm = json::parse(&received.bytes)?;
     let hint_for = form
         .hint_for
@@ -69,7 +69,7 @@ pub(super) async fn put(service: &Service, upload: &mut Upload) -> Result<Answer
 
 /// `POST /internal/get`: this node's own record for a key, which may be a tombstone.
 pub(super) async fn get(service: &Service, upload: &mut Upload) -> Result<Answer, Problem> {
-    let received = service.collect(upload, MAX_BODY_BYTES).await?;
+    let received = service.collect(upload, MAX_BODY_BYTES, None).await?;
     let form: GetForm = json::parse(&received.bytes)?;
     let key = json::key(["key", "key_base64"], form.key, form.key_base64)?
         .ok_or_else(|| Problem::bad("key", "missing"))?;
@@ -91,7 +91,7 @@ pub(super) async fn get(service: &Service, upload: &mut Upload) -> Result<Answer
 /// `keys_base64`, each with a `key_base64` field. If the cursor is such a key, it is returned as
 /// `next_base64` instead of `next`.
 pub(super) async fn keys(service: &Service, upload: &mut Upload) -> Result<Answer, Problem> {
-    let received = service.collect(upload, MAX_BODY_BYTES).await?;
+    let received = service.collect(upload, MAX_BODY_BYTES, None).await?;
     let body = if received.bytes.is_empty() { &b"{}"[..] } else { &received.bytes };
     let form: KeysForm = json::parse(body)?;
     let after = json::key(["after", "after_base64"], form.after, form.after_base64)?;

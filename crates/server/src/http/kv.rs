@@ -19,7 +19,7 @@ use quorate_runtime::Principal;
 
 use super::{
     Answer, answer,
-    body::Upload,
+    body::{Received, Upload},
     conditions::{self, Precondition},
     failure::{self, Submitted, Success, SuccessRef},
     key_path,
@@ -105,18 +105,19 @@ pub(super) async fn execute(
         ),
     };
 
-    let mut _memory = None; // the body counts against the memory for uploads until the reply
+    let mut memory = None; // the body counts against the memory for uploads until the reply
     let received = match &mut *command {
-        Command::Write(WriteCommand { value: Some(value), .. }) => {
-            let body = service.collect(upload, service.settings().max_value_bytes).await;
-            body.map(|body| *value = std::mem::take(&mut _memory.insert(body).bytes))
+        Command::Write(WriteCommand { value: Some(value), options, .. }) => {
+            let body =
+                service.collect(upload, service.settings().max_value_bytes, options.timeout).await;
+            body.map(|body| *value = std::mem::take(&mut memory.insert(body).bytes))
         }
         _ => service.ignore(upload).await,
     };
     received.map_err(|problem| failure::not_started(problem, &command, service))?;
 
     if let Some(options) = command.options_mut() {
-        options.elapsed = elapsed;
+        options.elapsed = elapsed + memory.as_ref().map_or(Duration::ZERO, Received::waited);
     }
     let mut submitted = Submitted::new(service, &rights()?, command);
     submitted.reply(service).await

@@ -21,6 +21,7 @@ mod admit;
 mod answer;
 mod batch;
 mod body;
+mod body_memory;
 mod cluster;
 mod conditions;
 mod connection;

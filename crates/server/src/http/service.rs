@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::{
     Answer, HttpSettings, NodeApi, admit,
     body::{Received, Upload},
+    body_memory::BodyMemory,
     connection::{Pace, Spread},
     hosts::Hosts,
     problem::Problem,
@@ -38,7 +39,7 @@ pub(super) struct Service {
     polls: Arc<TokenSlots>,
     watches: Arc<TokenSlots>,
     inspections: Budget,
-    body_bytes: Budget,
+    bodies: BodyMemory,
     answer_bytes: Arc<Budget>,
     /// Lets one response at a time wait for memory.
     answer_queue: tokio::sync::Mutex<()>,
@@ -76,7 +77,7 @@ impl Service {
             polls: TokenSlots::new(max_polls(settings.max_connections)),
             watches: TokenSlots::new(MAX_WATCHES),
             inspections: Budget::new(MAX_INSPECTIONS),
-            body_bytes: Budget::new(settings.limits.max_body_bytes_in_flight),
+            bodies: BodyMemory::new(settings.limits.max_body_bytes_in_flight),
             answer_bytes: Arc::new(Budget::new(settings.limits.max_answer_bytes_in_flight)),
             answer_queue: tokio::sync::Mutex::default(),
             log: Throttle::default(),
@@ -103,14 +104,15 @@ impl Service {
         self.node.is_stopping()
     }
 
+    /// Receives a body. A large one waits for memory, for at most three quarters of the request's `timeout`.
     pub(super) async fn collect(
         &self,
         upload: &mut Upload,
         most_bytes: usize,
+        timeout: Option<Duration>,
     ) -> Result<Received<'_>, Problem> {
-        upload
-            .collect(most_bytes, &self.settings().limits, &self.body_bytes, || self.evicts_upload())
-            .await
+        let memory = (&self.bodies, timeout.unwrap_or(self.settings().timeout) * 3 / 4);
+        upload.collect(most_bytes, &self.settings().limits, memory, || self.evicts_upload()).await
     }
 
     /// Takes one of the `max_in_flight` request slots, or fails with `503`.
@@ -148,7 +150,7 @@ impl Service {
 
     /// Decides whether a stalled upload must end because others need its memory or its request slot, and logs that.
     fn evicts_upload(&self) -> bool {
-        let is_needed = is_short(&self.body_bytes) || is_short(&self.requests);
+        let is_needed = is_short(self.bodies.budget()) || is_short(&self.requests);
         if is_needed {
             sender::note_limited(
                 self,
@@ -180,7 +182,7 @@ impl Service {
     }
 
     pub(super) async fn ignore(&self, upload: &mut Upload) -> Result<(), Problem> {
-        upload.ignore(&self.settings().limits, &self.body_bytes, || self.evicts_upload()).await
+        upload.ignore(&self.settings().limits, &self.bodies, || self.evicts_upload()).await
     }
 
     /// Finalizes a response: drains any unread request body, logs failures, and adds the common

@@ -55,9 +55,10 @@ pub(super) async fn call(
         service.check_member().map_err(rejected)?;
         let _slot = service.request_place().map_err(rejected)?;
         // The body is freed after parsing, but its memory reservation is kept to cover the items.
-        let mut received = service.collect(upload, MAX_BODY_BYTES).await.map_err(rejected)?;
+        let mut received =
+            service.collect(upload, MAX_BODY_BYTES, Some(timeout)).await.map_err(rejected)?;
         let form = json::parse(&mem::take(&mut received.bytes))?;
-        let command = command(service, form, params.options, elapsed)?;
+        let command = command(service, form, params.options, elapsed + received.waited())?;
         has_writes = command.items.iter().any(TransactionItem::is_write);
         let results = execute(service, &service.current_rights(parts)?, command).await?;
         drop(received);
