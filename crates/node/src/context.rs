@@ -344,9 +344,17 @@ impl Context<'_> {
         body: PeerRequest,
         waiter: Waiter,
     ) -> u64 {
-        let (id, is_sent) = self.routing.call(time_left, to, body, waiter, self.now.instant);
-        self.counters.peer_overloads += u64::from(!is_sent);
+        let (id, is_accepted) = self.routing.call(time_left, to, body, waiter, self.now.instant);
+        self.counters.peer_overloads += u64::from(!is_accepted);
         id
+    }
+
+    /// Fails those of these calls that still wait for room at their peers, because no client depends on them any more.
+    pub(crate) fn give_up_waiting(&mut self, calls: &[u64]) {
+        if self.routing.has_backlog() {
+            let given_up = calls.iter().filter(|call| self.routing.give_up_waiting(**call)).count();
+            self.counters.peer_overloads += given_up as u64;
+        }
     }
 
     /// Sends a request that fails if no response arrives `within` this time.
@@ -359,6 +367,16 @@ impl Context<'_> {
     ) {
         let id = self.call(within, to, body, waiter);
         self.limit_call(id, if buggify!(CallTimesOut) { Duration::from_millis(1) } else { within });
+    }
+
+    /// See [`Routing::is_large`].
+    pub(crate) const fn is_large(&self, value_bytes: usize) -> bool {
+        self.routing.is_large(value_bytes)
+    }
+
+    /// Whether a request to this node with a value of this size would be sent at once.
+    pub(crate) fn has_room_at(&self, node: NodeId, value_bytes: usize) -> bool {
+        self.routing.has_room(node, value_bytes)
     }
 
     /// Sets the timeout of a pending call.

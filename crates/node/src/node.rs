@@ -306,6 +306,10 @@ impl Node {
 
     /// The next action for the driver; `None` until another input is processed.
     pub fn poll_output(&mut self) -> Option<Output> {
+        let routing = &mut self.environment.routing;
+        if routing.has_backlog() && routing.outputs.is_empty() {
+            routing.send_backlog(self.now.instant);
+        }
         match self.environment.routing.outputs.front() {
             Some(Output::Send { .. } | Output::Respond { .. }) => self.complete_envelope(),
             Some(_) => {}
@@ -428,6 +432,7 @@ impl Node {
         while let Some(timer) = self.environment.routing.poll_timer(now.instant) {
             match timer {
                 Timer::Write(_)
+                | Timer::Resend(_)
                 | Timer::Read(_)
                 | Timer::WaitForOwners(_)
                 | Timer::VersionWait(_)

@@ -101,8 +101,6 @@ pub(crate) enum Exception {
     NoExistenceRead,
     /// A queue for requests is full (P8).
     FullQueue,
-    /// A node has too many outstanding requests to a peer (P8).
-    FullPeerQueue,
 
     /// An injection site has made the request's node act as if it were overloaded.
     InjectedOverload,
@@ -146,7 +144,7 @@ impl Exception {
             Self::NoHintRoom => "exception: no room for hints",
             Self::NoExistenceRead => "exception: full memory and no read quorum",
             Self::FullQueue => "exception: full queue of requests",
-            Self::FullPeerQueue => "exception: too many requests to a peer",
+
             Self::InjectedTakeBack => "exception: injected race with the coordinator",
             Self::InjectedRaceBehindClock => "exception: injected race with a faster clock",
             Self::InjectedOverload => "exception: injected overload",
@@ -253,7 +251,7 @@ pub(crate) struct ReachedLimits {
     /// Whether a write was rejected while an owner's memory was full and no read quorum was available.
     pub(crate) lacks_existence_read: bool,
     pub(crate) has_full_queue: bool,
-    pub(crate) has_full_peer_queue: bool,
+
     /// Whether a site has rejected or queued a request at its node while it, or one that was open when it began, was open.
     pub(crate) has_injected_overload: bool,
 }
@@ -288,7 +286,6 @@ impl FailedRequest {
             (E::CrowdedPromiseTable, is_overloaded && is_atomic && limits.has_crowded_table),
             (E::InjectedOverload, is_overloaded && limits.has_injected_overload),
             (E::FullQueue, (is_overloaded || has_timed_out) && limits.has_full_queue),
-            (E::FullPeerQueue, limits.has_full_peer_queue),
             (E::NoHintRoom, limits.needs_full_fallback),
             (E::NoExistenceRead, *cause == Contended && limits.lacks_existence_read),
             (E::UnresponsiveFallback, has_timed_out && faults.has_late_faulty_fallback),

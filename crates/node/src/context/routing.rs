@@ -4,6 +4,7 @@
 //! request of the node to itself takes the same path as one to a peer, but does not leave the process.
 
 mod adopted;
+mod backlog;
 mod replies;
 #[cfg(test)]
 mod tests;
@@ -18,7 +19,10 @@ use quorate_planted::planted;
 use quorate_quorum::Round;
 use quorate_record::{Digest, Key, NodeId, Timestamp};
 
-use self::replies::Delivery;
+use self::{
+    backlog::{PeerCalls, PeerLimits},
+    replies::Delivery,
+};
 use crate::{
     Levels, NodeOptions, Notes, Output, PeerMessage, PeerRequest, PeerResponse, PutOutcome, Reply,
     StoreOp, WireFormat,
@@ -88,6 +92,27 @@ impl Waiter {
                 | Self::ReadRepair { .. }
                 | Self::Forward { .. }
         ) || self.is_watch()
+    }
+
+    /// Whether a client may depend on the call. It then waits if its peer has too many requests, whereas background work tries again later.
+    fn is_for_client(self) -> bool {
+        matches!(
+            self,
+            Self::Write { .. }
+                | Self::PendingWrite { .. }
+                | Self::Issue { .. }
+                | Self::IssuerPing { .. }
+                | Self::Read { .. }
+                | Self::ReadRepair { .. }
+                | Self::WaitForOwners { .. }
+                | Self::Promise { .. }
+                | Self::SwapWrite { .. }
+                | Self::Forward { .. }
+                | Self::Probe
+                | Self::LockCheck { .. }
+                | Self::List { .. }
+                | Self::ListRead { .. }
+        )
     }
 
     /// Whether the peer delays its response until something changes.
@@ -232,6 +257,7 @@ pub(crate) enum StoreWaiter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     Write(u64),
+    Resend(u64),
     Read(u64),
     WaitForOwners(u64),
     VersionWait(u64),
@@ -276,25 +302,18 @@ pub(crate) struct Call {
     pub(crate) sent: Instant,
     pub(crate) format: WireFormat,
     value_bytes: usize,
+    /// Whether it has been sent to a peer, and counts toward that peer's limits.
+    is_sent: bool,
     /// When the call times out; `None` if its waiter has its own timer.
     deadline: Option<Instant>,
-}
-
-/// The statistics of the calls to one peer.
-#[derive(Debug, Default)]
-struct PeerCalls {
-    /// The number of pending calls. `value_bytes` is the size of their values.
-    requests: usize,
-    value_bytes: usize,
-    /// The peer's response times.
-    times: Histogram,
 }
 
 #[derive(Debug)]
 pub(crate) struct Routing {
     id: NodeId,
-    max_peer_requests: usize,
-    max_peer_bytes: usize,
+    peer_limits: PeerLimits,
+    /// The number of calls that wait for room, at all peers.
+    backlog_len: usize,
     next_id: u64,
     calls: IdMap<Call>,
     peers: ByNode<PeerCalls>,
@@ -317,16 +336,6 @@ pub(crate) struct Routing {
     disputed: BTreeSet<NodeId>,
 }
 
-impl PeerCalls {
-    /// Whether another request with a value of this size fits within the limits on requests and bytes.
-    fn has_room(&self, value_bytes: usize, (requests, bytes): (usize, usize)) -> bool {
-        self.requests < requests
-            && (self.value_bytes + value_bytes <= bytes
-                || self.value_bytes == 0
-                || value_bytes == 0)
-    }
-}
-
 impl Origin {
     /// Whether the sender is a coordinator, which counts responses toward a quorum.
     pub(crate) fn is_coordinator(self) -> bool {
@@ -338,8 +347,11 @@ impl Routing {
     pub(crate) fn new(id: NodeId, options: &NodeOptions) -> Self {
         Self {
             id,
-            max_peer_requests: options.max_peer_requests,
-            max_peer_bytes: options.max_peer_bytes,
+            peer_limits: PeerLimits {
+                requests: options.max_peer_requests,
+                value_bytes: options.max_peer_bytes,
+            },
+            backlog_len: 0,
             next_id: 0,
             calls: IdMap::default(),
             peers: ByNode::default(),
@@ -392,7 +404,8 @@ impl Routing {
         !self.internal.is_empty()
     }
 
-    /// Sends a request. Returns its id, and whether the peer has room for it. If not, it fails as if the peer had rejected it.
+    /// Sends a request, or lets it [wait for room](backlog). Returns its id, and `false` if the peer has no room and the request may not
+    /// wait. It then fails as if the peer had rejected it.
     pub(crate) fn call(
         &mut self,
         time_left: Duration,
@@ -404,40 +417,45 @@ impl Routing {
         let (format, value_bytes) = (body.format(), body.value_bytes());
         let mut id = self.fresh_id();
         planted!(CallIdReused, id %= 64);
-        self.calls.insert(id, Call { to, waiter, sent: now, format, value_bytes, deadline: None });
         // A watch lasts for seconds and costs the peer nothing. Without status requests, a slow peer would look down.
-        let has_room = to == self.id
-            || waiter.is_watch()
-            || self.add_in_flight(to, value_bytes)
-            || matches!(waiter, Waiter::Status);
-        if !has_room || !body.is_within_limit() || (format != WireFormat::Base && !self.has_levels)
+        let is_limited = to != self.id && !waiter.is_watch();
+        let is_for_client = waiter.is_for_client();
+        let has_room = match self.peers.get(to).filter(|_| is_limited && waiter != Waiter::Status) {
+            Some(calls) if is_for_client => calls.has_room(value_bytes, self.peer_limits),
+            Some(calls) => calls.has_background_room(value_bytes, self.peer_limits),
+            None => true,
+        };
+        let (is_accepted, mut is_sent) = (has_room || is_for_client, false);
+        if !is_accepted
+            || !body.is_within_limit()
+            || (format != WireFormat::Base && !self.has_levels)
         {
             self.report(Internal::Unsent { call: id });
         } else if to == self.id {
             self.report(Internal::Request { call: id, body });
-        } else {
+        } else if has_room {
+            if is_limited {
+                self.peers.value(to).add(value_bytes, is_for_client);
+                is_sent = true;
+            }
             self.send(to, id, time_left, body);
+        } else {
+            self.add_to_backlog(id, to, body, now + time_left);
         }
-        (id, has_room)
+        self.calls.insert(
+            id,
+            Call { to, waiter, sent: now, format, value_bytes, is_sent, deadline: None },
+        );
+        (id, is_accepted)
     }
 
     pub(crate) fn enable_levels(&mut self) {
         self.has_levels = true;
     }
 
-    /// Counts a pending request to a peer. Returns whether it is within the limits.
-    fn add_in_flight(&mut self, peer: NodeId, value_bytes: usize) -> bool {
-        let limits = (self.max_peer_requests, self.max_peer_bytes);
-        let calls = self.peers.value(peer);
-        let has_room = calls.has_room(value_bytes, limits);
-        calls.requests += 1;
-        calls.value_bytes += value_bytes;
-        has_room
-    }
-
     /// The number of pending requests to `peer`.
     pub(crate) fn in_flight(&self, peer: NodeId) -> usize {
-        self.peers.get(peer).map_or(0, |calls| calls.requests)
+        self.peers.get(peer).map_or(0, |calls| calls.requests + calls.background_requests)
     }
 
     /// Records a response time of `peer`.
@@ -478,11 +496,10 @@ impl Routing {
     pub(crate) fn end_call(&mut self, id: u64) -> Option<Call> {
         let call = self.calls.remove(&id)?;
         call.deadline.into_iter().for_each(|at| self.clear_timer(at, Timer::Call(id)));
-        if let Some(calls) = self.peers.get_mut(call.to)
-            && !call.waiter.is_watch()
-        {
-            calls.requests -= 1;
-            calls.value_bytes -= call.value_bytes;
+        if call.is_sent {
+            self.peers.value(call.to).remove(call.value_bytes, call.waiter.is_for_client());
+        } else if self.has_backlog() && call.to != self.id {
+            self.remove_from_backlog(id, call.to);
         }
         Some(call)
     }

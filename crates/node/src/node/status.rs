@@ -47,6 +47,14 @@ impl Node {
     #[doc(hidden)]
     pub fn verify(&self) {
         self.coordinator.verify();
+        self.environment.memory.verify(|holder| self.coordinator.needs_memory(holder));
+    }
+
+    /// Whether a request waits because its peer has too many.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_peer_backlog(&self) -> bool {
+        self.environment.routing.has_backlog()
     }
 
     /// The id and the incarnation of this node.

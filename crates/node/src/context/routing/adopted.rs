@@ -1,4 +1,4 @@
-//! Routing for the fast path: the limits per peer, and the transfer of its calls to the coordinator.
+//! Routing for the fast path: counts its calls toward the limits per peer, and transfers them to the coordinator.
 
 use std::time::Instant;
 
@@ -13,22 +13,15 @@ impl Routing {
         !self.disputed.is_empty()
     }
 
-    /// Whether a peer has room for another request with a value of this size.
-    pub(crate) fn has_room(&self, peer: NodeId, value_bytes: usize) -> bool {
-        let limits = (self.max_peer_requests, self.max_peer_bytes);
-        self.peers.get(peer).is_none_or(|calls| calls.has_room(value_bytes, limits))
-    }
-
     /// Counts a fast-path request to a peer that [has room](Self::has_room).
     pub(crate) fn begin_fast_call(&mut self, peer: NodeId, value_bytes: usize) {
-        self.add_in_flight(peer, value_bytes);
+        self.peers.value(peer).add(value_bytes, true);
     }
 
     /// Counts a fast-path request without a value, if the peer has room. Returns whether it has.
     pub(crate) fn try_fast_call(&mut self, peer: NodeId) -> bool {
-        let limits = (self.max_peer_requests, self.max_peer_bytes);
         let calls = self.peers.value(peer);
-        let has_room = calls.has_room(0, limits);
+        let has_room = calls.has_room(0, self.peer_limits);
         calls.requests += usize::from(has_room);
         has_room
     }
@@ -62,7 +55,10 @@ impl Routing {
         sent: Instant,
     ) {
         let format = WireFormat::Base;
-        self.calls.insert(id, Call { to, waiter, sent, format, value_bytes, deadline: None });
+        self.calls.insert(
+            id,
+            Call { to, waiter, sent, format, value_bytes, is_sent: to != self.id, deadline: None },
+        );
     }
 
     /// Registers a pending fast-path store operation, so that `waiter` gets its result.

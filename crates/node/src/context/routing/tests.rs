@@ -4,6 +4,7 @@ use super::*;
 use crate::testing::{MS, id, origin};
 
 const ROOM: usize = 2;
+static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(origin);
 
 fn routing() -> Routing {
     let options = NodeOptions { max_peer_requests: ROOM, ..NodeOptions::default() };
@@ -33,12 +34,56 @@ fn a_peer_with_too_many_requests_gets_status_requests_alone() {
     assert_eq!(routing.poll_internal(), Some(Internal::Unsent { call: refused }));
     assert!(ping(&mut routing, "n2", Waiter::Status).1);
     assert!(ping(&mut routing, "n3", Waiter::Nothing).1, "another peer has room");
-    assert_eq!(routing.in_flight(id("n2")), ROOM + 2);
+    assert_eq!(routing.in_flight(id("n2")), ROOM + 1);
     for call in routing.calls_to(id("n2")) {
         assert!(routing.end_call(call).is_some());
     }
     assert_eq!(routing.in_flight(id("n2")), 0);
     assert!(routing.end_call(refused).is_none(), "a call ends once");
+}
+
+fn put(routing: &mut Routing, bytes: usize) -> u64 {
+    let record = quorate_record::Record::live(crate::testing::version(1), vec![7; bytes]);
+    let body = PeerRequest::Put { key: crate::testing::key("cat"), record, hint_for: None };
+    routing.call(100 * MS, id("n2"), body, Waiter::Write { id: 1, phase: Round::First }, *START).0
+}
+
+/// The requests that are sent by the time `at`, each with the time that it has left.
+fn sent(routing: &mut Routing, at: Duration) -> Vec<(u64, Duration)> {
+    routing.send_backlog(*START + at);
+    let request = |output| match output {
+        Output::Send { envelope, .. } => match envelope.message {
+            PeerMessage::Request { id, time_left, .. } => (id, time_left),
+            other => panic!("{other:?}"),
+        },
+        other => panic!("{other:?}"),
+    };
+    std::iter::from_fn(|| routing.poll_output()).map(request).collect()
+}
+
+#[test]
+fn the_requests_of_clients_wait_for_room_in_order_unless_they_have_ended() {
+    let mut routing = routing();
+    let calls = [0; 6].map(|bytes| put(&mut routing, bytes));
+    assert_eq!(sent(&mut routing, MS).len(), ROOM);
+    routing.end_call(calls[2]);
+    assert!(routing.give_up_waiting(calls[3]) && !routing.give_up_waiting(calls[0]));
+    assert_eq!(routing.poll_internal(), Some(Internal::Unsent { call: calls[3] }));
+    routing.end_call(calls[0]);
+    assert!(!routing.has_room(id("n2"), 0), "a new request would overtake");
+    assert_eq!(sent(&mut routing, 30 * MS), [(calls[4], 70 * MS)]);
+    calls.iter().for_each(|call| _ = routing.end_call(*call));
+    assert!(!routing.has_backlog() && routing.in_flight(id("n2")) == 0);
+}
+
+#[test]
+fn a_small_value_does_not_wait_behind_large_ones() {
+    let mut routing =
+        Routing::new(id("n1"), &NodeOptions { max_peer_bytes: 1_024, ..NodeOptions::default() });
+    let [first, second, small] = [1_024, 600, 2].map(|bytes| put(&mut routing, bytes));
+    assert_eq!(sent(&mut routing, MS), [(first, 100 * MS), (small, 100 * MS)]);
+    routing.end_call(first);
+    assert_eq!(sent(&mut routing, MS), [(second, 99 * MS)]);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     Capacity, KeyAction, KeyOperation, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal,
     Reply, RequestFailure,
-    api::step::Step,
+    api::{peer::value_bytes, step::Step},
     context::{
         Context,
         quorums::Resize,
@@ -403,6 +403,12 @@ impl Direct {
                 {
                     read.get.handle(GetEvent::Repaired { from: to }, now);
                 }
+                // No client waits for this repair, so it does not wait for room.
+                GetAction::Repair { to, payload }
+                    if read.has_replied && !cx.has_room_at(to, value_bytes(&payload)) =>
+                {
+                    read.get.handle(GetEvent::RepairFailed { from: to }, now);
+                }
                 GetAction::Repair { to, payload } => {
                     read.repair_version = read.repair_version.max(Some(payload.version));
                     cx.counters.read_repairs += 1;
@@ -491,6 +497,9 @@ impl Direct {
                 cx.clear_timer(at, Timer::Read(id));
             }
         } else {
+            if read.has_replied {
+                cx.give_up_waiting(&read.calls);
+            }
             self.reads.insert(id, read);
         }
     }

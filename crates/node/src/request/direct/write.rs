@@ -2,6 +2,7 @@
 
 mod announce;
 mod pending_write;
+mod resend;
 
 use std::time::{Duration, Instant};
 
@@ -9,8 +10,8 @@ use quorate_planted::planted;
 use quorate_quorum::{Failure, Outcome, Put, PutAction, PutError, PutEvent, PutReceipt, Round};
 use quorate_record::{Hint, HintKind, NodeId, Record, Timestamp, Version};
 
-use self::pending_write::Unconfirmed;
 pub(crate) use self::pending_write::Unprotected;
+use self::{pending_write::Unconfirmed, resend::Resends};
 use super::{Direct, Event, max_wait_for_node, patience, was_sent};
 use crate::{
     PeerRequest, PeerResponse, PutOutcome, Refusal, Reply, RequestFailure, WriteReply,
@@ -56,6 +57,9 @@ pub(super) struct Write {
     is_set_outbid: bool,
     /// Set while it has its quorum, but no majority.
     unconfirmed: Option<Box<Unconfirmed>>,
+    /// The phase in which it has last sent its record.
+    phase: Option<Round>,
+    resends: Resends,
 }
 
 /// How a write has come to the coordinator.
@@ -219,6 +223,7 @@ impl Direct {
     pub(super) fn relocate_write(&mut self, id: u64, resize: Resize, cx: &mut Context<'_>) {
         let Some(mut write) = self.writes.remove(&id) else { return };
         write.calls.clear();
+        write.resends.clear();
         write.header.quorum = resize.quorum(write.header.quorum);
         let owners = participants(&write.header.key, write.header.write_quorum(), true, cx);
         write.put.relocate(owners, |node| cx.is_down(*node), cx.now.instant);
@@ -234,6 +239,9 @@ impl Direct {
         outcome: Result<PeerResponse, Failure>,
         cx: &mut Context<'_>,
     ) {
+        if outcome.as_ref().is_ok_and(|it| self.schedule_resend(id, (from, phase), it, cx)) {
+            return;
+        }
         self.owner_responded(id, from, phase, &outcome, cx);
         let event = match outcome {
             Ok(PeerResponse::Version(holds)) => {
@@ -386,8 +394,11 @@ impl Direct {
         let mut needs_version = false;
         while let Some(action) = write.put.poll_action() {
             match action {
-                PutAction::Send { to, hint_for: None, .. }
-                    if was_sent(&mut write.already_sent, to) => {}
+                PutAction::Send { to, hint_for: None, round: phase }
+                    if was_sent(&mut write.already_sent, to) =>
+                {
+                    write.phase = Some(phase)
+                }
                 PutAction::Reply(_) if write.has_replied => {}
                 PutAction::Send { to, hint_for, round: phase } => {
                     let (key, record) = (write.header.key.clone(), write.record.clone());
@@ -395,6 +406,7 @@ impl Direct {
                         Round::Asking => write.version_request(),
                         _ => PeerRequest::Put { key, record, hint_for },
                     };
+                    write.phase = Some(phase).filter(|it| *it != Round::Asking);
                     let time_left = write.call_timeout(cx);
                     write.calls.push(cx.call(time_left, to, body, Waiter::Write { id, phase }));
                 }
@@ -444,6 +456,9 @@ impl Direct {
         self.end_pending_write_if_confirmed(id, &mut write, cx);
         if write.put.is_done() && !write.awaits_holder() {
             return write.release(id, cx);
+        }
+        if write.has_replied && !write.awaits_holder() && !self.owners_waits.contains_key(&id) {
+            cx.give_up_waiting(&write.calls);
         }
         self.writes.insert(id, write);
         if needs_version {
@@ -521,12 +536,7 @@ impl Write {
         }
     }
 
-    const fn with_put(
-        header: Header,
-        record: Record,
-        put: Put<NodeId, Version>,
-        entry: Entry,
-    ) -> Self {
+    fn with_put(header: Header, record: Record, put: Put<NodeId, Version>, entry: Entry) -> Self {
         Self {
             first_began: header.began,
             header,
@@ -544,6 +554,8 @@ impl Write {
             is_bound_for_round: false,
             is_set_outbid: false,
             unconfirmed: None,
+            phase: None,
+            resends: Resends::default(),
         }
     }
 

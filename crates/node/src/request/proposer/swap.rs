@@ -208,6 +208,9 @@ impl Proposer {
                 return swapping.release(id, cx);
             }
             if !std::mem::take(&mut swapping.needs_versions) {
+                if swapping.round().is_some_and(|it| it.has_ended) {
+                    cx.give_up_waiting(&swapping.calls);
+                }
                 self.swaps.insert(id, swapping);
                 return;
             }

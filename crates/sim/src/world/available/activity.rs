@@ -61,7 +61,7 @@ pub(super) struct NodeActivity {
     /// Open promises have filled at least half of its promise table.
     pub(super) crowded_table_us: Option<u64>,
     pub(super) full_queue: Rises,
-    pub(super) full_peer_queue: Rises,
+
     pub(super) rejected_hints: Rises,
     /// A site has rejected or queued a client's request.
     pub(super) injected_overload_us: Option<u64>,
@@ -96,10 +96,12 @@ impl NodeActivity {
     pub(super) fn observe(&mut self, node: &Node, now_us: u64) {
         self.input_us = now_us;
         self.full_queue.observe(REQUEST_QUEUES.iter().map(|it| node.times_full(*it)).sum(), now_us);
-        if node.open_requests() >= node.admitted().min(node.options().max_requests) {
+        if node.has_peer_backlog()
+            || node.open_requests() >= node.admitted().min(node.options().max_requests)
+        {
             self.full_queue.last_us = Some(now_us);
         }
-        self.full_peer_queue.observe(node.counters().peer_overloads, now_us);
+
         self.rejected_hints.observe(node.hints().stats(0).refused, now_us);
     }
 }

@@ -200,9 +200,6 @@ impl World {
             has_full_queue: nodes
                 .iter()
                 .any(|it| seen.has_had(*it, |it| it.full_queue.last_us, waits_since_us)),
-            has_full_peer_queue: nodes
-                .iter()
-                .any(|it| seen.has_had(*it, |it| it.full_peer_queue.last_us, waits_since_us)),
             has_injected_overload: seen.has_had(node, |it| it.injected_overload_us, queue_start_us),
         }
     }
@@ -220,13 +217,9 @@ fn cause(request: &Request, reply: &Reply) -> Option<Cause> {
         Reply::WriteFailed { failure, .. } => match failure.error {
             PutError::ClockTooFar { .. } => Cause::Refused(Refusal::TooFarAhead),
             PutError::TooFewReplicas { needed, outcome: Outcome::Indeterminate, .. }
-                if failure.is_contended() && request.is_atomic =>
+                if failure.is_contended() && request.is_atomic && !request.has_context =>
             {
-                if needed == 0 {
-                    Cause::VersionErased
-                } else {
-                    Cause::ResultErased
-                }
+                if needed == 0 { Cause::VersionErased } else { Cause::ResultErased }
             }
             _ => named(&failure.reason),
         },

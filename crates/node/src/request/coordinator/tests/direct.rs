@@ -58,6 +58,38 @@ fn stored() -> Result<PeerResponse, Failure> {
 }
 
 #[test]
+fn only_a_large_value_is_sent_again_to_owners_whose_logs_are_busy() {
+    for (bytes, resent) in [(1 << 20, 3), (4, 0)] {
+        let mut surroundings = Surroundings::new(3);
+        let mut coordinator = start(&mut surroundings, request(Action::Put(vec![7; bytes].into())));
+        let (write, _) = (only(coordinator.direct.write_ids()), surroundings.requests());
+        for owner in ["n1", "n2", "n3"] {
+            let busy = Ok(PeerResponse::Put(PutOutcome::Refused(crate::Refusal::Overloaded)));
+            coordinator.write_responded(
+                write,
+                id(owner),
+                Round::First,
+                busy,
+                &mut surroundings.context(),
+            );
+        }
+        assert_eq!(reply(&mut surroundings).is_some(), resent == 0);
+        coordinator.fire(Timer::Resend(write), &mut surroundings.context());
+        assert_eq!(surroundings.requests().len(), resent);
+        for owner in ["n1", "n2"] {
+            coordinator.write_responded(
+                write,
+                id(owner),
+                Round::First,
+                stored(),
+                &mut surroundings.context(),
+            );
+        }
+        assert_eq!(matches!(reply(&mut surroundings), Some(Reply::Written(_))), resent > 0);
+    }
+}
+
+#[test]
 fn a_write_goes_to_all_owners_and_is_answered_after_two_acknowledgements() {
     let mut surroundings = Surroundings::new(3);
     let mut coordinator = start(&mut surroundings, request(Action::Put("meow".into())));
