@@ -9,6 +9,7 @@ pub(crate) mod distances;
 mod epoch;
 pub(crate) mod ids;
 mod load;
+pub(crate) mod memory;
 pub(crate) mod quorums;
 pub(crate) mod ranges;
 pub(crate) mod recent_rounds;
@@ -37,6 +38,7 @@ use crate::{
     context::{
         clock::{NodeClock, UnixTime},
         distances::Distances,
+        memory::Ledger,
         recent_rounds::RecentRounds,
         routing::{Internal, Origin, Routing, StoreWaiter, Timer, Waiter},
     },
@@ -67,6 +69,7 @@ pub(crate) struct Environment {
     /// Whether this node coordinates by the rules of that level.
     pub(crate) stores_results: bool,
     pub(crate) recent_rounds: RecentRounds,
+    pub(crate) memory: Ledger,
 }
 
 /// A part's access to the shared state, and to calls, store operations and timers.
@@ -94,6 +97,7 @@ pub(crate) struct Context<'a> {
     /// See [`Environment::has_pending_writes`].
     pub(crate) has_pending_writes: bool,
     pub(crate) recent_rounds: &'a mut RecentRounds,
+    pub(crate) memory: &'a mut Ledger,
     pub(crate) counters: &'a mut Counters,
     times_full: &'a mut TimesFull,
     clock: &'a mut NodeClock,
@@ -124,6 +128,7 @@ impl Environment {
             stores_results: self.stores_results,
             has_pending_writes: self.has_pending_writes(),
             recent_rounds: &mut self.recent_rounds,
+            memory: &mut self.memory,
             counters: &mut self.counters,
             times_full: &mut self.times_full,
             clock: &mut self.clock,

@@ -83,6 +83,7 @@ impl Surroundings {
             ring,
             epoch: CurrentEpoch::default(),
             distances: Distances::default(),
+            memory: crate::context::memory::Ledger::new(Limits::default().request_bytes),
             peers,
             clock,
             counters,

@@ -514,6 +514,8 @@ bugs! {
         "A read with default options neither writes its result back nor waits for a lock.";
     FallbackLooksStrict, "fallback-looks-strict",
         "The receipt of a request that has given up atomicity does not say so.";
+    ReservationKept, "reservation-kept",
+        "A transaction that turns out to need locks keeps the memory that it had reserved for reading.";
     NoPendingWrite, "no-pending-write",
         "A write is acknowledged without a majority, and its coordinator does not keep it.";
     DeliveryComparesBallot, "delivery-compares-ballot",

@@ -371,6 +371,7 @@ fn start_config(
         &mut limits.queued_operation_bytes,
         &mut limits.deferred_bytes,
         &mut limits.sibling_bytes,
+        &mut limits.request_bytes,
     ] {
         *bytes = memory.buffer(*bytes, 1);
     }

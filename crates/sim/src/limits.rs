@@ -24,6 +24,9 @@ const OF_ROUNDS: [Capacity; 4] = [
     Capacity::DeltaBaseBytes,
 ];
 
+/// Ledgers with room for one round at a time, for a few rounds, and for the keys of a few transactions.
+const REQUEST_BYTES: [usize; 3] = [0, 4 << 10, 1 << 20];
+
 /// The coverage names of the node's capacities, followed by those of the store.
 static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
     let of_node = Capacity::ALL.iter().map(|capacity| format!("full: {capacity:?}"));
@@ -42,7 +45,11 @@ pub(crate) fn shrink_capacities(seed: u64, world: &mut World) {
     let mut of_watches = Random::stream(seed, "watch capacities");
     let mut of_siblings = Random::stream(seed, "sibling capacities");
     let mut of_rounds = Random::stream(seed, "round capacities");
-    for &capacity in Capacity::ALL {
+    let mut of_memory = Random::stream(seed, "request memory");
+    if of_memory.chance(SHRUNK) {
+        world.config.limits.request_bytes = *of_memory.pick(&REQUEST_BYTES);
+    }
+    for &capacity in Capacity::ALL.iter().filter(|it| **it != Capacity::RequestBytes) {
         let random = match capacity {
             _ if OF_SIBLINGS.contains(&capacity) => &mut of_siblings,
             _ if OF_WATCHES.contains(&capacity) => &mut of_watches,

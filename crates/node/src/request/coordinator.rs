@@ -37,6 +37,7 @@ use crate::{
     Evaluated, Expiry, Forward, Limits, PeerResponse, PendingWriteStatus, Refusal, RoundCounters,
     context::{
         Context,
+        memory::{Holder, Share},
         quorums::Resize,
         routing::{Origin, Waiter},
     },
@@ -151,12 +152,22 @@ impl Coordinator {
                 self.transaction_event(event, cx);
             } else if let Some(step) = self.deliveries.poll_step() {
                 self.transaction_event(transaction::Event::Step(step), cx);
+            } else if let Some(holder) = cx.memory.poll_granted() {
+                self.memory_granted(holder, cx);
             } else if let Some(key) = self.proposer.poll_ready() {
                 let (preference, tickets) = self.forwarder.for_new_round();
                 self.proposer.start_round(key, preference, tickets, cx);
             } else {
                 return;
             }
+        }
+    }
+
+    fn memory_granted(&mut self, (share, id): Holder, cx: &mut Context<'_>) {
+        match share {
+            Share::Readers => self.transactions.runner.begin_reading(id, cx),
+            Share::Rounds => self.proposer.memory_granted(id, cx),
+            Share::Attempts => unreachable!("their transactions wait in the runner's queue"),
         }
     }
 
@@ -389,6 +400,15 @@ impl Coordinator {
     /// Whether a peer may be waiting for the outcome of a forwarded operation.
     pub(crate) fn coordinates_for_peers(&self, now: Instant) -> bool {
         self.forwarder.has_just_responded(now) || self.proposer.has_forwarded()
+    }
+
+    /// Whether this work is open, and may hold a reservation or wait for one.
+    pub(crate) fn needs_memory(&self, (share, id): Holder) -> bool {
+        match share {
+            Share::Readers => self.transactions.runner.is_reader(id),
+            Share::Attempts => self.transactions.runner.is_running(id),
+            Share::Rounds => self.proposer.is_running(id),
+        }
     }
 
     /// Checks the invariants that hold between two inputs of the node.

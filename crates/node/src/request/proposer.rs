@@ -9,6 +9,7 @@ mod held_promises;
 mod hints;
 mod leave;
 mod locks;
+mod memory;
 mod queue;
 mod record;
 mod responses;

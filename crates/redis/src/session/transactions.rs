@@ -12,10 +12,13 @@ use crate::{
     plan::AcrossKeys,
 };
 
+/// A connection keeps its watched keys for as long as it likes, and their memory is not counted.
+const MAX_WATCHED_KEYS: usize = 1_024;
+
 /// The keys that `WATCH` has named.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    /// Holds up to one key more than [`MAX_TRANSACTION_KEYS`], so that `EXEC` can tell that the limit was exceeded.
+    /// Holds up to one key more than [`MAX_WATCHED_KEYS`], so that `EXEC` can tell that the limit was exceeded.
     keys: Vec<Watched>,
     /// The number of leading keys that need no further read: they have been read, or `EXEC` will fail anyway.
     settled: usize,
@@ -62,7 +65,7 @@ impl Session {
         let (database, Watches { keys, settled }) = (self.database, &mut self.watches);
         let mut seen = BTreeSet::new();
         for name in command.keys().filter(|name| seen.insert(*name)) {
-            if keys.len() > MAX_TRANSACTION_KEYS {
+            if keys.len() > MAX_WATCHED_KEYS {
                 break;
             }
             let key = database.stored_key(name)?;
@@ -71,7 +74,7 @@ impl Session {
             }
         }
         let has_transactions = keys.len() > 1 && host.transaction_rights().is_some();
-        if has_transactions && keys.len() > MAX_TRANSACTION_KEYS {
+        if has_transactions && keys.len() > MAX_WATCHED_KEYS {
             *settled = keys.len();
             return Err(MultiOperation::TOO_LARGE);
         }
@@ -89,7 +92,7 @@ impl Session {
         // The token's rights may have been reduced since the commands were queued.
         transaction.commands().try_for_each(|command| self.check(command, host))?;
         if let Some(scope) = scope {
-            if watched.len() > MAX_TRANSACTION_KEYS {
+            if watched.len() > MAX_WATCHED_KEYS {
                 return Err(MultiOperation::TOO_LARGE);
             }
             let watches = watched.into_iter().map(|it| Some((it.key, it.state?)));

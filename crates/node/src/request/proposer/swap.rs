@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorate_quorum::{Goal, Owners, Quorum, Swap, SwapAction, SwapError, SwapEvent};
 use quorate_record::{ClockError, Key, NodeId, Record, Stamp, Timestamp, Version};
 
-use super::{Event, Proposer, deltas::Base, record::SentRecord, round::Round};
+use super::{Event, Proposer, deltas::Base, memory::AfterGrant, record::SentRecord, round::Round};
 use crate::{
     OperationOutcome, PeerRequest, PeerResponse, Refusal, RequestFailure,
     api::peer::Prepare,
@@ -75,6 +75,10 @@ pub(super) struct RunningSwap {
     timer: Option<Instant>,
     calls: Vec<u64>,
     pub(super) reason: Option<Refusal>,
+    /// Whether it has asked the ledger for memory.
+    pub(super) has_reserved: bool,
+    /// Set while it waits for that.
+    pub(super) after_grant: Option<AfterGrant>,
 }
 
 impl Proposer {
@@ -144,6 +148,8 @@ impl Proposer {
             timer: None,
             calls: Vec::new(),
             reason: None,
+            has_reserved: false,
+            after_grant: None,
         };
         self.run_swap(id, Box::new(swapping), cx);
     }
@@ -155,10 +161,13 @@ impl Proposer {
         response: Option<PeerResponse>,
         cx: &mut Context<'_>,
     ) {
-        self.step(id, cx, |swapping, _| {
+        self.step(id, cx, |swapping, cx| {
             if let Some(PeerResponse::Found(Some(record))) = response
                 && !record.version.is_buried()
             {
+                if !swapping.reserve(id, Some(&record), cx) {
+                    return swapping.wait_for_memory(AfterGrant::ReadOwnRecord);
+                }
                 swapping.known = Some((record.stamp(), record));
             }
             swapping.needs_versions = true;
@@ -224,6 +233,7 @@ impl Proposer {
             let time_left = swapping.end.saturating_duration_since(cx.now.instant);
             match action {
                 SwapAction::Issue { above } => {
+                    swapping.stop_waiting(id, cx);
                     let above = above.map_or(Timestamp::ZERO, |above| above.timestamp);
                     swapping.exceed = swapping.exceed.max(above);
                     swapping.lost_races += u32::from(swapping.swap.is_contended());
@@ -239,7 +249,14 @@ impl Proposer {
                 }
                 SwapAction::Evaluate { round: phase, version, found } => {
                     swapping.base.record = found.as_ref().map(|found| found.payload.clone());
-                    self.begin_evaluation((id, phase), swapping, version, found, cx);
+                    match swapping.reserve(id, found.as_ref().map(|it| &it.payload), cx) {
+                        true => self.begin_evaluation((id, phase), swapping, version, found, cx),
+                        false => swapping.wait_for_memory(AfterGrant::Evaluate {
+                            phase,
+                            version,
+                            found: found.map(Box::new),
+                        }),
+                    }
                 }
                 SwapAction::Write { to, round: phase, record } => {
                     let body = self.write_request(swapping, to, phase, record, cx);
@@ -253,6 +270,7 @@ impl Proposer {
                     if result.is_ok() {
                         self.round_succeeded(swapping, cx);
                     }
+                    swapping.release_memory(id, cx);
                     self.end_round(swapping, result, cx);
                 }
                 SwapAction::Reply(result) => {
@@ -302,6 +320,10 @@ impl RunningSwap {
         self.calls.clear();
         self.swap.set_enough_voters(enough_voters(&self.key, cx));
         self.swap.relocate(owners(&self.key, &self.purpose, cx), Version::buried(cx.epoch.floor));
+    }
+
+    pub(super) const fn read_own_record_again(&mut self) {
+        (self.needs_own_record, self.needs_versions) = (true, true);
     }
 
     /// Gets the versions for the next attempt. Before the first, it reads the local record.

@@ -1,6 +1,6 @@
 //! Validates transactions, before anything is locked.
 
-use std::cell::LazyCell;
+use std::{cell::LazyCell, time::Duration};
 
 use quorate_quorum::Quorum;
 use quorate_record::Key;
@@ -18,6 +18,9 @@ use crate::{
         },
     },
 };
+
+/// A transaction gets the default timeout once for each this many keys.
+const KEYS_PER_TIMEOUT: usize = 1_024;
 
 impl RequestRules {
     /// Returns `None` if the transaction has no items.
@@ -52,15 +55,28 @@ impl RequestRules {
         quorum: Quorum,
         options: &RequestOptions,
     ) -> Result<KeyRequest, Rejection> {
+        let keys = match &body {
+            Body::Items(items) => items.len(),
+            Body::Redis(operation) => operation.keys().len(),
+        };
+        let mut options = *options;
+        options.timeout.get_or_insert_with(|| self.default_timeout_for(keys));
         Ok(KeyRequest {
             key,
             action: Action::Transaction(Box::new(Program::new(body))),
             quorum,
             mode: Mode::Atomic,
             wait_for_owners: false,
-            timeout: self.time_left(options)?,
+            timeout: self.time_left(&options)?,
             extras: None,
         })
+    }
+
+    /// The default timeout of a transaction grows with its work, so that a large one succeeds wherever a small one does.
+    fn default_timeout_for(&self, keys: usize) -> Duration {
+        let (usual, count) = (self.settings.timeout, keys.div_ceil(KEYS_PER_TIMEOUT));
+        let scaled = usual.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
+        scaled.min(Self::MAX_DURATION).max(usual)
     }
 
     pub(super) fn check_transaction(

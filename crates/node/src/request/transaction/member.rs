@@ -51,7 +51,7 @@ pub(super) struct Member {
 #[derive(Debug)]
 pub(super) enum Place {
     Waiting,
-    /// It only reads, and waits until fewer keys are being read.
+    /// It only reads, and waits for memory.
     Queued,
     /// It reads its keys as a snapshot, with the steps from this id on.
     Reading {

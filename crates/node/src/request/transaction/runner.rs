@@ -2,13 +2,11 @@
 
 mod attempt;
 mod commit;
+mod memory;
 mod run;
 mod snapshot;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use quorate_planted::{buggify, planted};
 use quorate_quorum::Outcome;
@@ -21,13 +19,13 @@ use super::{
     journals::{Choice, Journals},
     member::{Member, Place, failure_reply},
     program::Program,
-    steps::{OpenStep, StepOutcome, Steps, without_majority},
+    steps::{OpenStep, StepOutcome, Steps, refused_step, without_majority},
     waiting::{Waiting, counted_bytes, room_beside},
 };
 use crate::{
-    RedisReply, Reply, RequestFailure, TransactionCounters,
+    RedisReply, Refusal, Reply, RequestFailure, TransactionCounters,
     api::step::Step,
-    context::{Context, ids::IdMap, routing::Timer},
+    context::{Context, ids::IdMap, memory::Share, routing::Timer},
     request::{
         header::ClientOperation,
         report::{Report, Reports},
@@ -36,8 +34,6 @@ use crate::{
 
 /// The number of attempts with locks that run at once. Further transactions wait, and then share an attempt.
 const MAX_ATTEMPTS: usize = 16;
-/// New read-only transactions wait while the running ones have this many keys, so that those still end in time under overload.
-const MAX_READ_KEYS: usize = 4_096;
 /// The interval at which [`Runner::review`] runs while there is anything to review.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -47,10 +43,6 @@ pub(crate) struct Runner {
     /// By the id of the request.
     members: IdMap<Member>,
     waiting: Waiting,
-    /// The transactions that only read and have not started, oldest first. Some may have timed out.
-    readers: VecDeque<u64>,
-    /// The number of keys with which the snapshots and the attempts without a journal have started.
-    read_keys: usize,
     /// By the id of their first step.
     snapshots: BTreeMap<u64, Snapshot>,
     /// The reads of snapshots that have not started.
@@ -102,18 +94,7 @@ impl Runner {
             self.wait(request, cx);
             self.start_attempt(age, cx);
         } else {
-            self.readers.push_back(request);
-            self.start_readers(cx);
-        }
-    }
-
-    fn start_readers(&mut self, cx: &mut Context<'_>) {
-        while self.read_keys < MAX_READ_KEYS
-            && let Some(request) = self.readers.pop_front()
-        {
-            if self.members.contains_key(&request) {
-                self.begin_reading(request, cx);
-            }
+            self.start_reader(request, cx);
         }
     }
 
@@ -121,6 +102,9 @@ impl Runner {
     fn wait(&mut self, request: u64, cx: &mut Context<'_>) {
         if let Some(member) = self.members.get_mut(&request) {
             member.place = Place::Waiting;
+            if !planted!(ReservationKept) {
+                cx.memory.release((Share::Readers, request));
+            }
             self.waiting.insert(request, member);
             self.schedule_review(cx);
         }
@@ -138,7 +122,10 @@ impl Runner {
     fn start_attempt(&mut self, from: Timestamp, cx: &mut Context<'_>) {
         let requests =
             self.waiting.next_attempt(from, room_beside(self.open_bytes()), &self.members);
-        if requests.is_empty() || self.locking.len() + self.awaited().count() >= MAX_ATTEMPTS {
+        if requests.is_empty()
+            || self.locking.len() + self.awaited().count() >= MAX_ATTEMPTS
+            || !self.has_memory_for(&requests, cx)
+        {
             return;
         }
         match self.journals.choose(cx) {
@@ -182,6 +169,9 @@ impl Runner {
         let member = self.members.remove(&request)?;
         cx.clear_timer(member.deadline, Timer::Transaction(request));
         self.waiting.remove(&member);
+        if matches!(member.place, Place::Queued | Place::Reading { .. } | Place::Running { .. }) {
+            cx.memory.release((Share::Readers, request));
+        }
         Some(member)
     }
 
@@ -200,10 +190,15 @@ impl Runner {
 
     /// Replies to a transaction at its deadline. Its attempt continues without it, unless that has already run it.
     pub(super) fn timed_out(&mut self, request: u64, cx: &mut Context<'_>) {
-        let Some(member) = self.remove(request, cx) else { return };
+        let Some(mut member) = self.remove(request, cx) else { return };
         match member.place {
-            Place::Running { attempt } => self.members_left(attempt, cx),
-            Place::Reading { first_step } => self.drop_snapshot(first_step, cx),
+            Place::Running { attempt } => {
+                if self.running[&attempt].is_only_slow(member.timeout, cx.now.instant) {
+                    member.failure.get_or_insert_with(|| refused_step(Refusal::Overloaded, cx));
+                }
+                self.members_left(attempt, cx);
+            }
+            Place::Reading { first_step } => drop(self.snapshots.remove(&first_step)),
             _ => {}
         }
         self.reply(request, member.into_late_reply(cx), cx);
@@ -325,7 +320,7 @@ impl Runner {
         let is_in_place = |(request, member): (&u64, &Member)| match member.place {
             Place::Waiting => self.waiting.requests().any(|it| it == *request),
             Place::Reading { first_step } => self.snapshots.contains_key(&first_step),
-            Place::Queued => self.readers.contains(request),
+            Place::Queued => true, // the ledger has its place
             Place::Running { attempt } => self.running[&attempt].requests.contains(request),
             Place::Committing { .. } | Place::Committed(_) => {
                 self.finishing.values().any(|it| it.requests.contains(request))

@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_record::{Key, Timestamp};
 
 use super::member::Member;
-use crate::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, context::ids::IdMap};
+use crate::{MAX_TRANSACTION_BYTES, context::ids::IdMap};
 
 /// The maximum number of transactions in an attempt.
 const MAX_MEMBERS: usize = 256;
+/// The maximum number of keys in an attempt of several transactions. A larger one would delay the small ones among them.
+pub(super) const MAX_SHARED_KEYS: usize = 1_024;
 /// Attempts that write at most this much are exempt from the write budget.
 const SMALL_BYTES: usize = 64 << 10;
 
@@ -82,7 +84,7 @@ impl Waiting {
                 || (!is_full
                     && !member.runs_alone
                     && write_bytes + bytes <= MAX_TRANSACTION_BYTES
-                    && keys.len() + new_keys() <= MAX_TRANSACTION_ITEMS);
+                    && keys.len() + new_keys() <= MAX_SHARED_KEYS);
             let is_ready = fits && !member.keys.keys().any(|key| self.busy.contains(key));
             let has_room =
                 write_bytes + bytes <= if self.lacks_room { SMALL_BYTES } else { room_bytes };

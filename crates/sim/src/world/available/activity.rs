@@ -11,7 +11,7 @@ use super::{Availability, LEAD_US, Request, clocks::ClockReadings};
 const RECENT_UPDATE_US: u64 = 1_000_000;
 
 /// The capacities at which a client's request is rejected or has to wait.
-const REQUEST_QUEUES: [Capacity; 12] = [
+const REQUEST_QUEUES: [Capacity; 13] = [
     Capacity::Polls,
     Capacity::QueuedBytes,
     Capacity::RunningLists,
@@ -24,6 +24,7 @@ const REQUEST_QUEUES: [Capacity; 12] = [
     Capacity::RoundOperations,
     Capacity::QueuedOperations,
     Capacity::QueuedOperationBytes,
+    Capacity::RequestBytes,
 ];
 
 /// The latest time of each event of a key.

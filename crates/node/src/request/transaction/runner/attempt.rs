@@ -18,14 +18,18 @@ use quorate_record::{
 };
 use quorate_redis::internal::MultiOperation;
 
-use super::{Purpose, Runner, snapshot::never_written};
+use super::{
+    Purpose, Runner,
+    memory::{StepWindow, reservation_bytes},
+    snapshot::never_written,
+};
 use crate::{
     ItemError, MAX_TRANSACTION_READ_BYTES, Refusal, Reply,
     api::{
         peer::value_bytes,
         step::{Step, StepResult},
     },
-    context::{Context, clock::UnixTime, ids::IdMap},
+    context::{Context, clock::UnixTime, ids::IdMap, memory::Share},
     request::{
         participants::sees_majority,
         transaction::{
@@ -54,11 +58,14 @@ pub(super) struct Running {
     read_bytes: usize,
     /// The timestamp of the newest record that it has read.
     pub(super) greatest: Timestamp,
-    /// Its part of [`Runner::read_keys`].
-    pub(super) read_keys: usize,
+    pub(super) window: StepWindow,
     /// When its latest reads were sent. It takes effect at the start of a pass, so values that expire during the pass are alive.
     pub(super) read_time: Option<UnixTime>,
     began: Instant,
+    /// When a lock or a read has last succeeded.
+    progressed: Option<Instant>,
+    /// Whether it has given up a lock, or repeated a pass.
+    pub(super) has_met_others: bool,
     /// The longest timeout of its transactions.
     pub(super) timeout: Duration,
 }
@@ -99,11 +106,13 @@ impl Runner {
             keys,
             machine,
             values: Arc::default(),
-            read_keys: if holder.is_some() { 0 } else { members().map(|it| it.keys.len()).sum() },
+            window: StepWindow::default(),
             read_bytes: 0,
             greatest: Timestamp::ZERO,
             read_time: None,
             began: cx.now.instant,
+            progressed: None,
+            has_met_others: false,
             timeout: members().map(|it| it.timeout).max().unwrap_or_default(),
             requests,
         };
@@ -111,7 +120,9 @@ impl Runner {
             self.members.get_mut(request).expect("it is open").place =
                 Place::Running { attempt: id };
         }
-        self.read_keys += running.read_keys;
+        if holder.is_some() {
+            cx.memory.set((Share::Attempts, id), reservation_bytes(running.keys.len(), cx));
+        }
         self.running.insert(id, running);
         self.locking.extend(journal.map(|(number, _)| (number, id)));
         self.counters.attempts += 1;
@@ -123,27 +134,30 @@ impl Runner {
         while let Some(running) = self.running.get_mut(&id)
             && let Some(action) = running.machine.poll_action()
         {
-            let (key, step) = match action {
+            match action {
                 AttemptAction::Lock(key) => {
-                    (key, Step::Lock(running.holder.expect("it has a journal")))
+                    running.window.push(key, Step::Lock(running.holder.expect("it has a journal")));
                 }
                 AttemptAction::Read(key) => {
                     time = time.or_else(|| Some(cx.unix_time(Quorum::majority(cx.ring.owners()))));
                     running.read_time = time;
-                    (key, Step::Read)
+                    running.window.push(key, Step::Read);
                 }
+                // The open steps may be waiting for the attempt that wants this lock, so it must not wait for them.
                 AttemptAction::Yield(key, lock) => {
                     self.counters.yields += 1;
-                    (key, Step::Unlock { lock, above: Timestamp::ZERO, write: None })
+                    running.has_met_others = true;
+                    let (timeout, unlock) = (
+                        running.timeout,
+                        Step::Unlock { lock, above: Timestamp::ZERO, write: None },
+                    );
+                    self.send_waiting_steps(id, cx);
+                    self.send(timeout, key, unlock, Purpose::Prepare(id), cx);
                 }
-                AttemptAction::Run => {
-                    self.run(id, cx);
-                    continue;
-                }
-            };
-            let timeout = running.timeout;
-            self.send(timeout, key, step, Purpose::Prepare(id), cx);
+                AttemptAction::Run => self.run(id, cx),
+            }
         }
+        self.send_waiting_steps(id, cx);
     }
 
     fn handle(
@@ -201,6 +215,14 @@ impl Runner {
             }
             Err(_) => AttemptEvent::Abandoned,
         };
+        if let Some(running) =
+            self.running.get_mut(&id).filter(|_| !matches!(step.step, Step::Unlock { .. }))
+        {
+            running.window.step_ended();
+            if !matches!(event, AttemptEvent::Abandoned) {
+                running.progressed = Some(cx.now.instant);
+            }
+        }
         self.handle(id, &key, event, cx);
         self.split_if_overwritten(id, &key, cx);
         if self.waiting.stuck.remove(&key) {
@@ -347,8 +369,9 @@ impl Runner {
         {
             return;
         }
-        let is_stuck = |key: &&Key| running.machine.waits_for(key);
-        if running.keys.keys().all(|key| is_stuck(&key)) {
+        let unsent: BTreeSet<&Key> = running.window.waiting_keys().collect();
+        let is_stuck = |key: &&Key| running.machine.waits_for(key) && !unsent.contains(*key);
+        if running.keys.keys().all(|key| running.machine.waits_for(key)) {
             return;
         }
         self.waiting.stuck.extend(running.keys.keys().filter(is_stuck).cloned());
@@ -361,6 +384,13 @@ impl Runner {
 }
 
 impl Running {
+    /// Whether it has kept making progress for most of this `timeout`, so that its own size has used up the time, and not a conflict.
+    pub(super) fn is_only_slow(&self, timeout: Duration, now: Instant) -> bool {
+        !self.has_met_others
+            && self.began + timeout / 2 <= now
+            && self.progressed.is_some_and(|at| now < at + timeout / 2)
+    }
+
     fn keep(&mut self, key: &Key, found: Option<Record>) {
         let mut record = found.unwrap_or_else(never_written);
         self.greatest = self.greatest.max(record.version.timestamp);

@@ -10,7 +10,7 @@ use super::{Purpose, Runner};
 use crate::{
     RequestFailure,
     api::step::{JournalState, LockedWrite, Step, StepResult},
-    context::Context,
+    context::{Context, memory::Share},
     request::transaction::{
         member::{Place, failure_reply},
         pass::{MemberResult, Run},
@@ -58,13 +58,13 @@ impl Runner {
             }
         }
         let Some(holder) = running.holder else {
-            self.read_keys -= running.read_keys;
             // It may have turned out to need locks.
             if running.requests.is_empty() {
                 self.dispatch(cx);
             }
-            return self.start_readers(cx);
+            return;
         };
+        cx.memory.release((Share::Attempts, id));
         let (LockHolder { journal, attempt, .. }, timeout) = (holder, running.timeout);
         self.locking.remove(&journal.number);
         let locks: BTreeMap<Key, Version> =

@@ -13,7 +13,7 @@ use crate::{
         member::Member,
         pass::{MemberResult, Pass, Run},
         values::size_bytes,
-        waiting::{counted_bytes, room_beside},
+        waiting::{MAX_SHARED_KEYS, counted_bytes, room_beside},
     },
 };
 
@@ -74,14 +74,16 @@ impl Runner {
         if has_new_keys {
             running.update_keys(&self.members);
         }
-        if running.keys.len() > MAX_TRANSACTION_ITEMS {
+        let is_shared = running.requests.len() > 1;
+        if running.keys.len() > if is_shared { MAX_SHARED_KEYS } else { MAX_TRANSACTION_ITEMS } {
             // The queue forms smaller attempts.
             return self.requeue(id, |_| {}, cx);
         }
         let used = running.keys.keys().map(|key| (key.clone(), run.writes.contains_key(key)));
         match running.machine.ran(used) {
             RunVerdict::Valid => self.finish_if_room(id, run, cx),
-            RunVerdict::Again => {}
+            RunVerdict::Again if has_new_keys => self.reserve_for_found_keys(id, cx),
+            RunVerdict::Again => running.has_met_others = true,
             RunVerdict::NeedsLocks => {
                 let contended: Vec<_> = running.machine.keys_to_lock().cloned().collect();
                 let passes = running.machine.passes_with_changes();

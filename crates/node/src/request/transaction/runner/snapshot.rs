@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quorate_planted::planted;
 use quorate_record::{Key, Record, Timestamp, Version};
 
-use super::Runner;
+use super::{Runner, memory::max_open_steps};
 use crate::{
     MAX_TRANSACTION_READ_BYTES,
     api::peer::value_bytes,
@@ -38,14 +38,14 @@ pub(super) struct Snapshot {
 }
 
 impl Runner {
-    /// Starts a transaction that needs no locks yet.
-    pub(super) fn begin_reading(&mut self, request: u64, cx: &mut Context<'_>) {
+    /// Starts a transaction that needs no locks yet, and has its memory.
+    pub(crate) fn begin_reading(&mut self, request: u64, cx: &mut Context<'_>) {
         let member = &self.members[&request];
-        if member.keys.is_empty() || !member.program.only_reads() {
+        if !(1..=max_open_steps(cx)).contains(&member.keys.len()) || !member.program.only_reads() {
             return self.begin(vec![request], None, cx);
         }
         let reads: Vec<_> = member.keys.keys().map(|key| (key.clone(), never_written())).collect();
-        self.read_keys += reads.len();
+
         self.counters.attempts += 1;
         let (open, epoch) = (0, cx.epoch.number);
         self.read_all(
@@ -102,19 +102,12 @@ impl Runner {
             return None;
         }
         let request = snapshot.request;
-        self.read_keys -= snapshot.reads.len();
+
         match can_continue.then(|| self.pass_of(snapshot, cx)).flatten() {
             Some(pass) => self.end(request, pass.run(None).results.remove(0).reply, cx),
             None => self.begin(vec![request], None, cx),
         }
-        self.start_readers(cx);
         None
-    }
-
-    /// Forgets the snapshot of a transaction that has timed out.
-    pub(super) fn drop_snapshot(&mut self, first_step: u64, cx: &mut Context<'_>) {
-        self.read_keys -= self.snapshots.remove(&first_step).map_or(0, |it| it.reads.len());
-        self.start_readers(cx);
     }
 
     /// Returns `None` if the transaction needs an attempt after all.
