@@ -514,6 +514,10 @@ bugs! {
         "A read with default options neither writes its result back nor waits for a lock.";
     FallbackLooksStrict, "fallback-looks-strict",
         "The receipt of a request that has given up atomicity does not say so.";
+    PipelineOvertakesTransaction, "pipeline-overtakes-transaction",
+        "A Redis command starts while an earlier transaction of its connection uses the same key.";
+    AnyTransactionSplits, "any-transaction-splits",
+        "An aborted Redis transaction runs key by key, although its commands depend on each other.";
     ReservationKept, "reservation-kept",
         "A transaction that turns out to need locks keeps the memory that it had reserved for reading.";
     NoPendingWrite, "no-pending-write",

@@ -52,6 +52,7 @@ mod request;
 mod script;
 mod script_clock;
 mod session;
+mod split;
 mod table;
 mod transaction;
 mod unsupported;
@@ -88,6 +89,7 @@ pub mod internal {
         rename::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
         script_clock::ScriptClock,
         session::admin::{AdminCommand, ClientFilter, SessionState},
+        split::{Cause, Ending, Failure, Next, Source},
         workload::{TokenId, Workload},
     };
 }

@@ -5,6 +5,7 @@ pub(crate) mod archiving;
 pub(crate) mod audit;
 pub(crate) mod backups;
 pub(crate) mod carts;
+pub(crate) mod connections;
 mod layout;
 mod lists;
 mod operator;
@@ -23,6 +24,7 @@ use self::{
     audit::Audit,
     backups::Backups,
     carts::Carts,
+    connections::Connections,
     layout::LayoutOperator,
     operator::Operator,
     plain::PlainClients,
@@ -64,6 +66,7 @@ pub(crate) struct Actors {
     pub(crate) transactions: Transactions,
     pub(crate) archiving: Archiving,
     pub(crate) ledger: Ledger,
+    pub(crate) connections: Connections,
     layout: Option<LayoutOperator>,
     absences: Option<Absences>,
 }
@@ -91,6 +94,7 @@ impl Actors {
             transactions: Transactions::new(scenario, settings),
             archiving: Archiving::new(scenario, settings, world),
             ledger: Ledger::new(scenario, settings, world),
+            connections: Connections::new(scenario, settings, world),
             layout: settings
                 .layout_changes
                 .map(|mix| LayoutOperator::new(scenario, mix, settings.suspends)),
@@ -113,10 +117,11 @@ impl Actors {
             transactions,
             archiving,
             ledger,
+            connections,
             layout,
             absences,
         } = self;
-        let always: [&mut dyn Actor; 12] = [
+        let always: [&mut dyn Actor; 13] = [
             nemesis,
             workload,
             operator,
@@ -129,6 +134,7 @@ impl Actors {
             transactions,
             archiving,
             ledger,
+            connections,
         ];
         always
             .into_iter()
@@ -138,7 +144,10 @@ impl Actors {
 
     /// Whether the clients have made all of their requests.
     pub(crate) fn are_over(&self) -> bool {
-        self.workload.is_over() && self.transactions.is_over() && self.ledger.is_over()
+        self.workload.is_over()
+            && self.transactions.is_over()
+            && self.ledger.is_over()
+            && self.connections.is_over()
     }
 
     /// Whether no request for a key is open.
@@ -148,5 +157,6 @@ impl Actors {
             && self.carts.are_answered()
             && self.transactions.are_answered()
             && self.ledger.are_answered()
+            && self.connections.are_answered()
     }
 }

@@ -344,6 +344,9 @@ fn setting(bug: Bug) -> Setting {
         Bug::DefaultWriteIsPlain => Setting::Script(modes::write_is_slow),
         Bug::FallbackLooksStrict => Setting::Script(modes::write_falls_back),
         Bug::DefaultReadIsPlain => Setting::Profile("mixed"),
+        Bug::PipelineOvertakesTransaction | Bug::AnyTransactionSplits => {
+            Setting::Profile("pipelines")
+        }
         Bug::ReservationKept => Setting::Profile("transactions"),
     }
 }

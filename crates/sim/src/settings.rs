@@ -48,6 +48,8 @@ pub struct Settings {
     pub is_plain_by_default: bool,
     /// Whether a follower archives all changes, and every second that it can restore is checked.
     pub has_follower: bool,
+    /// Whether Redis clients send pipelines. It needs `has_transactions`.
+    pub has_redis_connections: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -85,6 +87,7 @@ impl Default for Settings {
             mixes_modes: false,
             is_plain_by_default: false,
             has_follower: false,
+            has_redis_connections: false,
         }
     }
 }

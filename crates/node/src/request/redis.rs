@@ -7,13 +7,13 @@ use quorate_quorum::{GetError, Outcome, PutError};
 use quorate_record::{Key, MediaType, Record, Version};
 use quorate_redis::{
     Change, Completion, Environment, Operation, Reply as RedisReply, Value, Watch,
-    internal::Workload,
+    internal::{Cause, Ending, Workload},
 };
 
 use crate::{
     Command, Consistency, Expiry, NoSpace, ReadCommand, ReadReply, RedisTransaction, Refusal,
-    Rejection, Reply, RequestOptions, Update, UpdateCommand, WriteCommand, api::operation::live,
-    context::recent_rounds::HOLD, request::MAX_TTL_MS,
+    Rejection, Reply, RequestFailure, RequestOptions, Update, UpdateCommand, WriteCommand,
+    api::operation::live, context::recent_rounds::HOLD, request::MAX_TTL_MS,
 };
 
 /// Operations that pass over more bytes than this are not applied on the event loop. It is about 2 ms of work on a collection.
@@ -169,24 +169,29 @@ impl RedisCall {
 }
 
 impl RedisTransaction {
-    /// How the operation has ended, given the reply to the command.
+    /// How the transaction has ended, given the reply to the command.
     #[must_use]
-    pub fn completion(reply: Reply) -> Completion {
-        match reply {
-            Reply::Redis(reply) => reply.completion,
+    pub fn ending(reply: Reply) -> Ending {
+        let cause = match reply {
+            Reply::Redis(reply) => return reply.completion.into(),
             Reply::WriteFailed { failure, .. }
                 if failure.error.outcome() == Outcome::Indeterminate =>
             {
-                Completion::Unknown(failure.to_string())
+                return Ending::Unknown(failure.to_string());
             }
             Reply::WriteFailed { failure, .. } if failure.reason == Some(Refusal::DiskFull) => {
-                Completion::Rejected(RedisReply::error("OOM", failure))
+                return Ending::failed(Cause::NoSpace, RedisReply::error("OOM", failure));
             }
-            Reply::Rejected(Rejection::NeedsUpgrade(_)) => {
-                Completion::Aborted(RedisCall::error(&reply))
+            Reply::WriteFailed {
+                failure: RequestFailure { error: PutError::TooFewReplicas { .. }, reason: None },
+                ..
             }
-            failure => Completion::Rejected(RedisCall::error(&failure)),
-        }
+            | Reply::Rejected(Rejection::NotAMember) => Cause::NoMajority,
+            Reply::Rejected(Rejection::NoSpace(_)) => Cause::NoSpace,
+            Reply::Rejected(Rejection::NeedsUpgrade(_)) => Cause::NoTransaction,
+            _ => Cause::Other,
+        };
+        Ending::failed(cause, RedisCall::error(&reply))
     }
 }
 

@@ -8,19 +8,21 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use quorate_planted::planted;
 use quorate_record::Key;
 
 use super::{Part, Pipeline, State, lanes::Lane, progress::Progress};
 use crate::{
     Completion, Operation,
     family::script::UNDECLARED_KEY,
-    multi_operation::{MAX_TRANSACTION_KEYS, MultiOperation},
-    unsupported::is_size_limit,
+    multi_operation::MultiOperation,
+    split::{Ending, Next, Source},
     workload::Workload,
 };
 
 /// The maximum total size of the transactions that are merged into one.
 const MAX_BATCH_BYTES: usize = 256 << 10;
+const MAX_BATCH_KEYS: usize = 1_024;
 /// The [`ScriptHistory`] is cleared when it has this many scripts.
 const MAX_SCRIPTS: usize = 8_192;
 
@@ -137,7 +139,7 @@ impl<T> Pipeline<T> {
             keys += next.operation.keys().len();
             let may_merge = |last: &Waiting| {
                 (last.may_merge && next.may_merge && last.operation.may_merge(&next.operation))
-                    && (bytes <= MAX_BATCH_BYTES && keys <= MAX_TRANSACTION_KEYS)
+                    && (bytes <= MAX_BATCH_BYTES && keys <= MAX_BATCH_KEYS)
             };
             if !parts.last().is_none_or(may_merge) {
                 break;
@@ -167,32 +169,29 @@ impl<T> Pipeline<T> {
 
     /// Records how a transaction has ended.
     #[doc(hidden)]
-    pub fn complete_transaction(&mut self, batch: TransactionBatch, completion: Completion) {
+    pub fn complete_transaction(&mut self, batch: TransactionBatch, ending: Ending) {
         let TransactionBatch { operation, mut parts } = batch;
         self.transactions.running = None;
-        let is_aborted = matches!(completion, Completion::Aborted(_));
-        let is_at_size_limit = matches!(&completion, Completion::Aborted(it) if is_size_limit(it));
-        let is_rejected =
-            |code| matches!(&completion, Completion::Rejected(it) if it.has_code(code));
-        let (lacks_space, lacks_majority) = (is_rejected("OOM"), is_rejected("CLUSTERDOWN"));
-        match completion {
-            Completion::Applied(replies) => {
+        let source = if parts.len() > 1 { Source::Merged } else { Source::Request(&operation) };
+        let next = if let Ending::Failed(failure) = &ending {
+            Some(source.after(failure.cause))
+        } else {
+            None
+        };
+        match (ending, next) {
+            (Ending::Applied(replies), _) => {
                 let mut replies = replies.into_iter();
                 for part in parts {
                     let own = replies.by_ref().take(part.operation.commands().len()).collect();
                     self.end_transaction(part, Some(Completion::Applied(own)));
                 }
             }
-            // Each may succeed on its own.
-            _ if parts.len() > 1 && (is_aborted || lacks_space || lacks_majority) => {
+            (_, Some(Next::RetryAlone)) => {
                 parts.into_iter().for_each(|it| self.wait(Waiting { may_merge: false, ..it }));
             }
-            _ if (is_aborted && !is_at_size_limit && operation.may_split)
-                || (lacks_space && operation.may_split_for_space()) =>
-            {
-                self.split(parts.remove(0));
-            }
-            completion => {
+            (_, Some(Next::Split)) => self.split(parts.remove(0)),
+            (ending, _) => {
+                let completion = Completion::from(ending);
                 parts.into_iter().for_each(|it| self.end_transaction(it, Some(completion.clone())));
             }
         }
@@ -217,6 +216,7 @@ impl<T> Pipeline<T> {
 
     /// Whether a new command for these keys must wait for all earlier commands.
     pub(super) fn must_hold(&self, mut keys: impl Iterator<Item = Key>) -> bool {
+        planted!(PipelineOvertakesTransaction, return false);
         let Transactions { waiting, running, held, barrier, .. } = &self.transactions;
         let open = || running.iter().chain(waiting.iter().map(|it| &it.operation));
         barrier.is_some()

@@ -8,7 +8,7 @@ use quorate_record::Key;
 use quorate_redis::{
     Action, Batch, Change, Command, Completion, Environment, Host, Pipeline, Protocol, Reply,
     ScriptCommand, ServerInfo, Session, Value,
-    internal::{KeyRead, MultiOperation, Rights, TransactionBatch},
+    internal::{Cause, Ending, KeyRead, MultiOperation, Rights, TransactionBatch},
 };
 
 use crate::{
@@ -162,7 +162,7 @@ impl Server {
                     .any(|it| self.without_majority.as_ref() == Some(&it.0)) =>
             {
                 let error = Reply::error("CLUSTERDOWN", "no majority");
-                self.pipeline.complete_transaction(batch, Completion::Rejected(error));
+                self.pipeline.complete_transaction(batch, Ending::failed(Cause::NoMajority, error));
             }
             Started::Transaction(batch) => {
                 self.transactions.push(batch.operation.commands().len());
@@ -175,7 +175,7 @@ impl Server {
                     outcome.keys.into_iter().for_each(|(key, change)| self.store(key, change));
                     Completion::Applied(replies)
                 });
-                self.pipeline.complete_transaction(batch, completion);
+                self.pipeline.complete_transaction(batch, completion.into());
             }
         }
     }

@@ -7,7 +7,10 @@ use quorate_node::{
 use quorate_record::{Key, MAX_VALUE_BYTES, Version};
 use quorate_redis::{
     Completion, Operation, Reply, Value, Watch,
-    internal::{MultiOperation, Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
+    internal::{
+        Ending, Failure, MultiOperation, Next, Rename, RenameAction, RenameEvent, RenameTime,
+        Source, VersionedValue,
+    },
 };
 use quorate_runtime::now;
 use ring::rand::{SystemRandom, generate};
@@ -21,13 +24,12 @@ pub(super) async fn execute(from: Key, to: Key, service: &Service) -> Reply {
         let (operation, options) =
             (MultiOperation::rename(&from, &to).into(), RequestOptions::default());
         let command = Command::RedisTransaction(RedisTransaction { operation, options });
-        match store.run_atomic(command).await.map(RedisTransaction::completion) {
-            Ok(Completion::Applied(mut replies)) => return replies.remove(0),
-            Ok(Completion::Unknown(cause)) => return Reply::indeterminate(cause),
-            // The steps can replace siblings, and use the space that is reserved.
-            Ok(Completion::Rejected(error)) if error.has_code("OOM") => {}
-            Ok(Completion::Aborted(_) | Completion::WatchFailed) => {}
-            Ok(Completion::Rejected(error)) | Err(error) => return error,
+        match store.run_atomic(command).await.map(RedisTransaction::ending) {
+            Ok(Ending::Applied(mut replies)) => return replies.remove(0),
+            Ok(Ending::Unknown(cause)) => return Reply::indeterminate(cause),
+            Ok(Ending::Failed(failure)) if Source::Rename.after(failure.cause) == Next::Split => {}
+            Ok(Ending::Failed(Failure { error, .. })) | Err(error) => return error,
+            Ok(Ending::WatchFailed) => unreachable!("it watches no key"),
         }
     }
     service.status.split_requests.inc();

@@ -30,7 +30,7 @@ impl Limits {
                 Self { min_checked: 300, min_checked_percent: 80, ..usual }
             }
             // These make queues and tables small on purpose.
-            "queues" | "tables" | "watches" | "carts" | "counters" => {
+            "queues" | "tables" | "watches" | "carts" | "counters" | "pipelines-limits" => {
                 Self { max_excused_percent: 15, ..usual }
             }
             // A site on any node can touch a request that meets locks.

@@ -84,6 +84,22 @@ pub(super) fn profiles() -> Vec<Profile> {
                 DISTANCE,
             )
         },
+        Profile {
+            operations: 20..=40,
+            ..with_all_faults(
+                "pipelines",
+                "Redis connections with pipelines and transactions, under network, process and disk faults",
+                &[],
+            )
+        },
+        Profile {
+            operations: 20..=40,
+            ..with_all_faults(
+                "pipelines-limits",
+                "the profile pipelines with small limits, so that requests wait for memory and for peers",
+                &[],
+            )
+        },
         with_all_faults(
             "mixed",
             "requests in all modes on the keys of transactions, with TTLs, partitions and lost disks",
@@ -134,9 +150,16 @@ pub(super) fn profiles() -> Vec<Profile> {
 pub(super) fn settings(name: &str) -> Option<Settings> {
     let mixed = name.strip_prefix("mixed");
     let mixes_modes = mixed.is_some();
-    let usual = Settings { has_transactions: true, mixes_modes, ..Settings::default() };
+    let pipelines = name.strip_prefix("pipelines");
+    let has_redis_connections = pipelines.is_some();
+    let usual = Settings {
+        has_transactions: true,
+        mixes_modes,
+        has_redis_connections,
+        ..Settings::default()
+    };
     let with_layouts = Settings { layout_changes: Some(ElasticMix::Conditions), ..usual };
-    Some(match mixed.or_else(|| name.strip_prefix("transaction"))? {
+    Some(match mixed.or(pipelines).or_else(|| name.strip_prefix("transaction"))? {
         "-limits" => Settings { has_small_limits: true, ..usual },
         "-upgrade" => {
             let level = if mixes_modes { Level::TRANSACTIONS } else { Level::STORED_RESULTS };

@@ -11,6 +11,7 @@ use crate::{
     actors::{
         archiving::is_ledger_key,
         carts::{Tolerance, is_cart},
+        connections,
     },
     check::{self, Last, Violation},
     describe::describe_key,
@@ -30,6 +31,7 @@ impl Run {
         // The final records are meaningful only if the cluster has converged.
         if self.world.broken().is_empty() {
             self.actors.carts.judge(tolerance, &self.clocks, &mut self.world);
+            self.actors.connections.judge(&mut self.world);
         }
         let (mut violations, mut tables) = match self.settings.layout_changes {
             None => self.check_history(),
@@ -51,8 +53,10 @@ impl Run {
     fn check_history(&self) -> (Vec<String>, Vec<String>) {
         let dumps = self.dumps();
         let mut last: BTreeMap<Key, Last> = BTreeMap::new();
-        for (key, record) in
-            dumps.values().flatten().filter(|(key, _)| !is_cart(key) && !is_ledger_key(key))
+        for (key, record) in dumps
+            .values()
+            .flatten()
+            .filter(|(key, _)| !is_cart(key) && !is_ledger_key(key) && !connections::is_key(key))
         {
             let value = self.actors.workload.value_of(key, record);
             let held = Last { version: record.version, value };

@@ -17,7 +17,7 @@ use quorate_node::{
 use quorate_record::Key;
 use quorate_redis::{
     Batch, Command as RedisCommand, Completion, Family, Reply, Value,
-    internal::{KeyRead, TransactionBatch},
+    internal::{Ending, KeyRead, TransactionBatch},
 };
 use quorate_runtime::{
     Principal, Stopped,
@@ -233,16 +233,16 @@ impl Connection<'_> {
         reply: Result<Box<NodeReply>, Stopped>,
         took: Duration,
     ) {
-        let completion = match reply {
-            Ok(reply) => RedisTransaction::completion(*reply),
-            Err(Stopped) => Completion::Unknown(Stopped.to_string()),
+        let ending = match reply {
+            Ok(reply) => RedisTransaction::ending(*reply),
+            Err(Stopped) => Ending::Unknown(Stopped.to_string()),
         };
         let (operation, keys) = (&batch.operation, batch.operation.keys());
         let kind = if operation.is_read_only() { Operation::Get } else { Operation::Update };
-        self.service.store.times.of(kind, outcome_of(&completion)).add(took);
+        self.service.store.times.of(kind, outcome_of_transaction(&ending)).add(took);
         let named = keys.iter().find(|(_, it)| it.expects_write).or(keys.first());
         self.record(operation.commands(), named.map(|(key, _)| key), 0, took);
-        self.pipeline.complete_transaction(batch, completion);
+        self.pipeline.complete_transaction(batch, ending);
     }
 
     /// An operation is described by its script, or else by its first command.
@@ -261,6 +261,13 @@ fn outcome_of(completion: &Completion) -> Outcome {
         Completion::Aborted(_) => Outcome::Refused,
         Completion::Rejected(error) => outcome_of_rejection(error),
         Completion::Unknown(_) => Outcome::Failed,
+    }
+}
+
+fn outcome_of_transaction(ending: &Ending) -> Outcome {
+    match ending {
+        Ending::Applied(_) | Ending::WatchFailed => Outcome::Answered,
+        failure => outcome_of(&failure.clone().into()),
     }
 }
 

@@ -1,0 +1,209 @@
+//! Redis clients that send pipelines, through the [`Session`](quorate_redis::Session) and the [`Pipeline`](quorate_redis::Pipeline) of
+//! a server.
+//!
+//! All clients append the ids of their requests to a few shared *logs*, so the final values show which requests have taken effect, and
+//! in which order. Each connection also overwrites *registers* of its own, with requests that may run key by key. A key with siblings
+//! aborts the transactions that use it.
+
+mod check;
+mod connection;
+
+use std::time::Duration;
+
+use quorate_node::{Command, Reply, WriteCommand};
+use quorate_record::{CausalContext, Key};
+
+use self::{
+    check::{Call, Request},
+    connection::Connection,
+};
+use super::Actor;
+use crate::{CommandResult, Deadline, Random, Scenario, Settings, World, network::micros};
+
+const CLIENTS: usize = 3;
+const LOGS: usize = 4;
+const REGISTERS: usize = 2;
+const REQUESTS: usize = 200;
+const MAX_PIPELINE: usize = 10;
+const MEAN_THINK: Duration = Duration::from_millis(400);
+/// No request follows this long after the first, even if faults have slowed the clients down.
+const DURATION_US: u64 = 60_000_000;
+
+const PREFIX: &str = "pipeline/";
+
+pub(crate) struct Connections {
+    random: Random,
+    timeout: Duration,
+    end_us: u64,
+    clients: Vec<Client>,
+    /// The number of connections that were opened.
+    opened: usize,
+    /// By id.
+    requests: Vec<Request>,
+    /// The open writes with a context, each with the number of its new key.
+    sibling_writes: Vec<(u64, usize)>,
+    /// The keys that have got such a write, and that no request has used.
+    with_siblings: Vec<usize>,
+}
+
+#[derive(Default)]
+struct Client {
+    connection: Option<Connection>,
+    /// When it sends its next pipeline; `None` while it waits for replies.
+    due_us: Option<u64>,
+}
+
+pub(crate) fn is_key(key: &Key) -> bool {
+    key.as_bytes().starts_with(PREFIX.as_bytes())
+}
+
+fn log_name(log: usize) -> String {
+    format!("{PREFIX}log{log}")
+}
+
+fn register_name(connection: usize, register: usize) -> String {
+    format!("{PREFIX}register{connection}.{register}")
+}
+
+fn siblings_name(number: usize) -> String {
+    format!("{PREFIX}siblings{number}")
+}
+
+impl Actor for Connections {
+    fn next_us(&self) -> Option<u64> {
+        let next_us = self.clients.iter().filter_map(|it| it.due_us).min()?;
+        (next_us < self.end_us && self.requests.len() < REQUESTS).then_some(next_us)
+    }
+
+    fn act(&mut self, world: &mut World) {
+        let due =
+            self.clients.iter().enumerate().filter_map(|(index, it)| Some((it.due_us?, index)));
+        let Some((_, client)) = due.min() else { return };
+        let node = *self.random.pick(&world.members());
+        if self.with_siblings.len() < MAX_PIPELINE / 2 {
+            self.write_siblings(node, world);
+        }
+        let mut connection = self.clients[client].connection.take().unwrap_or_else(|| {
+            self.opened += 1;
+            Connection::new(self.opened, node, self.timeout)
+        });
+        for _ in 0..=self.random.index(MAX_PIPELINE) {
+            let request =
+                Request::new(self.requests.len(), connection.number, self.draw(), world.now_us());
+            connection.send(&request);
+            self.requests.push(request);
+        }
+        connection.advance(&mut self.requests, world);
+        self.clients[client] = Client { connection: Some(connection), due_us: None };
+        self.continue_if_idle(client, world);
+    }
+
+    fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
+        if let Some(place) = self.sibling_writes.iter().position(|it| it.0 == result.request) {
+            let (_, number) = self.sibling_writes.remove(place);
+            self.with_siblings
+                .extend(matches!(result.reply, Ok(Reply::Written(_))).then_some(number));
+            return true;
+        }
+        let has_sent =
+            |it: &Client| it.connection.as_ref().is_some_and(|it| it.has_sent(result.request));
+        let Some(client) = self.clients.iter().position(has_sent) else { return false };
+        world.check_accepted_as_valid(result);
+        let connection = self.clients[client].connection.as_mut().expect("it was found");
+        connection.complete(result, &mut self.requests, world);
+        self.continue_if_idle(client, world);
+        true
+    }
+
+    fn stop(&mut self) {
+        self.end_us = 0;
+    }
+}
+
+impl Connections {
+    pub(crate) fn new(scenario: &Scenario, settings: Settings, world: &World) -> Self {
+        let start_us = world.now_us();
+        Self {
+            random: Random::stream(scenario.seed, "connections"),
+            timeout: scenario.timeout,
+            end_us: if settings.has_redis_connections { start_us + DURATION_US } else { 0 },
+            clients: (0..CLIENTS)
+                .map(|_| Client { connection: None, due_us: Some(start_us) })
+                .collect(),
+            opened: 0,
+            requests: Vec::new(),
+            sibling_writes: Vec::new(),
+            with_siblings: Vec::new(),
+        }
+    }
+
+    pub(crate) fn are_answered(&self) -> bool {
+        let mut connections = self.clients.iter().filter_map(|it| it.connection.as_ref());
+        self.sibling_writes.is_empty() && connections.all(Connection::is_idle)
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.next_us().is_none() && self.are_answered()
+    }
+
+    /// Checks all replies against the final values. The cluster must have converged.
+    pub(crate) fn judge(&self, world: &mut World) {
+        if self.requests.is_empty() {
+            return;
+        }
+        let last = |log| {
+            let key = Key::new(log_name(log)).expect("a short key");
+            let records = world.owners_of(&key).into_iter().filter_map(|it| world.record(it, &key));
+            let value =
+                records.max_by_key(|it| it.version).and_then(|it| it.into_written().0.value);
+            check::ids(&value.unwrap_or_default())
+        };
+        let logs: Vec<_> = (0..LOGS).map(last).collect();
+        if let Err(what) = check::all(&self.requests, &logs) {
+            world.breaks(format!("[pipelines] {what}"));
+        }
+    }
+
+    fn draw(&mut self) -> Call {
+        let (first, random) = (self.random.index(LOGS), &mut self.random);
+        let logs = |count: usize| (first..first + count).map(|it| it % LOGS).collect();
+        let siblings = random.chance(0.5).then(|| self.with_siblings.last().copied()).flatten();
+        let call = match random.index(10) {
+            0..=2 => Call::Append { logs: logs(1), siblings: None },
+            3 | 4 => Call::Append { logs: logs(2 + random.index(2)), siblings },
+            5 | 6 => Call::ReadLogs(logs(1 + random.index(3))),
+            7 => Call::SetRegisters { siblings },
+            8 => Call::SetRegister(random.index(REGISTERS)),
+            _ => Call::ReadRegister(random.index(REGISTERS)),
+        };
+        if matches!(
+            call,
+            Call::Append { siblings: Some(_), .. } | Call::SetRegisters { siblings: Some(_) }
+        ) {
+            self.with_siblings.pop();
+        }
+        call
+    }
+
+    fn write_siblings(&mut self, node: usize, world: &mut World) {
+        let number = self.requests.len();
+        let mut write = WriteCommand::new(
+            Key::new(siblings_name(number)).expect("a short key"),
+            Some("sibling".into()),
+        );
+        (write.context, write.options.timeout) =
+            (Some(CausalContext::default()), Some(self.timeout));
+        let deadline = Deadline::after(self.timeout);
+        self.sibling_writes
+            .push((world.submit_with_deadline(node, Command::Write(write), deadline), number));
+    }
+
+    /// Schedules the next pipeline of a client that has all of its replies, or has lost its connection.
+    fn continue_if_idle(&mut self, client: usize, world: &World) {
+        let client = &mut self.clients[client];
+        if client.connection.as_ref().is_some_and(Connection::is_idle) {
+            client.connection.take_if(|it| it.is_lost());
+            client.due_us = Some(world.now_us() + 1 + micros(self.random.span(MEAN_THINK)));
+        }
+    }
+}

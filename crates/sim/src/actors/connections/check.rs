@@ -1,0 +1,267 @@
+//! The requests of the Redis clients, and what their replies promise.
+
+use std::fmt;
+
+use quorate_redis::Reply;
+
+use super::{REGISTERS, log_name, register_name, siblings_name};
+
+/// One command, or one `MULTI`. Each value that it writes is its id and a comma.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) id: usize,
+    connection: usize,
+    call: Call,
+    sent_us: u64,
+    /// With the time of its arrival.
+    pub(super) reply: Option<(Reply, u64)>,
+}
+
+#[derive(Debug)]
+pub(super) enum Call {
+    /// An `APPEND`, or a `MULTI` of several, which must never run key by key. It also sets the key with `siblings`, if there is one.
+    Append {
+        logs: Vec<usize>,
+        siblings: Option<usize>,
+    },
+    /// A `GET` or an `MGET`.
+    ReadLogs(Vec<usize>),
+    /// An `MSET` of all registers, which may run key by key.
+    SetRegisters {
+        siblings: Option<usize>,
+    },
+    SetRegister(usize),
+    ReadRegister(usize),
+}
+
+/// What a reply says about the effect of its request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    Applied,
+    None,
+    Unknown,
+}
+
+/// The ids in a value.
+pub(super) fn ids(value: &[u8]) -> Vec<usize> {
+    String::from_utf8_lossy(value).split(',').filter_map(|it| it.parse().ok()).collect()
+}
+
+/// Checks all requests against the final `logs`.
+pub(super) fn all(requests: &[Request], logs: &[Vec<usize>]) -> Result<(), String> {
+    requests.iter().try_for_each(|request| match &request.call {
+        Call::Append { logs: used, .. } => check_append(request, used, requests, logs),
+        Call::ReadLogs(used) => check_log_reads(request, used, requests, logs),
+        Call::ReadRegister(register) => check_register_read(request, *register, requests),
+        Call::SetRegisters { .. } | Call::SetRegister(_) => Ok(()),
+    })
+}
+
+/// An append takes effect as its reply says: at most once, in all of its logs or in none, and after those that precede it.
+fn check_append(
+    append: &Request,
+    used: &[usize],
+    requests: &[Request],
+    logs: &[Vec<usize>],
+) -> Result<(), String> {
+    let count = |log: &usize| logs[*log].iter().filter(|id| **id == append.id).count();
+    let counts: Vec<usize> = used.iter().map(count).collect();
+    let all_are = |expected| counts.iter().all(|it| *it == expected);
+    let is_honest = match append.effect() {
+        Effect::Applied => all_are(1),
+        Effect::None => all_are(0),
+        Effect::Unknown => all_are(0) || all_are(1),
+    };
+    if !is_honest {
+        return Err(format!("{append} is in its logs {counts:?} times"));
+    }
+    let mut before =
+        used.iter().flat_map(|log| logs[*log].iter().take_while(|id| **id != append.id));
+    match before.find(|id| append.precedes(&requests[**id])) {
+        Some(later) => Err(format!("{} has overtaken {append}", requests[*later])),
+        None => Ok(()),
+    }
+}
+
+/// A read returns the beginning of each log, as of one moment in the order of its connection.
+fn check_log_reads(
+    read: &Request,
+    used: &[usize],
+    requests: &[Request],
+    logs: &[Vec<usize>],
+) -> Result<(), String> {
+    let Some(found) = read.values() else { return Ok(()) };
+    for (log, seen) in used.iter().zip(&found) {
+        let Some(missed) = logs[*log].strip_prefix(&seen[..]) else {
+            return Err(format!("{read} is not the beginning of log {log}, {:?}", logs[*log]));
+        };
+        let is_seen_elsewhere = |id: &usize| found.iter().any(|it| it.contains(id));
+        if let Some(id) =
+            missed.iter().find(|id| requests[**id].precedes(read) || is_seen_elsewhere(id))
+        {
+            return Err(format!("{read} misses {} in log {log}", requests[*id]));
+        }
+        if let Some(id) = seen.iter().find(|id| read.precedes(&requests[**id])) {
+            return Err(format!("{} has overtaken {read}", requests[*id]));
+        }
+    }
+    Ok(())
+}
+
+/// A register has its last acknowledged write, or an earlier or later one whose outcome is unknown.
+fn check_register_read(
+    read: &Request,
+    register: usize,
+    requests: &[Request],
+) -> Result<(), String> {
+    let Some(found) = read.values() else { return Ok(()) };
+    let writes = || {
+        requests[..read.id]
+            .iter()
+            .filter(|it| it.connection == read.connection && it.sets(register))
+    };
+    let last = writes().rfind(|it| it.effect() == Effect::Applied).map(|it| it.id);
+    let seen = found[0].first().copied();
+    match seen == last || writes().any(|it| Some(it.id) == seen && it.effect() == Effect::Unknown) {
+        true => Ok(()),
+        false => Err(format!("{read} follows the write {last:?}")),
+    }
+}
+
+impl Request {
+    pub(super) const fn new(id: usize, connection: usize, call: Call, sent_us: u64) -> Self {
+        Self { id, connection, call, sent_us, reply: None }
+    }
+
+    /// Its commands, with spaces between their arguments.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let (id, register) = (self.id, |it| register_name(self.connection, it));
+        let append = |log: &usize| format!("APPEND {} {id},", log_name(*log));
+        match &self.call {
+            Call::Append { logs, .. } if logs.len() == 1 => vec![append(&logs[0])],
+            Call::Append { logs, siblings } => {
+                let set = siblings.map(|it| format!("SET {} {id},", siblings_name(it)));
+                let commands = logs.iter().map(append).chain(set);
+                ["MULTI".to_owned()]
+                    .into_iter()
+                    .chain(commands)
+                    .chain(["EXEC".to_owned()])
+                    .collect()
+            }
+            Call::ReadLogs(logs) if logs.len() == 1 => vec![format!("GET {}", log_name(logs[0]))],
+            Call::ReadLogs(logs) => {
+                vec![format!(
+                    "MGET {}",
+                    Vec::from_iter(logs.iter().copied().map(log_name)).join(" ")
+                )]
+            }
+            Call::SetRegisters { siblings } => {
+                let keys = (0..REGISTERS).map(register).chain(siblings.map(siblings_name));
+                vec![format!(
+                    "MSET {}",
+                    Vec::from_iter(keys.map(|it| format!("{it} {id},"))).join(" ")
+                )]
+            }
+            Call::SetRegister(it) => vec![format!("SET {} {id},", register(*it))],
+            Call::ReadRegister(it) => vec![format!("GET {}", register(*it))],
+        }
+    }
+
+    pub(super) const fn writes_several_keys(&self) -> bool {
+        match &self.call {
+            Call::Append { logs, .. } => logs.len() > 1,
+            call => matches!(call, Call::SetRegisters { .. }),
+        }
+    }
+
+    fn sets(&self, register: usize) -> bool {
+        matches!(self.call, Call::SetRegisters { .. })
+            || matches!(self.call, Call::SetRegister(it) if it == register)
+    }
+
+    fn effect(&self) -> Effect {
+        match &self.reply {
+            None => Effect::Unknown,
+            Some((error, _)) if error.has_code("INDETERMINATE") => Effect::Unknown,
+            Some((Reply::Error(_), _)) => Effect::None,
+            Some(_) => Effect::Applied,
+        }
+    }
+
+    /// Whether it has succeeded, and `other` is later in its connection, or was sent after its reply.
+    fn precedes(&self, other: &Self) -> bool {
+        let is_earlier = self.connection == other.connection && self.id < other.id;
+        self.effect() == Effect::Applied
+            && (is_earlier || self.reply.as_ref().is_some_and(|(_, at_us)| *at_us < other.sent_us))
+    }
+
+    /// The ids in each value that a read has returned; `None` if it has failed.
+    fn values(&self) -> Option<Vec<Vec<usize>>> {
+        let value = |reply: &Reply| match reply {
+            Reply::Bulk(bytes) => ids(bytes),
+            _ => Vec::new(),
+        };
+        match &self.reply.as_ref()?.0 {
+            Reply::Error(_) => None,
+            Reply::Array(values) => Some(values.iter().map(value).collect()),
+            reply => Some(vec![value(reply)]),
+        }
+    }
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { id, connection, sent_us, reply, .. } = self;
+        write!(
+            f,
+            "request {id} of connection {connection} at {sent_us} us ({}: {reply:?})",
+            self.lines().join("; ")
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Requests of one pipeline, with these replies.
+    fn pipeline<const N: usize>(calls: [(Call, Reply); N]) -> Vec<Request> {
+        let request = |(id, (call, reply))| Request {
+            reply: Some((reply, 9)),
+            ..Request::new(id, 1, call, 0)
+        };
+        calls.into_iter().enumerate().map(request).collect()
+    }
+
+    fn append(logs: &[usize]) -> Call {
+        Call::Append { logs: logs.to_vec(), siblings: None }
+    }
+
+    #[test]
+    fn only_an_unknown_outcome_allows_both_results_and_none_allows_half_a_transaction() {
+        let logs =
+            [[vec![0], vec![0]], [vec![], vec![]], [vec![0], vec![]], [vec![0, 0], vec![0, 0]]];
+        for (reply, expected) in [
+            (Reply::OK, [true, false, false, false]),
+            (Reply::error("TRYAGAIN", "later"), [false, true, false, false]),
+            (Reply::indeterminate("lost"), [true, true, false, false]),
+        ] {
+            let requests = pipeline([(append(&[0, 1]), reply)]);
+            assert_eq!(logs.each_ref().map(|it| all(&requests, it).is_ok()), expected);
+        }
+    }
+
+    #[test]
+    fn the_commands_of_a_key_keep_the_order_of_their_pipeline() {
+        let around = |seen: &'static str| {
+            let read = (Call::ReadLogs(vec![0]), Reply::Bulk(seen.into()));
+            pipeline([(append(&[0]), Reply::OK), read, (append(&[0]), Reply::OK)])
+        };
+        assert_eq!(
+            ["0,", "", "0,2,"].map(|it| all(&around(it), &[vec![0, 2]]).is_ok()),
+            [true, false, false]
+        );
+        let both = pipeline([(append(&[0]), Reply::OK), (append(&[0]), Reply::OK)]);
+        assert!(all(&both, &[vec![1, 0]]).is_err());
+    }
+}
