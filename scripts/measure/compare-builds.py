@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 CASES = {
-    "plain": Case(),
+    "default": Case(),
     "curl": Case(
         fields=("User-Agent: curl/7.88.1", "Accept: */*"),
         put_fields=("Content-Type: application/x-www-form-urlencoded",),
@@ -76,9 +76,9 @@ def make_certificates(directory: Path, ids: list[str]) -> None:
 
 
 @contextmanager
-def cluster(binary: Path, case: Case) -> Iterator[Cluster]:
+def cluster(binary: Path, case: Case, consistency: str | None = None) -> Iterator[Cluster]:
     """Run a new cluster whose nodes are ready."""
-    fields: dict[str, object] = {}
+    fields: dict[str, object] = {"consistency": consistency} if consistency else {}
     if case.token:
         fields |= {"client_auth": "token", "client_tokens": [case.token]}
     if case.has_tls:
@@ -91,10 +91,10 @@ def cluster(binary: Path, case: Case) -> Iterator[Cluster]:
         yield Cluster(nodes.addresses, [nodes.pid(node) for node in nodes.ids])
 
 
-def compare(old: Path, new: Path, name: str, turns: int) -> int:
+def compare(old: Path, new: Path, name: str, turns: int, new_consistency: str | None) -> int:
     """Print a line for each mix of a case, and return the number of failed requests."""
     case, failed = CASES[name], 0
-    with cluster(old, case) as before, cluster(new, case) as after:
+    with cluster(old, case) as before, cluster(new, case, new_consistency) as after:
         if "get" in case.mixes:
             fill(before, case)
             fill(after, case)
@@ -117,12 +117,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("old", type=Path, nargs="?", metavar="OLD", help="default: the current build")
     parser.add_argument("new", type=Path, nargs="?", metavar="NEW", help="default: the current build")
+    parser.add_argument("--new-consistency", metavar="LEVEL", help="the default of the cluster of NEW, such as plain")
     cases = ["token", "tls", "conditions"] if IS_SMALL else list(CASES)
     parser.add_argument("--cases", nargs="+", choices=CASES, default=cases, help="default: all")
     parser.add_argument("--turns", type=int, default=size(10, 1), help="of each build, for each figure; default: 10")
     options = parser.parse_args()
     old, new = options.old or default_binary(), options.new or default_binary()
-    if sum(compare(old, new, name, options.turns) for name in options.cases):
+    if sum(compare(old, new, name, options.turns, options.new_consistency) for name in options.cases):
         sys.exit("requests have failed, so the figures are invalid")
 
 
