@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
     HttpLimits,
-    body_memory::{BodyMemory, Reservation},
+    body_memory::{BodyMemory, BodySize, Reservation},
     problem::Problem,
     stall::Progress,
 };
@@ -91,10 +91,11 @@ impl Upload {
             },
             None => None,
         };
-        let mut reservation = memory.reserve(announced, max_wait).ok_or_else(full)?;
+        let size = announced.map_or(BodySize::AtMost(most_bytes), BodySize::Announced);
+        let mut reservation = memory.reserve(size, max_wait).ok_or_else(full)?;
         let mut bytes = BytesMut::new();
         if let State::Finished = self.state {
-            return Ok(Received { bytes: bytes.freeze(), reservation });
+            return Ok(Received { bytes: bytes.freeze(), reservation: reservation.complete() });
         }
         self.state = State::Coming;
         let mut waiting = None;
@@ -133,7 +134,7 @@ impl Upload {
                 self.state = State::Finished;
                 let is_shared = data.len() >= MIN_SHARED_BYTES;
                 let bytes = if is_shared { data } else { Bytes::copy_from_slice(&data) };
-                return Ok(Received { bytes, reservation });
+                return Ok(Received { bytes, reservation: reservation.complete() });
             }
             if bytes.is_empty() {
                 bytes.reserve(announced.unwrap_or(data.len()).min(MAX_ADVANCE_BYTES));
@@ -147,7 +148,7 @@ impl Upload {
         if announced.is_some_and(|len| len != bytes.len()) {
             return Err(cut_short());
         }
-        Ok(Received { bytes: bytes.freeze(), reservation })
+        Ok(Received { bytes: bytes.freeze(), reservation: reservation.complete() })
     }
 
     async fn next_frame(
