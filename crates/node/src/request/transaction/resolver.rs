@@ -36,6 +36,8 @@ const CUT_OFF_FOR: Duration = Duration::from_secs(1);
 const ATTEMPT_ROUND_TRIPS: u32 = 10;
 /// How often the time for which a transaction may hold a lock is quadrupled.
 const MAX_PATIENCE_RISES: usize = 3;
+/// If nothing waits for a lock, its running holder has this many times as long, which is the default timeout of the largest transaction.
+const IDLE_PATIENCE_FACTOR: u32 = 20;
 /// The number of released locks that are remembered.
 const RECENT_RELEASES: usize = 64;
 /// The pause after a failure, if no operation waits for the lock.
@@ -208,7 +210,9 @@ impl Resolver {
             return self.end(id, cx);
         }
         let is_gone = self.is_gone(holder, cx) || preference.is_unresponsive(holder);
-        let is_overdue = now >= check.since + self.patience_with(check, cx);
+        let patience = self.patience_with(check, cx);
+        let is_overdue = now
+            >= check.since + if is_awaited { patience } else { IDLE_PATIENCE_FACTOR * patience };
         let check = self.checks.get_mut(&id).expect("it exists");
         check.timer = None;
         check.ask_at = now + if is_awaited { PATIENCE } else { IDLE_RETRY };

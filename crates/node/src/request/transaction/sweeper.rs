@@ -21,6 +21,8 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of records that one sweep reads. The next one continues after them.
 const MAX_RECORDS: usize = 256;
+/// A journal is left alone for one more interval for each this many writes.
+const WRITES_PER_INTERVAL: usize = 2_048;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sweeper {
@@ -112,7 +114,10 @@ impl Sweeper {
         };
         planted!(JournalsNotSwept, found.take_if(|it| it.is_journal()));
         planted!(LocksNotSwept, found.take_if(|it| it.is_locked()));
-        if let Some(journal) = found.as_ref().and_then(journal_of) {
+        let journal = found
+            .as_ref()
+            .and_then(|it| journal_of(it).filter(|journal| is_due(it, journal.writes.len(), cx)));
+        if let Some(journal) = journal {
             sweep.clears = Some(journal.committed);
             for write in journal.writes {
                 let (key, unlock) = write.into_unlock(journal.greatest);
@@ -129,4 +134,11 @@ impl Sweeper {
     pub(super) fn poll_step(&mut self) -> Option<Box<ClientOperation>> {
         self.steps.poll()
     }
+}
+
+/// Whether the holder of a journal has had the time to finish this many writes. All owners would otherwise repeat its work.
+fn is_due(journal: &Record, writes: usize, cx: &Context<'_>) -> bool {
+    let age_ms = cx.clock().now_ms(cx.now).saturating_sub(journal.version.timestamp.wall_ms());
+    let intervals = u32::try_from(writes / WRITES_PER_INTERVAL).unwrap_or(u32::MAX);
+    Duration::from_millis(age_ms) >= INTERVAL * intervals
 }

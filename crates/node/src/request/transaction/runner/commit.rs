@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, mem, time::Duration};
 
 use quorate_planted::planted;
 use quorate_quorum::{Outcome, internal::CommitOutcome};
-use quorate_record::{Key, Timestamp, Version, internal::LockHolder};
+use quorate_record::{Key, Record, Timestamp, Version, internal::LockHolder};
 
-use super::{Purpose, Runner};
+use super::{Purpose, Runner, memory::max_open_steps};
 use crate::{
     RequestFailure,
     api::step::{JournalState, LockedWrite, Step, StepResult},
@@ -27,6 +27,8 @@ pub(super) struct Finishing {
     pub(super) write_bytes: usize,
     /// The locks whose unlocks have not been sent yet.
     locks: BTreeMap<Key, Version>,
+    /// Their committed writes, and the greatest timestamp of the commit.
+    writes: (BTreeMap<Key, Record>, Timestamp),
     /// The number of open unlocks with a write. The journal is in use until they have succeeded.
     open_writes: usize,
     /// The number of all open unlocks.
@@ -76,6 +78,7 @@ impl Runner {
             holder,
             write_bytes: running.write_bytes,
             locks,
+            writes: Default::default(),
             open_writes: 0,
             open_unlocks: 0,
             timeout,
@@ -96,6 +99,10 @@ impl Runner {
         outcome: StepOutcome,
         cx: &mut Context<'_>,
     ) {
+        // An unlock that has to be repeated leaves the window too, so that a key without a majority holds no others back.
+        if matches!(step.step, Step::Unlock { .. }) && step.failures == 0 {
+            self.send_unlocks(id, 1, cx);
+        }
         match (outcome, &step.step) {
             (Ok(StepReply::Applied(StepResult::Journal(journal))), Step::Commit(_)) => {
                 let Step::Commit(commit) = step.step else { unreachable!("it has matched") };
@@ -170,19 +177,26 @@ impl Runner {
     /// Releases all locks of an attempt, with the writes that it has committed.
     fn unlock(&mut self, id: u64, commit: JournalState, cx: &mut Context<'_>) {
         let Some(finishing) = self.finishing.get_mut(&id) else { return };
-        let above: Timestamp = commit.greatest;
-        let mut writes: BTreeMap<_, _> =
+        let writes: BTreeMap<_, _> =
             commit.writes.into_iter().map(|it| (it.key, it.record)).collect();
         (finishing.open_writes, finishing.open_unlocks) = (writes.len(), finishing.locks.len());
-        let (locks, timeout) = (mem::take(&mut finishing.locks), finishing.timeout);
-        if locks.is_empty() {
+        finishing.writes = (writes, commit.greatest);
+        if finishing.locks.is_empty() {
             self.finishing.remove(&id);
         }
-        for (key, lock) in locks {
-            let unlock = Step::Unlock { lock, above, write: writes.remove(&key) };
+        self.send_unlocks(id, max_open_steps(cx), cx);
+        self.dispatch(cx);
+    }
+
+    /// Sends up to `count` further unlocks. All of a large attempt at once would stall the node's other clients.
+    fn send_unlocks(&mut self, id: u64, count: usize, cx: &mut Context<'_>) {
+        for _ in 0..count {
+            let Some(finishing) = self.finishing.get_mut(&id) else { return };
+            let Some((key, lock)) = finishing.locks.pop_first() else { return };
+            let ((writes, above), timeout) = (&mut finishing.writes, finishing.timeout);
+            let unlock = Step::Unlock { lock, above: *above, write: writes.remove(&key) };
             self.send(timeout, key, unlock, Purpose::Finish(id), cx);
         }
-        self.dispatch(cx);
     }
 
     /// Replies once all writes have reached their keys, so that plain reads and lists see them.
