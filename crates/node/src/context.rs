@@ -374,11 +374,6 @@ impl Context<'_> {
         self.limit_call(id, if buggify!(CallTimesOut) { Duration::from_millis(1) } else { within });
     }
 
-    /// See [`Routing::is_large`].
-    pub(crate) const fn is_large(&self, value_bytes: usize) -> bool {
-        self.routing.is_large(value_bytes)
-    }
-
     /// Whether a request to this node with a value of this size would be sent at once.
     pub(crate) fn has_room_at(&self, node: NodeId, value_bytes: usize) -> bool {
         self.routing.has_room(node, value_bytes)

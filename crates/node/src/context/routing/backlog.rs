@@ -109,11 +109,6 @@ impl Routing {
         self.peers.get(peer).is_none_or(|calls| calls.has_room(value_bytes, self.peer_limits))
     }
 
-    /// Whether few values of this size fill the queue to a peer.
-    pub(crate) const fn is_large(&self, value_bytes: usize) -> bool {
-        self.peer_limits.is_large(value_bytes)
-    }
-
     /// Lets a call wait until its peer has room.
     pub(super) fn add_to_backlog(
         &mut self,

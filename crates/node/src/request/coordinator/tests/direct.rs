@@ -58,11 +58,12 @@ fn stored() -> Result<PeerResponse, Failure> {
 }
 
 #[test]
-fn only_a_large_value_is_sent_again_to_owners_whose_logs_are_busy() {
-    for (bytes, resent) in [(1 << 20, 3), (4, 0)] {
+fn a_write_is_sent_again_to_owners_whose_logs_are_busy_while_it_has_time() {
+    for (waited, resent) in [(Duration::ZERO, 3), (TIMEOUT - MS, 0)] {
         let mut surroundings = Surroundings::new(3);
-        let mut coordinator = start(&mut surroundings, request(Action::Put(vec![7; bytes].into())));
+        let mut coordinator = start(&mut surroundings, request(Action::Put("meow".into())));
         let (write, _) = (only(coordinator.direct.write_ids()), surroundings.requests());
+        surroundings.pass(waited);
         for owner in ["n1", "n2", "n3"] {
             let busy = Ok(PeerResponse::Put(PutOutcome::Refused(crate::Refusal::Overloaded)));
             coordinator.write_responded(

@@ -1,4 +1,4 @@
-//! Sends a large value again to an owner whose log had no room for it (decision 63).
+//! Sends a record again to an owner whose log had no room for it (decision 63).
 //!
 //! A few large values fill a log's queue, and it is empty again after one sync. Counting that as a failure would leave the write
 //! indeterminate on a healthy cluster.
@@ -11,7 +11,6 @@ use quorate_record::{NodeId, Version};
 use super::{Direct, Write};
 use crate::{
     PeerRequest, PeerResponse, PutOutcome, Refusal,
-    api::peer::value_bytes,
     context::{
         Context,
         routing::{Timer, Waiter},
@@ -50,7 +49,6 @@ impl Direct {
         let delay = FIRST_DELAY.saturating_mul(1 << write.resends.count.min(16));
         if write.has_replied
             || Some(phase) != write.phase
-            || !cx.is_large(value_bytes(&write.record))
             || !cx.owns(from, &write.header.key)
             || write.header.time_left(cx.now.instant) < 2 * delay
         {
