@@ -118,8 +118,9 @@ def test_a_change_is_waited_for(cluster: Cluster, make_client: MakeClient) -> No
             other.put(key, value) if value else other.delete(key)
 
     with make_client(cluster.addrs) as store:
-        with pytest.raises(TimeoutError):
-            store.wait_for_change(key, timeout=0.1)
+        for absent in [None, "absent"]:
+            with pytest.raises(TimeoutError):
+                store.wait_for_change(key, absent, timeout=0.1)
         known = None
         for value in ["1", "2", ""]:
             writer = threading.Timer(0.2, write, [value])

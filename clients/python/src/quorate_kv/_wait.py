@@ -28,8 +28,8 @@ class Wait:
         """Start the wait's timeout."""
         check_seconds("timeout", timeout)
         self._target = target(key, Options())
-        self._known = known
-        self._headers = {} if known is None else {"If-None-Match": tag("known", known)}
+        self._known = None if known == "absent" else known  # the `match` of a key without a value
+        self._headers = {} if self._known is None else {"If-None-Match": tag("known", self._known)}
         self._end = monotonic() + timeout
         self._deadline = monotonic() + max(timeout + _GRACE_S, _MIN_TIMEOUT_S)
         self._is_nearly_over = False

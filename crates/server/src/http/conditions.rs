@@ -70,7 +70,7 @@ fn versions(headers: &HeaderMap) -> Result<Condition<Version>, Problem> {
     if tags == [Tag::Any] {
         return Ok(Condition::Present);
     }
-    if tags == [Tag::Unquoted(ABSENT.as_bytes())] || tags == [Tag::Strong(ABSENT.as_bytes())] {
+    if is_absent(&tags) {
         return Ok(Condition::Absent);
     }
     if tags.is_empty() || tags.len() > MAX_VERSIONS || tags.contains(&Tag::Any) {
@@ -91,10 +91,17 @@ fn versions(headers: &HeaderMap) -> Result<Condition<Version>, Problem> {
     Ok(Condition::AnyOf(versions))
 }
 
+/// Whether this is the `match` of a key without a value.
+fn is_absent(tags: &[Tag<'_>]) -> bool {
+    matches!(tags, [Tag::Unquoted(text) | Tag::Strong(text)] if *text == ABSENT.as_bytes())
+}
+
 /// The condition under which a long poll keeps waiting: while the read would return `304` or,
-/// without `If-None-Match`, while the key is absent.
+/// without a version in `If-None-Match`, while the key is absent.
 pub(super) fn known(headers: &HeaderMap) -> Condition<Version> {
-    if !headers.contains_key(IF_NONE_MATCH) {
+    if !headers.contains_key(IF_NONE_MATCH)
+        || is_absent(&Vec::from_iter(tags(headers, &IF_NONE_MATCH)))
+    {
         return Condition::Absent;
     }
     if tags(headers, &IF_NONE_MATCH).any(|tag| tag == Tag::Any) {
@@ -203,6 +210,12 @@ mod tests {
     fn verdict(fields: &[(HeaderName, &'static str)]) -> Precondition {
         let fields = fields.iter().map(|(name, value)| (name.clone(), value.parse().unwrap()));
         check(&fields.collect(), b"\"1-n1.5f\"")
+    }
+
+    #[test]
+    fn a_long_poll_with_the_match_of_an_absent_key_waits_for_a_value() {
+        let headers = [(IF_NONE_MATCH, "\"absent\"".parse().unwrap())].into_iter().collect();
+        assert_eq!(known(&headers), Condition::Absent);
     }
 
     #[test]
