@@ -81,6 +81,8 @@ struct Check {
     older_waits: bool,
     /// Whether a sweep has found the lock. It is then released even if nothing waits for it.
     is_swept: bool,
+    /// Whether an operation waits for the lock. Only then is a holder that is slow to respond worth aborting.
+    is_awaited: bool,
     /// Whether to release the lock if the open read finds it.
     is_abandoned: bool,
     /// Whether a step of this check has failed.
@@ -101,6 +103,7 @@ impl Resolver {
             check.ask_at = now;
         }
         check.older_waits |= older_waits;
+        check.is_awaited = true;
         if check.timer.is_some() {
             check.pause(id, cx);
         }
@@ -126,6 +129,7 @@ impl Resolver {
                     timer: None,
                     older_waits: false,
                     is_swept: false,
+                    is_awaited: false,
                     is_abandoned: false,
                     has_failed: false,
                 };
@@ -209,12 +213,15 @@ impl Resolver {
         if !is_awaited && !check.is_swept {
             return self.end(id, cx);
         }
-        let is_gone = self.is_gone(holder, cx) || preference.is_unresponsive(holder);
+        let is_gone = match is_awaited {
+            true => self.is_gone(holder, cx) || preference.is_unresponsive(holder),
+            false => is_down(holder, cx),
+        };
         let patience = self.patience_with(check, cx);
         let is_overdue = now
             >= check.since + if is_awaited { patience } else { IDLE_PATIENCE_FACTOR * patience };
         let check = self.checks.get_mut(&id).expect("it exists");
-        check.timer = None;
+        (check.timer, check.is_awaited) = (None, is_awaited);
         check.ask_at = now + if is_awaited { PATIENCE } else { IDLE_RETRY };
         if is_gone || is_overdue {
             return self.release(id, cx);
@@ -237,6 +244,9 @@ impl Resolver {
     ) {
         let now = cx.now.instant;
         let Some(PeerResponse::LockChecked { is_running }) = response else {
+            if let Some(check) = self.checks.get_mut(&id).filter(|it| !it.is_awaited) {
+                return check.pause(id, cx);
+            }
             self.unresponsive.retain(|_, since| now < *since + UNRESPONSIVE_FOR);
             self.unresponsive.insert(holder, now);
             self.events.push_back(Event::Unresponsive(holder));
@@ -311,8 +321,7 @@ impl Resolver {
             let heard = cx.peers.evidence(node, now).and_then(|it| it.last_spoke);
             now < *since + UNRESPONSIVE_FOR && heard <= Some(*since)
         });
-        let is_down = is_unresponsive || cx.is_marked_down(node) || cx.peers.state(node).is_none();
-        (node != cx.id && is_down) || buggify!(HolderSuspected)
+        (node != cx.id && is_unresponsive) || is_down(node, cx) || buggify!(HolderSuspected)
     }
 
     /// The number of lock waits, and the number of locks that this node has released.
@@ -333,6 +342,11 @@ impl Resolver {
             StuckLock { key, holder: journal.node, journal: journal.key(), age }
         })
     }
+}
+
+/// Whether a peer is marked down, or is not a member.
+fn is_down(node: NodeId, cx: &Context<'_>) -> bool {
+    node != cx.id && (cx.is_marked_down(node) || cx.peers.state(node).is_none())
 }
 
 impl Check {
