@@ -88,7 +88,7 @@ impl ItemResult {
 }
 
 impl Client {
-    /// Runs up to 10,240 items in order and atomically, and returns their results. A key may appear more than once. A conflict with
+    /// Runs up to 2,048 items in order and atomically, and returns their results. A key may appear more than once. A conflict with
     /// another transaction makes this one wait, not fail.
     ///
     /// ```no_run

@@ -296,7 +296,7 @@ class Client:
         return read_expired(self._call(expire_call(key, when, if_match, timeout, self._timeout)))
 
     def transaction(self, items: Iterable[Item], *, timeout: float | None = None) -> list[ItemResult]:
-        """Run up to 10,240 items in order and atomically, and return their results. A key may appear more than once.
+        """Run up to 2,048 items in order and atomically, and return their results. A key may appear more than once.
 
         If an item fails, nothing is written, and the `item` of the `ConditionError` or `RefusedError` is its index.
         After `IndeterminateError`, either all of the writes take effect or none, and the call is never retried.

@@ -9,7 +9,7 @@ use quorate_record::{Key, MAX_VALUE_BYTES, MediaType, NodeId, Version};
 use crate::{Expiry, RequestOptions, UpdateError};
 
 /// The maximum number of items in a transaction, and so of its keys.
-pub const MAX_TRANSACTION_ITEMS: usize = 10_240;
+pub const MAX_TRANSACTION_ITEMS: usize = 2_048;
 
 /// The maximum size of the writes of a transaction, and of the values that it returns. Each write counts with its key, its media
 /// type and 128 bytes. This is enough to move the largest value from one key to another.

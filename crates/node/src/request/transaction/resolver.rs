@@ -36,7 +36,7 @@ const CUT_OFF_FOR: Duration = Duration::from_secs(1);
 const ATTEMPT_ROUND_TRIPS: u32 = 10;
 /// How often the time for which a transaction may hold a lock is quadrupled.
 const MAX_PATIENCE_RISES: usize = 3;
-/// If nothing waits for a lock, its running holder has this many times as long, which is the default timeout of the largest transaction.
+/// If nothing waits for a lock, its running holder has this many times as long. A large transaction needs several timeouts.
 const IDLE_PATIENCE_FACTOR: u32 = 20;
 /// The number of released locks that are remembered.
 const RECENT_RELEASES: usize = 64;

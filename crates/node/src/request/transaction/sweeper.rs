@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of records that one sweep reads. The next one continues after them.
 const MAX_RECORDS: usize = 256;
 /// A journal is left alone for one more interval for each this many writes.
-const WRITES_PER_INTERVAL: usize = 2_048;
+const WRITES_PER_INTERVAL: usize = 1_024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sweeper {
