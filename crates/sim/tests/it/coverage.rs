@@ -13,6 +13,8 @@ const EXCEPTIONS: [&str; 1] = [
 
 /// The maximum number of seeds per test. A test stops early once it has reached everything.
 const MAX_SEEDS: u64 = 300;
+/// These seeds are tried first. Only about one in 200 reaches `HintsAwaitingSpace`.
+const RARE_SEEDS: [u64; 1] = [185];
 
 /// Runs seeds of these profiles and of layout changes until all `wanted` names are counted. Returns those that are not.
 fn missing(
@@ -20,7 +22,7 @@ fn missing(
     profiles: &[&str],
     is_plain_by_default: bool,
 ) -> Vec<&'static str> {
-    for seed in 0..MAX_SEEDS {
+    for seed in RARE_SEEDS.into_iter().chain(0..MAX_SEEDS) {
         let (report, mut world) = run_elastic(seed, false);
         assert_eq!(report.violations, [""; 0], "layouts {seed}");
         let mut coverage = world.coverage().clone();
