@@ -125,11 +125,11 @@ pub(super) struct Ack {
 
 /// A read that succeeded.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seen {
+pub(crate) struct Seen {
     pub(super) at_us: u64,
     pub(super) strict: bool,
     pub(super) value: Option<u64>,
-    pub(super) version: Option<Version>,
+    pub(crate) version: Option<Version>,
 }
 
 impl History {
@@ -288,7 +288,7 @@ impl Op {
         }
     }
 
-    pub(super) fn seen(&self) -> Option<Seen> {
+    pub(crate) fn seen(&self) -> Option<Seen> {
         let answer = self.answers.first().filter(|_| !self.is_write())?;
         let at_us = answer.at_us;
         match answer.outcome {

@@ -75,7 +75,14 @@ impl Run {
         violations.extend(check::honest(history, |key| self.owners(key)));
         violations.extend(check::regular(history, sound));
         violations.extend(check::order(history, sound));
-        violations.extend(check::read_order(history, |_| (blocking || atomic) && !rotten));
+        // A plain read repairs past promises, so the record of a round that it has returned may still lose to another round.
+        let may_be_undone = |id| {
+            let version = history.op(id).seen().and_then(|it| it.version);
+            self.world.config.requests.is_plain_by_default
+                && version.is_some_and(|it| it.is_atomic())
+        };
+        let is_ordered = |id| (atomic || (blocking && !may_be_undone(id))) && !rotten;
+        violations.extend(check::read_order(history, is_ordered));
         if atomic && !rotten {
             violations.extend(check::atomic(history, false, |_| true));
         }
