@@ -73,7 +73,8 @@ impl Source<'_> {
             (_, Cause::CommandTooLarge | Cause::NoMajority) => false,
             (Self::Rename, _) => true,
             (Self::Request(it), Cause::NoTransaction) => {
-                it.may_split() || planted!(AnyTransactionSplits)
+                planted!(AnyTransactionSplits, return Next::Split);
+                it.may_split()
             }
             (Self::Request(it), Cause::NoSpace) => it.may_split_for_space(),
         };

@@ -102,7 +102,9 @@ impl Runner {
     fn wait(&mut self, request: u64, cx: &mut Context<'_>) {
         if let Some(member) = self.members.get_mut(&request) {
             member.place = Place::Waiting;
-            if !planted!(ReservationKept) {
+            let mut releases_memory = true;
+            planted!(ReservationKept, releases_memory = false);
+            if releases_memory {
                 cx.memory.release((Share::Readers, request));
             }
             self.waiting.insert(request, member);

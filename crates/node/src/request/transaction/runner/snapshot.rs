@@ -45,7 +45,6 @@ impl Runner {
             return self.begin(vec![request], None, cx);
         }
         let reads: Vec<_> = member.keys.keys().map(|key| (key.clone(), never_written())).collect();
-
         self.counters.attempts += 1;
         let (open, epoch) = (0, cx.epoch.number);
         self.read_all(
