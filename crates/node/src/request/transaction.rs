@@ -7,6 +7,7 @@
 //! - The [`Resolver`] watches the locks for which operations wait, and releases those whose holder is gone.
 //! - The [`Sweeper`] finds the locks and journals in this node's store that nobody has finished.
 
+mod decisions;
 mod journals;
 mod member;
 mod pass;
@@ -97,7 +98,10 @@ impl Transactions {
             Timer::Attempts => self.runner.review(cx),
             Timer::Step(id) => self.runner.repeat_step(id, cx),
             Timer::LockCheck(id) => self.resolver.timer_fired(id, proposer, preference, cx),
-            Timer::Sweep => self.sweeper.timer_fired(cx),
+            Timer::Sweep => {
+                self.resolver.forget_unused(cx.now.instant);
+                self.sweeper.timer_fired(cx);
+            }
             other => unreachable!("{other:?} is not a timer of transactions"),
         }
     }

@@ -3,20 +3,24 @@
 //! Releasing a lock is safe at any time, because its journal is closed first. A wrong suspicion only makes an attempt run again.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::{Duration, Instant},
 };
 
 use quorate_planted::buggify;
-use quorate_record::{Key, NodeId, Record, Timestamp, internal::Lock};
+use quorate_record::{
+    Key, NodeId, Record, Timestamp,
+    internal::{Lock, LockHolder},
+};
 
 use super::{
     Event,
-    steps::{StepOutcome, StepReply, Steps},
+    decisions::{Decision, Decisions, Release},
+    steps::{OpenStep, StepOutcome, StepReply, Steps},
 };
 use crate::{
     PeerRequest, PeerResponse, StuckLock,
-    api::step::{Step, StepResult},
+    api::step::{Step, StepResult, journal_of},
     context::{
         Context,
         ids::IdMap,
@@ -38,6 +42,8 @@ const ATTEMPT_ROUND_TRIPS: u32 = 10;
 const MAX_PATIENCE_RISES: usize = 3;
 /// If nothing waits for a lock, its running holder has this many times as long. A large transaction needs several timeouts.
 const IDLE_PATIENCE_FACTOR: u32 = 20;
+/// Sweeps add at most this many locks of an attempt whose outcome is unknown. Each check polls the holder and reads its key.
+const MAX_SWEPT_PER_ATTEMPT: usize = 32;
 /// The number of released locks that are remembered.
 const RECENT_RELEASES: usize = 64;
 /// The pause after a failure, if no operation waits for the lock.
@@ -51,6 +57,8 @@ const RECENT_WAITS: usize = 256;
 pub(crate) struct Resolver {
     checks: IdMap<Check>,
     by_key: BTreeMap<Key, u64>,
+    by_holder: BTreeSet<(LockHolder, u64)>,
+    decisions: Decisions,
     /// The holders that have not responded, and when that was noticed.
     unresponsive: BTreeMap<NodeId, Instant>,
     /// The latest locks that this node has released, newest first.
@@ -58,13 +66,21 @@ pub(crate) struct Resolver {
     /// The holders that have locked a key again after this node released it, and when. They are running, even if this node cannot
     /// reach them.
     relocked: BTreeMap<NodeId, Instant>,
-    /// The purpose of a step is the id of its check.
-    steps: Steps<u64>,
+    steps: Steps<Purpose>,
     events: VecDeque<Event>,
     waits: u64,
     /// The keys of the latest waits, newest first.
     recent_waits: VecDeque<Key>,
     resolved: u64,
+}
+
+/// What a step is for.
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    /// It belongs to the check with this id.
+    Check(u64),
+    /// It closes or reads a journal, for all locks of this attempt.
+    Load(LockHolder),
 }
 
 /// The lock of one key.
@@ -111,7 +127,20 @@ impl Resolver {
 
     /// Releases a lock that a sweep has found, unless its holder is still running.
     pub(super) fn adopt(&mut self, key: Key, lock: Lock, cx: &mut Context<'_>) {
-        self.check_of(key, lock, cx).1.is_swept = true;
+        if self.may_adopt(lock.holder) {
+            self.check_of(key, lock, cx).1.is_swept = true;
+        }
+    }
+
+    /// Whether a further lock of this attempt would be [adopted](Self::adopt). If not, a later sweep finds it again.
+    pub(super) fn may_adopt(&self, holder: LockHolder) -> bool {
+        let mut checks = self.by_holder.range((holder, 0)..=(holder, u64::MAX));
+        self.decisions.is_known(holder) || checks.nth(MAX_SWEPT_PER_ATTEMPT - 1).is_none()
+    }
+
+    /// Frees the journals that have been read for earlier releases.
+    pub(super) fn forget_unused(&mut self, now: Instant) {
+        self.decisions.forget_unused(now);
     }
 
     /// The check of a lock. It replaces that of an earlier lock of the key.
@@ -135,6 +164,7 @@ impl Resolver {
                 };
                 check.pause(id, cx);
                 self.by_key.insert(key, id);
+                self.by_holder.insert((lock.holder, id));
                 self.checks.insert(id, check);
                 id
             }
@@ -188,6 +218,7 @@ impl Resolver {
         let Some(mut check) = self.checks.remove(&id) else { return };
         check.stop_timer(id, cx);
         self.by_key.remove(&check.key);
+        self.by_holder.remove(&(check.lock.holder, id));
         self.events.push_back(Event::Unlocked { key: check.key, lock: check.lock.version });
     }
 
@@ -196,7 +227,7 @@ impl Resolver {
         let Some(&id) = self.by_key.get(key) else { return };
         if let Some(check) = self.checks.get_mut(&id).filter(|it| it.timer.is_some()) {
             check.stop_timer(id, cx);
-            self.steps.send(key.clone(), Step::Read, id, cx);
+            self.steps.send(key.clone(), Step::Read, Purpose::Check(id), cx);
         }
     }
 
@@ -258,7 +289,7 @@ impl Resolver {
         }
         // An attempt that has ended has usually released its locks.
         check.is_abandoned = !is_running;
-        self.steps.send(check.key.clone(), Step::Read, id, cx);
+        self.steps.send(check.key.clone(), Step::Read, Purpose::Check(id), cx);
     }
 
     /// Closes the journal of a lock. After a failure, it first checks that the lock is still there.
@@ -270,40 +301,90 @@ impl Resolver {
             return check.pause(id, cx);
         }
         check.is_abandoned = true;
-        let (key, step) =
-            if check.has_failed { (check.key.clone(), Step::Read) } else { check.close() };
-        self.steps.send(key, step, id, cx);
+        match check.has_failed {
+            true => self.steps.send(check.key.clone(), Step::Read, Purpose::Check(id), cx),
+            false => self.close_or_unlock(id, cx),
+        }
     }
 
-    pub(super) fn step_ended(&mut self, step: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
-        let Some(id) = self.steps.end(step).map(|it| it.purpose) else { return };
+    fn close_or_unlock(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(check) = self.checks.get(&id) else { return };
+        let release = self.decisions.release(id, &check.key, check.lock, cx.now.instant);
+        let ((key, step), purpose) = match release {
+            Release::Close => (check.close(), Purpose::Check(id)),
+            Release::Load => (check.close(), Purpose::Load(check.lock.holder)),
+            Release::Wait => return,
+            Release::Unlock(unlock) => ((check.key.clone(), *unlock), Purpose::Check(id)),
+        };
+        self.steps.send(key, step, purpose, cx);
+    }
+
+    pub(super) fn step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
+        let Some(OpenStep { step, purpose, .. }) = self.steps.end(id) else { return };
+        match purpose {
+            Purpose::Check(check) => {
+                if let (Step::Close { lock, .. }, Err(_)) = (step, &outcome) {
+                    self.decisions.close_failed(lock.holder);
+                }
+                self.check_step_ended(check, outcome, cx);
+            }
+            Purpose::Load(holder) => self.load_step_ended(holder, outcome, cx),
+        }
+    }
+
+    fn load_step_ended(&mut self, holder: LockHolder, outcome: StepOutcome, cx: &mut Context<'_>) {
+        let journal = match outcome {
+            // A close returns only one of the writes.
+            Ok(StepReply::Applied(StepResult::Journal(it))) if it.committed == holder.attempt => {
+                return self.steps.send(
+                    holder.journal.key(),
+                    Step::Read,
+                    Purpose::Load(holder),
+                    cx,
+                );
+            }
+            Ok(StepReply::Applied(StepResult::Journal(journal))) => Some(journal),
+            Ok(StepReply::Found(Some(record))) => {
+                journal_of(&record).filter(|it| it.closed >= holder.attempt)
+            }
+            _ => None,
+        };
+        let is_loaded = journal.is_some();
+        for id in self.decisions.loaded(holder, journal.map(|it| Decision::new(it, holder.attempt)))
+        {
+            if is_loaded {
+                self.close_or_unlock(id, cx);
+            } else if let Some(check) = self.checks.get_mut(&id) {
+                check.retry(id, cx);
+            }
+        }
+    }
+
+    fn check_step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
         let Some(check) = self.checks.get_mut(&id) else { return };
-        let (key, step) = match outcome {
+        match outcome {
             Ok(StepReply::Found(found))
                 if found.as_ref().and_then(Record::lock) != Some(check.lock) =>
             {
-                return self.end(id, cx);
+                self.end(id, cx);
             }
-            Ok(StepReply::Found(_)) if check.is_abandoned => check.close(),
-            Ok(StepReply::Found(_)) => return check.pause(id, cx),
+            Ok(StepReply::Found(_)) if check.is_abandoned => self.close_or_unlock(id, cx),
+            Ok(StepReply::Found(_)) => check.pause(id, cx),
             Ok(StepReply::Applied(StepResult::Journal(mut journal))) => {
                 let has_committed = journal.committed == check.lock.holder.attempt;
                 let above = if has_committed { journal.greatest } else { Timestamp::ZERO };
                 let write = journal.writes.pop().map(|it| it.record);
-                (check.key.clone(), Step::Unlock { lock: check.lock.version, above, write })
+                let unlock = Step::Unlock { lock: check.lock.version, above, write };
+                self.steps.send(check.key.clone(), unlock, Purpose::Check(id), cx);
             }
             Ok(StepReply::Applied(_)) => {
                 self.resolved += 1;
                 self.released.truncate(RECENT_RELEASES - 1);
                 self.released.push_front((check.key.clone(), check.lock));
-                return self.end(id, cx);
+                self.end(id, cx);
             }
-            Err(_) => {
-                check.has_failed = true;
-                return check.pause(id, cx);
-            }
-        };
-        self.steps.send(key, step, id, cx);
+            Err(_) => check.retry(id, cx),
+        }
     }
 
     pub(super) fn poll_event(&mut self) -> Option<Event> {
@@ -353,6 +434,11 @@ impl Check {
     /// Waits until the holder is asked next.
     fn pause(&mut self, id: u64, cx: &mut Context<'_>) {
         cx.replace_timer(&mut self.timer, self.ask_at, Timer::LockCheck(id));
+    }
+
+    fn retry(&mut self, id: u64, cx: &mut Context<'_>) {
+        self.has_failed = true;
+        self.pause(id, cx);
     }
 
     fn stop_timer(&mut self, id: u64, cx: &mut Context<'_>) {

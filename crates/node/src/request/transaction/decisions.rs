@@ -1,0 +1,151 @@
+//! The outcomes of the attempts whose locks this node is releasing.
+//!
+//! A [`Step::Close`] returns the write for one lock, but reads and decodes the whole journal. If an attempt has many locks, the node
+//! therefore reads its journal once. A closed attempt never changes its outcome, so the result stays valid.
+
+use std::{
+    collections::BTreeMap,
+    mem,
+    time::{Duration, Instant},
+};
+
+use quorate_record::{
+    Key, Timestamp, Version,
+    internal::{Lock, LockHolder},
+};
+
+use crate::api::step::{JournalState, LockedWrite, Step};
+
+/// The first locks of an attempt each close the journal themselves, which saves a round trip.
+const MAX_SINGLE_CLOSES: usize = 8;
+/// An attempt is forgotten once none of its locks has been released for this long. That spans several sweeps.
+const RETENTION: Duration = Duration::from_secs(3);
+
+/// The outcome of an attempt to which its journal is closed.
+#[derive(Debug, Default)]
+pub(super) struct Decision {
+    above: Timestamp,
+    /// Sorted by key.
+    writes: Vec<LockedWrite>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Decisions(BTreeMap<LockHolder, Entry>);
+
+#[derive(Debug)]
+struct Entry {
+    state: State,
+    last_used: Instant,
+}
+
+#[derive(Debug)]
+enum State {
+    Unknown { single_closes: usize },
+    Loading { waiting_checks: Vec<u64> },
+    Known(Decision),
+}
+
+/// The next step in releasing a lock.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Release {
+    /// Close the journal for this lock alone.
+    Close,
+    /// Close the journal, read it, and call [`Decisions::loaded`].
+    Load,
+    /// Wait for the load that is running.
+    Wait,
+    /// Send this step to the key.
+    Unlock(Box<Step>),
+}
+
+impl Decision {
+    pub(super) fn new(journal: JournalState, attempt: u64) -> Self {
+        let JournalState { committed, greatest, mut writes, .. } = journal;
+        if committed != attempt {
+            return Self::default();
+        }
+        writes.sort_by(|a, b| a.key.cmp(&b.key));
+        Self { above: greatest, writes }
+    }
+
+    /// The step that releases a lock, with the committed write for this very lock.
+    fn unlock(&self, key: &Key, lock: Version) -> Step {
+        let index = self.writes.binary_search_by(|it| it.key.cmp(key)).ok();
+        let write = index.map(|index| &self.writes[index]).filter(|it| it.lock == lock);
+        Step::Unlock { lock, above: self.above, write: write.map(|it| it.record.clone()) }
+    }
+}
+
+impl Decisions {
+    /// Decides how the check with this id releases its lock.
+    pub(super) fn release(&mut self, check: u64, key: &Key, lock: Lock, now: Instant) -> Release {
+        let new = Entry { state: State::Unknown { single_closes: 0 }, last_used: now };
+        let entry = self.0.entry(lock.holder).or_insert(new);
+        entry.last_used = now;
+        match &mut entry.state {
+            State::Unknown { single_closes } if *single_closes < MAX_SINGLE_CLOSES => {
+                *single_closes += 1;
+                Release::Close
+            }
+            State::Unknown { .. } => {
+                entry.state = State::Loading { waiting_checks: vec![check] };
+                Release::Load
+            }
+            State::Loading { waiting_checks } => {
+                waiting_checks.push(check);
+                Release::Wait
+            }
+            State::Known(decision) => Release::Unlock(Box::new(decision.unlock(key, lock.version))),
+        }
+    }
+
+    /// Lets a [`Release::Close`] that has failed be retried.
+    pub(super) fn close_failed(&mut self, holder: LockHolder) {
+        if let Some(Entry { state: State::Unknown { single_closes }, .. }) = self.0.get_mut(&holder)
+        {
+            *single_closes = single_closes.saturating_sub(1);
+        }
+    }
+
+    /// Ends a load, and returns the checks that have waited for it. `decision` is `None` if it has failed.
+    pub(super) fn loaded(&mut self, holder: LockHolder, decision: Option<Decision>) -> Vec<u64> {
+        let state =
+            decision.map_or(State::Unknown { single_closes: MAX_SINGLE_CLOSES }, State::Known);
+        match self.0.get_mut(&holder).map(|it| mem::replace(&mut it.state, state)) {
+            Some(State::Loading { waiting_checks }) => waiting_checks,
+            _ => unreachable!("an attempt is kept while it is being loaded"),
+        }
+    }
+
+    pub(super) fn is_known(&self, holder: LockHolder) -> bool {
+        matches!(self.0.get(&holder), Some(Entry { state: State::Known(_), .. }))
+    }
+
+    pub(super) fn forget_unused(&mut self, now: Instant) {
+        self.0.retain(|_, it| {
+            matches!(it.state, State::Loading { .. }) || now < it.last_used + RETENTION
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{key, record, version};
+
+    #[test]
+    fn a_lock_gets_only_the_write_that_its_attempt_has_committed_for_it() {
+        let write = |name| LockedWrite { key: key(name), lock: version(2), record: record(3) };
+        let (greatest, writes) = (version(3).timestamp, vec![write("c"), write("b"), write("a")]);
+        let journal = JournalState { closed: 8, committed: 7, greatest, writes };
+        for (attempt, name, lock, above, write) in [
+            (7, "a", version(2), greatest, Some(record(3))),
+            (7, "a", version(5), greatest, None),
+            (7, "d", version(2), greatest, None),
+            (8, "a", version(2), Timestamp::ZERO, None),
+        ] {
+            let unlock = Decision::new(journal.clone(), attempt).unlock(&key(name), lock);
+            assert_eq!(unlock, Step::Unlock { lock, above, write });
+        }
+    }
+}
