@@ -36,7 +36,7 @@ use super::{
     proposer::Proposer,
 };
 use crate::{
-    TransactionCounters,
+    PeerResponse, TransactionCounters,
     context::{Context, routing::Timer},
 };
 
@@ -85,6 +85,11 @@ impl Transactions {
         } else if let Some((key, lock)) = self.sweeper.step_ended(id, outcome, cx) {
             self.resolver.adopt(key, lock, cx);
         }
+    }
+
+    /// Handles the list of unfinished records, or one of those records.
+    pub(crate) fn sweep_read(&mut self, response: PeerResponse, cx: &mut Context<'_>) {
+        self.sweeper.store_read(response, &self.runner, &self.resolver, cx);
     }
 
     pub(super) fn timer_fired(

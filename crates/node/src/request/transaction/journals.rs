@@ -2,13 +2,17 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     time::{Duration, Instant},
 };
 
-use quorate_record::{Key, internal::JournalId};
+use quorate_record::{Key, NodeId, internal::JournalId};
 
-use crate::{context::Context, request::participants::sees_majority};
+use crate::{
+    api::step::{JournalState, Step},
+    context::Context,
+    request::participants::sees_majority,
+};
 
 /// The numbers from which a node chooses its journals. It prefers those whose keys it owns.
 const NUMBERS: u16 = 256;
@@ -31,6 +35,8 @@ struct Journal {
     last_attempt: u64,
     /// The attempt whose writes it still has.
     uncleared: Option<u64>,
+    /// The unlocks for an earlier process that have not been sent yet.
+    unsent: VecDeque<(Key, Step)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +65,11 @@ pub(super) enum Choice {
     Wait,
     /// No journal has a majority of its owners up.
     Unavailable,
+}
+
+/// Whether `key` names one of the journals of `node`.
+pub(super) fn belongs_to(key: &Key, node: NodeId) -> bool {
+    (0..NUMBERS).any(|number| JournalId { node, number }.key() == *key)
 }
 
 impl Journals {
@@ -98,6 +109,7 @@ impl Journals {
                     since: now,
                     last_attempt: 0,
                     uncleared: None,
+                    unsent: VecDeque::new(),
                 };
                 self.0.insert(number, new);
                 Choice::Take { number, key }
@@ -107,11 +119,30 @@ impl Journals {
         }
     }
 
-    /// Notes the state in which a take has found a journal. `unlocks` steps must finish the writes of `committed`.
-    pub(super) fn taken(&mut self, number: u16, closed: u64, committed: u64, unlocks: usize) {
+    /// Notes the state in which a take has found a journal. Its writes must be [finished](Self::next_unlock) before it is used.
+    pub(super) fn taken(&mut self, number: u16, found: JournalState) {
         let Some(journal) = self.0.get_mut(&number) else { return };
+        let JournalState { closed, committed, greatest, writes } = found;
+        let unlocks = writes.len();
+        journal.unsent = writes.into_iter().map(|it| it.into_unlock(greatest)).collect();
         journal.state = State::Taking { open_steps: 1 + unlocks };
         (journal.last_attempt, journal.uncleared) = (closed, (unlocks > 0).then_some(committed));
+    }
+
+    /// The next unlock to send for a journal that is being taken.
+    pub(super) fn next_unlock(&mut self, number: u16) -> Option<(Key, Step)> {
+        let unsent = &mut self.0.get_mut(&number)?.unsent;
+        if unsent.is_empty() {
+            unsent.shrink_to_fit();
+        }
+        unsent.pop_front()
+    }
+
+    /// Whether this process is using the journal with this key, or is about to clear it.
+    pub(super) fn is_in_use(&self, key: &Key) -> bool {
+        self.0
+            .values()
+            .any(|it| it.key == *key && (it.state != State::Idle || it.uncleared.is_some()))
     }
 
     /// Counts a step that taking a journal needs. Returns whether the journal can now be used.

@@ -308,6 +308,10 @@ impl Runner {
         self.steps.contains(id)
     }
 
+    pub(super) fn uses_journal(&self, key: &Key) -> bool {
+        self.journals.is_in_use(key)
+    }
+
     pub(super) const fn counters(&self) -> TransactionCounters {
         self.counters
     }

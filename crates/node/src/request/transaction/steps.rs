@@ -19,6 +19,9 @@ use crate::{
 const MIN_DELAY: Duration = Duration::from_millis(1);
 const MAX_DELAY: Duration = Duration::from_millis(200);
 
+/// The number of unlocks that a node has open while it finishes the journal of another process.
+pub(super) const MAX_RECOVERY_UNLOCKS: usize = 128;
+
 /// Why a step has failed. It may still take effect.
 pub(crate) type StepFailure = RequestFailure<PutError>;
 pub(crate) type StepOutcome = Result<StepReply, StepFailure>;

@@ -2,12 +2,21 @@
 //!
 //! Otherwise the keys of a dead node's transactions would never expire, and plain reads would never see their writes.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    mem,
+    time::{Duration, Instant},
+};
 
 use quorate_planted::planted;
-use quorate_record::{Key, Record, Stamp, internal::Lock};
+use quorate_record::{Key, Record, Stamp, Version, internal::Lock};
 
-use super::steps::{StepOutcome, StepReply, Steps};
+use super::{
+    journals::belongs_to,
+    resolver::Resolver,
+    runner::Runner,
+    steps::{MAX_RECOVERY_UNLOCKS, OpenStep, StepOutcome, StepReply, Steps},
+};
 use crate::{
     PeerResponse, StoreOp,
     api::step::{Step, journal_of},
@@ -21,8 +30,10 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of records that one sweep reads. The next one continues after them.
 const MAX_RECORDS: usize = 256;
-/// A journal is left alone for one more interval for each this many writes.
-const WRITES_PER_INTERVAL: usize = 1_024;
+/// The owners of a journal above this size take turns, so that they do not repeat the same unlocks.
+const SMALL_JOURNAL_BYTES: usize = 16 << 10;
+/// How long an owner has a large journal to itself. The next one then joins it, in case it cannot finish.
+const TURN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct Sweeper {
@@ -30,6 +41,9 @@ pub(crate) struct Sweeper {
     /// The tokens and stamps that the last sweep has listed, sorted.
     listed: Vec<(u64, Stamp)>,
     last_token: u64,
+    /// The tokens of the journals that the last sweep's locks name. The next sweep reads them however many locks come before them.
+    journal_tokens: BTreeSet<u64>,
+    large_journals: BTreeMap<Key, LargeJournal>,
     /// The keys with an open read, and the journals whose writes are being finished.
     open: BTreeMap<Key, OpenSweep>,
     /// The purpose of a step is the key of its sweep.
@@ -41,6 +55,19 @@ struct OpenSweep {
     steps: usize,
     /// The attempt whose writes can be cleared once all steps have succeeded.
     clears: Option<u64>,
+    /// The unlocks that wait until fewer are open.
+    unsent: VecDeque<(Key, Step)>,
+}
+
+/// A large journal in this node's store.
+#[derive(Debug)]
+struct LargeJournal {
+    /// The version of its record.
+    version: Version,
+    /// When a sweep first found that record.
+    since: Instant,
+    /// The locks that sweeps have released. After a failure, only the others are retried.
+    released: BTreeSet<(Key, Version)>,
 }
 
 impl Sweeper {
@@ -62,13 +89,26 @@ impl Sweeper {
     }
 
     /// Handles the list of unfinished records, or one of those records.
-    pub(crate) fn store_read(&mut self, response: PeerResponse, cx: &mut Context<'_>) {
+    pub(super) fn store_read(
+        &mut self,
+        response: PeerResponse,
+        runner: &Runner,
+        resolver: &Resolver,
+        cx: &mut Context<'_>,
+    ) {
         match response {
             PeerResponse::Stamps { items, .. } => self.fetch_unchanged(items, cx),
             // This replica's record may never take effect, so only an atomic read counts.
             PeerResponse::Fetched(records) => {
-                for (key, _) in records.into_iter().filter(|(_, it)| it.is_unfinished()) {
-                    if !self.open.contains_key(&key) {
+                for (key, record) in records.into_iter().filter(|(_, it)| it.is_unfinished()) {
+                    let is_due = match record.lock() {
+                        Some(Lock { holder, .. }) => {
+                            self.journal_tokens.insert(token_of(&holder.journal.key()));
+                            resolver.may_adopt(holder)
+                        }
+                        None => self.has_turn(&key, &record, runner, cx),
+                    };
+                    if is_due && !self.open.contains_key(&key) {
                         let key = key.detached();
                         self.send(&key, key.clone(), Step::Read, cx);
                     }
@@ -78,23 +118,56 @@ impl Sweeper {
         }
     }
 
+    /// Whether this node should finish a journal now.
+    fn has_turn(&mut self, key: &Key, record: &Record, runner: &Runner, cx: &Context<'_>) -> bool {
+        if record.journal_content().is_none_or(|it| it.len() <= SMALL_JOURNAL_BYTES) {
+            self.large_journals.remove(key);
+            return true;
+        }
+        let (now, version) = (cx.now.instant, record.version);
+        if self.large_journals.get(key).is_none_or(|it| it.version != version) {
+            let new = LargeJournal { version, since: now, released: BTreeSet::new() };
+            self.large_journals.insert(key.detached(), new);
+        }
+        // Only the journal's own node knows whether the attempt is still unlocking, so it goes first, or last if it is.
+        let mut owners: Vec<_> = cx.ring.owners_of_key(key.as_bytes()).copied().collect();
+        owners.retain(|it| *it == cx.id || !cx.is_marked_down(*it));
+        owners.sort_by_key(|it| !belongs_to(key, *it));
+        let earlier = owners.iter().take_while(|it| **it != cx.id || runner.uses_journal(key));
+        now >= earlier.fold(self.large_journals[key].since, |at, _| at + TURN)
+    }
+
     fn fetch_unchanged(&mut self, mut listed: Vec<(u64, Stamp)>, cx: &mut Context<'_>) {
         listed.sort_unstable();
         let unchanged = listed.iter().filter(|it| self.listed.binary_search(it).is_ok());
         let mut tokens: Vec<u64> = unchanged.map(|(token, _)| *token).collect();
         let next = tokens.partition_point(|token| *token <= self.last_token);
         tokens.rotate_left(next);
-        for token in tokens.into_iter().take(MAX_RECORDS) {
+        let (first, later) = tokens.split_at(tokens.len().min(MAX_RECORDS));
+        let journals = mem::take(&mut self.journal_tokens);
+        for &token in later.iter().filter(|it| journals.contains(it)).chain(first) {
             let max_bytes = crate::MAX_BATCH_BYTES;
             cx.store(StoreOp::Fetch { tokens: vec![token], max_bytes }, StoreWaiter::Sweep);
             self.last_token = token;
         }
+        self.large_journals
+            .retain(|key, _| listed.binary_search_by_key(&token_of(key), |it| it.0).is_ok());
         self.listed = listed;
     }
 
     fn send(&mut self, swept: &Key, key: Key, step: Step, cx: &mut Context<'_>) {
         self.open.entry(swept.clone()).or_default().steps += 1;
         self.steps.send(key, step, swept.clone(), cx);
+    }
+
+    /// Sends the unlocks of a journal for which there is room.
+    fn send_unlocks(&mut self, swept: &Key, cx: &mut Context<'_>) {
+        while let Some(sweep) =
+            self.open.get_mut(swept).filter(|it| it.steps < MAX_RECOVERY_UNLOCKS)
+            && let Some((key, unlock)) = sweep.unsent.pop_front()
+        {
+            self.send(swept, key, unlock, cx);
+        }
     }
 
     /// Returns a lock that must be released. After a failure, a later sweep starts again.
@@ -104,26 +177,32 @@ impl Sweeper {
         outcome: StepOutcome,
         cx: &mut Context<'_>,
     ) -> Option<(Key, Lock)> {
-        let swept = self.steps.end(id)?.purpose;
+        let OpenStep { key, step, purpose: swept, .. } = self.steps.end(id)?;
         let sweep = self.open.get_mut(&swept)?;
         sweep.steps -= 1;
         sweep.clears = sweep.clears.filter(|_| outcome.is_ok());
+        if let (Step::Unlock { lock, .. }, Ok(_)) = (step, &outcome)
+            && let Some(large) = self.large_journals.get_mut(&swept)
+        {
+            large.released.insert((key.detached(), lock));
+        }
         let mut found = match outcome {
             Ok(StepReply::Found(found)) => found.filter(Record::is_unfinished),
             _ => None,
         };
         planted!(JournalsNotSwept, found.take_if(|it| it.is_journal()));
         planted!(LocksNotSwept, found.take_if(|it| it.is_locked()));
-        let journal = found
-            .as_ref()
-            .and_then(|it| journal_of(it).filter(|journal| is_due(it, journal.writes.len(), cx)));
-        if let Some(journal) = journal {
-            sweep.clears = Some(journal.committed);
-            for write in journal.writes {
-                let (key, unlock) = write.into_unlock(journal.greatest);
-                self.send(&swept, key, unlock, cx);
+        if let Some(mut journal) = found.as_ref().and_then(journal_of) {
+            if let Some(large) = self.large_journals.get(&swept) {
+                journal.writes.retain(|it| !large.released.contains(&(it.key.clone(), it.lock)));
             }
-        } else if sweep.steps == 0
+            sweep.clears = Some(journal.committed);
+            sweep
+                .unsent
+                .extend(journal.writes.into_iter().map(|it| it.into_unlock(journal.greatest)));
+        }
+        self.send_unlocks(&swept, cx);
+        if self.open[&swept].steps == 0
             && let Some(attempt) = self.open.remove(&swept)?.clears
         {
             self.send(&swept, swept.clone(), Step::Clear(attempt), cx);
@@ -136,9 +215,6 @@ impl Sweeper {
     }
 }
 
-/// Whether the holder of a journal has had the time to finish this many writes. All owners would otherwise repeat its work.
-fn is_due(journal: &Record, writes: usize, cx: &Context<'_>) -> bool {
-    let age_ms = cx.clock().now_ms(cx.now).saturating_sub(journal.version.timestamp.wall_ms());
-    let intervals = u32::try_from(writes / WRITES_PER_INTERVAL).unwrap_or(u32::MAX);
-    Duration::from_millis(age_ms) >= INTERVAL * intervals
+fn token_of(key: &Key) -> u64 {
+    quorate_ring::token(key.as_bytes())
 }

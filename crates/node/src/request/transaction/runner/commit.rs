@@ -14,7 +14,7 @@ use crate::{
     request::transaction::{
         member::{Place, failure_reply},
         pass::{MemberResult, Run},
-        steps::{OpenStep, StepOutcome, StepReply, without_majority},
+        steps::{MAX_RECOVERY_UNLOCKS, OpenStep, StepOutcome, StepReply, without_majority},
     },
 };
 
@@ -225,6 +225,13 @@ impl Runner {
         self.schedule_review(cx);
     }
 
+    /// Sends up to `count` further unlocks for the writes that a take has found.
+    fn send_found_unlocks(&mut self, number: u16, count: usize, cx: &mut Context<'_>) {
+        for (key, unlock) in std::iter::from_fn(|| self.journals.next_unlock(number)).take(count) {
+            self.steps.send(key, unlock, Purpose::Take(number), cx);
+        }
+    }
+
     /// Continues taking a journal. The next commit will replace the writes of an earlier process, so those are finished first.
     pub(super) fn take_step_ended(
         &mut self,
@@ -233,15 +240,14 @@ impl Runner {
         outcome: StepOutcome,
         cx: &mut Context<'_>,
     ) {
+        if matches!(step.step, Step::Unlock { .. }) && step.failures == 0 {
+            self.send_found_unlocks(number, 1, cx);
+        }
         match outcome {
-            Ok(StepReply::Applied(StepResult::Journal(journal))) => {
-                let JournalState { closed, committed, greatest, mut writes } = journal;
-                planted!(TakeDropsWrites, writes.clear());
-                self.journals.taken(number, closed, committed, writes.len());
-                for write in writes {
-                    let (key, unlock) = write.into_unlock(greatest);
-                    self.steps.send(key, unlock, Purpose::Take(number), cx);
-                }
+            Ok(StepReply::Applied(StepResult::Journal(mut journal))) => {
+                planted!(TakeDropsWrites, journal.writes.clear());
+                self.journals.taken(number, journal);
+                self.send_found_unlocks(number, MAX_RECOVERY_UNLOCKS, cx);
             }
             Ok(StepReply::Applied(StepResult::Unlocked)) => {}
             outcome => {
