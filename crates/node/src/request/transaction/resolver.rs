@@ -63,6 +63,8 @@ pub(crate) struct Resolver {
     unresponsive: BTreeMap<NodeId, Instant>,
     /// The latest locks that this node has released, newest first.
     released: VecDeque<(Key, Lock)>,
+    /// The latest attempts that have held a lock for too long, newest first.
+    overdue: VecDeque<LockHolder>,
     /// The holders that have locked a key again after this node released it, and when. They are running, even if this node cannot
     /// reach them.
     relocked: BTreeMap<NodeId, Instant>,
@@ -206,11 +208,17 @@ impl Resolver {
     /// How long a running holder may keep a lock. It gets more time whenever the same transaction comes back, because that may have a
     /// long timeout, and be unable to finish sooner.
     fn patience_with(&self, check: &Check, cx: &Context<'_>) -> Duration {
-        let transaction = |it: &Lock| (it.holder.journal.node, it.holder.age);
-        let earlier = self.released.iter().filter(|(key, lock)| {
-            *key == check.key && transaction(lock) == transaction(&check.lock)
-        });
-        earlier.take(MAX_PATIENCE_RISES).fold(cx.requests.timeout / 2, |time, _| 4 * time)
+        let holder = check.lock.holder;
+        let is_same_transaction =
+            |it: &LockHolder| (it.journal.node, it.age) == (holder.journal.node, holder.age);
+        let of_key = self
+            .released
+            .iter()
+            .filter(|(key, lock)| *key == check.key && is_same_transaction(&lock.holder));
+        // Each attempt of a large transaction may be awaited at other keys.
+        let overdue = self.overdue.iter().filter(|it| is_same_transaction(it) && **it != holder);
+        let rises = of_key.count().max(overdue.count()).min(MAX_PATIENCE_RISES);
+        (0..rises).fold(cx.requests.timeout / 2, |time, _| 4 * time)
     }
 
     /// Ends a check. The rounds of its key find out for themselves whether the lock is still there.
@@ -254,6 +262,10 @@ impl Resolver {
         let check = self.checks.get_mut(&id).expect("it exists");
         (check.timer, check.is_awaited) = (None, is_awaited);
         check.ask_at = now + if is_awaited { PATIENCE } else { IDLE_RETRY };
+        if is_overdue && !self.overdue.contains(&check.lock.holder) {
+            self.overdue.truncate(RECENT_RELEASES - 1);
+            self.overdue.push_front(check.lock.holder);
+        }
         if is_gone || is_overdue {
             return self.release(id, cx);
         }

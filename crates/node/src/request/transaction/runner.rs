@@ -20,7 +20,7 @@ use super::{
     member::{Member, Place, failure_reply},
     program::Program,
     steps::{OpenStep, StepOutcome, Steps, refused_step, without_majority},
-    waiting::{Waiting, counted_bytes, room_beside},
+    waiting::{Waiting, counted_bytes, is_large, room_beside},
 };
 use crate::{
     RedisReply, Refusal, Reply, RequestFailure, TransactionCounters,
@@ -114,16 +114,26 @@ impl Runner {
 
     /// Starts an attempt if one is possible, after keys or a journal have become free.
     fn dispatch(&mut self, cx: &mut Context<'_>) {
-        let running = self.locking.values().flat_map(|id| self.running[id].keys.keys());
-        let committing = self.finishing.values().flat_map(Finishing::busy_keys);
+        let running = self.locking.values().map(|id| &self.running[id].keys);
+        let running = running.filter(|keys| !is_large(keys.len())).flat_map(BTreeMap::keys);
+        let committing =
+            self.finishing.values().filter(|it| !it.is_large).flat_map(|it| it.busy_keys().keys());
         self.waiting.reset(running.chain(committing));
         self.start_attempt(Timestamp::ZERO, cx);
     }
 
     /// Starts an attempt for waiting transactions from the age `from` on.
     fn start_attempt(&mut self, from: Timestamp, cx: &mut Context<'_>) {
+        let running = self.locking.values().map(|id| &self.running[id].keys);
+        let running: Vec<_> = running.filter(|keys| is_large(keys.len())).collect();
+        let committing: Vec<_> = self.finishing.values().filter(|it| it.is_large).collect();
+        let is_in_large_attempt = |key: &Key| {
+            running.iter().any(|keys| keys.contains_key(key))
+                || committing.iter().any(|it| it.busy_keys().contains_key(key))
+        };
+        let room_bytes = room_beside(self.open_bytes());
         let requests =
-            self.waiting.next_attempt(from, room_beside(self.open_bytes()), &self.members);
+            self.waiting.next_attempt(from, room_bytes, &self.members, is_in_large_attempt);
         if requests.is_empty()
             || self.locking.len() + self.awaited().count() >= MAX_ATTEMPTS
             || !self.has_memory_for(&requests, cx)

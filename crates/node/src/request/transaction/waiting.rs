@@ -16,6 +16,11 @@ pub(super) const MAX_SHARED_KEYS: usize = 1_024;
 /// Attempts that write at most this much are exempt from the write budget.
 const SMALL_BYTES: usize = 64 << 10;
 
+/// Whether a transaction or an attempt with this many keys is too large to share.
+pub(super) const fn is_large(keys: usize) -> bool {
+    keys > MAX_SHARED_KEYS
+}
+
 /// The write budget that is left for a new attempt, if the open ones have used `open_bytes`. The budget keeps attempts within the disk
 /// reserve, because one that holds its locks must be able to finish even if the disks fill up.
 pub(super) fn room_beside(open_bytes: usize) -> usize {
@@ -33,6 +38,8 @@ pub(super) struct Waiting {
     requests: BTreeMap<Timestamp, u64>,
     /// The keys of the running attempts and of the waiting transactions. It can also have keys that have become free.
     busy: BTreeSet<Key>,
+    /// The large transactions whose keys are busy too. Copying their keys would slow down every other transaction.
+    large: Vec<u64>,
     /// Keys whose steps do not respond. Their transactions wait without holding others back.
     pub(super) stuck: BTreeSet<Key>,
     /// Whether a transaction is waiting for the write budget. To keep it from starving, only exempt attempts may start before it.
@@ -57,9 +64,10 @@ impl Waiting {
         self.requests.values().copied()
     }
 
-    /// Forgets the keys that have become free, given those of the running attempts.
+    /// Forgets the keys that have become free, given those of the running attempts that are not [large](is_large).
     pub(super) fn reset<'a>(&mut self, running: impl Iterator<Item = &'a Key>) {
         (self.busy, self.lacks_room) = (running.cloned().collect(), false);
+        self.large.clear();
     }
 
     /// The transactions from the age `from` on that can form an attempt. They stay in the queue.
@@ -70,32 +78,46 @@ impl Waiting {
         from: Timestamp,
         room_bytes: usize,
         members: &IdMap<Member>,
+        is_in_large_attempt: impl Fn(&Key) -> bool,
     ) -> Vec<u64> {
         let (mut chosen, mut keys) = (Vec::new(), BTreeSet::new());
         let (mut write_bytes, mut is_full) = (0, false);
         for request in self.requests.range(from..).map(|(_, request)| *request) {
             let member = &members[&request];
-            if member.keys.keys().any(|key| self.stuck.contains(key)) {
+            if !self.stuck.is_empty() && member.keys.keys().any(|key| self.stuck.contains(key)) {
                 continue;
             }
             let bytes = member.write_bytes();
+            let is_large = is_large(member.keys.len());
+            let runs_alone = member.runs_alone || is_large;
             let new_keys = || member.keys.keys().filter(|key| !keys.contains(key)).count();
             let fits = chosen.is_empty()
                 || (!is_full
-                    && !member.runs_alone
+                    && !runs_alone
                     && write_bytes + bytes <= MAX_TRANSACTION_BYTES
                     && keys.len() + new_keys() <= MAX_SHARED_KEYS);
-            let is_ready = fits && !member.keys.keys().any(|key| self.busy.contains(key));
+            let is_busy = |key| {
+                let mut large = self.large.iter().filter_map(|it| members.get(it));
+                self.busy.contains(key)
+                    || is_in_large_attempt(key)
+                    || large.any(|it| it.keys.contains_key(key))
+            };
+            // Attempts unlock their keys in order, so the last ones are the most likely to be busy.
+            let is_ready = fits && !member.keys.keys().rev().any(is_busy);
             let has_room =
                 write_bytes + bytes <= if self.lacks_room { SMALL_BYTES } else { room_bytes };
             self.lacks_room |= is_ready && !has_room;
-            if is_ready && has_room {
-                chosen.push(request);
+            if is_large {
+                self.large.push(request);
+            } else if is_ready && has_room {
                 keys.extend(member.keys.keys());
-                write_bytes += bytes;
-                is_full = member.runs_alone || chosen.len() == MAX_MEMBERS;
             } else {
                 self.busy.extend(member.keys.keys().cloned());
+            }
+            if is_ready && has_room {
+                chosen.push(request);
+                write_bytes += bytes;
+                is_full = runs_alone || chosen.len() == MAX_MEMBERS;
             }
         }
         self.busy.extend(keys.into_iter().cloned());

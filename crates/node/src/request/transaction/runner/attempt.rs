@@ -37,6 +37,7 @@ use crate::{
             pass::Run,
             program::{KeyUse, redis::aborted},
             steps::{OpenStep, StepFailure, StepOutcome, StepReply},
+            waiting::is_large,
         },
     },
 };
@@ -240,7 +241,11 @@ impl Runner {
             let member = &self.members[request];
             member.keys.contains_key(key) && member.program.redis().is_some_and(|it| it.may_split())
         };
-        for request in running.requests.iter().copied().filter(may_split).collect::<Vec<_>>() {
+        let requests: Vec<u64> = running.requests.iter().copied().filter(may_split).collect();
+        if requests.is_empty() {
+            return;
+        }
+        for request in requests {
             self.end(request, aborted(MultiOperation::OVERWRITTEN), cx);
         }
         self.members_left(id, cx);
@@ -364,7 +369,10 @@ impl Runner {
         let Some(running) = self.running.get(&id) else { return };
         let members = || running.requests.iter().map(|it| (*it, &self.members[it]));
         let patience = members().map(|(_, it)| it.timeout / 3).min().unwrap_or_default();
-        if cx.now.instant < running.began + patience
+        // A large attempt has open steps for a long time, although none of them is slow.
+        let since =
+            running.progressed.filter(|_| is_large(running.keys.len())).unwrap_or(running.began);
+        if cx.now.instant < since + patience
             || cx.peers.iter().all(|(peer, _)| cx.peers.is_up(peer) || cx.is_suspended(peer))
         {
             return;

@@ -15,6 +15,7 @@ use crate::{
         member::{Place, failure_reply},
         pass::{MemberResult, Run},
         steps::{MAX_RECOVERY_UNLOCKS, OpenStep, StepOutcome, StepReply, without_majority},
+        waiting::is_large,
     },
 };
 
@@ -25,6 +26,8 @@ pub(super) struct Finishing {
     pub(super) requests: Vec<u64>,
     pub(super) holder: LockHolder,
     pub(super) write_bytes: usize,
+    /// Whether it began with a [large](is_large) number of locks.
+    pub(super) is_large: bool,
     /// The locks whose unlocks have not been sent yet.
     locks: BTreeMap<Key, Version>,
     /// Their committed writes, and the greatest timestamp of the commit.
@@ -38,8 +41,8 @@ pub(super) struct Finishing {
 
 impl Finishing {
     /// The next attempt may ask for a key once its unlock is on the way. The two then often share a round.
-    pub(super) fn busy_keys(&self) -> impl Iterator<Item = &Key> {
-        self.locks.keys()
+    pub(super) fn busy_keys(&self) -> &BTreeMap<Key, Version> {
+        &self.locks
     }
 }
 
@@ -77,6 +80,7 @@ impl Runner {
             requests,
             holder,
             write_bytes: running.write_bytes,
+            is_large: is_large(locks.len()),
             locks,
             writes: Default::default(),
             open_writes: 0,
