@@ -99,7 +99,7 @@ impl Transactions {
         cx: &mut Context<'_>,
     ) {
         match timer {
-            Timer::Transaction(request) => self.runner.timed_out(request, cx),
+            Timer::Transaction(request) => self.runner.timed_out(request, &self.resolver, cx),
             Timer::Attempts => self.runner.review(cx),
             Timer::Step(id) => self.runner.repeat_step(id, cx),
             Timer::LockCheck(id) => self.resolver.timer_fired(id, proposer, preference, cx),

@@ -44,6 +44,8 @@ pub(super) struct Member {
     pub(super) run_bytes: usize,
     /// The last failure of a step that it needs.
     pub(super) failure: Option<StepFailure>,
+    /// Whether a step of one of its attempts has met a concurrent lock or write.
+    pub(super) has_conflict: bool,
     /// The number of its runs that have found new keys.
     discoveries: u32,
 }
@@ -83,6 +85,7 @@ impl Member {
             runs_alone: false,
             run_bytes: 0,
             failure: None,
+            has_conflict: false,
             discoveries: 0,
         }
     }
@@ -129,8 +132,8 @@ impl Member {
 
     /// The reply at the deadline.
     pub(super) fn into_late_reply(self, cx: &Context<'_>) -> Reply {
-        // With enough replicas and no other cause, it has waited for a lock or for its keys to stop changing.
-        let is_contended = matches!(self.place, Place::Running { .. })
+        // With enough replicas and no other cause, it has either met a conflict or had too much work.
+        let is_delayed = matches!(self.place, Place::Running { .. })
             && self.failure.as_ref().is_none_or(RequestFailure::is_contended)
             && self.keys.keys().all(|key| sees_majority(key, cx));
         let mut outcome = match self.place {
@@ -144,8 +147,12 @@ impl Member {
         planted!(LateCommitRejected, outcome = Outcome::Rejected);
         let needed = Quorum::majority(cx.ring.owners());
         let error = PutError::TimedOut { needed, acked: 0, outcome };
-        let reason = self.failure.and_then(|it| it.reason);
-        failure_reply(RequestFailure::new(error, reason, is_contended), outcome)
+        let reason = if is_delayed {
+            Some(Refusal::Overloaded)
+        } else {
+            self.failure.and_then(|it| it.reason)
+        };
+        failure_reply(RequestFailure::new(error, reason, is_delayed && self.has_conflict), outcome)
     }
 }
 

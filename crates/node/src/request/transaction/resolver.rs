@@ -403,6 +403,11 @@ impl Resolver {
         self.events.pop_front().or_else(|| self.steps.poll().map(Event::Step))
     }
 
+    /// The lock of a key, if this node is watching it.
+    pub(super) fn lock_of(&self, key: &Key) -> Option<Lock> {
+        self.by_key.get(key).map(|id| self.checks[id].lock)
+    }
+
     pub(super) fn has_step(&self, id: u64) -> bool {
         self.steps.contains(id)
     }

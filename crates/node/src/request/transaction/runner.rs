@@ -2,6 +2,7 @@
 
 mod attempt;
 mod commit;
+mod conflicts;
 mod memory;
 mod run;
 mod snapshot;
@@ -19,11 +20,12 @@ use super::{
     journals::{Choice, Journals},
     member::{Member, Place, failure_reply},
     program::Program,
-    steps::{OpenStep, StepOutcome, Steps, refused_step, without_majority},
+    resolver::Resolver,
+    steps::{OpenStep, StepOutcome, Steps, without_majority},
     waiting::{Waiting, counted_bytes, is_large, room_beside},
 };
 use crate::{
-    RedisReply, Refusal, Reply, RequestFailure, TransactionCounters,
+    RedisReply, Reply, RequestFailure, TransactionCounters,
     api::step::Step,
     context::{Context, ids::IdMap, memory::Share, routing::Timer},
     request::{
@@ -201,13 +203,11 @@ impl Runner {
     }
 
     /// Replies to a transaction at its deadline. Its attempt continues without it, unless that has already run it.
-    pub(super) fn timed_out(&mut self, request: u64, cx: &mut Context<'_>) {
+    pub(super) fn timed_out(&mut self, request: u64, resolver: &Resolver, cx: &mut Context<'_>) {
         let Some(mut member) = self.remove(request, cx) else { return };
         match member.place {
             Place::Running { attempt } => {
-                if self.running[&attempt].is_only_slow(member.timeout, cx.now.instant) {
-                    member.failure.get_or_insert_with(|| refused_step(Refusal::Overloaded, cx));
-                }
+                member.has_conflict |= self.is_blocked(attempt, &member, resolver, cx);
                 self.members_left(attempt, cx);
             }
             Place::Reading { first_step } => drop(self.snapshots.remove(&first_step)),

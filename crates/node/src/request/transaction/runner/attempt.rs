@@ -65,8 +65,6 @@ pub(super) struct Running {
     began: Instant,
     /// When a lock or a read has last succeeded.
     progressed: Option<Instant>,
-    /// Whether it has given up a lock, or repeated a pass.
-    pub(super) has_met_others: bool,
     /// The longest timeout of its transactions.
     pub(super) timeout: Duration,
 }
@@ -113,7 +111,6 @@ impl Runner {
             read_time: None,
             began: cx.now.instant,
             progressed: None,
-            has_met_others: false,
             timeout: members().map(|it| it.timeout).max().unwrap_or_default(),
             requests,
         };
@@ -147,11 +144,11 @@ impl Runner {
                 // The open steps may be waiting for the attempt that wants this lock, so it must not wait for them.
                 AttemptAction::Yield(key, lock) => {
                     self.counters.yields += 1;
-                    running.has_met_others = true;
                     let (timeout, unlock) = (
                         running.timeout,
                         Step::Unlock { lock, above: Timestamp::ZERO, write: None },
                     );
+                    self.note_conflict(id);
                     self.send_waiting_steps(id, cx);
                     self.send(timeout, key, unlock, Purpose::Prepare(id), cx);
                 }
@@ -270,6 +267,9 @@ impl Runner {
                 .is_some_and(|it| it.is_locked() || it.results().is_some()),
             is_busy: found.as_ref().is_some_and(|it| is_busy(it, cx)),
         };
+        if found.as_ref().is_some_and(|it| self.shows_conflict(id, key, it, cx)) {
+            self.note_conflict(id);
+        }
         let Some(running) = self.running.get_mut(&id) else { return observation };
         running.keep(key, found);
         if running.read_bytes <= MAX_TRANSACTION_READ_BYTES {
@@ -392,13 +392,6 @@ impl Runner {
 }
 
 impl Running {
-    /// Whether it has kept making progress for most of this `timeout`, so that its own size has used up the time, and not a conflict.
-    pub(super) fn is_only_slow(&self, timeout: Duration, now: Instant) -> bool {
-        !self.has_met_others
-            && self.began + timeout / 2 <= now
-            && self.progressed.is_some_and(|at| now < at + timeout / 2)
-    }
-
     fn keep(&mut self, key: &Key, found: Option<Record>) {
         let mut record = found.unwrap_or_else(never_written);
         self.greatest = self.greatest.max(record.version.timestamp);

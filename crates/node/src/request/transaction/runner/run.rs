@@ -83,7 +83,7 @@ impl Runner {
         match running.machine.ran(used) {
             RunVerdict::Valid => self.finish_if_room(id, run, cx),
             RunVerdict::Again if has_new_keys => self.reserve_for_found_keys(id, cx),
-            RunVerdict::Again => running.has_met_others = true,
+            RunVerdict::Again => {}
             RunVerdict::NeedsLocks => {
                 let contended: Vec<_> = running.machine.keys_to_lock().cloned().collect();
                 let passes = running.machine.passes_with_changes();
