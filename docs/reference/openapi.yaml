@@ -268,7 +268,7 @@ paths:
               required: [items]
               additionalProperties: false
               properties:
-                items: {type: array, maxItems: 2048, items: {$ref: "#/components/schemas/Item"}}
+                items: {type: array, maxItems: 10240, items: {$ref: "#/components/schemas/Item"}}
       responses:
         "200":
           description: The transaction has committed. There is one result per item, in the same order.

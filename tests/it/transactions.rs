@@ -107,8 +107,8 @@ fn transactions_work_up_to_their_limits_and_write_nothing_beyond_them() {
     let cluster = start(Cluster::of(1).redis());
     let node = &cluster.nodes()[0];
     let adds = |count: usize| (0..count).map(|i| add(&i.to_string(), 1)).collect::<Vec<_>>();
-    assert_eq!(send(node, &[], adds(2_049)).expect_status(400).json()["parameter"], "items");
-    assert_eq!(send(node, &[], adds(2_048)).json()["results"][2_047]["value"], "MQ==");
+    assert_eq!(send(node, &[], adds(10_241)).expect_status(400).json()["parameter"], "items");
+    assert_eq!(send(node, &[], adds(10_240)).json()["results"][10_239]["value"], "MQ==");
 
     let largest = vec![7; 8 << 20];
     send(node, &[], [put("large", &largest), put("more", [7; 8 << 10])]).expect_status(413);

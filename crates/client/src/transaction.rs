@@ -18,6 +18,9 @@ use crate::{
     target,
 };
 
+/// A transaction gets the default timeout once for each this many items, as it does on the node.
+const ITEMS_PER_TIMEOUT: usize = 1_024;
+
 /// One item of a [transaction](Client::transaction). Transactions and batches have the same items.
 pub type TransactionItem = BatchItem;
 
@@ -88,7 +91,7 @@ impl ItemResult {
 }
 
 impl Client {
-    /// Runs up to 2,048 items in order and atomically, and returns their results. A key may appear more than once. A conflict with
+    /// Runs up to 10,240 items in order and atomically, and returns their results. A key may appear more than once. A conflict with
     /// another transaction makes this one wait, not fail.
     ///
     /// ```no_run
@@ -104,7 +107,7 @@ impl Client {
     /// }
     /// ```
     ///
-    /// Transactions are always atomic, so set only the timeout in `options`.
+    /// Transactions are always atomic, so set only the timeout in `options`. The default is the client's timeout for each 1,024 items.
     ///
     /// # Errors
     /// [`TransactionError`]. The client never retries after [`ClientError::Indeterminate`].
@@ -123,7 +126,9 @@ impl Client {
         if let Some(item) = first_write.or(items.first()) {
             call = call.of_key(&item.parts().key);
         }
-        let response = self.call(&call, kind, options.timeout).await?;
+        let count = u32::try_from(items.len().div_ceil(ITEMS_PER_TIMEOUT)).unwrap_or(u32::MAX);
+        let timeout = options.timeout.unwrap_or(self.timeout().saturating_mul(count.max(1)));
+        let response = self.call(&call, kind, Some(timeout)).await?;
         if response.status != StatusCode::OK {
             return Err(item_error(&response, kind));
         }

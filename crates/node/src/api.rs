@@ -38,7 +38,7 @@ mod reply;
 pub(crate) mod step;
 pub(crate) mod store;
 pub(crate) mod trace;
-mod transaction;
+pub(crate) mod transaction;
 
 pub(crate) use self::limits::TimesFull;
 pub use self::{

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The maximum number of keys of a [`MultiOperation`], including those that it watches and those that its scripts find.
-pub const MAX_TRANSACTION_KEYS: usize = 2_048;
+pub const MAX_TRANSACTION_KEYS: usize = 10_240;
 
 /// Commands that apply to any keys, in order and as one atomic step.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +70,8 @@ pub struct MultiOutcome {
 impl MultiOperation {
     /// The error if a limit on keys or on their size is exceeded.
     pub const TOO_LARGE: Reply = error::fixed(
-        "ERR a transaction can use at most 2048 keys, watch 1024, read 16 MiB and write 8 MiB; nothing was written",
+        "ERR a transaction can use at most 10240 keys (2048 below level 7), watch 1 MiB of key names, \
+         read 16 MiB and write 8 MiB; nothing was written",
     );
 
     /// The error if ordinary writes keep erasing the lock of a key.

@@ -77,15 +77,15 @@ fn readers_never_see_a_part_of_a_write(cluster: &Cluster) {
 
 fn a_request_beyond_the_limits_runs_key_by_key_if_it_is_safe_to(cluster: &Cluster) {
     let (node, keys) =
-        (cluster.node("n1"), (0..2_049).map(|it| format!(" k{it} k{it}")).collect::<String>());
+        (cluster.node("n1"), (0..10_241).map(|it| format!(" k{it} k{it}")).collect::<String>());
     let mut redis = node.redis();
-    redis.expect(&format!("MSETNX{keys}"), "-ERR a transaction can use at most 2048 keys");
+    redis.expect(&format!("MSETNX{keys}"), "-ERR a transaction can use at most 10240 keys");
     redis.expect(
         &format!("WATCH{keys}; MULTI; EXEC"),
-        "-ERR a transaction can use at most 2048 keys",
+        "-ERR a transaction can use at most 10240 keys",
     );
     redis.expect(&format!("MSET{keys}"), "+OK");
-    assert_eq!(redis.call(&words(&format!("MGET{keys}"))).items[4_097].text, "k2048");
+    assert_eq!(redis.call(&words(&format!("MGET{keys}"))).items[20_481].text, "k10240");
 
     request_with(node.addr(), "PUT", "/kv/cart", &["Quorate-Context: none"], b"1").unwrap();
     redis.expect(

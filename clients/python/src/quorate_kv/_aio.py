@@ -303,10 +303,11 @@ class AsyncClient:
         return read_expired(await self._call(expire_call(key, when, if_match, timeout, self._timeout)))
 
     async def transaction(self, items: Iterable[Item], *, timeout: float | None = None) -> list[ItemResult]:
-        """Run up to 2,048 items in order and atomically, and return their results. A key may appear more than once.
+        """Run up to 10,240 items in order and atomically, and return their results. A key may appear more than once.
 
         If an item fails, nothing is written, and the `item` of the `ConditionError` or `RefusedError` is its index.
         After `IndeterminateError`, either all of the writes take effect or none, and the call is never retried.
+        The default `timeout` is the client's for each 1,024 items.
         """
         return read_results(await self._call(transaction_call(list(items), timeout, self._timeout)))
 
@@ -333,7 +334,7 @@ class AsyncClient:
         async def confirm(timeouts: RunTimeouts, items: list[Item]) -> bool:
             try:
                 if items:
-                    with timeouts.request() as remaining:
+                    with timeouts.request(len(items)) as remaining:
                         await self.transaction(items, timeout=remaining)
             except ConditionError as error:
                 await asyncio.sleep(conflicts.pause(error))

@@ -296,10 +296,11 @@ class Client:
         return read_expired(self._call(expire_call(key, when, if_match, timeout, self._timeout)))
 
     def transaction(self, items: Iterable[Item], *, timeout: float | None = None) -> list[ItemResult]:
-        """Run up to 2,048 items in order and atomically, and return their results. A key may appear more than once.
+        """Run up to 10,240 items in order and atomically, and return their results. A key may appear more than once.
 
         If an item fails, nothing is written, and the `item` of the `ConditionError` or `RefusedError` is its index.
         After `IndeterminateError`, either all of the writes take effect or none, and the call is never retried.
+        The default `timeout` is the client's for each 1,024 items.
         """
         return read_results(self._call(transaction_call(list(items), timeout, self._timeout)))
 
@@ -326,7 +327,7 @@ class Client:
         def confirm(timeouts: RunTimeouts, items: list[Item]) -> bool:
             try:
                 if items:
-                    with timeouts.request() as remaining:
+                    with timeouts.request(len(items)) as remaining:
                         self.transaction(items, timeout=remaining)
             except ConditionError as error:
                 time.sleep(conflicts.pause(error))

@@ -83,6 +83,11 @@ class ItemResult:
     """For a get: the `if_match` that holds while the key is unchanged. Unlike `version`, it is never `None`."""
 
 
+def default_timeout(client_timeout: float, items: int) -> float:
+    """Return the client's timeout for each 1,024 items. The node's default timeout grows in the same way."""
+    return client_timeout * max(1, (items + 1023) // 1024)
+
+
 def transaction_call(items: Sequence[Item], timeout: float | None, client_timeout: float) -> Call:
     """Return the call that runs the items."""
     check_seconds("timeout", timeout)
@@ -92,7 +97,7 @@ def transaction_call(items: Sequence[Item], timeout: float | None, client_timeou
     return Call(
         "POST",
         f"/transaction?{query}".removesuffix("?").encode(),
-        timeout or client_timeout,
+        timeout or default_timeout(client_timeout, len(items)),
         json.dumps({"items": fields}).encode(),
         {"Content-Type": "application/json"},
         only_reads=all(item["op"] in ("get", "check") for item in fields),

@@ -9,6 +9,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from quorate_kv._arguments import check_flag, check_seconds, to_bytes
+from quorate_kv._items import default_timeout
 from quorate_kv._request import Call, Options, headers_of_write, target
 
 if TYPE_CHECKING:
@@ -58,15 +59,15 @@ class Conflicts:
         self._retry_until = monotonic() + timeout - min(client_timeout, timeout / 2)
         self._pause = _FIRST_PAUSE_S
 
-    def timeout(self, extension: float = 0.0) -> float | None:
+    def timeout(self, extension: float = 0.0, items: int = 1) -> float | None:
         """Return the timeout for the next read or write, or `None` if the client's default is shorter.
 
-        `extension` postpones the deadline by that many seconds.
+        `extension` postpones the deadline by that many seconds. `items` is the size of a transaction.
         """
         if self._deadline is None:
             return None
         remaining = max(self._deadline + extension - monotonic(), 0.001)
-        return remaining if remaining < self._client_timeout else None
+        return remaining if remaining < default_timeout(self._client_timeout, items) else None
 
     def pause(self, error: QuorateError) -> float:
         """Return the seconds to wait before the next attempt, or raise `error` if there is no time for one."""
@@ -92,13 +93,13 @@ class RunTimeouts:
         self._idle_s = 0.0
 
     @contextmanager
-    def request(self) -> Iterator[float | None]:
+    def request(self, items: int = 1) -> Iterator[float | None]:
         """Provide the timeout for the request that the block makes. Blocks may overlap."""
         if not self._running:
             self._idle_s += monotonic() - self._idle_since
         self._running += 1
         try:
-            yield self._conflicts.timeout(self._idle_s)
+            yield self._conflicts.timeout(self._idle_s, items)
         finally:
             self._running -= 1
             self._idle_since = monotonic()

@@ -37,7 +37,7 @@ pub trait TransactionSource {
 
 /// The keys as one run of a function sees them. See [`Client::transact`].
 ///
-/// Reads may run concurrently. A run can use up to 2,048 keys.
+/// Reads may run concurrently. A run can use up to 10,240 keys.
 ///
 /// # Panics
 /// Every method panics after the function has returned, because its read or write could no longer be part of the transaction.

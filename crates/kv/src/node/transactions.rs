@@ -19,7 +19,7 @@ pub type Transaction<'a> = quorate_client::Transaction<'a, Node>;
 pub type TransactionError = quorate_client::TransactionError<NodeError>;
 
 impl Node {
-    /// Runs up to 2,048 items in order and atomically, and returns their results. A key may appear more than once. A conflict with
+    /// Runs up to 10,240 items in order and atomically, and returns their results. A key may appear more than once. A conflict with
     /// another transaction makes this one wait, not fail.
     ///
     /// Transactions are always atomic, so `options` should set only a timeout.

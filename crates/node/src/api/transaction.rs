@@ -6,10 +6,15 @@ use bytes::Bytes;
 use quorate_quorum::Condition;
 use quorate_record::{Key, MAX_VALUE_BYTES, MediaType, NodeId, Version};
 
-use crate::{Expiry, RequestOptions, UpdateError};
+use crate::{Expiry, Level, RequestOptions, UpdateError};
 
-/// The maximum number of items in a transaction, and so of its keys.
-pub const MAX_TRANSACTION_ITEMS: usize = 2_048;
+/// The maximum number of items in a transaction, and so of its keys. Below level 7, the limit is 2,048.
+pub const MAX_TRANSACTION_ITEMS: usize = 10_240;
+
+/// The maximum number of items or keys at a level. Nodes of earlier releases need quadratic time to recover a transaction.
+pub(crate) fn max_transaction_keys(level: Level) -> usize {
+    if level >= Level::PENDING_WRITES { MAX_TRANSACTION_ITEMS } else { 2_048 }
+}
 
 /// The maximum size of the writes of a transaction, and of the values that it returns. Each write counts with its key, its media
 /// type and 128 bytes. This is enough to move the largest value from one key to another.

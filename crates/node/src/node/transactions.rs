@@ -7,6 +7,7 @@ use super::Node;
 use crate::{
     Feature, Fullness, Level, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Now, RedisTransaction,
     Rejection, Reply, StuckLock, TransactionCommand, TransactionCounters,
+    api::transaction::max_transaction_keys,
     cluster::space::{Effect, Fit},
     request::{
         Action, KeyRequest,
@@ -56,7 +57,7 @@ impl Node {
         now: Now,
     ) -> Result<bool, Rejection> {
         let operation = &command.operation;
-        if operation.keys().len() > MAX_TRANSACTION_KEYS
+        if operation.keys().len() > max_transaction_keys(self.environment.level)
             || redis::write_bytes(operation) > MAX_TRANSACTION_BYTES
         {
             self.environment.routing.reply(request, RedisTransaction::too_large());

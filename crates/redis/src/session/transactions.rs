@@ -12,14 +12,17 @@ use crate::{
     plan::AcrossKeys,
 };
 
-/// A connection keeps its watched keys for as long as it likes, and their memory is not counted.
-const MAX_WATCHED_KEYS: usize = 1_024;
+/// The total size of the watched names. A connection keeps its watched keys for as long as it likes, and their memory is not counted.
+const MAX_WATCHED_BYTES: usize = 1 << 20;
 
 /// The keys that `WATCH` has named.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    /// Holds up to one key more than [`MAX_WATCHED_KEYS`], so that `EXEC` can tell that the limit was exceeded.
+    /// Holds up to one key more than the limits allow, so that `EXEC` can tell that they were exceeded.
     keys: Vec<Watched>,
+    /// The same keys, to find duplicates.
+    index: BTreeSet<Key>,
+    name_bytes: usize,
     /// The number of leading keys that need no further read: they have been read, or `EXEC` will fail anyway.
     settled: usize,
 }
@@ -31,6 +34,12 @@ struct Watched {
     key: Key,
     /// `None` if the key could not be read.
     state: Option<Watch>,
+}
+
+impl Watches {
+    const fn is_too_large(&self) -> bool {
+        self.keys.len() > MAX_TRANSACTION_KEYS || self.name_bytes > MAX_WATCHED_BYTES
+    }
 }
 
 impl Session {
@@ -50,7 +59,7 @@ impl Session {
     /// Like [`watch`](Self::watch), with the states of all [unread keys](Self::unread_watches).
     #[doc(hidden)]
     pub fn watch_all(&mut self, states: Result<Vec<Watch>, Reply>) -> Reply {
-        let Watches { keys, settled } = &mut self.watches;
+        let Watches { keys, settled, .. } = &mut self.watches;
         let first = std::mem::replace(settled, keys.len());
         let unread = keys[first..].iter_mut().zip(states.iter().flatten());
         unread.for_each(|(watched, state)| watched.state = Some(*state));
@@ -62,19 +71,22 @@ impl Session {
         command: &Command,
         host: &impl Host,
     ) -> Result<Action, Reply> {
-        let (database, Watches { keys, settled }) = (self.database, &mut self.watches);
-        let mut seen = BTreeSet::new();
-        for name in command.keys().filter(|name| seen.insert(*name)) {
-            if keys.len() > MAX_WATCHED_KEYS {
+        let (database, watches) = (self.database, &mut self.watches);
+        for name in command.keys() {
+            if watches.is_too_large() {
                 break;
             }
-            let key = database.stored_key(name)?;
-            if keys.iter().all(|it| it.key != key) {
-                keys.push(Watched { database, name: name.clone(), key, state: None });
+            // A copy, so that the buffer of the request is freed.
+            let name = Bytes::copy_from_slice(name);
+            let key = database.stored_key(&name)?;
+            if watches.index.insert(key.clone()) {
+                watches.name_bytes += name.len();
+                watches.keys.push(Watched { database, name, key, state: None });
             }
         }
+        let (is_too_large, Watches { keys, settled, .. }) = (watches.is_too_large(), watches);
         let has_transactions = keys.len() > 1 && host.transaction_rights().is_some();
-        if has_transactions && keys.len() > MAX_WATCHED_KEYS {
+        if has_transactions && is_too_large {
             *settled = keys.len();
             return Err(MultiOperation::TOO_LARGE);
         }
@@ -88,11 +100,12 @@ impl Session {
     pub(super) fn exec(&mut self, host: &impl Host) -> Result<Action, Reply> {
         let scope = self.scope_of_exec(host);
         let transaction = self.transaction.take().ok_or(error::fixed("ERR EXEC without MULTI"))?;
+        let is_too_large = self.watches.is_too_large();
         let watched = std::mem::take(&mut self.watches).keys;
         // The token's rights may have been reduced since the commands were queued.
         transaction.commands().try_for_each(|command| self.check(command, host))?;
         if let Some(scope) = scope {
-            if watched.len() > MAX_WATCHED_KEYS {
+            if is_too_large {
                 return Err(MultiOperation::TOO_LARGE);
             }
             let watches = watched.into_iter().map(|it| Some((it.key, it.state?)));

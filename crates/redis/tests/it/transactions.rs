@@ -298,10 +298,10 @@ fn a_script_that_stops_at_a_limit_leaves_all_keys_as_it_found_them() {
 #[test]
 fn a_transaction_beyond_a_limit_writes_nothing() {
     let mut server = Server::default();
-    let many: Vec<_> = (0..2_049).map(|it| format!("SET_k{it}_1")).collect();
+    let many: Vec<_> = (0..10_241).map(|it| format!("SET_k{it}_1")).collect();
     let large: Vec<_> = (0..9).map(|it| format!("SETRANGE_k{it}_4000000_x")).collect();
     for script in [many, large] {
-        assert!(server.run(&format!("EVAL {} 0", script.join("+"))).contains("at most 2048 keys"));
+        assert!(server.run(&format!("EVAL {} 0", script.join("+"))).contains("at most 10240 keys"));
     }
     assert!(server.values.is_empty());
 }

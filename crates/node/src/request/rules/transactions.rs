@@ -1,6 +1,6 @@
 //! Validates transactions, before anything is locked.
 
-use std::{cell::LazyCell, time::Duration};
+use std::cell::LazyCell;
 
 use quorate_quorum::Quorum;
 use quorate_record::Key;
@@ -10,17 +10,15 @@ use crate::request::header::Mode;
 use crate::{
     Feature, ItemAction, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, RedisTransaction, Rejection,
     RequestOptions, TransactionCommand, TransactionItem,
+    api::transaction::max_transaction_keys,
     request::{
         Action, KeyRequest,
         transaction::{
             Program,
-            program::{Body, items},
+            program::{Body, default_timeout, items},
         },
     },
 };
-
-/// A transaction gets the default timeout once for each this many keys.
-const KEYS_PER_TIMEOUT: usize = 1_024;
 
 impl RequestRules {
     /// Returns `None` if the transaction has no items.
@@ -60,23 +58,20 @@ impl RequestRules {
             Body::Redis(operation) => operation.keys().len(),
         };
         let mut options = *options;
-        options.timeout.get_or_insert_with(|| self.default_timeout_for(keys));
+        let mut program = Program::new(body);
+        if options.timeout.is_none() {
+            options.timeout = Some(default_timeout(self.settings.timeout, keys));
+            program.default_timeout = options.timeout;
+        }
         Ok(KeyRequest {
             key,
-            action: Action::Transaction(Box::new(Program::new(body))),
+            action: Action::Transaction(Box::new(program)),
             quorum,
             mode: Mode::Atomic,
             wait_for_owners: false,
             timeout: self.time_left(&options)?,
             extras: None,
         })
-    }
-
-    /// The default timeout of a transaction grows with its work, so that a large one succeeds wherever a small one does.
-    fn default_timeout_for(&self, keys: usize) -> Duration {
-        let (usual, count) = (self.settings.timeout, keys.div_ceil(KEYS_PER_TIMEOUT));
-        let scaled = usual.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
-        scaled.min(Self::MAX_DURATION).max(usual)
     }
 
     pub(super) fn check_transaction(
@@ -96,6 +91,13 @@ impl RequestRules {
             return Err(Rejection::ValueTooLarge { bytes, limit_bytes: MAX_TRANSACTION_BYTES });
         }
         self.require(Feature::Transactions)?;
+        let limit = max_transaction_keys(self.level);
+        if command.items.len() > limit {
+            let reason = format!(
+                "a transaction can have at most {limit} items until `quorate upgrade finish`"
+            );
+            return Err(Rejection::invalid("items", reason));
+        }
         Ok(quorum)
     }
 

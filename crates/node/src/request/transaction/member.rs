@@ -11,11 +11,12 @@ use quorate_quorum::{Outcome, PutError, Quorum};
 use quorate_record::{Key, Timestamp};
 
 use super::{
-    program::{KeyUse, Program},
+    program::{KeyUse, Program, default_timeout},
     steps::StepFailure,
 };
 use crate::{
-    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Refusal, Reply, RequestFailure, context::Context,
+    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Refusal, Reply, RequestFailure,
+    context::{Context, routing::Timer},
     request::participants::sees_majority,
 };
 
@@ -33,6 +34,8 @@ pub(super) struct Member {
     pub(super) age: Timestamp,
     pub(super) timeout: Duration,
     pub(super) deadline: Instant,
+    /// The default timeout that `deadline` is based on; `None` if its client has chosen a timeout.
+    default_timeout: Option<Duration>,
     pub(super) place: Place,
     /// The keys that it locks even if it only reads them, because they change too often.
     pub(super) contended: BTreeSet<Key>,
@@ -75,6 +78,7 @@ impl Member {
     pub(super) fn new(program: Program, age: Timestamp, timeout: Duration, now: Instant) -> Self {
         Self {
             keys: program.keys(),
+            default_timeout: program.default_timeout,
             program: Arc::new(program),
             age,
             timeout,
@@ -105,6 +109,17 @@ impl Member {
         if self.discoveries >= DISCOVERIES_UNTIL_TIME_STOPS && !times_us.is_empty() {
             Arc::make_mut(&mut self.program).fixed_times_us = times_us.to_vec();
         }
+    }
+
+    /// Extends a default timeout for the keys that its scripts have found, as if it had declared them.
+    pub(super) fn extend_timeout(&mut self, request: u64, cx: &mut Context<'_>) {
+        let needed = default_timeout(cx.requests.timeout, self.keys.len());
+        let Some(granted) = self.default_timeout.filter(|it| *it < needed) else { return };
+        cx.clear_timer(self.deadline, Timer::Transaction(request));
+        self.default_timeout = Some(needed);
+        self.timeout += needed - granted;
+        self.deadline += needed - granted;
+        cx.set_timer(self.deadline, Timer::Transaction(request));
     }
 
     /// Notes the keys that a run has used, and whether it has written each. Returns whether it has used a new key, or

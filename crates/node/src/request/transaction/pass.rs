@@ -9,12 +9,12 @@ use quorate_record::{Key, Record, Timestamp, Writer};
 use quorate_redis::{Environment, internal::MultiOperation};
 
 use super::{
-    program::{Effect, Program},
+    program::{Effect, Program, redis::limit_keys},
     values::{Values, Writes},
 };
 use crate::{
-    MAX_TRANSACTION_ITEMS, Refusal, Reply,
-    api::peer::value_bytes,
+    Refusal, Reply,
+    api::{peer::value_bytes, transaction::max_transaction_keys},
     context::{Context, clock::UnixTime},
     request::{
         evaluation::{ROUND_DURATION, ROUND_REPLY_BYTES, redis_environment},
@@ -24,6 +24,8 @@ use crate::{
 
 /// Even a command on a small value takes about as long as a pass over this many bytes.
 const COMMAND_BYTES: usize = 128;
+/// The number of results of `TIME` that a run keeps for later runs.
+const MAX_KEPT_TIMES: usize = 1_024;
 
 /// The result of a pass, and the transactions that run on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +42,7 @@ pub(crate) struct Pass {
     pub(super) writer: Writer,
     pub(crate) time: UnixTime,
     pub(super) max_value_bytes: usize,
+    pub(super) max_keys: usize,
     /// Whether an expiry leaves the version directly above that of the value, and not a new one.
     pub(super) keeps_value_versions: bool,
 }
@@ -86,6 +89,7 @@ impl Pass {
             writer: cx.clock().writer(),
             time: cx.unix_time(Quorum::majority(cx.ring.owners())),
             max_value_bytes: cx.requests.max_value_bytes,
+            max_keys: max_transaction_keys(cx.level),
             keeps_value_versions: cx.has_pending_writes,
         }
     }
@@ -186,7 +190,7 @@ impl Pass {
             let mut times_us = times_us.borrow_mut();
             let fixed_us = program.fixed_times_us.get(times_us.len()).copied();
             let time_us = fixed_us.unwrap_or_else(|| shared.time_us());
-            if times_us.len() < MAX_TRANSACTION_ITEMS {
+            if times_us.len() < MAX_KEPT_TIMES {
                 times_us.push(time_us);
             }
             time_us
@@ -197,7 +201,11 @@ impl Pass {
         let node = quorate_ring::token(self.writer.node.as_str().as_bytes());
         environment.seed =
             quorate_ring::token(&(node ^ request).to_le_bytes()) ^ self.writer.incarnation;
-        (program.run(values, &environment), times_us.take())
+        let mut effect = program.run(values, &environment);
+        if let Some(operation) = program.redis() {
+            effect = limit_keys(effect, operation, self.max_keys);
+        }
+        (effect, times_us.take())
     }
 }
 

@@ -3,13 +3,16 @@
 pub(crate) mod items;
 pub(crate) mod redis;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate_record::{Key, Record};
 use quorate_redis::{Environment, internal::MultiOperation};
 
 use super::values::{Values, Writes};
-use crate::{ItemError, NoSpace, Rejection, Reply, TransactionItem};
+use crate::{ItemError, NoSpace, Rejection, Reply, RequestRules, TransactionItem};
+
+/// A transaction gets the default timeout once for each this many keys.
+const KEYS_PER_TIMEOUT: usize = 1_024;
 
 /// A transaction that has been validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +22,8 @@ pub(crate) struct Program {
     pub(crate) must_exist: BTreeMap<Key, Option<NoSpace>>,
     /// The error for a write that creates any other key, such as one that a script finds.
     pub(crate) others_must_exist: Option<NoSpace>,
+    /// The [`default_timeout`] for its declared keys; `None` if its client has chosen a timeout.
+    pub(crate) default_timeout: Option<Duration>,
     /// The first results of `TIME`, once its scripts keep finding new keys.
     pub(super) fixed_times_us: Vec<u64>,
 }
@@ -47,6 +52,12 @@ pub(super) struct Effect {
     pub(super) used: Vec<(Key, bool)>,
 }
 
+/// The default timeout of a transaction grows with its work, so that a large one succeeds wherever a small one does.
+pub(crate) fn default_timeout(usual: Duration, keys: usize) -> Duration {
+    let count = u32::try_from(keys.div_ceil(KEYS_PER_TIMEOUT)).unwrap_or(u32::MAX);
+    usual.saturating_mul(count).min(RequestRules::MAX_DURATION).max(usual)
+}
+
 impl KeyUse {
     pub(super) const fn add(&mut self, other: Self) {
         self.writes |= other.writes;
@@ -73,6 +84,7 @@ impl Program {
             body,
             must_exist: BTreeMap::new(),
             others_must_exist: None,
+            default_timeout: None,
             fixed_times_us: Vec::new(),
         }
     }

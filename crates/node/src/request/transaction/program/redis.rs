@@ -27,6 +27,21 @@ pub(crate) const fn aborted(error: RedisError) -> Reply {
     Reply::Redis(RedisReply { completion: Completion::Aborted(error), written: None })
 }
 
+/// Aborts a run whose scripts have taken the operation beyond `max_keys`.
+pub(in crate::request::transaction) fn limit_keys(
+    effect: Effect,
+    operation: &MultiOperation,
+    max_keys: usize,
+) -> Effect {
+    let named = operation.keys();
+    let is_named = |key: &Key| named.binary_search_by(|it| it.0.cmp(key)).is_ok();
+    let found = effect.used.iter().filter(|(key, _)| !is_named(key));
+    if named.len() + found.count() <= max_keys {
+        return effect;
+    }
+    Effect { reply: aborted(MultiOperation::TOO_LARGE), ..effect }.without_writes()
+}
+
 pub(super) fn run(
     operation: &MultiOperation,
     values: &Values<'_>,

@@ -68,6 +68,8 @@ impl Runner {
             let member = self.members.get_mut(request).expect("it is open");
             if member.note_used(used) {
                 member.note_discovery(times_us);
+                member.extend_timeout(*request, cx);
+                running.timeout = running.timeout.max(member.timeout);
                 has_new_keys = true;
             }
         }
