@@ -5,6 +5,8 @@ pub(crate) mod busy;
 pub(crate) mod changes;
 pub(crate) mod floors;
 pub(crate) mod history;
+#[cfg(test)]
+mod large_transactions;
 pub(crate) mod machines;
 pub(crate) mod modes;
 pub(crate) mod plain_writes;
@@ -256,6 +258,13 @@ mod tests {
         history::logs_are_due_for_compaction,
         history::unread_node_has_the_last_copy,
         history::write_arrives_after_the_floor,
+        large_transactions::large_attempt_is_abandoned,
+        large_transactions::large_commit_is_awaited,
+        large_transactions::large_commit_is_swept,
+        large_transactions::large_commit_is_taken_over,
+        large_transactions::large_transaction_needs_level_7,
+        large_transactions::lone_client_times_out,
+        large_transactions::timeout_names_a_conflict,
         machines::error_precedes_a_power_failure,
         machines::second_process_starts,
         modes::failed_update_repeats_a_delete,

@@ -20,6 +20,19 @@ fn requests_with_several_keys_are_transactions() {
 }
 
 #[test]
+fn watched_and_written_keys_are_limited_by_their_bytes() {
+    let cluster = cluster_of(1).field("timeout_ms", 30_000).start();
+    let mut redis = cluster.node("n1").redis();
+    let keys =
+        |count, bytes: usize| (0..count).map(|it| format!(" {it:0bytes$}")).collect::<String>();
+    let too_large = "-ERR a transaction can use at most";
+    redis.expect(&format!("WATCH{}; MULTI; SET a 1; EXEC", keys(3_000, 8)), "*1 +OK");
+    redis.expect(&format!("WATCH{}; MULTI; EXEC", keys(1_100, 1_000)), too_large);
+    let pairs: String = (0..8_000).map(|it| format!(" {it:01000} v")).collect();
+    redis.expect(&format!("MSETNX{pairs}"), too_large);
+}
+
+#[test]
 fn a_simple_multi_is_aborted_at_a_size_limit() {
     let cluster = cluster_of(1).field("max_value_bytes", 1_024).start();
     let mut redis = cluster.node("n1").redis();

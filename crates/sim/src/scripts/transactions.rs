@@ -461,12 +461,12 @@ fn add(key: &Key) -> TransactionItem {
     TransactionItem::new(key.clone(), ItemAction::Add(1))
 }
 
-fn get(key: &Key) -> TransactionItem {
+pub(super) fn get(key: &Key) -> TransactionItem {
     TransactionItem::new(key.clone(), ItemAction::Get)
 }
 
 /// Whether each item of a transaction has found a value.
-fn found(reply: Option<Reply>) -> Vec<bool> {
+pub(super) fn found(reply: Option<Reply>) -> Vec<bool> {
     let Some(Reply::Committed(results)) = reply else { panic!("the reads fail: {reply:?}") };
     results.iter().map(|it| matches!(it, ItemResult::Found { .. })).collect()
 }

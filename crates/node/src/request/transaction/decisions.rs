@@ -130,8 +130,33 @@ impl Decisions {
 
 #[cfg(test)]
 mod tests {
+    use quorate_record::internal::JournalId;
+
     use super::*;
-    use crate::testing::{key, record, version};
+    use crate::testing::{id, key, origin, record, version};
+
+    #[test]
+    fn the_locks_of_a_large_attempt_share_one_read_of_its_journal() {
+        let journal = JournalId { node: id("n2"), number: 0 };
+        let holder = LockHolder { age: Timestamp::ZERO, journal, attempt: 1 };
+        let (lock, now) = (Lock { version: version(2), holder }, origin());
+        let release = |it: &mut Decisions, check| it.release(check, &key("a"), lock, now);
+        let mut decisions = Decisions::default();
+        for _ in 0..MAX_SINGLE_CLOSES {
+            assert_eq!(release(&mut decisions, 0), Release::Close);
+        }
+        for decision in [None, Some(Decision::default())] {
+            assert_eq!(
+                [1, 2].map(|it| release(&mut decisions, it)),
+                [Release::Load, Release::Wait]
+            );
+            decisions.forget_unused(now + RETENTION);
+            assert_eq!(decisions.loaded(holder, decision), [1, 2]);
+        }
+        assert!(matches!(release(&mut decisions, 3), Release::Unlock(_)));
+        decisions.forget_unused(now + RETENTION);
+        assert!(!decisions.is_known(holder));
+    }
 
     #[test]
     fn a_lock_gets_only_the_write_that_its_attempt_has_committed_for_it() {

@@ -1,0 +1,141 @@
+//! Transactions with many keys. The first of three nodes runs them.
+
+use std::time::Duration;
+
+use quorate_node::{Command, ItemAction, Level, Rejection, Reply, TransactionItem};
+use quorate_record::{Key, Record};
+
+use super::{
+    Scripted,
+    transactions::{found, get, hold, is_for, put, transaction},
+};
+use crate::{Loss, World};
+
+/// More than a sweep reads, and than recovery unlocks at once.
+const KEYS: usize = 300;
+
+/// Nothing waits for the locks of a dead node. One owner sends each unlock, and no lock needs a round of the journal.
+pub(super) fn large_commit_is_swept(cluster: &mut Scripted) {
+    end_holder_during_commit(cluster, true);
+    let operations = |world: &World| -> u64 {
+        (1..3).filter_map(|it| world.node(it)).map(|it| it.round_counters().operations).sum()
+    };
+    let before = operations(&cluster.world);
+    cluster.wait_ms(8_000);
+    assert_eq!(count(&cluster.world, Record::is_unfinished), 0);
+    let used = operations(&cluster.world) - before;
+    assert!(used < 2 * KEYS as u64, "recovery takes {used} operations");
+    check_all(cluster, true);
+    cluster.world.start_all([0]);
+}
+
+/// A reader meets all locks of a dead node, which has committed.
+pub(super) fn large_commit_is_awaited(cluster: &mut Scripted) {
+    end_holder_during_commit(cluster, true);
+    check_all(cluster, true);
+    cluster.world.start_all([0]);
+}
+
+/// A node restarts after its commit, and takes the journal again.
+pub(super) fn large_commit_is_taken_over(cluster: &mut Scripted) {
+    end_holder_during_commit(cluster, true);
+    cluster.world.start_all([0]);
+    cluster.wait_ms(300);
+    cluster.execute(0, transaction([put(&other_key())]));
+    check_all(cluster, true);
+}
+
+/// A node ends with all its locks, but without a commit.
+pub(super) fn large_attempt_is_abandoned(cluster: &mut Scripted) {
+    end_holder_during_commit(cluster, false);
+    cluster.wait_ms(8_000);
+    assert_eq!(count(&cluster.world, Record::is_unfinished), 0);
+    check_all(cluster, false);
+    cluster.world.start_all([0]);
+}
+
+/// The transactions of a lone client time out at each stage, and meet the locks of the previous one.
+pub(super) fn lone_client_times_out(cluster: &mut Scripted) {
+    cluster.begin(3, 0);
+    let mut failures = 0;
+    for round in 1..=40 {
+        let deletes = keys(20).map(|key| TransactionItem::new(key, ItemAction::Delete));
+        let command = within(Duration::from_micros(250) * round, deletes.collect());
+        if let Some(Reply::WriteFailed { failure, .. }) = cluster.execute(0, command) {
+            assert!(!failure.is_contended(), "round {round}");
+            failures += 1;
+        }
+    }
+    assert!(failures > 0, "none has timed out");
+}
+
+/// A transaction times out while another node holds its keys.
+pub(super) fn timeout_names_a_conflict(cluster: &mut Scripted) {
+    cluster.begin(3, 0);
+    cluster.execute(1, transaction([put(&other_key())]));
+    begin_commit(cluster, 20);
+    for item in [get, put] {
+        let items = keys(20).map(|key| item(&key)).collect();
+        let reply = cluster.execute(1, within(Duration::from_millis(25), items));
+        assert!(
+            matches!(&reply, Some(Reply::WriteFailed { failure, .. }) if failure.is_contended()),
+            "{reply:?}"
+        );
+    }
+}
+
+/// A cluster that may have older nodes rejects a transaction that those could not recover in time.
+pub(super) fn large_transaction_needs_level_7(cluster: &mut Scripted) {
+    cluster.world.set_level(Level::TRANSACTIONS);
+    cluster.begin(3, 0);
+    let reply = cluster.execute(0, transaction(vec![put(&other_key()); 2_049]));
+    assert!(matches!(reply, Some(Reply::Rejected(Rejection::Invalid { .. }))), "{reply:?}");
+}
+
+/// Runs a transaction until it has all its locks, and holds back its commit.
+fn begin_commit(cluster: &mut Scripted, key_count: usize) {
+    cluster.execute(0, transaction([put(&other_key())]));
+    hold(cluster, |from, _, request| from == 0 && is_for(request, b"\xff"));
+    cluster.world.submit(0, transaction(Vec::from_iter(keys(key_count).map(|key| put(&key)))));
+    cluster.wait_ms(100);
+    assert_eq!(count(&cluster.world, Record::is_locked), key_count);
+}
+
+fn end_holder_during_commit(cluster: &mut Scripted, commits: bool) {
+    cluster.begin(3, 0);
+    begin_commit(cluster, KEYS);
+    if commits {
+        hold(cluster, |from, _, request| from == 0 && is_for(request, b"many"));
+        cluster.wait_ms(100);
+    }
+    cluster.part(&[0], &[1, 2]);
+    cluster.world.end(0, Loss::Process);
+    cluster.world.holds_back = None;
+    cluster.wait_ms(50);
+    cluster.world.join_all();
+    assert_eq!(count(&cluster.world, Record::is_locked), KEYS);
+}
+
+fn check_all(cluster: &mut Scripted, have_values: bool) {
+    let reads = transaction(Vec::from_iter(keys(KEYS).map(|key| get(&key))));
+    assert_eq!(found(cluster.execute(1, reads)), [have_values; KEYS]);
+}
+
+/// Counts records on the second node.
+fn count(world: &World, is_counted: fn(&Record) -> bool) -> usize {
+    world.records(1).iter().filter(|(_, it)| is_counted(it)).count()
+}
+
+fn within(timeout: Duration, items: Vec<TransactionItem>) -> Command {
+    let mut command = transaction(items);
+    command.options_mut().expect("it has options").timeout = Some(timeout);
+    command
+}
+
+fn keys(count: usize) -> impl Iterator<Item = Key> {
+    (0..count).map(|it| Key::new(format!("many{it}")).expect("a short key"))
+}
+
+fn other_key() -> Key {
+    Key::new("other").expect("a short key")
+}
