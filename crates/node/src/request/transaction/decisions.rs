@@ -68,10 +68,13 @@ impl Decision {
         Self { above: greatest, writes }
     }
 
+    fn write(&self, key: &Key) -> Option<&LockedWrite> {
+        self.writes.binary_search_by(|it| it.key.cmp(key)).ok().map(|index| &self.writes[index])
+    }
+
     /// The step that releases a lock, with the committed write for this very lock.
     fn unlock(&self, key: &Key, lock: Version) -> Step {
-        let index = self.writes.binary_search_by(|it| it.key.cmp(key)).ok();
-        let write = index.map(|index| &self.writes[index]).filter(|it| it.lock == lock);
+        let write = self.write(key).filter(|it| it.lock == lock);
         Step::Unlock { lock, above: self.above, write: write.map(|it| it.record.clone()) }
     }
 }
@@ -117,8 +120,9 @@ impl Decisions {
         }
     }
 
-    pub(super) fn is_known(&self, holder: LockHolder) -> bool {
-        matches!(self.0.get(&holder), Some(Entry { state: State::Known(_), .. }))
+    /// Whether an attempt is known to have left no write for this key.
+    pub(super) fn has_no_write(&self, holder: LockHolder, key: &Key) -> bool {
+        matches!(self.0.get(&holder), Some(Entry { state: State::Known(it), .. }) if it.write(key).is_none())
     }
 
     pub(super) fn forget_unused(&mut self, now: Instant) {
@@ -155,7 +159,7 @@ mod tests {
         }
         assert!(matches!(release(&mut decisions, 3), Release::Unlock(_)));
         decisions.forget_unused(now + RETENTION);
-        assert!(!decisions.is_known(holder));
+        assert!(!decisions.has_no_write(holder, &key("a")));
     }
 
     #[test]

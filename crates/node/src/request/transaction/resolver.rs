@@ -42,8 +42,10 @@ const ATTEMPT_ROUND_TRIPS: u32 = 10;
 const MAX_PATIENCE_RISES: usize = 3;
 /// If nothing waits for a lock, its running holder has this many times as long. A large transaction needs several timeouts.
 const IDLE_PATIENCE_FACTOR: u32 = 20;
-/// Sweeps add at most this many locks of an attempt whose outcome is unknown. Each check polls the holder and reads its key.
-const MAX_SWEPT_PER_ATTEMPT: usize = 32;
+/// Sweeps watch this many locks of an attempt at once. It may still be running, or the sweep of its journal may be releasing them.
+const MAX_SWEPT_LOCKS: usize = 32;
+/// The limit for the locks that an attempt has left without a write, which nothing else releases.
+const MAX_SWEPT_ABANDONED_LOCKS: usize = 256;
 /// The number of released locks that are remembered.
 const RECENT_RELEASES: usize = 64;
 /// The pause after a failure, if no operation waits for the lock.
@@ -129,15 +131,17 @@ impl Resolver {
 
     /// Releases a lock that a sweep has found, unless its holder is still running.
     pub(super) fn adopt(&mut self, key: Key, lock: Lock, cx: &mut Context<'_>) {
-        if self.may_adopt(lock.holder) {
-            self.check_of(key, lock, cx).1.is_swept = true;
-        }
+        self.check_of(key, lock, cx).1.is_swept = true;
     }
 
-    /// Whether a further lock of this attempt would be [adopted](Self::adopt). If not, a later sweep finds it again.
-    pub(super) fn may_adopt(&self, holder: LockHolder) -> bool {
-        let mut checks = self.by_holder.range((holder, 0)..=(holder, u64::MAX));
-        self.decisions.is_known(holder) || checks.nth(MAX_SWEPT_PER_ATTEMPT - 1).is_none()
+    /// Whether a sweep should read a locked key, beside its `open_reads` for the same attempt. If not, a later sweep finds it again.
+    pub(super) fn may_adopt(&self, key: &Key, holder: LockHolder, open_reads: usize) -> bool {
+        let limit = match self.decisions.has_no_write(holder, key) {
+            true => MAX_SWEPT_ABANDONED_LOCKS,
+            false => MAX_SWEPT_LOCKS,
+        };
+        open_reads + self.by_holder.range((holder, 0)..=(holder, u64::MAX)).take(limit).count()
+            < limit
     }
 
     /// Frees the journals that have been read for earlier releases.

@@ -9,7 +9,10 @@ use std::{
 };
 
 use quorate_planted::planted;
-use quorate_record::{Key, Record, Stamp, Version, internal::Lock};
+use quorate_record::{
+    Key, Record, Stamp, Version,
+    internal::{Lock, LockHolder},
+};
 
 use super::{
     journals::belongs_to,
@@ -53,6 +56,8 @@ pub(crate) struct Sweeper {
 #[derive(Debug, Default)]
 struct OpenSweep {
     steps: usize,
+    /// The holder of the key's lock, according to this replica.
+    holder: Option<LockHolder>,
     /// The attempt whose writes can be cleared once all steps have succeeded.
     clears: Option<u64>,
     /// The unlocks that wait until fewer are open.
@@ -104,12 +109,16 @@ impl Sweeper {
                     let is_due = match record.lock() {
                         Some(Lock { holder, .. }) => {
                             self.journal_tokens.insert(token_of(&holder.journal.key()));
-                            resolver.may_adopt(holder)
+                            let open_reads =
+                                self.open.values().filter(|it| it.holder == Some(holder));
+                            resolver.may_adopt(&key, holder, open_reads.count())
                         }
                         None => self.has_turn(&key, &record, runner, cx),
                     };
                     if is_due && !self.open.contains_key(&key) {
                         let key = key.detached();
+                        self.open.entry(key.clone()).or_default().holder =
+                            record.lock().map(|it| it.holder);
                         self.send(&key, key.clone(), Step::Read, cx);
                     }
                 }
