@@ -201,6 +201,9 @@ impl Resolver {
     /// The time until which the lock of an unreachable but running holder is not released. If every attempt of the oldest
     /// transaction were aborted immediately, it would never end, and all others would wait for it.
     fn spared_until(&self, check: &Check, cx: &Context<'_>) -> Option<Instant> {
+        if self.is_only_busy(check, cx) {
+            return Some(cx.now.instant + PATIENCE);
+        }
         let holder = check.lock.holder.journal.node;
         let is_cut_off =
             self.relocked.get(&holder).is_some_and(|it| check.since < *it + CUT_OFF_FOR);
@@ -209,18 +212,34 @@ impl Resolver {
         (is_cut_off && !check.older_waits && cx.now.instant < until).then_some(until)
     }
 
+    /// Whether the holder of a lock responds late because of the size of its transaction. That is the case if the transaction has
+    /// outlasted both an abort and the default timeout, and its node keeps sending.
+    fn is_only_busy(&self, check: &Check, cx: &Context<'_>) -> bool {
+        let (now, holder, timeout) = (cx.now.instant, check.lock.holder, cx.requests.timeout);
+        let node = holder.journal.node;
+        let age_ms = cx.clock().agreed_ms(cx.now).saturating_sub(holder.age.wall_ms());
+        let heard = cx.peers.evidence(node, now).and_then(|it| it.last_spoke);
+        let mut released = self.released.iter().map(|(_, lock)| lock.holder);
+        Duration::from_millis(age_ms) > timeout
+            && released.clone().any(|it| is_same_transaction(it, holder))
+            && released.all(|it| it != holder)
+            && !is_down(node, cx)
+            && (node == cx.id || heard.is_some_and(|at| now < at + timeout / 4))
+            && !check.older_waits
+            && now < check.since + self.patience_with(check, cx)
+    }
+
     /// How long a running holder may keep a lock. It gets more time whenever the same transaction comes back, because that may have a
     /// long timeout, and be unable to finish sooner.
     fn patience_with(&self, check: &Check, cx: &Context<'_>) -> Duration {
         let holder = check.lock.holder;
-        let is_same_transaction =
-            |it: &LockHolder| (it.journal.node, it.age) == (holder.journal.node, holder.age);
         let of_key = self
             .released
             .iter()
-            .filter(|(key, lock)| *key == check.key && is_same_transaction(&lock.holder));
+            .filter(|(key, lock)| *key == check.key && is_same_transaction(lock.holder, holder));
         // Each attempt of a large transaction may be awaited at other keys.
-        let overdue = self.overdue.iter().filter(|it| is_same_transaction(it) && **it != holder);
+        let overdue =
+            self.overdue.iter().filter(|it| is_same_transaction(**it, holder) && **it != holder);
         let rises = of_key.count().max(overdue.count()).min(MAX_PATIENCE_RISES);
         (0..rises).fold(cx.requests.timeout / 2, |time, _| 4 * time)
     }
@@ -444,6 +463,10 @@ impl Resolver {
             StuckLock { key, holder: journal.node, journal: journal.key(), age }
         })
     }
+}
+
+fn is_same_transaction(one: LockHolder, other: LockHolder) -> bool {
+    (one.journal.node, one.age) == (other.journal.node, other.age)
 }
 
 /// Whether a peer is marked down, or is not a member.
