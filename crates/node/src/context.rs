@@ -7,6 +7,7 @@ pub(crate) mod by_node;
 pub(crate) mod clock;
 pub(crate) mod distances;
 mod epoch;
+pub(crate) mod hedge;
 pub(crate) mod ids;
 mod load;
 pub(crate) mod memory;
@@ -38,6 +39,7 @@ use crate::{
     context::{
         clock::{NodeClock, UnixTime},
         distances::Distances,
+        hedge::HedgePolicy,
         memory::Ledger,
         recent_rounds::RecentRounds,
         routing::{Internal, Origin, Routing, StoreWaiter, Timer, Waiter},
@@ -57,6 +59,7 @@ pub(crate) struct Environment {
     pub(crate) epoch: CurrentEpoch,
     pub(crate) peers: Membership<NodeId>,
     pub(crate) distances: Distances,
+    pub(crate) hedge: HedgePolicy,
     pub(crate) clock: NodeClock,
     pub(crate) counters: Counters,
     pub(crate) routing: Routing,
@@ -98,6 +101,7 @@ pub(crate) struct Context<'a> {
     pub(crate) has_pending_writes: bool,
     pub(crate) recent_rounds: &'a mut RecentRounds,
     pub(crate) memory: &'a mut Ledger,
+    pub(crate) hedge: &'a mut HedgePolicy,
     pub(crate) counters: &'a mut Counters,
     times_full: &'a mut TimesFull,
     clock: &'a mut NodeClock,
@@ -129,6 +133,7 @@ impl Environment {
             has_pending_writes: self.has_pending_writes(),
             recent_rounds: &mut self.recent_rounds,
             memory: &mut self.memory,
+            hedge: &mut self.hedge,
             counters: &mut self.counters,
             times_full: &mut self.times_full,
             clock: &mut self.clock,

@@ -5,7 +5,7 @@
 //! | `commands` | commands of clients and operators |
 //! | `space` | writes while an owner is short of disk or memory |
 //! | `transactions` | transactions, and the sweeps for what they have left |
-//! | `fast` | reads and writes on the fast path |
+//! | `fast` | reads and writes to the fast path, and its events to the coordinator |
 //! | `serving` | messages of peers, and requests of the node to itself |
 //! | `responses` | responses of peers |
 //! | `completions` | results of the store |
@@ -37,6 +37,7 @@ use crate::{
         Context, CurrentEpoch, Environment, HintWaiter,
         clock::NodeClock,
         distances::Distances,
+        hedge::HedgePolicy,
         memory::Ledger,
         recent_rounds::RecentRounds,
         routing::{Internal, Origin, Routing, Timer},
@@ -64,6 +65,19 @@ macro_rules! context {
             $node.admission.load($now.instant),
             $now,
         )
+    };
+}
+
+/// Builds the context for a call of the fast path. [`Node::pass_fast_events`] must follow that call.
+macro_rules! fast_context {
+    ($node:ident, $now:expr) => {
+        &mut crate::request::fast::FastContext {
+            now: $now,
+            environment: &mut $node.environment,
+            incarnations: &$node.incarnations,
+            coordinator: &$node.coordinator,
+            admission: &$node.admission,
+        }
     };
 }
 
@@ -196,7 +210,7 @@ impl Node {
             parts_have_work: false,
             voter_shares: readiness::KeyShares::default(),
             clock_shares: readiness::KeyShares::default(),
-            coordinator: Coordinator::new(&limits, start_id),
+            coordinator: Coordinator::new(start_id),
             replica: Replica::default(),
             issuer: Issuer::default(),
             instances: Instances::default(),
@@ -232,6 +246,7 @@ impl Node {
                 stores_results: false,
                 recent_rounds: RecentRounds::new(requests.timeout, start),
                 ring,
+                hedge: HedgePolicy::new(limits.hedge_burst),
                 epoch: CurrentEpoch::default(),
                 distances: Distances::default(),
                 memory: Ledger::new(limits.request_bytes),
@@ -299,7 +314,7 @@ impl Node {
             Input::Woken => self.woken(now),
             Input::Lagged { by } => self.admission.lagged(by),
             Input::Stopping => {
-                self.coordinator.forwarder().stop_serving();
+                self.coordinator.stop_serving();
                 self.stop_polls(now);
             }
         }
@@ -422,15 +437,15 @@ impl Node {
                 cx.respond_as_replica(cx.is_voting, origin, PeerResponse::Put(outcome));
             }
             Internal::Hint { waiter: HintWaiter::Write { id, replica, phase }, outcome } => {
-                self.coordinate(now, |it, cx| {
-                    it.direct().hint_completed(id, replica, phase, &outcome, cx)
-                });
+                self.coordinate(now, |it, cx| it.hint_completed(id, replica, phase, &outcome, cx));
             }
         }
     }
 
     fn woken(&mut self, now: Now) {
-        self.hand_over_late(now);
+        while self.fast.check_next_deadline(fast_context!(self, now)) {
+            self.pass_fast_events(now);
+        }
         while let Some(timer) = self.environment.routing.poll_timer(now.instant) {
             match timer {
                 Timer::Write(_)

@@ -16,7 +16,6 @@ pub(crate) mod participants;
 mod pending;
 mod polls;
 pub(crate) mod proposer;
-pub(crate) mod read_batch;
 pub(crate) mod redis;
 pub(crate) mod report;
 mod rules;

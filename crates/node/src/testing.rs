@@ -81,6 +81,7 @@ impl Surroundings {
             limits: Limits::default(),
             times_full: TimesFull::default(),
             ring,
+            hedge: crate::context::hedge::HedgePolicy::default(),
             epoch: CurrentEpoch::default(),
             distances: Distances::default(),
             memory: crate::context::memory::Ledger::new(Limits::default().request_bytes),

@@ -176,7 +176,7 @@ impl Node {
                 self.history.open_work_listed(id, work, cx);
             }
             (StoreWaiter::Sweep, StoreResult::Read(response)) => {
-                self.coordinate(now, |it, cx| it.transactions_mut().sweep_read(response, cx));
+                self.coordinate(now, |it, cx| it.sweep_read(response, cx));
             }
             (StoreWaiter::Layout, StoreResult::Written(outcome)) => {
                 self.layout.persisted(outcome.into_result().is_ok(), now.instant);

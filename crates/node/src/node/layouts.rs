@@ -271,7 +271,7 @@ impl Node {
     /// Switches all parts to a new epoch. No work from an earlier epoch completes after this.
     fn adopt(&mut self, epoch: &Arc<Epoch>, is_start: bool, now: Now) {
         // Ending a call can start a round.
-        self.coordinator.proposer().forget_held_promises();
+        self.coordinator.forget_held_promises();
         self.hand_over_all(now);
         for id in self.environment.routing.begin_epoch() {
             let waiter = self.environment.routing.call_with(id).map(|call| call.waiter);

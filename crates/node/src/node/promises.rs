@@ -40,7 +40,7 @@ impl Node {
         }
         for (key, version) in cleanup.settle {
             let gone = self.incarnations.rebuilt_without();
-            self.coordinate(now, |it, cx| it.proposer().settle_key(key, version, gone, cx));
+            self.coordinate(now, |it, cx| it.settle_key(key, version, gone, cx));
         }
     }
 

@@ -155,9 +155,10 @@ impl Node {
                 // Only a response shows that messages pass in both directions.
                 self.environment.peers.heard(from, now.instant);
                 let body = match is_fast(id) {
-                    true => self.fast_responded(from, id, fence, body, now),
+                    true => self.fast.responded(from, id, fence, body, fast_context!(self, now)),
                     false => Some(body),
                 };
+                self.pass_fast_events(now);
                 let Some(body) = body else { return true };
                 let concerns_one_request =
                     self.is_call_of_request(id) && self.incarnations.counts(from, fence);
@@ -369,7 +370,7 @@ impl Node {
             return cx.respond(origin, PeerResponse::Unsupported);
         }
         if matches!(origin, Origin::Peer { .. }) {
-            self.coordinator.forwarder().note_contention(key, cx);
+            self.coordinator.note_contention(key, cx);
         }
         self.promises.count_request();
         let status = self.incarnations.replica_status(key, prepare.version.timestamp, cx);
@@ -391,7 +392,7 @@ impl Node {
     /// while it has no room for their outcomes, and then polls the outputs.
     #[doc(hidden)]
     pub fn reject_forwarded(&mut self, via: u64, now: Now) {
-        self.coordinate(now, |it, cx| it.proposer().reject_forwarded(via, cx));
+        self.coordinate(now, |it, cx| it.reject_forwarded(via, cx));
     }
 
     /// Whether a request must be deferred, because it could store something that earlier owners have promised to reject.

@@ -15,7 +15,11 @@ use crate::{
 impl Node {
     /// Handles a result of the store. Returns whether it concerns one client request and nothing else.
     pub(super) fn stored(&mut self, id: u64, reply: StoreResult, now: Now) -> bool {
-        let reply = if is_fast(id) { self.fast_stored(id, reply, now) } else { Some(reply) };
+        let reply = match is_fast(id) {
+            true => self.fast.stored(id, reply, fast_context!(self, now)),
+            false => Some(reply),
+        };
+        self.pass_fast_events(now);
         let Some(reply) = reply else { return true };
         let Some(waiter) = self.environment.routing.end_store(id) else { return false };
         let concerns_one_request = match &waiter {

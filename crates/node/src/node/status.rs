@@ -46,6 +46,7 @@ impl Node {
     /// If an invariant does not hold.
     #[doc(hidden)]
     pub fn verify(&self) {
+        self.fast.verify();
         self.coordinator.verify();
         self.environment.memory.verify(|holder| self.coordinator.needs_memory(holder));
     }

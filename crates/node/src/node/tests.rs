@@ -254,7 +254,7 @@ fn the_coordinator_runs_the_writes_that_find_no_fast_path_slot() {
     case.command(1, Command::Write(write(None)));
     case.sync();
     (2..=3).for_each(|request| case.command(request, Command::Write(write(Some("meow")))));
-    assert_eq!((case.node.fast.len(), case.node.times_full(Capacity::FastSlots)), (1, 1));
+    assert_eq!((case.node.fast.ids().len(), case.node.times_full(Capacity::FastSlots)), (1, 1));
     case.sync();
     assert!((1..=3).all(|request| matches!(case.reply(request), Some(Reply::Written(_)))));
 }

@@ -130,14 +130,14 @@ impl Node {
     /// Starts the sweeps, once records can have locks.
     pub(super) fn run_transactions(&mut self, now: Now) {
         if self.has_transactions() && !self.coordinator.transactions().sweeper.has_started() {
-            self.coordinate(now, |it, cx| it.transactions_mut().sweeper.start(cx));
+            self.coordinate(now, |it, cx| it.start_sweeps(cx));
         }
     }
 
     /// Lets the operations that wait for the lock of a key continue, if this replica may have stored its unlock.
     pub(super) fn note_stored(&mut self, key: &Key, now: Now) {
         if self.coordinator.waits_for_lock(key) {
-            self.coordinate(now, |it, cx| it.transactions_mut().resolver.key_changed(key, cx));
+            self.coordinate(now, |it, cx| it.locked_key_changed(key, cx));
         }
     }
 }

@@ -23,7 +23,7 @@ use self::version_wait::{VersionWait, VersionWaits};
 use super::{
     Action, KeyRequest,
     delivery::Deliveries,
-    direct::{self, Direct, Entry, HedgePolicy},
+    direct::{self, Direct, Entry},
     evaluation::WorkResult,
     fallback::skips_atomic_write,
     forwarder::{self, Earlier, Forwarder, may_join_round},
@@ -34,7 +34,7 @@ use super::{
     transaction::{self, StepOutcome, StepReads, Transactions},
 };
 use crate::{
-    Evaluated, Expiry, Forward, Limits, PeerResponse, PendingWriteStatus, Refusal, RoundCounters,
+    Evaluated, Expiry, Forward, PeerResponse, PendingWriteStatus, Refusal, RoundCounters,
     context::{
         Context,
         memory::{Holder, Share},
@@ -59,8 +59,8 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     /// `seed` must differ from that of every other start of any node.
-    pub(crate) fn new(limits: &Limits, seed: u64) -> Self {
-        Self { direct: Direct::new(limits), forwarder: Forwarder::new(seed), ..Self::default() }
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { forwarder: Forwarder::new(seed), ..Self::default() }
     }
 
     /// Starts a request that was admitted.
@@ -328,26 +328,40 @@ impl Coordinator {
         self.proposer.note_write(key, version);
     }
 
-    /// The part that continues the requests of the fast path.
-    pub(crate) const fn direct(&mut self) -> &mut Direct {
-        &mut self.direct
+    /// Notes that another node runs a round for this key.
+    pub(crate) fn note_contention(&mut self, key: &Key, cx: &Context<'_>) {
+        self.forwarder.note_contention(key, cx);
     }
 
-    pub(crate) const fn forwarder(&mut self) -> &mut Forwarder {
-        &mut self.forwarder
+    /// Declines the operations that peers forward from now on.
+    pub(crate) fn stop_serving(&mut self) {
+        self.forwarder.stop_serving();
     }
 
-    pub(crate) const fn proposer(&mut self) -> &mut Proposer {
-        &mut self.proposer
+    /// Declines the operations that were forwarded over the connection `via` and have not been applied.
+    pub(crate) fn reject_forwarded(&mut self, via: u64, cx: &mut Context<'_>) {
+        self.proposer.reject_forwarded(via, cx);
     }
 
-    pub(crate) const fn transactions_mut(&mut self) -> &mut Transactions {
-        &mut self.transactions
+    /// Drops the promises that were obtained for later rounds, before the owners change.
+    pub(crate) fn forget_held_promises(&mut self) {
+        self.proposer.forget_held_promises();
     }
 
-    /// The policy for hedged reads, which the fast path shares.
-    pub(crate) const fn hedge(&mut self) -> &mut HedgePolicy {
-        self.direct.hedge()
+    /// Writes the current value of a key again, which fulfills this replica's open promise. Ends in [`Report::Settled`].
+    pub(crate) fn settle_key(
+        &mut self,
+        key: Key,
+        promise: Version,
+        gone: Vec<NodeId>,
+        cx: &mut Context<'_>,
+    ) {
+        self.proposer.settle_key(key, promise, gone, cx);
+    }
+
+    /// Starts the periodic sweeps for unfinished locks and journals.
+    pub(crate) fn start_sweeps(&mut self, cx: &mut Context<'_>) {
+        self.transactions.sweeper.start(cx);
     }
 }
 
@@ -395,6 +409,11 @@ impl Coordinator {
     /// Whether an atomic write of this key would probably meet the promise of a round.
     pub(crate) fn is_contended(&self, key: &Key, cx: &Context<'_>) -> bool {
         self.forwarder.is_contended(key, &self.proposer, cx)
+    }
+
+    /// Whether this node holds a promise for its next round of the key, which a write of `version` would make useless.
+    pub(crate) fn holds_promise_below(&self, key: &Key, version: Version) -> bool {
+        self.proposer.holds_promise_below(key, version)
     }
 
     /// Whether a peer may be waiting for the outcome of a forwarded operation.

@@ -2,7 +2,6 @@
 //! [`Get`](quorate_quorum::Get) state machines, and replies.
 
 mod extra_owners;
-mod hedge;
 mod issue;
 mod read;
 mod wait_for_owners;
@@ -23,12 +22,8 @@ pub(super) use self::{
     write::Entry,
     write::Unprotected,
 };
-pub(crate) use self::{
-    hedge::{HedgePolicy, is_hanging},
-    read::HandedOverRead,
-    write::HandedOverWrite,
-};
 use self::{issue::Issue, read::Read, wait_for_owners::OwnersWait, write::Write};
+pub(crate) use self::{read::HandedOverRead, write::HandedOverWrite};
 use super::{
     forwarder::Earlier,
     header::ClientOperation,
@@ -36,7 +31,7 @@ use super::{
     transaction::StepOutcome,
 };
 use crate::{
-    Limits, PendingWriteStatus, Refusal, Reply,
+    PendingWriteStatus, Refusal, Reply,
     context::{
         Context,
         ids::{IdMap, sorted},
@@ -54,7 +49,6 @@ pub(crate) struct Direct {
     issues: IdMap<Box<Issue>>,
     /// Writes that have met their quorum and whose clients wait for all owners.
     owners_waits: IdMap<OwnersWait>,
-    hedge: HedgePolicy,
     /// The number of default requests that have succeeded with a sloppy receipt.
     fallbacks: u64,
     unprotected: Unprotected,
@@ -84,20 +78,12 @@ pub(super) enum Event {
 }
 
 impl Direct {
-    pub(super) fn new(limits: &Limits) -> Self {
-        Self { hedge: HedgePolicy::new(limits.hedge_burst), ..Self::default() }
-    }
-
     pub(super) fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
     pub(super) fn poll_report(&mut self) -> Option<Report> {
         self.reports.poll()
-    }
-
-    pub(super) const fn hedge(&mut self) -> &mut HedgePolicy {
-        &mut self.hedge
     }
 
     /// The number of open requests, including those that are still finishing after their reply.

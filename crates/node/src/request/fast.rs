@@ -5,414 +5,312 @@
 //! response, a lost connection or a deadline, the request is *handed over*: the coordinator continues it as if it had run it from
 //! the start.
 //!
-//! Reads that arrive together [share a slot](super::read_batch). An atomic write is a query, which finds the versions that a majority
+//! Reads that arrive together [share a slot](read_batch). An atomic write is a query, which finds the versions that a majority
 //! holds, followed by a write with a greater version.
 //!
-//! This file has the slots; `node/fast.rs` uses them.
+//! [`FastPath`] changes no other part. The node polls its [events] after each call, and passes them on.
+
+mod context;
+mod events;
+mod hand_over;
+mod query;
+mod read_batch;
+mod reads;
+mod remote;
+mod slots;
+mod steps;
+mod write;
 
 use std::{
     collections::VecDeque,
+    iter,
     time::{Duration, Instant},
 };
 
-use quorate_record::{NodeId, Record, Timestamp, Version};
+use quorate_membership::PeerState;
+use quorate_planted::planted;
+use quorate_quorum::Quorum;
+use quorate_record::{Key, NodeId};
 
+pub(crate) use self::{
+    context::FastContext,
+    events::Event,
+    read_batch::{Purpose, ReadTerms},
+    slots::{MAX_SLOTS, is_fast},
+    steps::step_batches,
+};
+use self::{
+    events::Events,
+    slots::{Compared, FastRequest, MAX_OWNERS, Slots, place_of},
+    write::writable_token,
+};
+use super::{Action, KeyRequest, coordinator::resolve_ttl, fallback};
 use crate::{
-    api::read_batch::MAX_BATCHED_READS,
-    request::{
-        KeyRequest,
-        header::Header,
-        read_batch::{Read, ReadBatch},
-    },
+    Capacity, Level, PeerResponse, PutOutcome, Reply, StoreResult, api::peer::value_bytes,
+    context::Environment,
 };
 
-/// Set in the ids of calls and store requests of the fast path, and in no others.
-const MARK: u64 = 1 << 61;
-const PLACE_BITS: u32 = 10;
-const SLOT_BITS: u32 = 16;
-
-/// The number of slots that an id can name.
-pub(crate) const MAX_SLOTS: usize = 1 << SLOT_BITS;
-
-/// The maximum number of owners of a key on the fast path, because a write has one bit for each.
-pub(crate) const MAX_OWNERS: usize = u16::BITS as usize;
-
-// A read can add three calls to its batch.
-const _: () = assert!(3 * MAX_BATCHED_READS <= 1 << PLACE_BITS);
-
-/// Writes are handed over after at most this time. Few take longer, and with a common limit their deadlines are in arrival order.
-const MAX_WRITE_TIME: Duration = Duration::from_millis(400);
-
-/// A write with fewer acks than a majority waits this long for more, before it is handed over and becomes a pending write.
-const MAJORITY_WAIT: Duration = Duration::from_millis(2);
-
 /// A node that handles a deadline later than this is itself delayed, and may not have read its peers' responses yet.
-pub(crate) const MAX_OWN_DELAY: Duration = Duration::from_millis(2);
+const MAX_OWN_DELAY: Duration = Duration::from_millis(2);
 
 /// A request may start again when it is handed over, which would cost too much with a replica that is this far away.
-pub(crate) const MAX_DISTANCE: Duration = Duration::from_millis(20);
-/// How often an overdue read that cannot hedge is checked.
-const RECHECK_AFTER: Duration = Duration::from_millis(20);
+const MAX_DISTANCE: Duration = Duration::from_millis(20);
 
-/// Whether this id belongs to the fast path.
-pub(crate) fn is_fast(id: u64) -> bool {
-    id >> 61 == 1
-}
-
-/// The number of a call within its slot. For a write, it is the owner's index in the preference list.
-pub(crate) fn place_of(id: u64) -> usize {
-    (id & ((1 << PLACE_BITS) - 1)) as usize
-}
-
-/// The id of the call with this number.
-pub(crate) fn call_id(slot: u64, place: usize) -> u64 {
-    slot & !((1 << PLACE_BITS) - 1) | place as u64
-}
-
+/// The client requests, and the reads of transactions, that run without the coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct FastPath {
     is_off: bool,
-    slots: Vec<Slot>,
-    free: Vec<usize>,
-    /// The number of requests that have taken a slot.
-    taken: u64,
+    slots: Slots,
     answered: u64,
-    /// The number of slots that hold batches, and of their open reads.
-    batches: usize,
-    batched_reads: usize,
-    reads: Deadlines,
-    late_reads: Deadlines,
-    writes: Deadlines,
-    /// The writes that have their quorum, but no majority.
-    minority_writes: Deadlines,
+    events: Events,
+    /// One for each reply, until the node polls it.
+    latencies: VecDeque<Duration>,
 }
 
-/// Holds one request. Its id changes with each use, so that late responses match nothing.
-#[derive(Debug)]
-struct Slot {
-    id: u64,
-    request: Option<FastRequest>,
-}
-
-#[derive(Debug)]
-pub(crate) enum FastRequest {
-    Reads(ReadBatch),
-    Query(FastQuery),
-    Remote(RemoteQuery),
-    Write(FastWrite),
-}
-
-/// The first phase of an atomic write of a key that this node does not own.
-#[derive(Debug)]
-pub(crate) struct RemoteQuery {
-    pub(crate) request: u64,
-    pub(crate) write: KeyRequest,
-    pub(crate) began: Instant,
-    /// The timestamp that the write has announced.
-    pub(crate) announced: Timestamp,
-    pub(crate) owners: [NodeId; 2],
-    /// The version that each has, once it has responded.
-    pub(crate) versions: [Option<Option<Version>>; 2],
-}
-
-impl RemoteQuery {
-    /// The owners that have not responded, with their indexes.
-    pub(crate) fn pending(&self) -> impl Iterator<Item = (usize, NodeId)> + use<> {
-        let is_pending = self.versions.map(|it| it.is_none());
-        self.owners.into_iter().enumerate().filter(move |(place, _)| is_pending[*place])
-    }
-}
-
-/// The first phase of an atomic write of a key that this node owns.
-#[derive(Debug)]
-pub(crate) struct FastQuery {
-    pub(crate) request: u64,
-    pub(crate) write: KeyRequest,
-    pub(crate) began: Instant,
-    /// The other replica to query; `None` if W is 1.
-    pub(crate) nearest: Option<NodeId>,
-    /// Set once the local store has returned its version.
-    pub(crate) compared: Option<Compared>,
-}
-
-/// The local version, and when the nearest replica was asked for its own.
-#[derive(Debug)]
-pub(crate) struct Compared {
-    pub(crate) own: Option<Version>,
-    pub(crate) asked: Instant,
-    /// The timestamp that the write has announced.
-    pub(crate) announced: Option<Timestamp>,
-}
-
-#[derive(Debug)]
-pub(crate) struct FastWrite {
-    pub(crate) header: Header,
-    pub(crate) token: u64,
-    pub(crate) record: Record,
-    /// The owners that have stored the record: one bit per index in the preference list.
-    pub(crate) held: u16,
-    /// The first W of them. The receipt names these, even if the reply has waited for a majority.
-    pub(crate) acked: u16,
-    /// The number of owners that are not suspended, and so get the record.
-    pub(crate) sent: usize,
-    pub(crate) has_replied: bool,
-}
-
-impl FastWrite {
-    pub(crate) fn is_held(&self, place: usize) -> bool {
-        self.held >> place & 1 == 1
-    }
-
-    /// Notes that the owner with this index has stored the record. Returns how many have.
-    pub(crate) fn note_stored(&mut self, place: usize) -> usize {
-        self.held |= 1 << place;
-        let count = self.held.count_ones() as usize;
-        if count <= self.header.quorum.w() {
-            self.acked = self.held;
-        }
-        count
-    }
-
-    pub(crate) fn is_acked(&self, place: usize) -> bool {
-        self.acked >> place & 1 == 1
-    }
-}
-
-/// Sorted deadlines with the ids of their requests. Those of ended requests are dropped when they reach the front.
-#[derive(Debug, Default)]
-struct Deadlines(VecDeque<(Instant, u64)>);
-
-impl Deadlines {
-    /// The earliest time from `at` on that keeps the queue sorted.
-    fn in_order(&self, at: Instant) -> Instant {
-        self.0.back().map_or(at, |&(last, _)| last.max(at))
-    }
-}
-
+/// Starting requests.
 impl FastPath {
     pub(crate) fn turn_off(&mut self) {
         self.is_off = true;
     }
 
-    pub(crate) fn is_on(&self) -> bool {
+    /// Starts an admitted request. Returns it if it does not qualify.
+    #[inline]
+    pub(crate) fn begin(
+        &mut self,
+        request: u64,
+        mut body: KeyRequest,
+        cx: &mut FastContext<'_>,
+    ) -> Option<KeyRequest> {
+        let is_read = body.action == Action::Read;
+        let qualifies = self.may_be_fast(&body, cx)
+            && !self.is_full(cx)
+            && (body.extras.is_none() || resolve_ttl(&mut body, &cx.shared()).is_ok());
+        match (is_read, body.mode.is_atomic()) {
+            _ if !qualifies => Some(body),
+            (true, _) => {
+                let KeyRequest { key, quorum, mode, timeout, .. } = body;
+                let terms = ReadTerms {
+                    quorum,
+                    mode,
+                    purpose: Purpose::Clients,
+                    began: cx.now.instant,
+                    timeout,
+                };
+                self.begin_reads(iter::once((request, key)), terms, cx);
+                None
+            }
+            (false, false) => self.begin_write(request, body, None, cx.now.instant, cx),
+            // Rounds would reject its version, so it joins them.
+            _ if cx.coordinator.is_contended(&body.key, &cx.shared()) => Some(body),
+            _ if writable_token(&body, cx.environment).is_none() => Some(body),
+            _ if fallback::lacks_time(&body, &cx.shared()) => Some(body),
+            _ => self.begin_query(request, body, cx),
+        }
+    }
+
+    /// Whether a request with this quorum can get a slot now.
+    pub(crate) fn accepts(&self, quorum: Quorum, cx: &mut FastContext<'_>) -> bool {
+        self.allows(quorum, cx) && !self.is_full(cx)
+    }
+
+    /// Whether the request, this node and the cluster qualify for the fast path.
+    fn may_be_fast(&self, body: &KeyRequest, cx: &FastContext<'_>) -> bool {
+        body.is_plain()
+            && (body.extras.is_none() || cx.environment.level >= Level::EXPIRY)
+            && !body.wait_for_owners
+            && self.allows(body.quorum, cx)
+    }
+
+    /// Whether the state of this node and of the cluster allows the fast path for this quorum.
+    fn allows(&self, quorum: Quorum, cx: &FastContext<'_>) -> bool {
+        let Environment { epoch, ring, routing, peers, .. } = &*cx.environment;
         !self.is_off
+            && !quorum.is_local()
+            && quorum.n() == ring.owners()
+            && ring.owners() <= MAX_OWNERS
+            && epoch.is_member
+            && epoch.change.is_none()
+            && epoch.suspended.iter().all(|it| peers.state(*it) == Some(PeerState::Down))
+            && cx.incarnations.is_voting()
+            && !routing.has_disputes()
     }
 
-    /// The number of slots in use.
-    pub(crate) fn len(&self) -> usize {
-        self.slots.len() - self.free.len()
-    }
-
-    /// The number of requests in all slots.
-    pub(crate) fn open_requests(&self) -> usize {
-        self.len() - self.batches + self.batched_reads
-    }
-
-    /// The number of requests that got their reply on the fast path.
-    pub(crate) fn answered(&self) -> u64 {
-        self.answered
-    }
-
-    pub(crate) fn count_reply(&mut self) {
-        self.answered += 1;
-    }
-
-    /// Takes a slot for a request and returns its id. Fewer than [`MAX_SLOTS`] must be in use.
-    #[inline]
-    pub(crate) fn insert(&mut self, request: FastRequest) -> u64 {
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { id: 0, request: None });
-            self.slots.len() - 1
-        });
-        self.taken += 1;
-        let number = self.taken << (SLOT_BITS + PLACE_BITS) & (MARK - 1);
-        let id = MARK | number | (place as u64) << PLACE_BITS;
-        self.slots[place] = Slot { id, request: Some(request) };
-        id
-    }
-
-    /// Like [`insert`](Self::insert).
-    pub(crate) fn insert_batch(&mut self, batch: ReadBatch) -> u64 {
-        self.batches += 1;
-        self.batched_reads += batch.open();
-        self.insert(FastRequest::Reads(batch))
-    }
-
-    /// The batch of a slot or of one of its calls; `None` once it has ended.
-    pub(crate) fn batch(&mut self, id: u64) -> Option<&mut ReadBatch> {
-        if let FastRequest::Reads(batch) = self.get(id)? { Some(batch) } else { None }
-    }
-
-    /// Removes an open read from its batch.
-    pub(crate) fn remove_read(&mut self, id: u64, index: usize) -> Option<Read> {
-        let read = self.batch(id)?.remove(index)?;
-        self.batched_reads -= 1;
-        Some(read)
-    }
-
-    /// The request of a slot or of one of its calls; `None` once it has ended.
-    pub(crate) fn get(&mut self, id: u64) -> Option<&mut FastRequest> {
-        let slot = self.slots.get_mut(slot_of(id))?;
-        if slot.id == call_id(id, 0) { slot.request.as_mut() } else { None }
-    }
-
-    /// The id of the client request that a call belongs to.
-    pub(crate) fn client_request_of(&self, call: u64) -> Option<u64> {
-        let slot = self.slots.get(slot_of(call)).filter(|slot| slot.id == call_id(call, 0))?;
-        match slot.request.as_ref()? {
-            FastRequest::Reads(batch) if batch.terms.is_step() => None,
-            FastRequest::Reads(batch) => batch.single().map(|read| read.request),
-            FastRequest::Query(query) => Some(query.request),
-            FastRequest::Remote(query) => Some(query.request),
-            FastRequest::Write(write) => Some(write.header.request),
+    fn is_full(&self, cx: &mut FastContext<'_>) -> bool {
+        let is_full = self.slots.len() >= cx.environment.limits.fast_slots;
+        if is_full {
+            cx.environment.times_full.add(Capacity::FastSlots);
         }
+        is_full
     }
+}
 
-    /// Frees a slot, and returns its request.
-    #[inline]
-    pub(crate) fn remove(&mut self, id: u64) -> Option<FastRequest> {
-        if let FastRequest::Reads(batch) = self.get(id)? {
-            self.batched_reads -= batch.open();
-            self.batches -= 1;
-        }
-        let place = slot_of(id);
-        self.release(place);
-        self.slots[place].request.take()
-    }
-
-    fn release(&mut self, place: usize) {
-        self.free.push(place);
-        for deadlines in
-            [&mut self.reads, &mut self.late_reads, &mut self.writes, &mut self.minority_writes]
-        {
-            let has_ended = |id: u64| {
-                let slot = &self.slots[slot_of(id)];
-                slot.id != id || slot.request.is_none() || slot_of(id) == place
-            };
-            while deadlines.0.front().is_some_and(|&(_, id)| has_ended(id)) {
-                deadlines.0.pop_front();
+/// Responses.
+impl FastPath {
+    /// Handles a result of the local store. Returns it if the coordinator must handle it instead.
+    pub(crate) fn stored(
+        &mut self,
+        id: u64,
+        reply: StoreResult,
+        cx: &mut FastContext<'_>,
+    ) -> Option<StoreResult> {
+        let Some(request) = self.slots.get(id) else { return Some(reply) };
+        match (request, reply) {
+            (FastRequest::Reads(_), StoreResult::Read(found)) => {
+                self.take_results(id, cx.environment.id, Some(found), cx);
             }
-        }
-    }
-
-    /// The ids of all requests, in a fixed order.
-    pub(crate) fn ids(&self) -> Vec<u64> {
-        let used = self.slots.iter().filter(|slot| slot.request.is_some());
-        used.map(|slot| slot.id).collect()
-    }
-
-    /// The deadline that a new read would get if it may hedge at this time.
-    pub(crate) fn read_due(&self, hedge_at: Instant) -> Instant {
-        self.reads.in_order(hedge_at)
-    }
-
-    /// Sets the time at which a read is handed over.
-    pub(crate) fn expect_read(&mut self, id: u64, due: Instant) {
-        self.reads.0.push_back((due, call_id(id, 0)));
-    }
-
-    /// Schedules another check of an overdue read. Returns `false` if that would not be before `until`.
-    pub(crate) fn schedule_recheck(&mut self, id: u64, until: Instant, now: Instant) -> bool {
-        let at = now + RECHECK_AFTER;
-        if at < until {
-            self.late_reads.0.push_back((at, call_id(id, 0)));
-        }
-        at < until
-    }
-
-    /// Sets the deadline of a write, at most `patience` from now. Returns `false` if that is before the deadline of an earlier
-    /// write.
-    pub(crate) fn expect_write(&mut self, id: u64, patience: Duration, now: Instant) -> bool {
-        let at = now + patience.min(MAX_WRITE_TIME);
-        let is_in_order = self.writes.in_order(at) == at;
-        if is_in_order {
-            self.writes.0.push_back((at, call_id(id, 0)));
-        }
-        is_in_order
-    }
-
-    /// Sets the deadline of a write that waits only for a majority.
-    pub(crate) fn expect_majority(&mut self, id: u64, now: Instant) {
-        self.minority_writes.0.push_back((now + MAJORITY_WAIT, call_id(id, 0)));
-    }
-
-    /// Removes and returns the next expired deadline, with the id of its request.
-    pub(crate) fn poll_due(&mut self, now: Instant) -> Option<(Instant, u64)> {
-        for deadlines in [&mut self.reads, &mut self.late_reads, &mut self.writes] {
-            if deadlines.0.front().is_some_and(|&(at, _)| at <= now) {
-                return deadlines.0.pop_front();
+            (FastRequest::Query(_), StoreResult::Read(PeerResponse::Found(own))) => {
+                self.own_version_found(id, own.map(|record| record.version), cx);
             }
-        }
-        while let Some(&(at, id)) = self.minority_writes.0.front().filter(|(at, _)| *at <= now) {
-            self.minority_writes.0.pop_front();
-            if matches!(self.get(id), Some(FastRequest::Write(write)) if !write.has_replied) {
-                return Some((at, id));
+            (FastRequest::Query(_), StoreResult::Read(PeerResponse::Version(own))) => {
+                self.own_version_found(id, own, cx);
+            }
+            (FastRequest::Write(_), StoreResult::Written(PutOutcome::Stored)) => self.held(id, cx),
+            (_, reply) => {
+                self.hand_over(id, cx);
+                return Some(reply);
             }
         }
         None
     }
 
-    pub(crate) fn next_wake(&self) -> Option<Instant> {
-        let first = |deadlines: &Deadlines| deadlines.0.front().map(|&(at, _)| at);
-        let all = [&self.reads, &self.late_reads, &self.writes, &self.minority_writes].map(first);
-        all.into_iter().flatten().min()
-    }
-}
-
-fn slot_of(id: u64) -> usize {
-    (id >> PLACE_BITS & ((1 << SLOT_BITS) - 1)) as usize
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{
-        request::read_batch::{Purpose, ReadTerms},
-        testing::{MS, key, origin},
-    };
-
-    fn query(request: u64) -> FastRequest {
-        let (quorum, began) = (quorate_quorum::Quorum::new(3, 2, 2, true).unwrap(), origin());
-        let terms = ReadTerms {
-            quorum,
-            mode: crate::request::header::Mode::Plain,
-            purpose: Purpose::Clients,
-            began,
-            timeout: MS * 800,
+    /// Handles a peer's response. Returns it if the coordinator must handle it instead.
+    pub(crate) fn responded(
+        &mut self,
+        from: NodeId,
+        id: u64,
+        fence: u32,
+        mut response: PeerResponse,
+        cx: &mut FastContext<'_>,
+    ) -> Option<PeerResponse> {
+        let Some(request) = self.slots.get(id) else { return Some(response) };
+        let (is_expected, sent, bytes) = match request {
+            FastRequest::Reads(_) => return self.batch_responded(from, id, fence, response, cx),
+            FastRequest::Remote(_) => {
+                self.remote_responded(from, id, fence, &response, cx);
+                return None;
+            }
+            FastRequest::Query(query) => {
+                let compared = query.compared.as_ref().filter(|_| query.nearest == Some(from));
+                let Some(Compared { asked, .. }) = compared else { return Some(response) };
+                (matches!(response, PeerResponse::Version(_) | PeerResponse::Found(_)), *asked, 0)
+            }
+            FastRequest::Write(write) => {
+                let place = place_of(id);
+                let owner = cx.environment.ring.owners_of(write.token).nth(place);
+                if owner != Some(&from) || write.is_held(place) {
+                    return Some(response);
+                }
+                planted!(
+                    FastSupersededIsAck,
+                    if matches!(response, PeerResponse::Put(PutOutcome::Superseded(_))) {
+                        response = PeerResponse::Put(PutOutcome::Stored);
+                    }
+                );
+                planted!(
+                    FastRefusalIsAck,
+                    if matches!(
+                        response,
+                        PeerResponse::Put(PutOutcome::Refused(_)) | PeerResponse::Refused(_)
+                    ) {
+                        response = PeerResponse::Put(PutOutcome::Stored);
+                    }
+                );
+                let holds = match &response {
+                    PeerResponse::Put(PutOutcome::Stored) => true,
+                    PeerResponse::Put(PutOutcome::Superseded(_)) => write.has_replied,
+                    _ => false,
+                };
+                (holds, write.header.began, value_bytes(&write.record))
+            }
         };
-        let write = terms.request(key("cat"));
-        FastRequest::Query(FastQuery { request, write, began, nearest: None, compared: None })
-    }
-
-    #[test]
-    fn late_answers_do_not_find_the_next_request_in_the_same_slot() {
-        let mut fast = FastPath::default();
-        let first = fast.insert(query(1));
-        let call = call_id(first, 2);
-        assert!(is_fast(call) && place_of(call) == 2 && call_id(call, 0) == first);
-        assert!(fast.get(call).is_some() && fast.remove(call).is_some());
-        let second = fast.insert(query(2));
-        assert_eq!((slot_of(first), fast.len()), (slot_of(second), 1));
-        assert!(fast.get(call).is_none() && fast.remove(call).is_none());
-        assert_eq!(fast.ids(), [second]);
-        assert!(!is_fast(7) && !is_fast(call | 1 << 63));
-    }
-
-    #[test]
-    fn requests_are_handed_over_in_the_order_of_their_deadlines_unless_they_have_ended() {
-        let (mut fast, now) = (FastPath::default(), origin());
-        let ids: Vec<u64> = (0..4).map(|number| fast.insert(query(number))).collect();
-        for (&id, ms) in ids.iter().zip([5, 3, 9]) {
-            let due = fast.read_due(now + MS * ms);
-            fast.expect_read(id, due);
+        if !is_expected || !cx.incarnations.counts(from, fence) {
+            self.hand_over(id, cx);
+            return Some(response);
         }
-        assert!(fast.expect_write(ids[3], MS * 50, now));
-        assert!(!fast.expect_write(ids[3], MS * 49, now), "it would be late");
-        fast.remove(ids[0]);
-        assert_eq!(fast.next_wake(), Some(now + MS * 5), "no deadline is before an earlier one");
-        assert_eq!(fast.poll_due(now + MS * 4), None);
-        assert_eq!(fast.poll_due(now + MS * 5), Some((now + MS * 5, ids[1])));
-        assert_eq!(fast.poll_due(now + MS * 50), Some((now + MS * 9, ids[2])));
-        assert_eq!(fast.poll_due(now + MS * 50), Some((now + MS * 50, ids[3])));
+        cx.environment.routing.end_fast_call(from, bytes, sent, cx.now.instant);
+        let theirs = match response {
+            PeerResponse::Version(version) => version,
+            PeerResponse::Found(record) => record.map(|record| record.version),
+            _ => {
+                self.held(id, cx);
+                return None;
+            }
+        };
+        cx.environment.hedge.answered(sent, cx.now.instant);
+        self.end_query(id, theirs, cx);
+        None
     }
+
+    fn reply_to_client(
+        &mut self,
+        request: u64,
+        reply: Reply,
+        took: Duration,
+        cx: &mut FastContext<'_>,
+    ) {
+        self.answered += 1;
+        self.latencies.push_back(took);
+        cx.environment.routing.reply(request, reply);
+    }
+
+    /// The latency of the next request that has succeeded, not counting the distance to its replicas.
+    pub(crate) fn poll_latency(&mut self) -> Option<Duration> {
+        self.latencies.pop_front()
+    }
+}
+
+/// Queries.
+impl FastPath {
+    /// The number of requests that got their reply on the fast path.
+    pub(crate) fn answered(&self) -> u64 {
+        self.answered
+    }
+
+    /// The number of open requests, including those that are still finishing after their reply.
+    pub(crate) fn open_requests(&self) -> usize {
+        self.slots.open_requests()
+    }
+
+    /// The ids of the slots in use, in a fixed order.
+    pub(crate) fn ids(&self) -> Vec<u64> {
+        self.slots.ids()
+    }
+
+    /// The id of the client request that a call belongs to.
+    pub(crate) fn client_request_of(&self, call: u64) -> Option<u64> {
+        self.slots.client_request_of(call)
+    }
+
+    pub(crate) fn next_wake(&self) -> Option<Instant> {
+        self.slots.next_wake()
+    }
+
+    /// Checks the invariants that hold between two inputs of the node.
+    pub(crate) fn verify(&self) {
+        assert!(
+            !self.has_events() && self.latencies.is_empty(),
+            "an event of the fast path is left"
+        );
+    }
+}
+
+/// Whether this node owns a key, and the two nearest other owners that respond promptly and are not [far](MAX_DISTANCE).
+fn nearest_owners(key: &Key, environment: &Environment) -> (bool, [Option<NodeId>; 2]) {
+    let Environment { id, ring, peers, distances, .. } = environment;
+    let (mut is_owner, mut nearest, mut second) = (false, None, None);
+    for owner in ring.owners_of_key(key.as_bytes()) {
+        if owner == id {
+            is_owner = true;
+        } else if let Some(distance) = peers.prompt_rtt(*owner) {
+            if nearest.is_none_or(|(least, _)| distance < least) {
+                second = nearest.replace((distance, owner));
+            } else if second.is_none_or(|(least, _)| distance < least) {
+                second = Some((distance, owner));
+            }
+        }
+    }
+    let if_near = |found: Option<(_, &NodeId)>| {
+        found.map(|(_, owner)| *owner).filter(|owner| distances.to(*owner) < MAX_DISTANCE)
+    };
+    (is_owner, [if_near(nearest), if_near(second)])
 }

@@ -1,21 +1,37 @@
-//! Delivers responses and timers to the part of the coordinator that waits for them.
+//! Delivers responses, completions, timers and the requests of the fast path to the part of the coordinator that handles them.
 
 use std::time::Instant;
 
-use quorate_quorum::Failure;
-use quorate_record::NodeId;
+use quorate_quorum::{Failure, Round};
+use quorate_record::{Key, NodeId};
 
 use super::Coordinator;
 use crate::{
-    PeerResponse, Refusal,
+    PeerResponse, PutOutcome, Refusal,
     context::{
         Context,
         routing::{Timer, Waiter},
     },
-    request::proposer::ERASURES_PER_TIMER,
+    request::{fast, proposer::ERASURES_PER_TIMER, transaction::StepReply},
 };
 
 impl Coordinator {
+    pub(crate) fn fast_path_event(&mut self, event: fast::Event, cx: &mut Context<'_>) {
+        match event {
+            fast::Event::Start { request, body } => self.start(request, body, cx),
+            fast::Event::RestartRead(header) => _ = self.direct.start_read(header, cx),
+            fast::Event::RestartStep(header) => self.direct.start_step_read(header, cx),
+            fast::Event::ContinueRead { id, read } => self.direct.take_over_read(id, read, cx),
+            fast::Event::ContinueWrite { id, write } => self.direct.take_over_write(id, write, cx),
+            fast::Event::StepsEnded(results) => {
+                for (step, found) in results {
+                    self.step_ended(step, Ok(StepReply::Found(found)), cx);
+                }
+            }
+            fast::Event::ExceedsPromise { key, version } => self.note_write(&key, version),
+        }
+    }
+
     /// Handles the response to a call that was sent to `from` at the time `sent`, or its failure.
     pub(crate) fn call_ended(
         &mut self,
@@ -51,6 +67,28 @@ impl Coordinator {
             }
             other => unreachable!("{other:?} is not a call of the coordinator"),
         }
+    }
+
+    /// Handles the outcome of storing a hint for the write `id`.
+    pub(crate) fn hint_completed(
+        &mut self,
+        id: u64,
+        replica: NodeId,
+        phase: Round,
+        outcome: &PutOutcome,
+        cx: &mut Context<'_>,
+    ) {
+        self.direct.hint_completed(id, replica, phase, outcome, cx);
+    }
+
+    /// Handles the completion of a store read for the sweep.
+    pub(crate) fn sweep_read(&mut self, response: PeerResponse, cx: &mut Context<'_>) {
+        self.transactions.sweep_read(response, cx);
+    }
+
+    /// This replica may have stored the unlock of a key whose operations [wait](Self::waits_for_lock).
+    pub(crate) fn locked_key_changed(&mut self, key: &Key, cx: &mut Context<'_>) {
+        self.transactions.resolver.key_changed(key, cx);
     }
 
     pub(crate) fn timer_fired(&mut self, timer: Timer, cx: &mut Context<'_>) {

@@ -11,17 +11,14 @@ use quorate_quorum::{
 };
 use quorate_record::{NodeId, Record, Version};
 
-use super::{
-    Direct, Event,
-    hedge::{DELAY_WITHOUT_BUDGET, is_hanging},
-    max_wait_for_node, patience, was_sent,
-};
+use super::{Direct, Event, max_wait_for_node, patience, was_sent};
 use crate::{
     Capacity, KeyAction, KeyOperation, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal,
     Reply, RequestFailure,
     api::{peer::value_bytes, step::Step},
     context::{
         Context,
+        hedge::{DELAY_WITHOUT_BUDGET, is_hanging},
         quorums::Resize,
         routing::{Timer, Waiter},
     },
@@ -127,8 +124,8 @@ impl Direct {
 
     fn start_any_read(&mut self, header: Header, is_step: bool, cx: &mut Context<'_>) -> u64 {
         let now = cx.now.instant;
-        self.hedge.earn();
-        let hedge_after = self.hedge.hedge_after(header.time_left(now));
+        cx.hedge.earn();
+        let hedge_after = cx.hedge.hedge_after(header.time_left(now));
         let read = Read::new(header, is_step, now, hedge_after, cx);
         let id = cx.fresh_id();
         self.run_read(id, Box::new(read), cx);
@@ -187,7 +184,7 @@ impl Direct {
             };
             self.send_held_back(id, own, cx);
         } else if outcome.is_ok() {
-            self.hedge.answered(sent, cx.now.instant);
+            cx.hedge.answered(sent, cx.now.instant);
         }
         let outcome = match outcome {
             Ok(PeerResponse::Version(Some(version))) => {
@@ -305,7 +302,7 @@ impl Direct {
             let max_wait = max_wait_for_node(read.header.time_left(read.asked));
             let mut late_at =
                 (read.asked + read.hedge_after.min(max_wait)).min(read.header.deadline);
-            if cx.now.instant >= late_at && !self.hedge.may_spend() {
+            if cx.now.instant >= late_at && !cx.hedge.may_spend() {
                 self.reports.overdue(&read.calls, cx);
                 late_at = (late_at + DELAY_WITHOUT_BUDGET)
                     .min(read.asked + max_wait)
@@ -372,7 +369,7 @@ impl Direct {
                     read.get.handle(GetEvent::Failed { from: to }, now);
                 }
                 GetAction::Send { to, hedge: true, .. }
-                    if !self.hedge.spend() && !read.has_hanging_replica(cx) =>
+                    if !cx.hedge.spend() && !read.has_hanging_replica(cx) =>
                 {
                     cx.note_full(Capacity::HedgeBurst);
                     self.reports.overdue(&read.calls, cx);

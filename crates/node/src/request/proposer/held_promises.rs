@@ -155,9 +155,14 @@ impl Proposer {
         self.held_promises.record_bytes = 0;
     }
 
+    /// Whether the promise that is held for the key's next round is lower than `version`.
+    pub(crate) fn holds_promise_below(&self, key: &Key, version: Version) -> bool {
+        self.held_promises.held.get(key).is_some_and(|hold| hold.promise < version)
+    }
+
     /// Notes a write outside this node's rounds, which would make a round with a lower held promise fail.
     pub(crate) fn note_write(&mut self, key: &Key, version: Version) {
-        if self.held_promises.held.get(key).is_some_and(|hold| hold.promise < version) {
+        if self.holds_promise_below(key, version) {
             self.held_promises.remove(key);
         }
     }

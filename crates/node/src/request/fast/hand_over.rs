@@ -5,81 +5,76 @@ use std::time::Instant;
 use quorate_planted::planted;
 use quorate_quorum::Round;
 
-use super::Node;
+use super::{
+    Event, FastContext, FastPath, MAX_OWN_DELAY,
+    slots::{Compared, FastQuery, FastRequest, FastWrite, call_id},
+};
 use crate::{
-    Now,
     api::peer::value_bytes,
     context::{
         Environment,
+        hedge::is_hanging,
         routing::{Origin, StoreWaiter, Waiter},
     },
     request::{
         KeyRequest,
-        direct::{HandedOverWrite, is_hanging, max_wait_for_node},
-        fast::{Compared, FastQuery, FastRequest, FastWrite, MAX_OWN_DELAY, call_id},
+        direct::{HandedOverWrite, max_wait_for_node},
     },
 };
 
-impl Node {
-    /// Hands over the requests whose fast-path deadline has passed.
-    pub(in crate::node) fn hand_over_late(&mut self, now: Now) {
-        while let Some((due, id)) = self.fast.poll_due(now.instant) {
-            let is_delayed = now.instant > due + MAX_OWN_DELAY;
-            if !self.keeps_waiting(id, is_delayed, now) {
-                self.hand_over(id, now);
-            }
+impl FastPath {
+    /// Hands over the next request whose deadline has passed, unless it can keep waiting. Returns `false` if there is none.
+    pub(crate) fn check_next_deadline(&mut self, cx: &mut FastContext<'_>) -> bool {
+        let Some((due, id)) = self.slots.poll_due(cx.now.instant) else { return false };
+        let is_delayed = cx.now.instant > due + MAX_OWN_DELAY;
+        if !self.keeps_waiting(id, is_delayed, cx) {
+            self.hand_over(id, cx);
         }
+        true
     }
 
     /// Keeps an overdue query on the fast path if it cannot hedge, because the coordinator would only wait as well.
     ///
     /// It also stays if this node `is_delayed` itself: the response may already have arrived, and a hedge would only add work.
-    fn keeps_waiting(&mut self, id: u64, is_delayed: bool, now: Now) -> bool {
-        let query = match self.fast.get(id) {
+    fn keeps_waiting(&mut self, id: u64, is_delayed: bool, cx: &mut FastContext<'_>) -> bool {
+        let query = match self.slots.get(id) {
             Some(FastRequest::Query(query)) => query,
-            Some(FastRequest::Reads(_)) => return self.batch_keeps_waiting(id, is_delayed, now),
-            _ => return self.remote_keeps_waiting(id, is_delayed, now),
+            Some(FastRequest::Reads(_)) => return self.batch_keeps_waiting(id, is_delayed, cx),
+            _ => return self.remote_keeps_waiting(id, is_delayed, cx),
         };
         let (Some(peer), &Some(Compared { asked, .. })) = (query.nearest, &query.compared) else {
             return false;
         };
         let until = query.began + max_wait_for_node(query.write.timeout);
-        let may_hedge = self.coordinator.hedge().may_spend()
-            || is_hanging(&self.environment.peers, peer, asked, now.instant);
+        let may_hedge = cx.environment.hedge.may_spend()
+            || is_hanging(&cx.environment.peers, peer, asked, cx.now.instant);
         let keeps_waiting =
-            (is_delayed || !may_hedge) && self.fast.schedule_recheck(id, until, now.instant);
+            (is_delayed || !may_hedge) && self.slots.schedule_recheck(id, until, cx.now.instant);
         if !(keeps_waiting && is_delayed) {
-            self.environment.peers.overdue(peer, asked);
+            cx.environment.peers.overdue(peer, asked);
         }
         if !keeps_waiting {
-            self.coordinator.hedge().spend();
+            cx.environment.hedge.spend();
         }
         keeps_waiting
     }
 
-    /// Hands over all requests, after an event that only the coordinator can handle.
-    pub(in crate::node) fn hand_over_all(&mut self, now: Now) {
-        for id in self.fast.ids() {
-            self.hand_over(id, now);
-        }
-    }
-
     /// Hands over the request with this slot or call id. Later responses go to the coordinator.
-    pub(in crate::node) fn hand_over(&mut self, id: u64, now: Now) {
-        match self.fast.remove(id) {
-            Some(FastRequest::Reads(batch)) => self.hand_over_batch(id, batch, now),
-            Some(FastRequest::Query(query)) => self.hand_over_query(query, now),
-            Some(FastRequest::Write(write)) => self.hand_over_write(id, write, now),
-            Some(FastRequest::Remote(query)) => self.hand_over_remote(query, now),
+    pub(crate) fn hand_over(&mut self, id: u64, cx: &mut FastContext<'_>) {
+        match self.slots.remove(id) {
+            Some(FastRequest::Reads(batch)) => self.hand_over_batch(id, batch, cx),
+            Some(FastRequest::Query(query)) => self.hand_over_query(query, cx),
+            Some(FastRequest::Write(write)) => self.hand_over_write(id, write, cx),
+            Some(FastRequest::Remote(query)) => self.hand_over_remote(query, cx),
             None => {}
         }
     }
 
-    fn hand_over_query(&mut self, query: FastQuery, now: Now) {
+    fn hand_over_query(&mut self, query: FastQuery, cx: &mut FastContext<'_>) {
         if let (Some(peer), Some(_)) = (query.nearest, query.compared) {
-            self.environment.routing.drop_fast_call(peer);
+            cx.environment.routing.drop_fast_call(peer);
         }
-        self.restart_write(query.request, query.write, query.began, now);
+        self.restart_write(query.request, query.write, query.began, cx);
     }
 
     /// Passes an atomic write that has no version yet to the coordinator.
@@ -88,14 +83,14 @@ impl Node {
         request: u64,
         mut write: KeyRequest,
         began: Instant,
-        now: Now,
+        cx: &mut FastContext<'_>,
     ) {
-        write.timeout = (began + write.timeout).saturating_duration_since(now.instant);
-        self.coordinate(now, |it, cx| it.start(request, write, cx));
+        write.timeout = (began + write.timeout).saturating_duration_since(cx.now.instant);
+        self.events.push(Event::Start { request, body: write });
     }
 
-    fn hand_over_write(&mut self, slot: u64, write: FastWrite, now: Now) {
-        let Environment { id: own, ring, routing, epoch, .. } = &mut self.environment;
+    fn hand_over_write(&mut self, slot: u64, write: FastWrite, cx: &mut FastContext<'_>) {
+        let Environment { id: own, ring, routing, epoch, .. } = &mut *cx.environment;
         let id = routing.fresh_id();
         let waiter = Waiter::Write { id, phase: Round::First };
         let (bytes, began) = (value_bytes(&write.record), write.header.began);
@@ -124,7 +119,7 @@ impl Node {
             }
         }
         let FastWrite { header, record, has_replied, .. } = write;
-        let taken = HandedOverWrite { header, record, owners, has_replied };
-        self.coordinate(now, |it, cx| it.direct().take_over_write(id, taken, cx));
+        let write = HandedOverWrite { header, record, owners, has_replied };
+        self.events.push(Event::ContinueWrite { id, write });
     }
 }

@@ -1,4 +1,4 @@
-//! The state of the reads that share a slot of the [fast path](super::fast) (decision 57).
+//! The state of the reads that share a slot of the [fast path](super) (decision 57).
 //!
 //! Each read takes its record from one owner, the *source*, which is this node if it owns the key. With R = 2, a second owner,
 //! the *witness*, must hold the same version. All lookups for one node travel in one call, and a read ends as soon as its own
@@ -13,13 +13,13 @@ use quorate_planted::planted;
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
-use super::{
-    Action, KeyRequest,
-    header::{Header, Mode},
-};
 use crate::{
     PeerRequest, PeerResponse, StoreOp,
     api::read_batch::{Lookup, LookupResult, LookupResults, Wanted},
+    request::{
+        Action, KeyRequest,
+        header::{Header, Mode},
+    },
 };
 
 /// The options that all reads of a batch have in common.

@@ -16,7 +16,7 @@ const MIN_DELAY: Duration = Duration::from_millis(1);
 const FIRST_DELAY: Duration = Duration::from_millis(20);
 
 /// A read without budget waits this much longer, and then hedges if its replica [hangs](is_hanging).
-pub(super) const DELAY_WITHOUT_BUDGET: Duration = Duration::from_millis(40);
+pub(crate) const DELAY_WITHOUT_BUDGET: Duration = Duration::from_millis(40);
 
 /// Whether a peer has recently responded to nothing, although it has a request from the time `asked`. The budget protects replicas
 /// that are slow from overload, and those still respond to something.
@@ -53,7 +53,7 @@ impl Default for HedgePolicy {
 
 impl HedgePolicy {
     /// A policy that allows `burst` hedges in a row.
-    pub(super) fn new(burst: usize) -> Self {
+    pub(crate) fn new(burst: usize) -> Self {
         let max_budget = burst as f64;
         Self {
             mean: None,

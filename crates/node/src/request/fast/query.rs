@@ -1,0 +1,104 @@
+//! The first phase of an atomic write on the fast path, which finds the versions that a majority holds.
+
+use std::time::Instant;
+
+use quorate_record::{Timestamp, Version};
+
+use super::{
+    FastContext, FastPath, nearest_owners,
+    slots::{Compared, FastQuery, FastRequest, call_id},
+};
+use crate::{Output, PeerRequest, StoreOp, context::Environment, request::KeyRequest};
+
+impl FastPath {
+    /// Starts the first phase of an atomic write. Returns the request if it does not qualify.
+    pub(super) fn begin_query(
+        &mut self,
+        request: u64,
+        write: KeyRequest,
+        cx: &mut FastContext<'_>,
+    ) -> Option<KeyRequest> {
+        let hedge_after = cx.environment.hedge.hedge_after(write.timeout);
+        let due = self.slots.read_due(cx.now.instant + hedge_after);
+        // Deadlines must stay sorted, which excludes the rare write with a shorter timeout than the requests before it.
+        if due > cx.now.instant + write.timeout {
+            return Some(write);
+        }
+        let nearest = match (nearest_owners(&write.key, cx.environment), write.quorum.w()) {
+            ((true, _), 1) => None,
+            ((true, [Some(nearest), _]), 2) => Some(nearest),
+            ((false, [Some(nearest), Some(second)]), 2) => {
+                return self.begin_remote_query(request, write, [nearest, second], due, cx);
+            }
+            _ => return Some(write),
+        };
+        let op = StoreOp::Version { key: write.key.clone() };
+        let query = FastQuery { request, write, began: cx.now.instant, nearest, compared: None };
+        let id = self.slots.insert(FastRequest::Query(query));
+        self.slots.expect_read(id, due);
+        cx.environment.routing.output(Output::Store { id, op });
+        None
+    }
+
+    /// Asks the nearest replica for its version, and announces that of the write.
+    pub(super) fn own_version_found(
+        &mut self,
+        id: u64,
+        own: Option<Version>,
+        cx: &mut FastContext<'_>,
+    ) {
+        let Some(FastRequest::Query(query)) = self.slots.get(id) else { return };
+        let (key, nearest) = (query.write.key.clone(), query.nearest);
+        let Environment { clock, routing, recent_rounds, stores_results, hedge, .. } =
+            &mut *cx.environment;
+        let (body, announced) = if *stores_results {
+            let Some(Version { timestamp, .. }) = clock.issue_accepted(cx.now, routing) else {
+                return self.hand_over(id, cx);
+            };
+            recent_rounds.note_write(&key, timestamp);
+            (PeerRequest::Announce { key, timestamp }, Some(timestamp))
+        } else {
+            (PeerRequest::Version { key }, None)
+        };
+        if nearest.is_some_and(|to| !routing.try_fast_call(to)) {
+            return self.hand_over(id, cx);
+        }
+        hedge.earn();
+        query.compared = Some(Compared { own, asked: cx.now.instant, announced });
+        let Some(to) = nearest else { return self.end_query(id, None, cx) };
+        let time_left =
+            (query.began + query.write.timeout).saturating_duration_since(cx.now.instant);
+        routing.send(to, call_id(id, 1), time_left, body);
+    }
+
+    /// Continues an atomic write. `theirs` is the version that the nearest replica has reported.
+    pub(super) fn end_query(&mut self, id: u64, theirs: Option<Version>, cx: &mut FastContext<'_>) {
+        let Some(FastRequest::Query(query)) = self.slots.remove(id) else { return };
+        let FastQuery { request, write, began, compared, .. } = query;
+        let (own, announced) = compared.map_or((None, None), |it| (it.own, it.announced));
+        let seen = own.max(theirs).map(|version| version.timestamp);
+        let is_newest = cx.observe_newest(seen, announced);
+        self.continue_write(request, write, is_newest, announced, began, cx);
+    }
+
+    /// Starts the second phase of an atomic write.
+    pub(super) fn continue_write(
+        &mut self,
+        request: u64,
+        write: KeyRequest,
+        is_newest: bool,
+        announced: Option<Timestamp>,
+        began: Instant,
+        cx: &mut FastContext<'_>,
+    ) {
+        // A round may have begun during the query, and could not tell its outcome after this write.
+        let is_alone = !cx.coordinator.is_contended(&write.key, &cx.shared());
+        let declined = match is_newest && is_alone && self.may_be_fast(&write, cx) {
+            true => self.begin_write(request, write, announced, began, cx),
+            false => Some(write),
+        };
+        if let Some(write) = declined {
+            self.restart_write(request, write, began, cx);
+        }
+    }
+}
