@@ -80,7 +80,68 @@ pub(crate) enum Waiter {
     Nothing,
 }
 
+/// The kind of work that waits for a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Work {
+    /// A usual phase of a read, a write or a round.
+    Phase,
+    /// Any other call of the coordinator that a client may depend on.
+    Support,
+    /// The coordinator's cleanup after its requests.
+    Cleanup,
+    /// A client's listing of keys.
+    Listing,
+    /// The work of any other part.
+    Other,
+}
+
 impl Waiter {
+    const fn work(self) -> Work {
+        match self {
+            Self::Write { .. }
+            | Self::Read { .. }
+            | Self::Promise { .. }
+            | Self::SwapWrite { .. }
+            | Self::OwnRecord { .. }
+            | Self::Forward { .. } => Work::Phase,
+            Self::PendingWrite { .. }
+            | Self::Issue { .. }
+            | Self::IssuerPing { .. }
+            | Self::ReadRepair { .. }
+            | Self::WaitForOwners { .. }
+            | Self::Probe
+            | Self::LockCheck { .. } => Work::Support,
+            Self::Erasure { .. } => Work::Cleanup,
+            Self::List { .. } | Self::ListRead { .. } => Work::Listing,
+            Self::Handoff { .. }
+            | Self::Exchange { .. }
+            | Self::PurgeReport { .. }
+            | Self::Repair { .. }
+            | Self::Status
+            | Self::RaiseLevel { .. }
+            | Self::Promises
+            | Self::Layout
+            | Self::Wait { .. }
+            | Self::Log { .. }
+            | Self::Usage { .. }
+            | Self::Inspection { .. }
+            | Self::Report { .. }
+            | Self::Scripts { .. }
+            | Self::Relay
+            | Self::Nothing => Work::Other,
+        }
+    }
+
+    /// Whether the coordinator gets the response.
+    pub(crate) fn is_for_coordinator(self) -> bool {
+        matches!(self.work(), Work::Phase | Work::Support | Work::Cleanup)
+    }
+
+    /// Whether the response concerns one client request, so that the other parts need not run after it.
+    pub(crate) fn concerns_one_request(self) -> bool {
+        self.work() == Work::Phase
+    }
+
     /// Whether the call fails as soon as its peer is marked down, because the client's request can finish without that peer,
     /// or depends on it alone.
     /// Calls that may be needed for a quorum keep waiting: the peer may only be slow.
@@ -96,23 +157,7 @@ impl Waiter {
 
     /// Whether a client may depend on the call. It then waits if its peer has too many requests, whereas background work tries again later.
     fn is_for_client(self) -> bool {
-        matches!(
-            self,
-            Self::Write { .. }
-                | Self::PendingWrite { .. }
-                | Self::Issue { .. }
-                | Self::IssuerPing { .. }
-                | Self::Read { .. }
-                | Self::ReadRepair { .. }
-                | Self::WaitForOwners { .. }
-                | Self::Promise { .. }
-                | Self::SwapWrite { .. }
-                | Self::Forward { .. }
-                | Self::Probe
-                | Self::LockCheck { .. }
-                | Self::List { .. }
-                | Self::ListRead { .. }
-        )
+        matches!(self.work(), Work::Phase | Work::Support | Work::Listing)
     }
 
     /// Whether the peer delays its response until something changes.

@@ -44,23 +44,10 @@ impl Node {
             let took = now.instant.saturating_duration_since(sent);
             self.environment.routing.add_call_time(to, took);
         }
+        if waiter.is_for_coordinator() {
+            return self.coordinate(now, |it, cx| it.call_ended(waiter, (to, sent), outcome, cx));
+        }
         match waiter {
-            Waiter::Write { .. }
-            | Waiter::PendingWrite { .. }
-            | Waiter::Issue { .. }
-            | Waiter::IssuerPing { .. }
-            | Waiter::Read { .. }
-            | Waiter::ReadRepair { .. }
-            | Waiter::WaitForOwners { .. }
-            | Waiter::Forward { .. }
-            | Waiter::Probe
-            | Waiter::Promise { .. }
-            | Waiter::SwapWrite { .. }
-            | Waiter::OwnRecord { .. }
-            | Waiter::LockCheck { .. }
-            | Waiter::Erasure { .. } => {
-                self.coordinate(now, |it, cx| it.call_ended(waiter, (to, sent), outcome, cx));
-            }
             Waiter::Handoff { batch } => {
                 self.handoff.delivered(batch, to, outcome, context!(self, now));
             }
@@ -112,6 +99,7 @@ impl Node {
                 self.scripts.responded(request, outcome.ok(), context!(self, now));
             }
             Waiter::Nothing => {}
+            other => unreachable!("no part handles the response for {other:?}"),
         }
     }
 

@@ -7,7 +7,7 @@ use crate::{
     Now, PeerRequest, PeerResponse, PutOutcome, StoreResult,
     context::{
         Environment,
-        routing::{Internal, Origin, StoreWaiter, Waiter},
+        routing::{Internal, Origin, StoreWaiter},
     },
     request::fast::is_fast,
 };
@@ -45,17 +45,7 @@ impl Node {
 
     /// Whether only the coordinator waits for the response to a call.
     pub(super) fn is_call_of_request(&self, call: u64) -> bool {
-        matches!(
-            self.environment.routing.call_with(call).map(|call| call.waiter),
-            Some(
-                Waiter::Write { .. }
-                    | Waiter::Read { .. }
-                    | Waiter::Promise { .. }
-                    | Waiter::SwapWrite { .. }
-                    | Waiter::OwnRecord { .. }
-                    | Waiter::Forward { .. }
-            )
-        )
+        self.environment.routing.call_with(call).is_some_and(|it| it.waiter.concerns_one_request())
     }
 
     /// A cheaper [`settle`](Self::settle) for events that concern only one request. It runs the other parts only if the event may
