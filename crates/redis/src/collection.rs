@@ -13,7 +13,10 @@ use bytes::{Buf, Bytes};
 
 use self::ranked_set::RankedSet;
 pub(crate) use self::sorted_set::SortedSet;
-use crate::{Reply, Value, ValueType, error};
+use crate::{
+    Reply, Value, ValueType,
+    error::{self, CommandError},
+};
 
 const VERSION: u8 = 1;
 /// The version and the number of elements.
@@ -21,9 +24,9 @@ const HEADER_BYTES: usize = 1 + 4;
 /// The maximum encoded size. Each change rewrites the whole value.
 pub const MAX_COLLECTION_BYTES: usize = 1 << 20;
 
-pub(crate) const TOO_LARGE: Reply = error::fixed(
+pub(crate) const TOO_LARGE: CommandError = CommandError::SizeLimit(error::fixed(
     "ERR collection would exceed the maximum size of 1 MiB; split it over several keys",
-);
+));
 
 /// The number of elements of a collection, without decoding them; 0 for a string.
 #[must_use]
@@ -42,12 +45,12 @@ pub(crate) trait Collection: Default + Any {
 
     fn len(&self) -> usize;
 
-    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply>;
+    fn write_elements(&self, out: &mut Writer) -> Result<(), CommandError>;
 
     /// Returns `None` if the elements are truncated, or violate an invariant of the type.
     fn read_elements(input: &mut Bytes, count: u32) -> Option<Self>;
 
-    fn encode(&self) -> Result<Bytes, Reply> {
+    fn encode(&self) -> Result<Bytes, CommandError> {
         let mut out = Writer(vec![VERSION]);
         out.write_length(self.len())?;
         self.write_elements(&mut out)?;
@@ -71,7 +74,7 @@ pub(crate) trait Collection: Default + Any {
 pub(crate) struct Writer(Vec<u8>);
 
 impl Writer {
-    fn write(&mut self, bytes: &[u8]) -> Result<(), Reply> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), CommandError> {
         if bytes.len() > MAX_COLLECTION_BYTES - self.0.len() {
             return Err(TOO_LARGE);
         }
@@ -79,11 +82,11 @@ impl Writer {
         Ok(())
     }
 
-    fn write_length(&mut self, len: usize) -> Result<(), Reply> {
+    fn write_length(&mut self, len: usize) -> Result<(), CommandError> {
         self.write(&u32::try_from(len).map_err(|_| TOO_LARGE)?.to_le_bytes())
     }
 
-    fn write_string(&mut self, string: &[u8]) -> Result<(), Reply> {
+    fn write_string(&mut self, string: &[u8]) -> Result<(), CommandError> {
         self.write_length(string.len())?;
         self.write(string)
     }
@@ -109,7 +112,7 @@ impl Collection for List {
         self.len()
     }
 
-    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply> {
+    fn write_elements(&self, out: &mut Writer) -> Result<(), CommandError> {
         self.iter().try_for_each(|element| out.write_string(element))
     }
 
@@ -127,7 +130,7 @@ impl Collection for Set {
         self.len()
     }
 
-    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply> {
+    fn write_elements(&self, out: &mut Writer) -> Result<(), CommandError> {
         self.iter().try_for_each(|member| out.write_string(member))
     }
 
@@ -193,7 +196,7 @@ impl Collection for Hash {
         self.fields.len()
     }
 
-    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply> {
+    fn write_elements(&self, out: &mut Writer) -> Result<(), CommandError> {
         self.iter().flat_map(<[_; 2]>::from).try_for_each(|string| out.write_string(string))
     }
 
@@ -253,7 +256,7 @@ impl<'a> EncodedField<'a> {
     }
 
     /// Encodes the hash with another value for this field.
-    pub(crate) fn replaced(&self, value: &[u8]) -> Result<Bytes, Reply> {
+    pub(crate) fn replaced(&self, value: &[u8]) -> Result<Bytes, CommandError> {
         let mut out =
             Writer(Vec::with_capacity(self.hash.len() + self.name.len() + value.len() + 8));
         if let Some(old) = &self.value {

@@ -29,6 +29,14 @@ pub struct Command {
     pub(crate) token: Option<TokenId>,
 }
 
+/// The part of a request that keeps it from being a [`Command`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Invalid {
+    Name,
+    Arity,
+    RepeatedKeys,
+}
+
 impl Command {
     /// Looks up a request, whose first argument is the command's name in any case.
     ///
@@ -36,27 +44,36 @@ impl Command {
     /// The reply for an unknown command, one that is left out on purpose, or a wrong number of
     /// arguments. The connection stays usable.
     pub fn new(args: Vec<Bytes>) -> Result<Self, Reply> {
+        Self::parse(args).map_err(|(_, reply)| reply)
+    }
+
+    /// Like [`new`](Self::new), and also returns why a request is invalid.
+    #[inline]
+    pub(crate) fn parse(args: Vec<Bytes>) -> Result<Self, (Invalid, Reply)> {
         let Some((name, rest)) = args.split_first() else {
-            return Err(error::unknown_command(b"", &[]));
+            return Err((Invalid::Name, error::unknown_command(b"", &[])));
         };
         let Some(spec) = CommandSpec::find(name) else {
             let reply = unsupported::reply(name);
-            return Err(reply.unwrap_or_else(|| error::unknown_command(name, rest)));
+            let reply = reply.unwrap_or_else(|| error::unknown_command(name, rest));
+            return Err((Invalid::Name, reply));
         };
         let expected = integer::magnitude(spec.arity());
         if args.len() < expected || (spec.arity() > 0 && args.len() > expected) {
-            return Err(error::wrong_arity(spec.name()));
+            return Err((Invalid::Arity, error::wrong_arity(spec.name())));
         }
         if spec.keys == Keys::AfterUsage
             && !(rest[0].eq_ignore_ascii_case(b"usage") && rest.len() > 1)
         {
-            return Err(error::subcommand(spec.name(), &rest[0], &["usage"]));
+            let why =
+                if rest[0].eq_ignore_ascii_case(b"usage") { Invalid::Arity } else { Invalid::Name };
+            return Err((why, error::subcommand(spec.name(), &rest[0], &["usage"])));
         }
         let command = Self { spec, args, token: None };
         if spec.keys_handler.is_some() && command.repeats_keys_too_often() {
-            return Err(error::formatted(format!(
-                "ERR a command can repeat its keys at most {MAX_REPEATED_KEYS} times"
-            )));
+            let text =
+                format!("ERR a command can repeat its keys at most {MAX_REPEATED_KEYS} times");
+            return Err((Invalid::RepeatedKeys, error::formatted(text)));
         }
         Ok(command)
     }

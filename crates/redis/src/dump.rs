@@ -12,17 +12,19 @@ use self::reader::Reader;
 use crate::{
     Reply, Value, ValueType,
     collection::{Collection, Hash, List, Set, SortedSet},
-    error, float,
+    error::{self, CommandError},
+    float,
 };
 
 const RDB_VERSION: u16 = 9;
 static CHECKSUM: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
 
-const BAD_CHECKSUM: Reply = error::fixed("ERR DUMP payload version or checksum are wrong");
-const MALFORMED: Reply = error::fixed("ERR Bad data format");
-const UNSUPPORTED: Reply = error::fixed(
+const BAD_CHECKSUM: CommandError =
+    CommandError::Other(error::fixed("ERR DUMP payload version or checksum are wrong"));
+const MALFORMED: CommandError = CommandError::Other(error::fixed("ERR Bad data format"));
+const UNSUPPORTED: CommandError = CommandError::Other(error::fixed(
     "ERR Quorate cannot store this type: a stream, a module's value, or a hash with expiring fields",
-);
+));
 
 /// The first byte of a payload.
 mod kind {
@@ -103,6 +105,11 @@ pub fn sealed(mut body: Vec<u8>) -> Bytes {
 /// # Errors
 /// The reply for a payload that is malformed, too large, or of a type that Quorate lacks.
 pub fn deserialize(payload: &Bytes) -> Result<Value, Reply> {
+    parse(payload).map_err(CommandError::into_reply)
+}
+
+/// Like [`deserialize`], with a typed error.
+pub(crate) fn parse(payload: &Bytes) -> Result<Value, CommandError> {
     let checked = payload
         .split_last_chunk()
         .filter(|(rest, sum)| CHECKSUM.checksum(rest) == u64::from_le_bytes(**sum));
@@ -146,7 +153,7 @@ pub fn deserialize(payload: &Bytes) -> Result<Value, Reply> {
 }
 
 /// Encodes fields that alternate with their values.
-fn stored_hash(strings: &[Bytes]) -> Result<Value, Reply> {
+fn stored_hash(strings: &[Bytes]) -> Result<Value, CommandError> {
     let mut hash = Hash::default();
     for [field, value] in strings.as_chunks().0 {
         hash.insert(field.clone(), value.clone());
@@ -155,7 +162,7 @@ fn stored_hash(strings: &[Bytes]) -> Result<Value, Reply> {
 }
 
 /// Encodes a collection, unless it is empty or some of its `count` elements were duplicates.
-fn stored<C: Collection>(count: usize, collection: &C) -> Result<Value, Reply> {
+fn stored<C: Collection>(count: usize, collection: &C) -> Result<Value, CommandError> {
     if count == 0 || count != collection.len() {
         return Err(MALFORMED);
     }
@@ -190,7 +197,7 @@ mod tests {
             (b"\x19earliest\x0f\x0f\0\0\0\x03\0\x81f\x02\x81v\x02", &[0], &[1], b"\x01\xff"),
         ] {
             assert_eq!(read(&[start, never, end]), plain);
-            assert_eq!(read(&[start, later, end]), Err(UNSUPPORTED));
+            assert_eq!(read(&[start, later, end]), Err(UNSUPPORTED.into_reply()));
         }
     }
 }

@@ -22,6 +22,35 @@ pub(crate) const NO_SCRIPTING: Reply =
 /// The maximum number of the client's bytes that an error quotes in one place.
 const MAX_QUOTED_BYTES: usize = 128;
 
+/// Why a command has failed, with the error for the client. The variant decides what happens to its script or transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum CommandError {
+    /// It exceeds a size limit that is lower than in Redis. Redis would have run it, so other commands may depend on it.
+    SizeLimit(Reply),
+    /// A script has called a command that is not available to it.
+    Unavailable(Reply),
+    /// A script that runs on one key has used another.
+    OtherKey(Reply),
+    /// Any other error. It has no effect on other commands.
+    Other(Reply),
+}
+
+impl CommandError {
+    pub(crate) fn into_reply(self) -> Reply {
+        let (Self::SizeLimit(reply)
+        | Self::Unavailable(reply)
+        | Self::OtherKey(reply)
+        | Self::Other(reply)) = self;
+        reply
+    }
+}
+
+impl From<Reply> for CommandError {
+    fn from(reply: Reply) -> Self {
+        Self::Other(reply)
+    }
+}
+
 pub(crate) const fn fixed(text: &'static str) -> Reply {
     Reply::Error(Bytes::from_static(text.as_bytes()))
 }

@@ -21,11 +21,14 @@ pub(crate) mod zset;
 use bytes::Bytes;
 use quorate_record::MAX_EXPIRY_MS;
 
-use crate::{Change, Command, CommandSpec, Environment, Family, Reply, Value, ValueType, error};
+use crate::{
+    Change, Command, CommandSpec, Environment, Family, Reply, Value, ValueType,
+    error::{self, CommandError},
+};
 
 /// Executes a command, given its arguments after the key. Their number matches the arity in the table. A
 /// handler that returns an error has not changed the state.
-pub(crate) type Handler = fn(&mut KeyState, &[Bytes]) -> Result<Reply, Reply>;
+pub(crate) type Handler = fn(&mut KeyState, &[Bytes]) -> Result<Reply, CommandError>;
 
 /// A key while the commands of an operation are applied to it.
 pub(crate) struct KeyState {
@@ -74,7 +77,7 @@ impl KeyState {
     }
 
     /// Executes a command that has this as its only key.
-    pub(crate) fn execute(&mut self, command: &Command) -> Reply {
+    pub(crate) fn execute(&mut self, command: &Command) -> Result<Reply, CommandError> {
         let handler = command.spec().handler.expect("it is a command for one key");
         self.command_name = command.spec().name();
         let spec = command.spec();
@@ -83,31 +86,31 @@ impl KeyState {
         }
         let may_overflow = spec.is_write() && self.may_overflow(command);
         let (before, old_bytes) = (may_overflow.then(|| self.checkpoint()), self.stored_bytes());
-        let mut reply = handler(self, &command.args()[2..]).unwrap_or_else(|error| error);
-        reply.release_value(old_bytes);
-        let Some(before) = before else { return reply };
-        let error = match (self.try_encode(), self.stored_bytes()) {
-            (Err(error), _) => error,
-            (_, bytes) => match self.check_growth(old_bytes, bytes) {
-                Ok(()) => return reply,
-                Err(error) => error,
-            },
-        };
-        self.roll_back(before);
-        error
+        let mut result = handler(self, &command.args()[2..]);
+        if let Ok(reply) = &mut result {
+            reply.release_value(old_bytes);
+        }
+        let Some(before) = before else { return result };
+        let fits =
+            self.try_encode().and_then(|()| self.check_growth(old_bytes, self.stored_bytes()));
+        if fits.is_err() {
+            self.roll_back(before);
+        }
+        fits.and(result)
     }
 
     /// Executes a part of a command with several keys. `args` begin with this key.
-    fn call<const N: usize>(&mut self, name: &str, args: [&Bytes; N]) -> Result<Reply, Reply> {
+    fn call<const N: usize>(
+        &mut self,
+        name: &str,
+        args: [&Bytes; N],
+    ) -> Result<Reply, CommandError> {
         let spec = CommandSpec::find(name.as_bytes()).expect("it is in the table");
-        match self.execute(&Command::with_args(spec, args.map(Bytes::clone))) {
-            error @ Reply::Error(_) => Err(error),
-            reply => Ok(reply),
-        }
+        self.execute(&Command::with_args(spec, args.map(Bytes::clone)))
     }
 
     /// Replaces the value and its expiry, for a command with several keys.
-    fn store(&mut self, value: Option<Value>) -> Result<(), Reply> {
+    fn store(&mut self, value: Option<Value>) -> Result<(), CommandError> {
         self.check_growth(self.stored_bytes(), value.as_ref().map_or(0, |it| it.bytes.len()))?;
         if value.is_some() || self.value.is_some() {
             self.record_replacement(value.as_ref());
@@ -136,9 +139,12 @@ impl KeyState {
     }
 
     /// A value from before the limit was lowered can still be edited, unless it grows.
-    fn check_growth(&self, old_bytes: usize, new_bytes: usize) -> Result<(), Reply> {
+    fn check_growth(&self, old_bytes: usize, new_bytes: usize) -> Result<(), CommandError> {
         match new_bytes > self.max_value_bytes.max(old_bytes) {
-            true => Err(Reply::value_too_large(new_bytes, self.max_value_bytes)),
+            true => Err(CommandError::SizeLimit(Reply::value_too_large(
+                new_bytes,
+                self.max_value_bytes,
+            ))),
             false => Ok(()),
         }
     }
@@ -162,9 +168,9 @@ impl KeyState {
     }
 
     /// The bytes of the value, if it exists and has the expected type.
-    fn bytes(&self, expected: ValueType) -> Result<Option<Bytes>, Reply> {
+    fn bytes(&self, expected: ValueType) -> Result<Option<Bytes>, CommandError> {
         match &self.value {
-            Some(value) if value.value_type() != expected => Err(error::WRONG_TYPE),
+            Some(value) if value.value_type() != expected => Err(error::WRONG_TYPE.into()),
             value => Ok(value.as_ref().map(|value| value.bytes.clone())),
         }
     }
@@ -217,10 +223,10 @@ pub(crate) fn keyword(arg: &[u8]) -> Vec<u8> {
 }
 
 /// Parses one of two options, and returns whether it is the second.
-fn either(arg: &[u8], options: [&str; 2]) -> Result<bool, Reply> {
+fn either(arg: &[u8], options: [&str; 2]) -> Result<bool, CommandError> {
     options
         .iter()
         .position(|it| it.as_bytes().eq_ignore_ascii_case(arg))
         .map(|index| index == 1)
-        .ok_or(error::SYNTAX)
+        .ok_or(error::SYNTAX.into())
 }

@@ -8,10 +8,11 @@ use quorate_record::Key;
 use self::all_keys::AllKeys;
 use crate::{
     Change, Command, CommandSpec, Database, Environment, Family, MAX_REPLY_BYTES, Operation, Reply,
-    Value, Watch, error,
+    Value, Watch,
+    error::{self, CommandError},
     family::script::{self, ScriptKeys},
     operation::{ReplyLimit, run_commands},
-    unsupported,
+    split::Cause,
     workload::Workload,
 };
 
@@ -63,6 +64,8 @@ pub struct KeyAccess {
 pub struct MultiOutcome {
     /// One reply for each command, or the error for all of them.
     pub replies: Result<Vec<Reply>, Reply>,
+    /// The cause of that error, if there is one.
+    pub cause: Cause,
     /// The keys that were changed, or that only a script has named. After an error, the changes must not be stored.
     pub keys: Vec<(Key, Change)>,
 }
@@ -220,19 +223,22 @@ impl MultiOperation {
     ) -> MultiOutcome {
         let mut keys = AllKeys::new(self, current, environment);
         let limit = ReplyLimit { max_bytes: 2 * MAX_REPLY_BYTES, error: Self::TOO_LARGE };
+        let mut cause = Cause::NoTransaction;
         let replies = run_commands(&self.commands, limit, environment, |command| {
-            let reply = match command.spec().family() {
+            let result = match command.spec().family() {
                 Family::Script => script::eval(&mut keys, command, environment),
                 _ => keys.execute(command),
             };
-            match reply {
+            match result {
                 _ if keys.is_too_large() => Err(Self::TOO_LARGE),
-                // Redis would have run the command, so the others may depend on it.
-                _ if self.commands.len() > 1 && unsupported::is_size_limit(&reply) => Err(reply),
-                reply => Ok(reply),
+                Err(CommandError::SizeLimit(reply)) if self.commands.len() > 1 => {
+                    cause = Cause::CommandTooLarge;
+                    Err(reply)
+                }
+                result => Ok(result.unwrap_or_else(CommandError::into_reply)),
             }
         });
-        MultiOutcome { replies, keys: keys.into_changes() }
+        MultiOutcome { replies, cause, keys: keys.into_changes() }
     }
 }
 

@@ -7,10 +7,11 @@ use quorate_record::{MAX_VALUE_BYTES, Version};
 use smallvec::SmallVec;
 
 use crate::{
-    Command, Family, Reply, ScriptEngine, Value, error,
+    Command, Family, Reply, ScriptEngine, Value,
+    error::{self, CommandError},
     family::{
         KeyState, keys,
-        script::{self, OneKey, UNDECLARED_KEY},
+        script::{self, OneKey},
         string,
     },
     table::LEVEL_4,
@@ -321,12 +322,14 @@ impl Operation {
         let limit = ReplyLimit { max_bytes: MAX_REPLY_BYTES, error: REPLY_TOO_LARGE };
         let replies = run_commands(&self.commands, limit, environment, |command| {
             if command.spec().family() != Family::Script {
-                return Ok(keys::execute(&mut state, command));
+                return Ok(
+                    keys::execute(&mut state, command).unwrap_or_else(CommandError::into_reply)
+                );
             }
             let mut key = OneKey::new(command, &mut state, self.forbids_writes);
             match script::eval(&mut key, command, environment) {
-                reply if environment.aborts_at_other_key && reply == UNDECLARED_KEY => Err(reply),
-                reply => Ok(reply),
+                Err(CommandError::OtherKey(reply)) if environment.aborts_at_other_key => Err(reply),
+                result => Ok(result.unwrap_or_else(CommandError::into_reply)),
             }
         })?;
         Ok(Outcome { change: state.into_change(), replies })

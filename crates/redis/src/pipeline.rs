@@ -27,6 +27,7 @@ use crate::{
     Command, Completion, Database, Operation, Plan, Protocol, Reply,
     multi_operation::{MultiOperation, Scope},
     plan::{AcrossKeys, MAX_TOTAL_REPLY_BYTES},
+    split::{Cause, Next, after_operations},
 };
 
 /// The number of keys that have an operation running.
@@ -304,8 +305,25 @@ impl<T> Pipeline<T> {
         None
     }
 
-    /// Records how a batch has ended.
-    pub fn complete(&mut self, Batch { key, hash, parts, .. }: Batch, completion: Completion) {
+    /// Records how a batch has ended. Merged operations are retried one by one if they were aborted, or rejected with the code `OOM`.
+    pub fn complete(&mut self, batch: Batch, completion: Completion) {
+        // A `Completion` has no other way to carry this cause.
+        let is_full = matches!(&completion, Completion::Rejected(it) if it.has_code("OOM"));
+        self.complete_with_cause(
+            batch,
+            completion,
+            if is_full { Cause::NoSpace } else { Cause::Other },
+        );
+    }
+
+    /// Like [`complete`](Self::complete), for a caller that knows the cause of a rejection.
+    #[doc(hidden)]
+    pub fn complete_with_cause(
+        &mut self,
+        Batch { key, hash, parts, .. }: Batch,
+        completion: Completion,
+        rejection: Cause,
+    ) {
         let lane = Lane { hash, key };
         self.running -= 1;
         let lane = match &parts[..] {
@@ -313,11 +331,6 @@ impl<T> Pipeline<T> {
             _ => Some(lane),
         };
         let Some(lane) = lane else { return };
-        let is_worth_splitting = match &completion {
-            Completion::Aborted(_) => true,
-            Completion::Rejected(reply) => reply.has_code("OOM"),
-            _ => false,
-        };
         match completion {
             Completion::Applied(replies) if parts.len() > 1 => {
                 let mut replies = replies.into_iter();
@@ -326,8 +339,9 @@ impl<T> Pipeline<T> {
                     self.finish(&part, Some(Completion::Applied(own.collect())));
                 }
             }
-            // Each operation may succeed on its own.
-            _ if is_worth_splitting && parts.len() > 1 => {
+            _ if parts.len() > 1
+                && after_operations(&completion, rejection) == Next::RetryAlone =>
+            {
                 for part in parts.into_iter().rev() {
                     self.lanes.push_front(&lane, Part { may_merge: false, ..part });
                 }

@@ -2,9 +2,9 @@
 
 use quorate_planted::planted;
 
-use crate::{Completion, Reply, multi_operation::MultiOperation, unsupported::is_size_limit};
+use crate::{Completion, Reply, multi_operation::MultiOperation};
 
-/// Why a transaction has written nothing.
+/// Why a transaction or an operation has written nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// The store cannot run it as a transaction: it exceeds a limit on transactions, or one of its keys cannot be locked.
@@ -57,7 +57,7 @@ pub enum Source<'a> {
 pub enum Next {
     /// They get its error.
     Fail,
-    /// Each runs as a transaction of its own, because only some of them may be at fault.
+    /// Each runs by itself, because only some of them may be at fault.
     RetryAlone,
     /// It runs key by key, and is counted as split.
     Split,
@@ -88,21 +88,24 @@ impl Ending {
     pub const fn failed(cause: Cause, error: Reply) -> Self {
         Self::Failed(Failure { cause, error })
     }
-}
 
-/// For the result of running a transaction's commands.
-impl From<Completion> for Ending {
-    fn from(completion: Completion) -> Self {
+    /// Converts a completion. `cause` is used only if it was aborted or rejected.
+    #[must_use]
+    pub fn new(completion: Completion, cause: Cause) -> Self {
         match completion {
             Completion::Applied(replies) => Self::Applied(replies),
             Completion::WatchFailed => Self::WatchFailed,
-            Completion::Aborted(error) if is_size_limit(&error) => {
-                Self::failed(Cause::CommandTooLarge, error)
-            }
-            Completion::Aborted(error) => Self::failed(Cause::NoTransaction, error),
-            Completion::Rejected(error) => Self::failed(Cause::Other, error),
+            Completion::Aborted(error) | Completion::Rejected(error) => Self::failed(cause, error),
             Completion::Unknown(cause) => Self::Unknown(cause),
         }
+    }
+}
+
+/// Decides how the merged operations of one key continue after they have failed. `rejection` is the cause if they were rejected.
+pub(crate) const fn after_operations(completion: &Completion, rejection: Cause) -> Next {
+    match (completion, rejection) {
+        (Completion::Aborted(_), _) | (Completion::Rejected(_), Cause::NoSpace) => Next::RetryAlone,
+        _ => Next::Fail,
     }
 }
 

@@ -1,4 +1,4 @@
-//! The commands that are left out on purpose, and the limits that Redis does not have.
+//! The commands that are left out on purpose.
 
 use crate::{Reply, error};
 
@@ -49,19 +49,4 @@ pub(crate) fn reply(name: &[u8]) -> Option<Reply> {
             "ERR unsupported command '{command}': Quorate does not support {feature}; {alternative}"
         )))
     })
-}
-
-/// Whether a command has failed at a size limit that is lower than in Redis.
-pub(crate) fn is_size_limit(reply: &Reply) -> bool {
-    const PREFIXES: [&str; 8] = [
-        "ERR a command can repeat",
-        "ERR channel is longer",
-        "ERR message exceeds",
-        "ERR collection would exceed",
-        "ERR pattern is longer",
-        "ERR string exceeds",
-        "ERR the key has",
-        "ERR the value would have",
-    ];
-    matches!(reply, Reply::Error(text) if PREFIXES.iter().any(|it| text.starts_with(it.as_bytes())))
 }

@@ -140,6 +140,8 @@ pub struct RedisReply {
     pub completion: quorate_redis::Completion,
     /// The version that it has written, if it has changed the key.
     pub written: Option<Version>,
+    /// Why a transaction was aborted.
+    pub(crate) cause: Option<quorate_redis::internal::Cause>,
 }
 
 /// Why an update does not apply to the current value of its key.

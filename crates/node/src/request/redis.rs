@@ -127,6 +127,16 @@ impl RedisCall {
         }
     }
 
+    /// The cause of the rejection, if the [completion](Self::completion) for this reply is one.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn rejection_cause(reply: &Reply) -> Cause {
+        match reply {
+            Reply::Rejected(Rejection::NoSpace(_)) => Cause::NoSpace,
+            _ => Cause::Other,
+        }
+    }
+
     /// The value in the reply to an atomic read, or the [error](Self::error) for the client.
     #[doc(hidden)]
     pub fn value(mut reply: Box<Reply>) -> Result<Option<Value>, RedisReply> {
@@ -173,7 +183,9 @@ impl RedisTransaction {
     #[must_use]
     pub fn ending(reply: Reply) -> Ending {
         let cause = match reply {
-            Reply::Redis(reply) => return reply.completion.into(),
+            Reply::Redis(reply) => {
+                return Ending::new(reply.completion, reply.cause.unwrap_or(Cause::Other));
+            }
             Reply::WriteFailed { failure, .. }
                 if failure.error.outcome() == Outcome::Indeterminate =>
             {

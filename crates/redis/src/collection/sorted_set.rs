@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range};
 use bytes::Bytes;
 
 use super::{Collection, RankedSet, Writer, read_array, read_string};
-use crate::{Reply, ValueType};
+use crate::{ValueType, error::CommandError};
 
 /// Distinct members, sorted by score and then by member. No score is NaN or negative zero.
 #[derive(Default)]
@@ -97,7 +97,7 @@ impl Collection for SortedSet {
         self.scores.len()
     }
 
-    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply> {
+    fn write_elements(&self, out: &mut Writer) -> Result<(), CommandError> {
         self.iter(false).try_for_each(|(score, member)| {
             out.write(&score.to_le_bytes())?;
             out.write_string(member)

@@ -6,12 +6,12 @@ use super::{
     MALFORMED,
     reader::{Reader, push},
 };
-use crate::Reply;
+use crate::error::CommandError;
 
 const END: u8 = 0xff;
 
 /// A set of integers of equal width.
-pub(super) fn intset(mut input: Reader, elements: &mut Vec<Bytes>) -> Result<(), Reply> {
+pub(super) fn intset(mut input: Reader, elements: &mut Vec<Bytes>) -> Result<(), CommandError> {
     let [width @ (2 | 4 | 8), 0, 0, 0] = input.array()? else { return Err(MALFORMED) };
     for _ in 0..u32::from_le_bytes(input.array()?) {
         push(elements, input.integer(width.into())?)?;
@@ -20,7 +20,7 @@ pub(super) fn intset(mut input: Reader, elements: &mut Vec<Bytes>) -> Result<(),
 }
 
 /// The encoding of Redis 7 and later, in which each entry is followed by its size.
-pub(super) fn listpack(mut input: Reader, elements: &mut Vec<Bytes>) -> Result<(), Reply> {
+pub(super) fn listpack(mut input: Reader, elements: &mut Vec<Bytes>) -> Result<(), CommandError> {
     input.take(6)?; // the size and the count
     loop {
         let first = input.byte()?;
@@ -49,7 +49,7 @@ pub(super) fn listpack(mut input: Reader, elements: &mut Vec<Bytes>) -> Result<(
 }
 
 /// The encoding before Redis 7, in which each entry starts with the size of the previous one.
-pub(super) fn ziplist(mut input: Reader, elements: &mut Vec<Bytes>) -> Result<(), Reply> {
+pub(super) fn ziplist(mut input: Reader, elements: &mut Vec<Bytes>) -> Result<(), CommandError> {
     input.take(10)?; // the size, the offset of the last entry and the count
     loop {
         match input.byte()? {

@@ -5,9 +5,8 @@ use quorate_record::MAX_VALUE_BYTES;
 
 use super::{MALFORMED, UNSUPPORTED, kind, packed};
 use crate::{
-    Reply,
     collection::{MAX_COLLECTION_BYTES, TOO_LARGE},
-    error,
+    error::{self, CommandError},
 };
 
 /// Each element takes at least four bytes of a collection.
@@ -22,7 +21,7 @@ pub(super) struct Reader {
 }
 
 /// Adds an element, unless there are too many.
-pub(super) fn push(elements: &mut Vec<Bytes>, element: Bytes) -> Result<(), Reply> {
+pub(super) fn push(elements: &mut Vec<Bytes>, element: Bytes) -> Result<(), CommandError> {
     elements.push(element);
     if elements.len() > MAX_ELEMENTS { Err(TOO_LARGE) } else { Ok(()) }
 }
@@ -32,31 +31,31 @@ impl Reader {
         Self { rest, room_bytes: MAX_VALUE_BYTES }
     }
 
-    pub(super) fn finish(self) -> Result<(), Reply> {
+    pub(super) fn finish(self) -> Result<(), CommandError> {
         if self.rest.is_empty() { Ok(()) } else { Err(MALFORMED) }
     }
 
-    pub(super) fn take(&mut self, len: usize) -> Result<Bytes, Reply> {
+    pub(super) fn take(&mut self, len: usize) -> Result<Bytes, CommandError> {
         if len <= self.rest.len() { Ok(self.rest.split_to(len)) } else { Err(MALFORMED) }
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Reply> {
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], CommandError> {
         self.take(N)?.first_chunk().copied().ok_or(MALFORMED)
     }
 
-    pub(super) fn byte(&mut self) -> Result<u8, Reply> {
+    pub(super) fn byte(&mut self) -> Result<u8, CommandError> {
         self.array().map(|[byte]| byte)
     }
 
     /// Reads a signed little-endian integer of 1 to 8 bytes, and returns it as text.
-    pub(super) fn integer(&mut self, len: usize) -> Result<Bytes, Reply> {
+    pub(super) fn integer(&mut self, len: usize) -> Result<Bytes, CommandError> {
         let mut bytes = [0; 8];
         bytes[8 - len..].copy_from_slice(&self.take(len)?);
         Ok((i64::from_le_bytes(bytes) >> (8 * (8 - len))).to_string().into())
     }
 
     /// Reads the rest of a length that starts with the byte `first`.
-    pub(super) fn length_after(&mut self, first: u8) -> Result<usize, Reply> {
+    pub(super) fn length_after(&mut self, first: u8) -> Result<usize, CommandError> {
         match first {
             ..0x40 => Ok(first.into()),
             0x40..0x80 => Ok(usize::from(first & 63) << 8 | usize::from(self.byte()?)),
@@ -65,20 +64,19 @@ impl Reader {
         }
     }
 
-    fn length(&mut self) -> Result<usize, Reply> {
+    fn length(&mut self) -> Result<usize, CommandError> {
         self.byte().and_then(|first| self.length_after(first))
     }
 
-    pub(super) fn string(&mut self) -> Result<Bytes, Reply> {
+    pub(super) fn string(&mut self) -> Result<Bytes, CommandError> {
         let (compressed_len, len) = match self.byte()? {
             first @ 0xc0..=0xc2 => return self.integer(1 << (first & 3)),
             0xc3 => (Some(self.length()?), self.length()?),
             first => (None, self.length_after(first)?),
         };
-        self.room_bytes = self
-            .room_bytes
-            .checked_sub(len)
-            .ok_or(error::fixed("ERR the value would have more than 8 MiB"))?;
+        self.room_bytes = self.room_bytes.checked_sub(len).ok_or(CommandError::SizeLimit(
+            error::fixed("ERR the value would have more than 8 MiB"),
+        ))?;
         match compressed_len {
             Some(stored) => decompress(&self.take(stored)?, len).ok_or(MALFORMED),
             None => self.take(len),
@@ -86,7 +84,7 @@ impl Reader {
     }
 
     /// Reads the elements of a collection. Fields alternate with their values, and members with their scores.
-    pub(super) fn elements(&mut self, kind: u8) -> Result<Vec<Bytes>, Reply> {
+    pub(super) fn elements(&mut self, kind: u8) -> Result<Vec<Bytes>, CommandError> {
         let has_count =
             kind <= kind::ZSET || matches!(kind, kind::LIST_ZIPLISTS | kind::LIST_LISTPACKS);
         let mut all = Vec::new();
@@ -111,7 +109,7 @@ impl Reader {
 
     /// Reads the fields and values of a hash whose encoding allows fields to expire, provided that none does. A hash can
     /// keep that encoding after its last expiry time is gone.
-    pub(super) fn persistent_fields(&mut self, kind: u8) -> Result<Vec<Bytes>, Reply> {
+    pub(super) fn persistent_fields(&mut self, kind: u8) -> Result<Vec<Bytes>, CommandError> {
         let mut all = Vec::new();
         if kind != kind::HASH_WITH_TIMES {
             self.take(size_of::<u64>())?;

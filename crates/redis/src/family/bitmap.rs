@@ -10,7 +10,11 @@ use super::{
     keyword,
     string::{edit_in_place, load},
 };
-use crate::{Command, Reply, Value, error, integer};
+use crate::{
+    Command, Reply, Value,
+    error::{self, CommandError},
+    integer,
+};
 
 const BAD_OFFSET: Reply = error::fixed("ERR bit offset is not an integer or out of range");
 const BAD_TYPE: Reply = error::fixed(
@@ -38,12 +42,12 @@ enum Access {
 }
 
 impl Field {
-    fn parse(kind: &[u8], position: &[u8]) -> Result<Self, Reply> {
+    fn parse(kind: &[u8], position: &[u8]) -> Result<Self, CommandError> {
         let (is_signed, width) =
             match kind.split_first().map(|(sign, width)| (sign, integer::parse(width))) {
                 Some((b'i', Some(width @ 1..=64))) => (true, integer::magnitude(width)),
                 Some((b'u', Some(width @ 1..=63))) => (false, integer::magnitude(width)),
-                _ => return Err(BAD_TYPE),
+                _ => return Err(BAD_TYPE.into()),
             };
         let start = position
             .strip_prefix(b"#")
@@ -81,12 +85,12 @@ impl Field {
     }
 }
 
-pub(crate) fn getbit(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn getbit(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let at = offset(&args[0], 1)?;
     Ok(Reply::flag(bit(&load(state)?.unwrap_or_default(), at)))
 }
 
-pub(crate) fn setbit(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn setbit(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let field =
         Field { bits: offset(&args[0], 1).map(|at| at..at.saturating_add(1))?, is_signed: false };
     let value = integer::parse(&args[1]).filter(|it| matches!(it, 0 | 1));
@@ -94,12 +98,12 @@ pub(crate) fn setbit(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Repl
     Ok(access(state, &[(field, Access::Set(value), Overflow::Wrap)])?.remove(0))
 }
 
-pub(crate) fn bitcount(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn bitcount(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let Some(string) = load(state)? else { return Ok(Reply::count(0)) };
     let (first, last) = match args {
         [] => (0, -1),
         [first, last] | [first, last, _] => (integer::argument(first)?, integer::argument(last)?),
-        _ => return Err(error::SYNTAX),
+        _ => return Err(error::SYNTAX.into()),
     };
     if last < first && first < 0 {
         return Ok(Reply::count(0));
@@ -108,13 +112,13 @@ pub(crate) fn bitcount(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Re
     Ok(Reply::count(bytes.map(|(at, mask)| (string[at] & mask).count_ones() as usize).sum()))
 }
 
-pub(crate) fn bitpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn bitpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let wanted @ (0 | 1) = integer::argument(&args[0])? else {
-        return Err(error::fixed("ERR The bit argument must be 1 or 0."));
+        return Err(error::fixed("ERR The bit argument must be 1 or 0.").into());
     };
     let Some(string) = load(state)? else { return Ok(Reply::Integer(-wanted)) };
     if args.len() > 4 {
-        return Err(error::SYNTAX);
+        return Err(error::SYNTAX.into());
     }
     let number = |index, default| {
         args.get(index).map_or(Ok(default), |text: &Bytes| integer::argument(text))
@@ -131,7 +135,7 @@ pub(crate) fn bitpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Repl
     })
 }
 
-pub(crate) fn bitfield(state: &mut KeyState, mut args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn bitfield(state: &mut KeyState, mut args: &[Bytes]) -> Result<Reply, CommandError> {
     let (mut accesses, mut overflow) = (Vec::new(), Overflow::Wrap);
     while let Some((name, rest)) = args.split_first() {
         args = match (&keyword(name)[..], rest) {
@@ -153,20 +157,20 @@ pub(crate) fn bitfield(state: &mut KeyState, mut args: &[Bytes]) -> Result<Reply
                     b"wrap" => Overflow::Wrap,
                     b"sat" => Overflow::Saturate,
                     b"fail" => Overflow::Fail,
-                    _ => return Err(error::fixed("ERR Invalid OVERFLOW type specified")),
+                    _ => return Err(error::fixed("ERR Invalid OVERFLOW type specified").into()),
                 };
                 rest
             }
-            _ => return Err(error::SYNTAX),
+            _ => return Err(error::SYNTAX.into()),
         };
     }
     if state.command_name == "bitfield_ro" && accesses.iter().any(|it| it.1 != Access::Get) {
-        return Err(error::fixed("ERR BITFIELD_RO only supports the GET subcommand"));
+        return Err(error::fixed("ERR BITFIELD_RO only supports the GET subcommand").into());
     }
     access(state, &accesses).map(Reply::Array)
 }
 
-pub(crate) fn bitop(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn bitop(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let [_, name, destination, sources @ ..] = command.args() else {
         unreachable!("see its arity")
     };
@@ -176,12 +180,14 @@ pub(crate) fn bitop(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, R
         (b"xor", _) => (false, |a, b| a ^ b),
         (b"not", [_]) => (true, |a, _| a),
         (b"not", _) => {
-            return Err(error::fixed("ERR BITOP NOT must be called with a single source key."));
+            return Err(
+                error::fixed("ERR BITOP NOT must be called with a single source key.").into()
+            );
         }
-        _ => return Err(error::SYNTAX),
+        _ => return Err(error::SYNTAX.into()),
     };
     let strings = sources.iter().map(|it| Ok(load(keys.key(it))?.unwrap_or_default()));
-    let strings: Vec<Bytes> = strings.collect::<Result<_, Reply>>()?;
+    let strings: Vec<Bytes> = strings.collect::<Result<_, CommandError>>()?;
     let mut result: Vec<u8> = strings[0].iter().map(|it| if is_not { !it } else { *it }).collect();
     let len = strings.iter().map(Bytes::len).max().unwrap_or(0);
     // A missing byte counts as 0. Only `AND` is affected by it, and its result then ends early.
@@ -198,7 +204,7 @@ pub(crate) fn bitop(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, R
 fn access(
     state: &mut KeyState,
     accesses: &[(Field, Access, Overflow)],
-) -> Result<Vec<Reply>, Reply> {
+) -> Result<Vec<Reply>, CommandError> {
     let reply = |result: Option<i128>| {
         result.map_or(Reply::Null, |it| {
             Reply::Integer(it.try_into().expect("every field fits in an `i64`"))
@@ -236,13 +242,13 @@ fn bit(string: &[u8], at: usize) -> bool {
 }
 
 /// Parses a position in units of this many bits. Redis's limit is 512 MiB.
-fn offset(text: &[u8], unit: usize) -> Result<usize, Reply> {
+fn offset(text: &[u8], unit: usize) -> Result<usize, CommandError> {
     let at = integer::parse(text).and_then(|it| usize::try_from(it).ok()?.checked_mul(unit));
-    at.filter(|at| u32::try_from(*at).is_ok()).ok_or(BAD_OFFSET)
+    at.filter(|at| u32::try_from(*at).is_ok()).ok_or(BAD_OFFSET.into())
 }
 
 /// The number of bits that one index of a range stands for.
-fn unit(option: Option<&Bytes>) -> Result<usize, Reply> {
+fn unit(option: Option<&Bytes>) -> Result<usize, CommandError> {
     Ok(if option.map_or(Ok(true), |it| either(it, ["bit", "byte"]))? { 8 } else { 1 })
 }
 

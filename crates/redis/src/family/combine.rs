@@ -8,7 +8,8 @@ use super::{KeyState, keys::KeySet, keyword, zset};
 use crate::{
     Command, Reply, ValueType,
     collection::{Collection, Set, SortedSet},
-    error, float, integer,
+    error::{self, CommandError},
+    float, integer,
 };
 
 pub(super) const NO_KEYS: &str = "ERR numkeys should be greater than 0";
@@ -41,7 +42,7 @@ struct Input<'a> {
 type Aggregate = fn(f64, f64) -> f64;
 
 /// `SUNION`, `SINTER`, `SDIFF` and their `STORE` forms.
-pub(crate) fn sets(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn sets(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let stores = command.spec().is_write();
     let inputs = inputs(keys, &command.args()[1 + usize::from(stores)..], set_len)?;
     let members: Vec<Bytes> = match Operator::of(command) {
@@ -60,7 +61,7 @@ pub(crate) fn sets(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Re
     }
 }
 
-pub(crate) fn sintercard(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn sintercard(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let count = integer::at_least(1, &command.args()[1], NO_KEYS)?;
     let (names, options) = (command.args()[2..].split_at_checked(count))
         .ok_or(error::fixed("ERR Number of keys can't be greater than number of args"))?;
@@ -68,14 +69,14 @@ pub(crate) fn sintercard(keys: &mut dyn KeySet, command: &Command) -> Result<Rep
     Ok(Reply::count(intersection_len(keys, inputs)?.min(limit)))
 }
 
-pub(crate) fn zintercard(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn zintercard(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let (names, options) = counted(command, &command.args()[1..])?;
     let (inputs, limit) = (inputs(keys, names, any_len)?, limit(options)?);
     Ok(Reply::count(intersection_len(keys, inputs)?.min(limit)))
 }
 
 /// `ZUNION`, `ZINTER`, `ZDIFF` and their `STORE` forms.
-pub(crate) fn sorted_sets(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn sorted_sets(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let (stores, operator) = (command.spec().is_write(), Operator::of(command));
     let (names, mut options) = counted(command, &command.args()[1 + usize::from(stores)..])?;
     let mut inputs = inputs(keys, names, any_len)?;
@@ -95,11 +96,11 @@ pub(crate) fn sorted_sets(keys: &mut dyn KeySet, command: &Command) -> Result<Re
                     b"sum" => sum,
                     b"min" => |total, score| if score < total { score } else { total },
                     b"max" => |total, score| if score > total { score } else { total },
-                    _ => return Err(error::SYNTAX),
+                    _ => return Err(error::SYNTAX.into()),
                 };
             }
             b"withscores" if !stores => with_scores = true,
-            _ => return Err(error::SYNTAX),
+            _ => return Err(error::SYNTAX.into()),
         }
     }
     let mut elements = combine(keys, operator, inputs, aggregate)?;
@@ -111,7 +112,7 @@ pub(crate) fn sorted_sets(keys: &mut dyn KeySet, command: &Command) -> Result<Re
     }
 }
 
-fn intersection_len(keys: &mut dyn KeySet, inputs: Vec<Input<'_>>) -> Result<usize, Reply> {
+fn intersection_len(keys: &mut dyn KeySet, inputs: Vec<Input<'_>>) -> Result<usize, CommandError> {
     match &inputs[..] {
         [only] => Ok(only.len),
         _ => Ok(combine(keys, Operator::Intersection, inputs, f64::max)?.len()),
@@ -124,7 +125,7 @@ fn combine(
     operator: Operator,
     mut inputs: Vec<Input<'_>>,
     aggregate: Aggregate,
-) -> Result<Vec<(f64, Bytes)>, Reply> {
+) -> Result<Vec<(f64, Bytes)>, CommandError> {
     // Redis starts with the smallest input too, which decides how sums are rounded.
     if operator != Operator::Difference {
         inputs.sort_by_key(|input| input.len);
@@ -161,7 +162,7 @@ fn combine(
     Ok(kept)
 }
 
-fn weighted(keys: &mut dyn KeySet, input: &Input<'_>) -> Result<Vec<(f64, Bytes)>, Reply> {
+fn weighted(keys: &mut dyn KeySet, input: &Input<'_>) -> Result<Vec<(f64, Bytes)>, CommandError> {
     let weigh = |(score, member): (f64, &Bytes)| (or_zero(score * input.weight), member.clone());
     let state = keys.key(input.name);
     Ok(match is_plain_set(state) {
@@ -174,16 +175,16 @@ fn weighted(keys: &mut dyn KeySet, input: &Input<'_>) -> Result<Vec<(f64, Bytes)
 fn inputs<'a>(
     keys: &mut dyn KeySet,
     names: &'a [Bytes],
-    len: fn(&mut KeyState) -> Result<usize, Reply>,
-) -> Result<Vec<Input<'a>>, Reply> {
+    len: fn(&mut KeyState) -> Result<usize, CommandError>,
+) -> Result<Vec<Input<'a>>, CommandError> {
     names.iter().map(|name| Ok(Input { name, len: len(keys.key(name))?, weight: 1.0 })).collect()
 }
 
-fn set_len(state: &mut KeyState) -> Result<usize, Reply> {
+fn set_len(state: &mut KeyState) -> Result<usize, CommandError> {
     Ok(state.load::<Set>()?.len())
 }
 
-fn any_len(state: &mut KeyState) -> Result<usize, Reply> {
+fn any_len(state: &mut KeyState) -> Result<usize, CommandError> {
     if is_plain_set(state) { set_len(state) } else { Ok(state.load::<SortedSet>()?.len()) }
 }
 
@@ -192,20 +193,24 @@ fn is_plain_set(state: &KeyState) -> bool {
 }
 
 /// Divides arguments that begin with a number of keys into those keys and the options.
-fn counted<'a>(command: &Command, args: &'a [Bytes]) -> Result<(&'a [Bytes], &'a [Bytes]), Reply> {
+fn counted<'a>(
+    command: &Command,
+    args: &'a [Bytes],
+) -> Result<(&'a [Bytes], &'a [Bytes]), CommandError> {
     match integer::argument(&args[0])? {
         ..=0 => Err(error::formatted(format!(
             "ERR at least 1 input key is needed for '{}' command",
             command.spec().name()
-        ))),
-        count => args[1..].split_at_checked(integer::magnitude(count)).ok_or(error::SYNTAX),
+        ))
+        .into()),
+        count => args[1..].split_at_checked(integer::magnitude(count)).ok_or(error::SYNTAX.into()),
     }
 }
 
-fn limit(options: &[Bytes]) -> Result<usize, Reply> {
+fn limit(options: &[Bytes]) -> Result<usize, CommandError> {
     let limit = options.chunks(2).try_fold(0, |_, option| match option {
         [name, count] if keyword(name) == b"limit" => integer::at_least(0, count, NEGATIVE_LIMIT),
-        _ => Err(error::SYNTAX),
+        _ => Err(error::SYNTAX.into()),
     })?;
     Ok(if limit == 0 { usize::MAX } else { limit })
 }

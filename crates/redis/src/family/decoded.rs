@@ -8,6 +8,7 @@ use super::KeyState;
 use crate::{
     Command, Reply, Value, ValueType,
     collection::{Collection, MAX_COLLECTION_BYTES},
+    error::CommandError,
 };
 
 /// The most that an argument adds to a collection beyond its own bytes: a length with a score or a 64-bit sum.
@@ -19,7 +20,7 @@ const FLOAT_BYTES: usize = 5 << 10;
 pub(super) trait Decoded: Any {
     fn value_type(&self) -> ValueType;
     fn has_elements(&self) -> bool;
-    fn to_bytes(&self) -> Result<Bytes, Reply>;
+    fn to_bytes(&self) -> Result<Bytes, CommandError>;
 }
 
 impl<C: Collection> Decoded for C {
@@ -31,22 +32,24 @@ impl<C: Collection> Decoded for C {
         self.len() > 0
     }
 
-    fn to_bytes(&self) -> Result<Bytes, Reply> {
+    fn to_bytes(&self) -> Result<Bytes, CommandError> {
         self.encode()
     }
 }
 
 impl KeyState {
     /// The key's collection, which is empty if the key is absent. Call [`commit`](Self::commit) after changing it.
-    pub(super) fn load<C: Collection>(&mut self) -> Result<&mut C, Reply> {
-        self.load_with(|state| state.bytes(C::TYPE)?.map_or_else(|| Ok(C::default()), C::decode))
+    pub(super) fn load<C: Collection>(&mut self) -> Result<&mut C, CommandError> {
+        self.load_with(|state| {
+            Ok(state.bytes(C::TYPE)?.map(C::decode).transpose()?.unwrap_or_default())
+        })
     }
 
     /// The key's value, decoded as `D`. `decode` runs only if no earlier command has decoded it as that type.
     pub(super) fn load_with<D: Decoded>(
         &mut self,
-        decode: impl FnOnce(&mut Self) -> Result<D, Reply>,
-    ) -> Result<&mut D, Reply> {
+        decode: impl FnOnce(&mut Self) -> Result<D, CommandError>,
+    ) -> Result<&mut D, CommandError> {
         if self.decoded.as_deref().is_none_or(|it| !(it as &dyn Any).is::<D>()) {
             self.decoded = Some(Box::new(decode(self)?));
         }
@@ -74,7 +77,7 @@ impl KeyState {
     }
 
     /// Replaces any value and its expiry with the result of a `STORE` command, and replies with its size.
-    pub(super) fn overwrite<C: Collection>(&mut self, result: &C) -> Result<Reply, Reply> {
+    pub(super) fn overwrite<C: Collection>(&mut self, result: &C) -> Result<Reply, CommandError> {
         let bytes = (result.len() > 0).then(|| result.encode()).transpose()?;
         self.store(bytes.map(|bytes| Value::new(bytes, C::TYPE.media_type(), None)))?;
         Ok(Reply::count(result.len()))
@@ -90,7 +93,7 @@ impl KeyState {
     }
 
     /// Brings the bytes of the value up to date.
-    pub(super) fn try_encode(&mut self) -> Result<(), Reply> {
+    pub(super) fn try_encode(&mut self) -> Result<(), CommandError> {
         if let (true, Some(value), Some(decoded)) =
             (self.has_stale_bytes, &mut self.value, &self.decoded)
         {

@@ -8,7 +8,10 @@ use std::f64::consts::LN_2;
 use bytes::Bytes;
 
 use super::{KeyState, decoded::Decoded, keys::KeySet, string::load};
-use crate::{Command, Reply, Value, ValueType, error};
+use crate::{
+    Command, Reply, Value, ValueType,
+    error::{self, CommandError},
+};
 
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
@@ -30,7 +33,7 @@ struct Registers {
     histogram: Option<[u32; 64]>,
 }
 
-pub(crate) fn pfadd(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn pfadd(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let mut is_changed = state.value.is_none();
     let registers = state.load_with(Registers::decode)?;
     for element in args {
@@ -42,14 +45,14 @@ pub(crate) fn pfadd(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply
     Ok(Reply::flag(is_changed))
 }
 
-pub(crate) fn pfcount(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn pfcount(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     Ok(Reply::Integer(match &command.args()[1..] {
         [name] => keys.key(name).load_with(Registers::decode)?.estimate(),
         names => union(keys, names)?.estimate(),
     }))
 }
 
-pub(crate) fn pfmerge(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn pfmerge(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let bytes = union(keys, &command.args()[1..])?.encode();
     let state = keys.key(&command.args()[1]);
     let media_type = state.value.as_ref().and_then(|it| it.media_type.clone());
@@ -57,7 +60,7 @@ pub(crate) fn pfmerge(keys: &mut dyn KeySet, command: &Command) -> Result<Reply,
     Ok(Reply::OK)
 }
 
-fn union(keys: &mut dyn KeySet, names: &[Bytes]) -> Result<Registers, Reply> {
+fn union(keys: &mut dyn KeySet, names: &[Bytes]) -> Result<Registers, CommandError> {
     let mut ranks = vec![0; REGISTERS];
     for name in names {
         let others = &keys.key(name).load_with(Registers::decode)?.ranks;
@@ -75,7 +78,7 @@ impl Decoded for Registers {
         true
     }
 
-    fn to_bytes(&self) -> Result<Bytes, Reply> {
+    fn to_bytes(&self) -> Result<Bytes, CommandError> {
         Ok(self.encode())
     }
 }
@@ -85,7 +88,7 @@ impl Registers {
         Self { ranks, histogram: None }
     }
 
-    fn decode(state: &mut KeyState) -> Result<Self, Reply> {
+    fn decode(state: &mut KeyState) -> Result<Self, CommandError> {
         let Some(string) = load(state)? else { return Ok(Self::new(vec![0; REGISTERS])) };
         let (header, body) = string.split_at_checked(HEADER_BYTES).ok_or(INVALID)?;
         match &header[..5] {
@@ -95,8 +98,8 @@ impl Registers {
                 };
                 Ok(Self::new(body.as_chunks().0.iter().flat_map(unpack).collect()))
             }
-            b"HYLL\x01" => Self::from_sparse(body).ok_or(CORRUPT),
-            _ => Err(INVALID),
+            b"HYLL\x01" => Self::from_sparse(body).ok_or(CORRUPT.into()),
+            _ => Err(INVALID.into()),
         }
     }
 

@@ -62,7 +62,7 @@ impl KeyState {
             match write {
                 Write::Command(command, random_state) => {
                     self.random_state = random_state;
-                    keys::execute(self, &command);
+                    _ = keys::execute(self, &command);
                 }
                 Write::Replacement(value) => self.replace(value),
             }

@@ -3,7 +3,11 @@
 use bytes::Bytes;
 
 use super::{KeyState, keyword};
-use crate::{Reply, dump, error, integer};
+use crate::{
+    Reply, dump,
+    error::{self, CommandError},
+    integer,
+};
 
 /// The unit and the origin of an expiry time, named after the options of `SET`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,34 +28,34 @@ impl TimeFormat {
     }
 
     /// Converts a time to milliseconds since the Unix epoch.
-    pub(super) fn to_unix_ms(self, time: i64, state: &KeyState) -> Result<i64, Reply> {
+    pub(super) fn to_unix_ms(self, time: i64, state: &KeyState) -> Result<i64, CommandError> {
         time.checked_mul(self.unit_ms().into())
             .and_then(|ms| ms.checked_add_unsigned(self.origin_ms(state)))
-            .ok_or_else(|| error::invalid_expiry(state.command_name))
+            .ok_or_else(|| error::invalid_expiry(state.command_name).into())
     }
 }
 
-pub(crate) fn exists(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn exists(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(Reply::flag(state.value.is_some()))
 }
 
-pub(crate) fn type_name(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn type_name(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(Reply::status(state.value.as_ref().map_or("none", |value| value.value_type().name())))
 }
 
 /// The size of the key and its stored value. The arguments begin with the key.
-pub(crate) fn memory_usage(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn memory_usage(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     match &args[1..] {
         [] => {}
         [option, count] if &keyword(option)[..] == b"samples" => {
             integer::argument(count)?;
         }
-        _ => return Err(error::SYNTAX),
+        _ => return Err(error::SYNTAX.into()),
     }
     Ok(state.encoded().map_or(Reply::Null, |value| Reply::count(args[0].len() + value.bytes.len())))
 }
 
-pub(crate) fn del(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn del(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     let exists = state.value.is_some();
     if exists {
         state.replace(None);
@@ -59,47 +63,47 @@ pub(crate) fn del(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
     Ok(Reply::flag(exists))
 }
 
-pub(crate) fn persist(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn persist(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(Reply::flag(state.persist()))
 }
 
-pub(crate) fn ttl(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn ttl(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(get_expiry(state, TimeFormat::Ex))
 }
 
-pub(crate) fn pttl(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn pttl(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(get_expiry(state, TimeFormat::Px))
 }
 
-pub(crate) fn expiretime(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn expiretime(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(get_expiry(state, TimeFormat::ExAt))
 }
 
-pub(crate) fn pexpiretime(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn pexpiretime(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(get_expiry(state, TimeFormat::PxAt))
 }
 
-pub(crate) fn expire(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn expire(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     set_expiry(state, args, TimeFormat::Ex)
 }
 
-pub(crate) fn pexpire(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn pexpire(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     set_expiry(state, args, TimeFormat::Px)
 }
 
-pub(crate) fn expireat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn expireat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     set_expiry(state, args, TimeFormat::ExAt)
 }
 
-pub(crate) fn pexpireat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn pexpireat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     set_expiry(state, args, TimeFormat::PxAt)
 }
 
-pub(crate) fn dump(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
-    state.encoded().map(dump::serialize).transpose().map(Reply::bulk_or_null)
+pub(crate) fn dump(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
+    Ok(Reply::bulk_or_null(state.encoded().map(dump::serialize).transpose()?))
 }
 
-pub(crate) fn restore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn restore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let (mut replaces, mut format, mut options) = (false, TimeFormat::Px, args[2..].iter());
     while let Some(option) = options.next() {
         match &keyword(option)[..] {
@@ -107,18 +111,18 @@ pub(crate) fn restore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Rep
             b"absttl" => format = TimeFormat::PxAt,
             // These only guide eviction.
             b"idletime" | b"freq" => _ = integer::argument(options.next().ok_or(error::SYNTAX)?)?,
-            _ => return Err(error::SYNTAX),
+            _ => return Err(error::SYNTAX.into()),
         }
     }
     if state.value.is_some() && !replaces {
-        return Err(error::fixed("BUSYKEY Target key name already exists."));
+        return Err(error::fixed("BUSYKEY Target key name already exists.").into());
     }
     let expires_ms = match integer::argument(&args[0])? {
-        ..0 => return Err(error::fixed("ERR Invalid TTL value, must be >= 0")),
+        ..0 => return Err(error::fixed("ERR Invalid TTL value, must be >= 0").into()),
         0 => None,
         time => Some(format.to_unix_ms(time, state)?),
     };
-    state.replace(Some(dump::deserialize(&args[1])?));
+    state.replace(Some(dump::parse(&args[1])?));
     if let Some(at_ms) = expires_ms {
         state.expire_at(at_ms);
     }
@@ -133,7 +137,11 @@ fn get_expiry(state: &KeyState, format: TimeFormat) -> Reply {
     Reply::Integer(i64::try_from(rounded).unwrap_or(i64::MAX))
 }
 
-fn set_expiry(state: &mut KeyState, args: &[Bytes], format: TimeFormat) -> Result<Reply, Reply> {
+fn set_expiry(
+    state: &mut KeyState,
+    args: &[Bytes],
+    format: TimeFormat,
+) -> Result<Reply, CommandError> {
     let [mut nx, mut xx, mut gt, mut lt] = [false; 4];
     for option in &args[1..] {
         match &keyword(option)[..] {
@@ -141,15 +149,17 @@ fn set_expiry(state: &mut KeyState, args: &[Bytes], format: TimeFormat) -> Resul
             b"xx" => xx = true,
             b"gt" => gt = true,
             b"lt" => lt = true,
-            _ => return Err(error::unsupported_option(option)),
+            _ => return Err(error::unsupported_option(option).into()),
         }
     }
     if nx && (xx || gt || lt) {
         let text = "ERR NX and XX, GT or LT options at the same time are not compatible";
-        return Err(error::fixed(text));
+        return Err(error::fixed(text).into());
     }
     if gt && lt {
-        return Err(error::fixed("ERR GT and LT options at the same time are not compatible"));
+        return Err(
+            error::fixed("ERR GT and LT options at the same time are not compatible").into()
+        );
     }
     let at_ms = format.to_unix_ms(integer::argument(&args[0])?, state)?;
     let is_rejected = match state.expires_ms().map(i128::from) {

@@ -6,10 +6,10 @@
 use bytes::Bytes;
 
 use super::KeyState;
-use crate::{Command, Database, Reply, plan::combine};
+use crate::{Command, Database, Reply, error::CommandError, plan::combine};
 
 /// Executes a command that cannot be divided by key. A handler that returns an error has changed no key.
-pub(crate) type KeysHandler = fn(&mut dyn KeySet, &Command) -> Result<Reply, Reply>;
+pub(crate) type KeysHandler = fn(&mut dyn KeySet, &Command) -> Result<Reply, CommandError>;
 
 /// The keys that a command can use.
 pub(crate) trait KeySet {
@@ -17,7 +17,7 @@ pub(crate) trait KeySet {
     fn key(&mut self, name: &Bytes) -> &mut KeyState;
 
     /// A key of the database that `MOVE` or `COPY` names.
-    fn key_in(&mut self, database: Database, name: &Bytes) -> Result<&mut KeyState, Reply>;
+    fn key_in(&mut self, database: Database, name: &Bytes) -> Result<&mut KeyState, CommandError>;
 
     /// The client's database, if it is known.
     fn database(&self) -> Option<Database>;
@@ -28,7 +28,7 @@ impl KeySet for KeyState {
         self
     }
 
-    fn key_in(&mut self, _: Database, _: &Bytes) -> Result<&mut KeyState, Reply> {
+    fn key_in(&mut self, _: Database, _: &Bytes) -> Result<&mut KeyState, CommandError> {
         unreachable!("an operation has no command that names a database")
     }
 
@@ -38,37 +38,38 @@ impl KeySet for KeyState {
 }
 
 /// Executes any command that has a handler.
-pub(crate) fn execute(keys: &mut dyn KeySet, command: &Command) -> Reply {
+pub(crate) fn execute(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let (spec, mut names) = (command.spec(), command.keys());
-    let result = match spec.keys_handler {
+    match spec.keys_handler {
         Some(handler) => handler(keys, command),
         None if !command.is_divisible() => {
-            Ok(keys.key(names.next().expect("the command has a key")).execute(command))
+            keys.key(names.next().expect("the command has a key")).execute(command)
         }
         // These handlers ignore their arguments.
-        None if !spec.is_write() => Ok(combined(names.map(|it| keys.key(it).execute(command)))),
+        None if !spec.is_write() => combined(names.map(|it| keys.key(it).execute(command))),
         None => write_each(keys, command),
-    };
-    result.unwrap_or_else(|error| error)
+    }
 }
 
 /// `DEL`, `UNLINK` and `MSET`.
-fn write_each(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+fn write_each(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let parts = command.clone().split_by_key()?;
     if command.spec().name() == "mset" {
         check_strings(keys, &command.args()[1..])?;
     }
-    Ok(combined(parts.iter().map(|part| keys.key(&part.args()[1]).execute(part))))
+    combined(parts.iter().map(|part| keys.key(&part.args()[1]).execute(part)))
 }
 
 /// Checks that each key can be set to the string after it.
-pub(super) fn check_strings(keys: &mut dyn KeySet, pairs: &[Bytes]) -> Result<(), Reply> {
+pub(super) fn check_strings(keys: &mut dyn KeySet, pairs: &[Bytes]) -> Result<(), CommandError> {
     pairs.chunks_exact(2).try_for_each(|pair| {
         let state = keys.key(&pair[0]);
         state.check_growth(state.stored_bytes(), super::string::check_length(pair[1].len())?)
     })
 }
 
-fn combined(replies: impl Iterator<Item = Reply>) -> Reply {
-    replies.reduce(combine).expect("the command has a key")
+fn combined(
+    replies: impl Iterator<Item = Result<Reply, CommandError>>,
+) -> Result<Reply, CommandError> {
+    replies.reduce(|total, next| Ok(combine(total?, next?))).expect("the command has a key")
 }

@@ -5,13 +5,18 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::{KeyState, either, keyword};
-use crate::{Reply, collection::List, error, integer};
+use crate::{
+    Reply,
+    collection::List,
+    error::{self, CommandError},
+    integer,
+};
 
-pub(crate) fn llen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn llen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(Reply::count(state.load::<List>()?.len()))
 }
 
-pub(crate) fn lindex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn lindex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let list = state.load::<List>()?;
     if list.is_empty() {
         return Ok(Reply::Null);
@@ -19,28 +24,28 @@ pub(crate) fn lindex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Repl
     Ok(Reply::bulk_or_null(element(list, &args[0])?.cloned()))
 }
 
-pub(crate) fn lrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn lrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let (list, range) = load_range(state, args)?;
     Ok(Reply::bulk_array(list.range(range).cloned()))
 }
 
-pub(crate) fn lpush(state: &mut KeyState, elements: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn lpush(state: &mut KeyState, elements: &[Bytes]) -> Result<Reply, CommandError> {
     push(state, elements, List::push_front)
 }
 
-pub(crate) fn rpush(state: &mut KeyState, elements: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn rpush(state: &mut KeyState, elements: &[Bytes]) -> Result<Reply, CommandError> {
     push(state, elements, List::push_back)
 }
 
-pub(crate) fn lpop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn lpop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     pop(state, args, List::pop_front)
 }
 
-pub(crate) fn rpop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn rpop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     pop(state, args, List::pop_back)
 }
 
-pub(crate) fn ltrim(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn ltrim(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let (list, kept) = load_range(state, args)?;
     list.truncate(kept.end);
     list.drain(..kept.start);
@@ -50,7 +55,7 @@ pub(crate) fn ltrim(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply
     Ok(Reply::OK)
 }
 
-pub(crate) fn lrem(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn lrem(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let (count, target) = (integer::argument(&args[0])?, &args[1]);
     let list = state.load::<List>()?;
     let matches = list.iter().filter(|element| *element == target).count();
@@ -65,25 +70,25 @@ pub(crate) fn lrem(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply>
     Ok(state.commit_count(removed))
 }
 
-pub(crate) fn lset(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn lset(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let list = state.load::<List>()?;
     if list.is_empty() {
-        return Err(error::fixed("ERR no such key"));
+        return Err(error::fixed("ERR no such key").into());
     }
     *element(list, &args[0])?.ok_or(error::fixed("ERR index out of range"))? = args[1].clone();
     state.commit();
     Ok(Reply::OK)
 }
 
-pub(crate) fn lpushx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn lpushx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     if state.value.is_some() { lpush(state, args) } else { Ok(Reply::count(0)) }
 }
 
-pub(crate) fn rpushx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn rpushx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     if state.value.is_some() { rpush(state, args) } else { Ok(Reply::count(0)) }
 }
 
-pub(crate) fn linsert(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn linsert(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let is_after = either(&args[0], ["before", "after"])?;
     let list = state.load::<List>()?;
     let Some(pivot) = list.iter().position(|element| *element == args[1]) else {
@@ -94,7 +99,7 @@ pub(crate) fn linsert(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Rep
     Ok(state.commit_count(len))
 }
 
-pub(crate) fn lpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn lpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     const ZERO_RANK: Reply = error::fixed(
         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
     );
@@ -110,7 +115,7 @@ pub(crate) fn lpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply>
             (b"maxlen", Some(text)) => {
                 max_len = integer::at_least(0, text, "ERR MAXLEN can't be negative")?
             }
-            _ => return Err(error::SYNTAX),
+            _ => return Err(error::SYNTAX.into()),
         }
     }
     let (list, limit) =
@@ -128,7 +133,7 @@ pub(crate) fn lpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply>
     })
 }
 
-fn element<'a>(list: &'a mut List, index: &[u8]) -> Result<Option<&'a mut Bytes>, Reply> {
+fn element<'a>(list: &'a mut List, index: &[u8]) -> Result<Option<&'a mut Bytes>, CommandError> {
     let position = integer::position(integer::argument(index)?, list.len());
     Ok(position.and_then(|position| list.get_mut(position)))
 }
@@ -136,7 +141,7 @@ fn element<'a>(list: &'a mut List, index: &[u8]) -> Result<Option<&'a mut Bytes>
 fn load_range<'a>(
     state: &'a mut KeyState,
     args: &[Bytes],
-) -> Result<(&'a mut List, Range<usize>), Reply> {
+) -> Result<(&'a mut List, Range<usize>), CommandError> {
     let (first, last) = (integer::argument(&args[0])?, integer::argument(&args[1])?);
     let list = state.load::<List>()?;
     let range = integer::positions(first, last, list.len());
@@ -147,7 +152,7 @@ fn push(
     state: &mut KeyState,
     elements: &[Bytes],
     push_one: fn(&mut List, Bytes),
-) -> Result<Reply, Reply> {
+) -> Result<Reply, CommandError> {
     let list = state.load::<List>()?;
     elements.iter().for_each(|element| push_one(list, element.clone()));
     let len = list.len();
@@ -158,9 +163,9 @@ fn pop(
     state: &mut KeyState,
     args: &[Bytes],
     pop_one: fn(&mut List) -> Option<Bytes>,
-) -> Result<Reply, Reply> {
+) -> Result<Reply, CommandError> {
     if args.len() > 1 {
-        return Err(error::wrong_arity(state.command_name));
+        return Err(error::wrong_arity(state.command_name).into());
     }
     let count = integer::pop_count(args)?;
     let list = state.load::<List>()?;

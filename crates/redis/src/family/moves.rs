@@ -6,7 +6,8 @@ use super::{KeyState, either, keys::KeySet, keyword};
 use crate::{
     Command, Database, Reply, Value,
     collection::{List, Set, SortedSet},
-    error, integer,
+    error::{self, CommandError},
+    integer,
 };
 
 const SAME_OBJECT: Reply = error::fixed("ERR source and destination objects are the same");
@@ -19,7 +20,7 @@ struct CopyOptions {
 }
 
 impl CopyOptions {
-    fn parse(mut args: &[Bytes]) -> Result<Self, Reply> {
+    fn parse(mut args: &[Bytes]) -> Result<Self, CommandError> {
         let mut options = Self::default();
         while let Some(option) = args.split_off_first() {
             match &keyword(option)[..] {
@@ -28,7 +29,7 @@ impl CopyOptions {
                     let index = args.split_off_first().ok_or(error::SYNTAX)?;
                     options.database = Some(Database::parse(index)?);
                 }
-                _ => return Err(error::SYNTAX),
+                _ => return Err(error::SYNTAX.into()),
             }
         }
         Ok(options)
@@ -46,7 +47,7 @@ pub(crate) fn key_in_database(command: &Command) -> Option<(Database, &Bytes)> {
 }
 
 /// `RENAME` and `RENAMENX`.
-pub(crate) fn rename(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn rename(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let (from, to) = (&command.args()[1], &command.args()[2]);
     let replaces = command.spec().name() == "rename";
     let value = keys.key(from).encoded().cloned().ok_or(error::fixed("ERR no such key"))?;
@@ -57,11 +58,11 @@ pub(crate) fn rename(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, 
     Ok(if replaces { Reply::OK } else { Reply::flag(has_moved) })
 }
 
-pub(crate) fn copy(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn copy(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let (from, to) = (&command.args()[1], &command.args()[2]);
     let CopyOptions { database, replaces } = CopyOptions::parse(&command.args()[3..])?;
     if from == to && (database.is_none() || database == keys.database()) {
-        return Err(SAME_OBJECT);
+        return Err(SAME_OBJECT.into());
     }
     let Some(value) = keys.key(from).encoded().cloned() else { return Ok(Reply::flag(false)) };
     let destination = match database {
@@ -71,10 +72,10 @@ pub(crate) fn copy(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Re
     put(destination, value, replaces).map(Reply::flag)
 }
 
-pub(crate) fn move_key(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn move_key(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let (name, database) = (&command.args()[1], Database::parse(&command.args()[2])?);
     if Some(database) == keys.database() {
-        return Err(SAME_OBJECT);
+        return Err(SAME_OBJECT.into());
     }
     let Some(value) = keys.key(name).encoded().cloned() else { return Ok(Reply::flag(false)) };
     let has_moved = put(keys.key_in(database, name)?, value, false)?;
@@ -85,7 +86,7 @@ pub(crate) fn move_key(keys: &mut dyn KeySet, command: &Command) -> Result<Reply
 }
 
 /// Returns whether the value was stored.
-fn put(destination: &mut KeyState, value: Value, replaces: bool) -> Result<bool, Reply> {
+fn put(destination: &mut KeyState, value: Value, replaces: bool) -> Result<bool, CommandError> {
     let may_store = replaces || destination.value.is_none();
     if may_store {
         destination.store(Some(value))?;
@@ -93,7 +94,7 @@ fn put(destination: &mut KeyState, value: Value, replaces: bool) -> Result<bool,
     Ok(may_store)
 }
 
-pub(crate) fn smove(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn smove(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let [_, from, to, member] = command.args() else { unreachable!("it has this arity") };
     if keys.key(from).value.is_none() {
         return Ok(Reply::flag(false));
@@ -108,7 +109,7 @@ pub(crate) fn smove(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, R
 }
 
 /// `LMOVE` and `RPOPLPUSH`.
-pub(crate) fn lmove(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn lmove(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let (from, to) = (&command.args()[1], &command.args()[2]);
     let (from_right, to_right) = match &command.args()[3..] {
         [one, other] => (either(one, ["left", "right"])?, either(other, ["left", "right"])?),
@@ -131,12 +132,12 @@ pub(crate) fn lmove(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, R
     keys.key(from).call(if from_right { "rpop" } else { "lpop" }, [from])
 }
 
-pub(crate) fn lmpop(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn lmpop(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let is_empty = |state: &mut KeyState| Ok(state.load::<List>()?.is_empty());
     pop_from_first(keys, command, ["left", "right"], ["lpop", "rpop"], is_empty)
 }
 
-pub(crate) fn zmpop(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn zmpop(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let is_empty =
         |state: &mut KeyState| Ok(state.load::<SortedSet>()?.iter(false).next().is_none());
     pop_from_first(keys, command, ["min", "max"], ["zpopmin", "zpopmax"], is_empty)
@@ -148,11 +149,11 @@ fn pop_from_first(
     command: &Command,
     ends: [&str; 2],
     pops: [&str; 2],
-    is_empty: fn(&mut KeyState) -> Result<bool, Reply>,
-) -> Result<Reply, Reply> {
+    is_empty: fn(&mut KeyState) -> Result<bool, CommandError>,
+) -> Result<Reply, CommandError> {
     let count = integer::at_least(1, &command.args()[1], super::combine::NO_KEYS)?;
     let Some((names, [end, options @ ..])) = command.args()[2..].split_at_checked(count) else {
-        return Err(error::SYNTAX);
+        return Err(error::SYNTAX.into());
     };
     let pop = pops[usize::from(either(end, ends)?)];
     let count = match options {
@@ -160,7 +161,7 @@ fn pop_from_first(
         [name, count] if keyword(name) == b"count" => {
             integer::at_least(1, count, "ERR count should be greater than 0").map(|_| count)?
         }
-        _ => return Err(error::SYNTAX),
+        _ => return Err(error::SYNTAX.into()),
     };
     for name in names {
         if !is_empty(keys.key(name))? {

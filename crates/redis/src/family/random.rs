@@ -8,27 +8,28 @@ use super::{KeyState, zset::member_and_score};
 use crate::{
     MAX_REPLY_BYTES, Reply,
     collection::{Collection, Hash, Set, SortedSet},
-    error, integer,
+    error::{self, CommandError},
+    integer,
 };
 
 /// More repeated elements would not fit in a reply.
 const MAX_REPETITIONS: usize = MAX_REPLY_BYTES / 16;
 
-pub(crate) fn srandmember(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn srandmember(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     if args.len() > 1 {
-        return Err(error::SYNTAX);
+        return Err(error::SYNTAX.into());
     }
     choose(state, args, "", |set: &mut Set, at| (Reply::Bulk(set.at(at).clone()), Reply::Null))
 }
 
-pub(crate) fn hrandfield(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn hrandfield(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     choose(state, args, "withvalues", |hash: &mut Hash, at| {
         let (field, value) = hash.at(at);
         (Reply::Bulk(field.clone()), Reply::Bulk(value.clone()))
     })
 }
 
-pub(crate) fn zrandmember(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zrandmember(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     choose(state, args, "withscores", |set: &mut SortedSet, at| member_and_score(set.at(at)))
 }
 
@@ -49,18 +50,18 @@ fn choose<C: Collection>(
     args: &[Bytes],
     pairs_option: &str,
     pair_at: impl Fn(&mut C, usize) -> (Reply, Reply),
-) -> Result<Reply, Reply> {
+) -> Result<Reply, CommandError> {
     let count = args.first().map_or(Ok(1), |text| integer::symmetric(text))?;
     if args.len() > 2
         || args.get(1).is_some_and(|it| !it.eq_ignore_ascii_case(pairs_option.as_bytes()))
     {
-        return Err(error::SYNTAX);
+        return Err(error::SYNTAX.into());
     }
     let len = state.load::<C>()?.len();
     let positions = match integer::magnitude(count) {
         wanted if count >= 0 || len == 0 => distinct(state, wanted, len),
         wanted @ ..=MAX_REPETITIONS => (0..wanted).map(|_| state.random_below(len)).collect(),
-        _ => return Err(error::fixed("ERR value is out of range")),
+        _ => return Err(error::fixed("ERR value is out of range").into()),
     };
     let collection = state.load::<C>()?;
     let mut chosen = positions.into_iter().map(|at| pair_at(collection, at));

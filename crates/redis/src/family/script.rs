@@ -4,10 +4,12 @@ use bytes::Bytes;
 
 use super::{KeyState, journal::ScriptStart, keys};
 use crate::{
-    Command, CommandSpec, Environment, Family, Reply, Script, error, integer,
+    Command, CommandSpec, Environment, Family, Reply, Script,
+    command::Invalid,
+    error::{self, CommandError},
+    integer,
     pubsub::{Deferred, MAX_MESSAGE_BYTES, Message},
     session::connection,
-    unsupported,
 };
 
 const SEVERAL_KEYS: Reply =
@@ -29,9 +31,9 @@ pub(crate) trait ScriptKeys {
     fn begin_script(&mut self) -> u64;
 
     /// Checks that the script may call a command.
-    fn check(&mut self, command: &Command) -> Result<(), Reply>;
+    fn check(&mut self, command: &Command) -> Result<(), CommandError>;
 
-    fn execute(&mut self, command: &Command) -> Reply;
+    fn execute(&mut self, command: &Command) -> Result<Reply, CommandError>;
 
     fn undo_script(&mut self);
 }
@@ -58,17 +60,17 @@ impl ScriptKeys for OneKey<'_> {
         seed
     }
 
-    fn check(&mut self, command: &Command) -> Result<(), Reply> {
+    fn check(&mut self, command: &Command) -> Result<(), CommandError> {
         if command.needs_transaction() || command.keys().any(|key| Some(key) != self.name) {
-            return Err(UNDECLARED_KEY);
+            return Err(CommandError::OtherKey(UNDECLARED_KEY));
         }
         match command.spec().is_write() && self.forbids_writes {
-            true => Err(error::no_permission(command.spec().name())),
+            true => Err(error::no_permission(command.spec().name()).into()),
             false => Ok(()),
         }
     }
 
-    fn execute(&mut self, command: &Command) -> Reply {
+    fn execute(&mut self, command: &Command) -> Result<Reply, CommandError> {
         keys::execute(self.state, command)
     }
 
@@ -116,13 +118,13 @@ pub(crate) fn level(command: &Command) -> u32 {
 }
 
 /// Runs a script. Its writes are undone if it accesses a key that it cannot have, or if it stops where Redis would
-/// continue: at a limit, or at something that Quorate leaves out.
+/// continue: at a limit, or at something that Quorate leaves out. Only those cases are an `Err`; any other error of the script is its reply.
 pub(crate) fn eval(
     state: &mut impl ScriptKeys,
     command: &Command,
     environment: &Environment<'_>,
-) -> Reply {
-    let Some(engine) = environment.scripts else { return error::NO_SCRIPTING };
+) -> Result<Reply, CommandError> {
+    let Some(engine) = environment.scripts else { return Err(error::NO_SCRIPTING.into()) };
     let (keys, args) = command.args()[3..].split_at(command.keys().count());
     let script = Script { body: &command.args()[1], keys, args, seed: state.begin_script() };
     let mut has_other_key = false;
@@ -131,69 +133,72 @@ pub(crate) fn eval(
         let called = parse(args)?;
         let spec = called.spec();
         if spec.family() == Family::PubSub && spec.has_effect() {
-            let message = Message::parse(&called)?;
+            let message = Message::parse(&called).map_err(CommandError::SizeLimit)?;
             message_bytes += message.size_bytes();
             check_publishing(command, message_bytes, environment)?;
             messages.push(message);
             return Ok(Reply::Integer(0)); // the subscribers are counted only when it is sent
         }
         if !spec.has_handler() {
-            return connection::stateless(&called, environment.time_us()).ok_or(NOT_ALLOWED);
+            return connection::stateless(&called, environment.time_us())
+                .ok_or(CommandError::Unavailable(NOT_ALLOWED));
         }
-        state.check(&called).inspect_err(|error| has_other_key |= *error == UNDECLARED_KEY)?;
+        state.check(&called)?;
         if spec.is_write() && !command.spec().is_write() {
-            return Err(READ_ONLY);
+            return Err(READ_ONLY.into());
         }
-        Ok(state.execute(&called))
+        state.execute(&called)
     };
     // A script that goes on to another command has handled the error.
-    let mut is_last_unsupported = false;
+    let mut last_error = None;
     let result = engine.run(script, &mut |args| {
-        let reply = call(args).unwrap_or_else(|error| error);
-        is_last_unsupported =
-            reply == UNKNOWN || reply == NOT_ALLOWED || unsupported::is_size_limit(&reply);
-        reply
+        let result = call(args);
+        last_error = result.as_ref().err().cloned();
+        has_other_key |= matches!(last_error, Some(CommandError::OtherKey(_)));
+        result.unwrap_or_else(CommandError::into_reply)
     });
-    let result = match result {
-        _ if has_other_key => Err(UNDECLARED_KEY),
-        Ok(error @ Reply::Error(_)) if is_last_unsupported => Err(error),
-        Ok(reply) if reply.depth() + usize::from(!messages.is_empty()) > Reply::MAX_DEPTH => {
-            Err(TOO_DEEP)
+    let result = match (result, last_error) {
+        _ if has_other_key => Err(CommandError::OtherKey(UNDECLARED_KEY)),
+        (Ok(error @ Reply::Error(_)), Some(CommandError::SizeLimit(_))) => {
+            Err(CommandError::SizeLimit(error))
         }
-        Ok(reply) if !messages.is_empty() => {
+        (Ok(error @ Reply::Error(_)), Some(CommandError::Unavailable(_))) => {
+            Err(CommandError::Unavailable(error))
+        }
+        (Ok(reply), _) if reply.depth() + usize::from(!messages.is_empty()) > Reply::MAX_DEPTH => {
+            Err(TOO_DEEP.into())
+        }
+        (Ok(reply), _) if !messages.is_empty() => {
             Ok(Reply::Deferred(Box::new(Deferred::Script(messages, reply))))
         }
-        result => result,
+        (result, _) => result.map_err(CommandError::Other),
     };
-    result.unwrap_or_else(|error| {
-        state.undo_script();
-        error
-    })
+    result.inspect_err(|_| state.undo_script())
 }
 
 fn check_publishing(
     script: &Command,
     total_bytes: usize,
     environment: &Environment<'_>,
-) -> Result<(), Reply> {
+) -> Result<(), CommandError> {
     if !environment.has_pubsub {
-        return Err(UNKNOWN);
+        return Err(CommandError::Unavailable(UNKNOWN));
     }
     if !script.spec().is_write() {
-        return Err(READ_ONLY);
+        return Err(READ_ONLY.into());
     }
     if total_bytes > MAX_MESSAGE_BYTES {
-        return Err(TOO_MANY_MESSAGES);
+        return Err(CommandError::SizeLimit(TOO_MANY_MESSAGES));
     }
     Ok(())
 }
 
-fn parse(args: Vec<Bytes>) -> Result<Command, Reply> {
-    Command::new(args).map_err(|error| match &error {
-        Reply::Error(text) if text.starts_with(b"ERR wrong number of arguments") => {
-            error::fixed("ERR Wrong number of args calling Redis command from script")
+fn parse(args: Vec<Bytes>) -> Result<Command, CommandError> {
+    Command::parse(args).map_err(|(why, reply)| match why {
+        Invalid::Name => CommandError::Unavailable(UNKNOWN),
+        Invalid::Arity => {
+            error::fixed("ERR Wrong number of args calling Redis command from script").into()
         }
-        Reply::Error(text) if text.starts_with(b"ERR a command can repeat") => error,
-        _ => UNKNOWN,
+        Invalid::RepeatedKeys => CommandError::SizeLimit(reply),
     })
 }

@@ -3,42 +3,42 @@
 use bytes::Bytes;
 
 use super::{KeyState, random, scan::scan};
-use crate::{Reply, collection::Set, integer};
+use crate::{Reply, collection::Set, error::CommandError, integer};
 
-pub(crate) fn smembers(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn smembers(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(Reply::Set(state.load::<Set>()?.iter().cloned().map(Reply::Bulk).collect()))
 }
 
-pub(crate) fn sismember(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn sismember(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(Reply::flag(state.load::<Set>()?.contains(&args[0])))
 }
 
-pub(crate) fn smismember(state: &mut KeyState, members: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn smismember(state: &mut KeyState, members: &[Bytes]) -> Result<Reply, CommandError> {
     let set = state.load::<Set>()?;
     Ok(Reply::Array(members.iter().map(|member| Reply::flag(set.contains(member))).collect()))
 }
 
-pub(crate) fn scard(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn scard(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(Reply::count(state.load::<Set>()?.len()))
 }
 
-pub(crate) fn sscan(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn sscan(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     scan(state, args, |set: &Set| set.iter().map(|member| (member.clone(), None)).collect())
 }
 
-pub(crate) fn sadd(state: &mut KeyState, members: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn sadd(state: &mut KeyState, members: &[Bytes]) -> Result<Reply, CommandError> {
     let set = state.load::<Set>()?;
     let added = members.iter().filter(|&member| set.insert(member.clone())).count();
     Ok(state.commit_count(added))
 }
 
-pub(crate) fn srem(state: &mut KeyState, members: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn srem(state: &mut KeyState, members: &[Bytes]) -> Result<Reply, CommandError> {
     let set = state.load::<Set>()?;
     let removed = members.iter().filter(|&member| set.remove(member)).count();
     Ok(state.commit_count(removed))
 }
 
-pub(crate) fn spop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn spop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let count = integer::pop_count(args)?;
     let len = state.load::<Set>()?.len();
     let (positions, set) = (random::distinct(state, count.unwrap_or(1), len), state.load::<Set>()?);

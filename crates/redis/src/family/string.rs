@@ -9,7 +9,12 @@ use super::{
     keys::{KeySet, check_strings},
     keyword,
 };
-use crate::{Command, Reply, Value, ValueType, error, float::Extended, integer};
+use crate::{
+    Command, Reply, Value, ValueType,
+    error::{self, CommandError},
+    float::Extended,
+    integer,
+};
 
 /// The options of `SET` and `GETEX`.
 #[derive(Default)]
@@ -24,7 +29,7 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     /// An option may be repeated, but options that contradict each other are a syntax error.
-    fn parse(args: &'a [Bytes], is_set: bool) -> Result<Self, Reply> {
+    fn parse(args: &'a [Bytes], is_set: bool) -> Result<Self, CommandError> {
         let mut options = Self::default();
         let mut args = args.iter();
         while let Some(option) = args.next() {
@@ -42,24 +47,32 @@ impl<'a> Options<'a> {
                 b"px" => options.set_expiry(TimeFormat::Px, args.next())?,
                 b"exat" => options.set_expiry(TimeFormat::ExAt, args.next())?,
                 b"pxat" => options.set_expiry(TimeFormat::PxAt, args.next())?,
-                _ => return Err(error::SYNTAX),
+                _ => return Err(error::SYNTAX.into()),
             }
         }
         if options.expiry.is_some() && (options.keep_ttl || options.persist) {
-            return Err(error::SYNTAX);
+            return Err(error::SYNTAX.into());
         }
         Ok(options)
     }
 
-    fn set_expiry(&mut self, format: TimeFormat, time: Option<&'a Bytes>) -> Result<(), Reply> {
+    fn set_expiry(
+        &mut self,
+        format: TimeFormat,
+        time: Option<&'a Bytes>,
+    ) -> Result<(), CommandError> {
         let earlier = self.expiry.replace((format, time.ok_or(error::SYNTAX)?));
-        if earlier.is_some_and(|(other, _)| other != format) { Err(error::SYNTAX) } else { Ok(()) }
+        if earlier.is_some_and(|(other, _)| other != format) {
+            Err(error::SYNTAX.into())
+        } else {
+            Ok(())
+        }
     }
 
-    fn expires_ms(&self, state: &KeyState) -> Result<Option<i64>, Reply> {
+    fn expires_ms(&self, state: &KeyState) -> Result<Option<i64>, CommandError> {
         let Some((format, time)) = self.expiry else { return Ok(None) };
         match integer::argument(time)? {
-            ..=0 => Err(error::invalid_expiry(state.command_name)),
+            ..=0 => Err(error::invalid_expiry(state.command_name).into()),
             time => format.to_unix_ms(time, state).map(Some),
         }
     }
@@ -103,19 +116,19 @@ pub(crate) fn needs_existing_key(args: &[Bytes]) -> bool {
     Options::parse(&args[1..], true).is_ok_and(|options| options.must_exist == Some(true))
 }
 
-pub(crate) fn get(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn get(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     load(state).map(Reply::bulk_or_null)
 }
 
-pub(crate) fn mget(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn mget(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(Reply::Array(vec![Reply::bulk_or_null(load(state).unwrap_or(None))]))
 }
 
-pub(crate) fn strlen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn strlen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     length(state).map(Reply::count)
 }
 
-pub(crate) fn getrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn getrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let (first, last) = (integer::argument(&args[0])?, integer::argument(&args[1])?);
     let string = load(state)?.unwrap_or_default();
     // Unlike in `LRANGE`, an end before the start of the string selects the first byte.
@@ -124,19 +137,19 @@ pub(crate) fn getrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Re
     Ok(Reply::Bulk(string.slice(integer::positions(first, last, string.len()))))
 }
 
-pub(crate) fn set(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn set(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     set_with(state, &args[0], &Options::parse(&args[1..], true)?)
 }
 
-pub(crate) fn setnx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn setnx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let options = Options { must_exist: Some(false), ..Options::default() };
     Ok(Reply::flag(set_with(state, &args[0], &options)? == Reply::OK))
 }
 
-pub(crate) fn msetnx(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn msetnx(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let args = &command.args()[1..];
     if !args.len().is_multiple_of(2) {
-        return Err(error::wrong_arity("msetnx"));
+        return Err(error::wrong_arity("msetnx").into());
     }
     if args.iter().step_by(2).any(|name| keys.key(name).value.is_some()) {
         return Ok(Reply::flag(false));
@@ -148,27 +161,27 @@ pub(crate) fn msetnx(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, 
     Ok(Reply::flag(true))
 }
 
-pub(crate) fn setex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn setex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let expiry = Some((TimeFormat::Ex, &args[0][..]));
     set_with(state, &args[1], &Options { expiry, ..Options::default() })
 }
 
-pub(crate) fn psetex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn psetex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let expiry = Some((TimeFormat::Px, &args[0][..]));
     set_with(state, &args[1], &Options { expiry, ..Options::default() })
 }
 
-pub(crate) fn getset(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn getset(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     set_with(state, &args[0], &Options { get: true, ..Options::default() })
 }
 
-pub(crate) fn getdel(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn getdel(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     let Some(string) = load(state)? else { return Ok(Reply::Null) };
     state.replace(None);
     Ok(Reply::Bulk(string))
 }
 
-pub(crate) fn getex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn getex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let options = Options::parse(args, false)?;
     let Some(string) = load(state)? else { return Ok(Reply::Null) };
     if let Some(at_ms) = options.expires_ms(state)? {
@@ -179,24 +192,24 @@ pub(crate) fn getex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply
     Ok(Reply::Bulk(string))
 }
 
-pub(crate) fn incr(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn incr(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     add(state, 1)
 }
 
-pub(crate) fn decr(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn decr(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     add(state, -1)
 }
 
-pub(crate) fn incrby(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn incrby(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     add(state, integer::argument(&args[0])?)
 }
 
-pub(crate) fn decrby(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn decrby(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let increment = integer::argument(&args[0])?.checked_neg();
     add(state, increment.ok_or(error::fixed("ERR decrement would overflow"))?)
 }
 
-pub(crate) fn incrbyfloat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn incrbyfloat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let parse = |text: &[u8]| Extended::parse(text).ok_or(error::NOT_A_FLOAT);
     let current = load(state)?.map_or(Ok(Extended::ZERO), |text| parse(&text))?;
     let sum = current.format_sum(parse(&args[0])?)?;
@@ -204,15 +217,15 @@ pub(crate) fn incrbyfloat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply,
     Ok(Reply::Bulk(sum))
 }
 
-pub(crate) fn append(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn append(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let start = length(state)?;
     patch(state, start, &args[0])
 }
 
-pub(crate) fn setrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn setrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let offset = integer::argument(&args[0])?;
     if offset < 0 {
-        return Err(error::fixed("ERR offset is out of range"));
+        return Err(error::fixed("ERR offset is out of range").into());
     }
     if args[1].is_empty() {
         return length(state).map(Reply::count);
@@ -221,7 +234,7 @@ pub(crate) fn setrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Re
 }
 
 /// Writes `bytes` at `start`, and replies with the length of the string.
-fn patch(state: &mut KeyState, start: usize, bytes: &[u8]) -> Result<Reply, Reply> {
+fn patch(state: &mut KeyState, start: usize, bytes: &[u8]) -> Result<Reply, CommandError> {
     let end = start.saturating_add(bytes.len());
     let len = edit_in_place(state, end, |string| {
         string[start..end].copy_from_slice(bytes);
@@ -231,7 +244,11 @@ fn patch(state: &mut KeyState, start: usize, bytes: &[u8]) -> Result<Reply, Repl
     Ok(Reply::count(len))
 }
 
-fn set_with(state: &mut KeyState, string: &Bytes, options: &Options) -> Result<Reply, Reply> {
+fn set_with(
+    state: &mut KeyState,
+    string: &Bytes,
+    options: &Options,
+) -> Result<Reply, CommandError> {
     let expires_ms = options.expires_ms(state)?;
     check_length(string.len())?;
     let old = options.get.then(|| load(state).map(Reply::bulk_or_null)).transpose()?;
@@ -246,20 +263,20 @@ fn set_with(state: &mut KeyState, string: &Bytes, options: &Options) -> Result<R
     Ok(old.unwrap_or(Reply::OK))
 }
 
-fn add(state: &mut KeyState, increment: i64) -> Result<Reply, Reply> {
+fn add(state: &mut KeyState, increment: i64) -> Result<Reply, CommandError> {
     let current = load(state)?.map_or(Ok(0), |text| integer::argument(&text))?;
     let sum = current.checked_add(increment).ok_or(error::OVERFLOW)?;
     edit(state, sum.to_string().into());
     Ok(Reply::Integer(sum))
 }
 
-pub(super) fn load(state: &mut KeyState) -> Result<Option<Bytes>, Reply> {
+pub(super) fn load(state: &mut KeyState) -> Result<Option<Bytes>, CommandError> {
     state.bytes(ValueType::String)?;
     // A HyperLogLog may have changes that are not encoded yet.
     Ok(state.encoded().map(|value| value.bytes.clone()))
 }
 
-pub(super) fn length(state: &mut KeyState) -> Result<usize, Reply> {
+pub(super) fn length(state: &mut KeyState) -> Result<usize, CommandError> {
     Ok(load(state)?.map_or(0, |string| string.len()))
 }
 
@@ -270,7 +287,7 @@ pub(super) fn edit_in_place<T>(
     state: &mut KeyState,
     min_len: usize,
     change: impl FnOnce(&mut [u8]) -> T,
-) -> Result<T, Reply> {
+) -> Result<T, CommandError> {
     let old_len = length(state)?;
     let len = check_length(min_len.max(old_len))?;
     state.check_growth(old_len, len)?;
@@ -290,7 +307,7 @@ pub(super) fn edit(state: &mut KeyState, bytes: Bytes) {
     state.replace(Some(Value::new(bytes, media_type, state.expires_ms())));
 }
 
-pub(super) fn check_length(len: usize) -> Result<usize, Reply> {
+pub(super) fn check_length(len: usize) -> Result<usize, CommandError> {
     let too_long = error::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
-    if len <= MAX_VALUE_BYTES { Ok(len) } else { Err(too_long) }
+    if len <= MAX_VALUE_BYTES { Ok(len) } else { Err(CommandError::SizeLimit(too_long)) }
 }

@@ -12,7 +12,8 @@ use super::{
 use crate::{
     Command, Reply,
     collection::{Collection, SortedSet},
-    error, float, integer,
+    error::{self, CommandError},
+    float, integer,
 };
 
 /// The options of `ZADD`, by their names.
@@ -28,7 +29,7 @@ struct AddOptions {
 
 impl AddOptions {
     /// Reads the leading options, and returns the scores and members that follow them.
-    fn parse<'a>(&mut self, mut args: &'a [Bytes]) -> Result<Vec<(f64, &'a Bytes)>, Reply> {
+    fn parse<'a>(&mut self, mut args: &'a [Bytes]) -> Result<Vec<(f64, &'a Bytes)>, CommandError> {
         while let Some((option, rest)) = args.split_first() {
             match &keyword(option)[..] {
                 b"nx" => self.nx = true,
@@ -43,73 +44,80 @@ impl AddOptions {
         }
         let pairs = args.chunks_exact(2);
         if args.is_empty() || !pairs.remainder().is_empty() {
-            return Err(error::SYNTAX);
+            return Err(error::SYNTAX.into());
         }
         if self.nx && self.xx {
-            return Err(error::fixed("ERR XX and NX options at the same time are not compatible"));
+            return Err(
+                error::fixed("ERR XX and NX options at the same time are not compatible").into()
+            );
         }
         if (self.nx && (self.gt || self.lt)) || (self.gt && self.lt) {
             let text = "ERR GT, LT, and/or NX options at the same time are not compatible";
-            return Err(error::fixed(text));
+            return Err(error::fixed(text).into());
         }
         if self.incr && pairs.len() > 1 {
-            return Err(error::fixed("ERR INCR option supports a single increment-element pair"));
+            return Err(
+                error::fixed("ERR INCR option supports a single increment-element pair").into()
+            );
         }
         let pairs = pairs.map(|pair| Some((float::parse_score(&pair[0])?, &pair[1])));
-        pairs.collect::<Option<_>>().ok_or(error::NOT_A_FLOAT)
+        pairs.collect::<Option<_>>().ok_or(error::NOT_A_FLOAT.into())
     }
 
     /// The new score of a member, or `None` if the options leave the member alone.
-    fn new_score(&self, old: Option<f64>, given: f64) -> Result<Option<f64>, Reply> {
+    fn new_score(&self, old: Option<f64>, given: f64) -> Result<Option<f64>, CommandError> {
         let Some(old) = old else { return Ok((!self.xx).then_some(given)) };
         let new = if self.incr { old + given } else { given };
         if new.is_nan() && !self.nx {
-            return Err(error::fixed("ERR resulting score is not a number (NaN)"));
+            return Err(error::fixed("ERR resulting score is not a number (NaN)").into());
         }
         let is_rejected = self.nx || (self.gt && new <= old) || (self.lt && new >= old);
         Ok((!is_rejected).then_some(new))
     }
 }
 
-pub(crate) fn zscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(state.load::<SortedSet>()?.score(&args[0]).map_or(Reply::Null, Reply::Double))
 }
 
-pub(crate) fn zcard(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zcard(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(Reply::count(state.load::<SortedSet>()?.len()))
 }
 
-pub(crate) fn zcount(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zcount(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let range = Range::parse(By::Score, &args[0], &args[1])?;
     Ok(Reply::count(range.count(state.load::<SortedSet>()?)))
 }
 
-pub(crate) fn zrank(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zrank(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     Ok(state.load::<SortedSet>()?.rank(&args[0]).map_or(Reply::Null, Reply::count))
 }
 
-pub(crate) fn zrevrank(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zrevrank(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let set = state.load::<SortedSet>()?;
     Ok(set.rank(&args[0]).map_or(Reply::Null, |rank| Reply::count(set.len() - 1 - rank)))
 }
 
-pub(crate) fn zrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     query(state, args, None)
 }
 
-pub(crate) fn zrevrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zrevrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     query(state, args, Some(Order { by: By::Rank, is_reversed: true }))
 }
 
-pub(crate) fn zrangebyscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zrangebyscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     query(state, args, Some(Order { by: By::Score, is_reversed: false }))
 }
 
-pub(crate) fn zrevrangebyscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zrevrangebyscore(
+    state: &mut KeyState,
+    args: &[Bytes],
+) -> Result<Reply, CommandError> {
     query(state, args, Some(Order { by: By::Score, is_reversed: true }))
 }
 
-pub(crate) fn zscan(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zscan(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     // Only in this command, Redis prints whole numbers up to 2^62 without an exponent.
     let format = |score: f64| match score.fract() == 0.0 && score.abs() <= (1_u64 << 62) as f64 {
         true => format!("{score:.0}"),
@@ -122,71 +130,78 @@ pub(crate) fn zscan(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply
     })
 }
 
-pub(crate) fn zadd(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zadd(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     add(state, args, AddOptions::default())
 }
 
-pub(crate) fn zincrby(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zincrby(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     add(state, args, AddOptions { incr: true, ..AddOptions::default() })
 }
 
-pub(crate) fn zrem(state: &mut KeyState, members: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zrem(state: &mut KeyState, members: &[Bytes]) -> Result<Reply, CommandError> {
     let set = state.load::<SortedSet>()?;
     let removed = members.iter().filter(|member| set.remove(member)).count();
     Ok(state.commit_count(removed))
 }
 
-pub(crate) fn zremrangebyscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zremrangebyscore(
+    state: &mut KeyState,
+    args: &[Bytes],
+) -> Result<Reply, CommandError> {
     remove_range(state, args, By::Score)
 }
 
-pub(crate) fn zremrangebyrank(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zremrangebyrank(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     remove_range(state, args, By::Rank)
 }
 
-pub(crate) fn zremrangebylex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zremrangebylex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     remove_range(state, args, By::Lex)
 }
 
-pub(crate) fn zpopmin(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zpopmin(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     pop(state, args, false)
 }
 
-pub(crate) fn zpopmax(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zpopmax(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     pop(state, args, true)
 }
 
-pub(crate) fn zmscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zmscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let set = state.load::<SortedSet>()?;
     Ok(Reply::Array(
         args.iter().map(|member| set.score(member).map_or(Reply::Null, Reply::Double)).collect(),
     ))
 }
 
-pub(crate) fn zlexcount(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zlexcount(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let range = Range::parse(By::Lex, &args[0], &args[1])?;
     Ok(Reply::count(range.count(state.load::<SortedSet>()?)))
 }
 
-pub(crate) fn zrangebylex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zrangebylex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     query(state, args, Some(Order { by: By::Lex, is_reversed: false }))
 }
 
-pub(crate) fn zrevrangebylex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zrevrangebylex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     query(state, args, Some(Order { by: By::Lex, is_reversed: true }))
 }
 
-pub(crate) fn zrangestore(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+pub(crate) fn zrangestore(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let args = &command.args()[1..];
     if args[4..].iter().any(|option| option.eq_ignore_ascii_case(b"withscores")) {
-        return Err(error::SYNTAX);
+        return Err(error::SYNTAX.into());
     }
     let result: SortedSet =
         Query::parse(&args[2..], None)?.select(keys.key(&args[1]).load::<SortedSet>()?).collect();
     keys.key(&args[0]).overwrite(&result)
 }
 
-fn query(state: &mut KeyState, args: &[Bytes], implied: Option<Order>) -> Result<Reply, Reply> {
+fn query(
+    state: &mut KeyState,
+    args: &[Bytes],
+    implied: Option<Order>,
+) -> Result<Reply, CommandError> {
     let query = Query::parse(args, implied)?;
     Ok(listed(query.select(state.load::<SortedSet>()?), query.with_scores))
 }
@@ -201,7 +216,11 @@ pub(super) fn listed<'a>(
     Reply::bulk_array(elements.map(|(_, member)| member.clone()))
 }
 
-fn add(state: &mut KeyState, args: &[Bytes], mut options: AddOptions) -> Result<Reply, Reply> {
+fn add(
+    state: &mut KeyState,
+    args: &[Bytes],
+    mut options: AddOptions,
+) -> Result<Reply, CommandError> {
     let pairs = options.parse(args)?;
     let set = state.load::<SortedSet>()?;
     let (mut added, mut changed, mut last_score) = (0, 0, None);
@@ -222,14 +241,14 @@ fn add(state: &mut KeyState, args: &[Bytes], mut options: AddOptions) -> Result<
     Ok(Reply::count(if options.ch { changed } else { added }))
 }
 
-fn remove_range(state: &mut KeyState, args: &[Bytes], by: By) -> Result<Reply, Reply> {
+fn remove_range(state: &mut KeyState, args: &[Bytes], by: By) -> Result<Reply, CommandError> {
     let range = Range::parse(by, &args[0], &args[1])?;
     let members: Vec<_> =
         range.select(state.load::<SortedSet>()?, false, 0).map(|it| it.1.clone()).collect();
     zrem(state, &members)
 }
 
-fn pop(state: &mut KeyState, args: &[Bytes], is_from_end: bool) -> Result<Reply, Reply> {
+fn pop(state: &mut KeyState, args: &[Bytes], is_from_end: bool) -> Result<Reply, CommandError> {
     let count = integer::pop_count(args)?;
     let popped = take(state, count.unwrap_or(1), is_from_end)?;
     Ok(match count {
@@ -243,7 +262,7 @@ fn take(
     state: &mut KeyState,
     count: usize,
     is_from_end: bool,
-) -> Result<Vec<(Reply, Reply)>, Reply> {
+) -> Result<Vec<(Reply, Reply)>, CommandError> {
     let elements = state.load::<SortedSet>()?.iter(is_from_end).take(count);
     let (members, pairs): (Vec<_>, _) =
         elements.map(|it| (it.1.clone(), member_and_score(it))).unzip();

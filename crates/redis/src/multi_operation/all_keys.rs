@@ -7,7 +7,8 @@ use quorate_record::{Key, MAX_VALUE_BYTES};
 
 use super::{MAX_TRANSACTION_KEYS, MultiOperation};
 use crate::{
-    Change, Command, Database, Environment, Reply, Value, error,
+    Change, Command, Database, Environment, Reply, Value,
+    error::{self, CommandError},
     family::{
         KeyState,
         journal::ScriptStart,
@@ -91,8 +92,8 @@ impl KeySet for AllKeys<'_> {
         self.key_in(self.operation.scope.database, name).expect("the key has been checked")
     }
 
-    fn key_in(&mut self, database: Database, name: &Bytes) -> Result<&mut KeyState, Reply> {
-        Ok(&mut self.entry(&database.stored_key(name)?).state)
+    fn key_in(&mut self, database: Database, name: &Bytes) -> Result<&mut KeyState, CommandError> {
+        Ok(&mut self.entry(&database.stored_key(name).map_err(CommandError::SizeLimit)?).state)
     }
 
     fn database(&self) -> Option<Database> {
@@ -106,21 +107,21 @@ impl ScriptKeys for AllKeys<'_> {
         self.random.random()
     }
 
-    fn check(&mut self, command: &Command) -> Result<(), Reply> {
+    fn check(&mut self, command: &Command) -> Result<(), CommandError> {
         let (rights, spec) = (&self.operation.scope.rights, command.spec());
         if !command.keys().all(|name| name.starts_with(&rights.prefix)) {
-            return Err(error::KEY_NOT_ALLOWED);
+            return Err(error::KEY_NOT_ALLOWED.into());
         }
         if spec.is_write() && !rights.may_write {
-            return Err(error::no_permission(spec.name()));
+            return Err(error::no_permission(spec.name()).into());
         }
         for key in command.stored_keys(self.operation.scope.database) {
-            let key = key?;
+            let key = key.map_err(CommandError::SizeLimit)?;
             let is_new = !self.operation.names(&key) && !self.found.contains_key(&key);
             self.has_too_many_keys |=
                 is_new && self.named.len() + self.found.len() >= MAX_TRANSACTION_KEYS;
             if self.is_too_large() {
-                return Err(MultiOperation::TOO_LARGE);
+                return Err(MultiOperation::TOO_LARGE.into());
             }
             if is_new {
                 self.found.insert(key.clone(), None);
@@ -133,8 +134,8 @@ impl ScriptKeys for AllKeys<'_> {
         Ok(())
     }
 
-    fn execute(&mut self, command: &Command) -> Reply {
-        let reply = keys::execute(self, command);
+    fn execute(&mut self, command: &Command) -> Result<Reply, CommandError> {
+        let result = keys::execute(self, command);
         if command.spec().is_write() {
             for key in command.stored_keys(self.operation.scope.database).flatten() {
                 let Entry { state, peak_bytes } = self.entry(&key);
@@ -143,7 +144,7 @@ impl ScriptKeys for AllKeys<'_> {
                 self.grown_bytes += growth;
             }
         }
-        reply
+        result
     }
 
     fn undo_script(&mut self) {

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::{Host, keyspace::is_flush_mode};
 use crate::{
-    Command, Environment, Reply, error,
+    Command, Environment, Reply,
+    error::{self, CommandError},
     family::{
         KeyState, keyword,
         script::{self, OneKey},
@@ -103,5 +104,6 @@ impl Eval {
     pub fn run_without_key(command: &Command, environment: &Environment<'_>) -> Reply {
         let mut state = KeyState::new(None, environment);
         script::eval(&mut OneKey::new(command, &mut state, false), command, environment)
+            .unwrap_or_else(CommandError::into_reply)
     }
 }

@@ -169,13 +169,14 @@ impl Server {
                 let mut outcome =
                     batch.operation.apply(&|key| self.values.get(key).cloned(), &environment);
                 if batch.operation.keys().iter().any(|(key, _)| self.with_siblings.contains(key)) {
-                    outcome.replies = Err(MultiOperation::SIBLINGS);
+                    (outcome.replies, outcome.cause) =
+                        (Err(MultiOperation::SIBLINGS), Cause::NoTransaction);
                 }
                 let completion = outcome.replies.map_or_else(Completion::Aborted, |replies| {
                     outcome.keys.into_iter().for_each(|(key, change)| self.store(key, change));
                     Completion::Applied(replies)
                 });
-                self.pipeline.complete_transaction(batch, completion.into());
+                self.pipeline.complete_transaction(batch, Ending::new(completion, outcome.cause));
             }
         }
     }
@@ -314,6 +315,27 @@ fn a_command_that_fails_at_a_size_limit_aborts_its_transaction() {
     let reply = server.run(&format!("MULTI; DEL todo; RPUSH done {half}; EXEC"));
     assert!(reply.contains("collection would exceed"), "{reply}");
     assert_eq!(server.text("todo"), Some("1"));
+}
+
+#[test]
+fn each_size_limit_aborts_a_transaction_also_from_a_script() {
+    let (long, half) = ("x".repeat(5_000), "x".repeat(600_000));
+    let repeated = format!("SUNION{}", "_s".repeat(2_000));
+    for (command, expected) in [
+        ("SETRANGE a 100000000 x".to_owned(), "string exceeds"),
+        ("EVAL SETRANGE_a_100000000_x 0".to_owned(), "string exceeds"),
+        (format!("HSET h g {half}"), "collection would exceed"),
+        ("SUNIONSTORE u s t".to_owned(), "collection would exceed"),
+        (format!("HSCAN h 0 MATCH {long}"), "pattern is longer"),
+        (format!("EVAL GET_{long} 0"), "the key has 5000 bytes"),
+        (format!("EVAL {repeated} 0"), "can repeat its keys"),
+    ] {
+        let mut server = Server::default();
+        server.run(&format!("SET todo 1; HSET h f {half}; SADD s {half}; SADD t y{half}"));
+        let reply = server.run(&format!("MULTI; DEL todo; {command}; EXEC"));
+        assert!(reply.contains(expected), "{expected}: {reply}");
+        assert_eq!(server.text("todo"), Some("1"), "{expected}");
+    }
 }
 
 #[test]

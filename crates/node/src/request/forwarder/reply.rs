@@ -254,7 +254,7 @@ fn reply_to(pending: &PendingOperation, outcome: OperationOutcome, cx: &Context<
         OperationResult::Step { .. } => unreachable!("clients send no steps"),
         OperationResult::NotUpdated(error) => Reply::NotUpdated(error),
         OperationResult::Redis { completion, written } => {
-            Reply::Redis(RedisReply { completion, written })
+            Reply::Redis(RedisReply { completion, written, cause: None })
         }
     }
 }

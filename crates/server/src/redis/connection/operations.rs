@@ -17,7 +17,7 @@ use quorate_node::{
 use quorate_record::Key;
 use quorate_redis::{
     Batch, Command as RedisCommand, Completion, Family, Reply, Value,
-    internal::{Ending, KeyRead, TransactionBatch},
+    internal::{Cause, Ending, KeyRead, TransactionBatch},
 };
 use quorate_runtime::{
     Principal, Stopped,
@@ -60,6 +60,8 @@ struct Executed {
     kind: Operation,
     began: Instant,
     value_bytes: usize,
+    /// The cause, if the node has rejected it.
+    rejection: Cause,
 }
 
 impl Operations<'_> {
@@ -171,7 +173,10 @@ impl Connection<'_> {
                         batch.operation.commands().iter().flat_map(|it| it.args().iter().skip(2));
                     let value_bytes =
                         reply.as_ref().map_or(0, |it| value_bytes(it, args.map(Bytes::len).sum()));
-                    self.convert(Executed { batch, kind, began, value_bytes }, call, reply, now);
+                    let rejection =
+                        reply.as_deref().map_or(Cause::Other, RedisCall::rejection_cause);
+                    let executed = Executed { batch, kind, began, value_bytes, rejection };
+                    self.convert(executed, call, reply, now);
                 }
             }
         }
@@ -220,11 +225,11 @@ impl Connection<'_> {
     }
 
     fn complete_batch(&mut self, executed: Executed, completion: Completion, now: Instant) {
-        let Executed { batch, kind, began, value_bytes: bytes } = executed;
+        let Executed { batch, kind, began, value_bytes: bytes, rejection } = executed;
         let took = now - began;
         self.service.store.times.of(kind, outcome_of(&completion)).add(took);
         self.record(batch.operation.commands(), Some(&batch.key), bytes, took);
-        self.pipeline.complete(batch, completion);
+        self.pipeline.complete_with_cause(batch, completion, rejection);
     }
 
     fn complete_transaction(

@@ -97,9 +97,10 @@ impl Connection {
                 self.pipeline.complete_read(read, RedisCall::value(reply.into()))
             }
             Started::Batch(batch, call) => {
+                let rejection = RedisCall::rejection_cause(&reply);
                 let completion =
                     call.completion(reply.into(), &Environment::new(world.true_ms(), 0));
-                self.pipeline.complete(batch, completion);
+                self.pipeline.complete_with_cause(batch, completion, rejection);
             }
             Started::Transaction(batch) => {
                 self.pipeline.complete_transaction(batch, RedisTransaction::ending(reply))

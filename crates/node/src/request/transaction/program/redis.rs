@@ -3,7 +3,8 @@
 use quorate_planted::planted;
 use quorate_record::{Key, Record};
 use quorate_redis::{
-    Change, Completion, Environment, Reply as RedisError, Watch, internal::MultiOperation,
+    Change, Completion, Environment, Reply as RedisError, Watch,
+    internal::{Cause, MultiOperation},
 };
 
 use super::Effect;
@@ -22,9 +23,14 @@ pub(crate) fn write_bytes(operation: &MultiOperation) -> usize {
     written.map(|(key, access)| LockedWrite::size_bytes(key, access.set_bytes)).sum()
 }
 
-/// The reply for an operation that has written nothing.
+/// The reply for an operation that cannot run as a transaction, and has written nothing.
 pub(crate) const fn aborted(error: RedisError) -> Reply {
-    Reply::Redis(RedisReply { completion: Completion::Aborted(error), written: None })
+    failed(Cause::NoTransaction, error)
+}
+
+const fn failed(cause: Cause, error: RedisError) -> Reply {
+    let completion = Completion::Aborted(error);
+    Reply::Redis(RedisReply { completion, written: None, cause: Some(cause) })
 }
 
 /// Aborts a run whose scripts have taken the operation beyond `max_keys`.
@@ -58,7 +64,7 @@ pub(super) fn run(
     };
     if operation.watches().iter().any(has_changed) {
         let completion = Completion::WatchFailed;
-        return Effect::none(Reply::Redis(RedisReply { completion, written: None }));
+        return Effect::none(Reply::Redis(RedisReply { completion, written: None, cause: None }));
     }
     let current = |key: &Key| {
         let (record, media_type) = values.get(key)?.clone().into_written();
@@ -77,14 +83,18 @@ pub(super) fn run(
         writes.insert(key, record);
     }
     let fits = size_bytes(writes.iter()) <= MAX_TRANSACTION_BYTES;
-    match outcome.replies.and_then(|it| if fits { Ok(it) } else { Err(MultiOperation::TOO_LARGE) })
-    {
-        Ok(replies) => {
+    let reply = match outcome.replies {
+        Ok(replies) if fits => {
             let written = (!writes.is_empty()).then_some(version);
-            let reply =
-                Reply::Redis(RedisReply { completion: Completion::Applied(replies), written });
-            Effect { reply, writes, used }
+            let reply = Reply::Redis(RedisReply {
+                completion: Completion::Applied(replies),
+                written,
+                cause: None,
+            });
+            return Effect { reply, writes, used };
         }
-        Err(error) => Effect { used, ..Effect::none(aborted(error)) }.without_writes(),
-    }
+        Ok(_) => aborted(MultiOperation::TOO_LARGE),
+        Err(error) => failed(outcome.cause, error),
+    };
+    Effect { used, ..Effect::none(reply) }.without_writes()
 }
