@@ -39,7 +39,8 @@ pub struct LogOptions {
     pub max_payload_bytes: u64,
     /// The size limit of the write queue, in bytes. Once the queue reaches it, further submissions
     /// are rejected. Below the limit, a submission of any size is accepted, so that small ones
-    /// cannot starve large ones. The writer may hold another batch of this size.
+    /// cannot starve large ones. Frames of up to 64 KiB do not count the larger ones toward the limit,
+    /// so that those cannot shut them out either. The writer may hold another batch of this size.
     ///
     /// The default is 1 MiB. A larger queue is no faster, because its data falls out of the CPU cache before the
     /// writer gets to it.

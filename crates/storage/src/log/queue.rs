@@ -15,6 +15,9 @@ use crate::log::{
     segment::index,
 };
 
+/// Larger frames do not count against frames of up to this size, because one of them can fill the whole queue.
+const SMALL_FRAME_BYTES: u64 = 64 << 10;
+
 /// An error from writing to a log.
 ///
 /// A failed write may still be present when the log is reopened, except after [`LogError::TooLarge`] and
@@ -131,6 +134,8 @@ struct Queue {
     bytes: Vec<u8>,
     /// The end of the last complete frame. Any bytes after it were left by an encoder that panicked.
     end: usize,
+    /// The size of the frames above [`SMALL_FRAME_BYTES`].
+    large_bytes: usize,
     /// The tag and size of each queued frame. The writer fills in the addresses.
     frames: Vec<WrittenFrame>,
     next_ticket: u64,
@@ -221,6 +226,7 @@ impl Shared {
         let queue = Queue {
             bytes: Vec::new(),
             end: 0,
+            large_bytes: 0,
             frames: Vec::new(),
             next_ticket: 1,
             first_ticket: 1,
@@ -273,7 +279,7 @@ impl Shared {
         }
         queue.bytes.truncate(queue.end);
         let start = queue.end;
-        if start as u64 >= self.queue_bytes || buggify!(LogBusy) {
+        if (start - queue.large_bytes) as u64 >= self.queue_bytes || buggify!(LogBusy) {
             return Err(LogError::Busy { queued_bytes: start as u64 });
         }
         queue.bytes.resize(start + HEADER_BYTES, 0);
@@ -286,6 +292,13 @@ impl Shared {
             queue.bytes.truncate(start);
             let limit_bytes = self.max_payload_bytes;
             return Err(LogError::TooLarge { bytes: payload, limit_bytes });
+        }
+        if payload > SMALL_FRAME_BYTES {
+            if start as u64 >= self.queue_bytes {
+                queue.bytes.truncate(start);
+                return Err(LogError::Busy { queued_bytes: start as u64 });
+            }
+            queue.large_bytes += index(total) - start;
         }
         let len = u32::try_from(payload).expect("the limit is below 4 GiB");
         queue.bytes[start..start + 4].copy_from_slice(&len.to_le_bytes());
@@ -375,7 +388,7 @@ impl Shared {
         batch.bytes.clear();
         batch.bytes.shrink_to(KEPT_BYTES);
         std::mem::swap(&mut queue.bytes, &mut batch.bytes);
-        queue.end = 0;
+        (queue.end, queue.large_bytes) = (0, 0);
         batch.frames.clear();
         batch.frames.shrink_to(KEPT_FRAMES);
         std::mem::swap(&mut queue.frames, &mut batch.frames);
