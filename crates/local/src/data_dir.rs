@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorate_layout::{Epoch, EpochState, Layout};
-use quorate_node::{Level, Refusal, StoreOp, StoreResult};
+use quorate_node::{Level, Refusal, StoreOp, StoreResult, internal::RecordSizes};
 use quorate_record::NodeId;
 use quorate_storage::{
     ClusterNote, HintLog, LayoutFile, LogError, Meta, SnapshotError, Store, StoreCapacity, fs::Fs,
@@ -93,6 +93,18 @@ impl DataDir {
     #[must_use]
     pub const fn store(&self) -> &Store {
         &self.local.store
+    }
+
+    /// The view of the index with which the node reserves memory for large values.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn record_sizes(&self) -> RecordSizes {
+        let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+        let record_bytes = self.store().record_sizes();
+        RecordSizes {
+            of_key: Box::new(move |key| record_bytes(key).map_or(0, size)),
+            largest_bytes: size(self.store().largest_record_bytes()),
+        }
     }
 
     /// The hints that the node holds for other replicas.

@@ -25,6 +25,7 @@ pub(crate) mod fair_share;
 pub(crate) mod history;
 mod input;
 mod limits;
+pub(crate) mod memory;
 pub(crate) mod node_options;
 pub(crate) mod notes;
 pub(crate) mod operation;

@@ -84,6 +84,7 @@ pub mod internal {
                 LogHold, LogStatus, MAX_LOG_HOLD, MemberRole, Members, OpenWork, RecordPage,
                 RecordsRequest, put_history_record,
             },
+            memory::{Buffer, BufferChange, Pressure, Sender},
             peer::{Prepare, PutDelta},
             pubsub::{Delivery, RelayAck, RelayBatch, RelayEvent},
             read_batch::{
@@ -99,6 +100,7 @@ pub mod internal {
             founding::FOUNDER_REDIAL,
             shared_scripts::{ScriptChange, SharedScripts},
         },
+        context::memory::RecordSizes,
         node::ReadyFor,
         pubsub::TOO_MANY_SUBSCRIPTIONS,
         repair::purge::PurgeDelay,

@@ -3,6 +3,7 @@
 //! | module | routes |
 //! |---|---|
 //! | `commands` | commands of clients and operators |
+//! | `memory` | requests with large values, once they have their memory |
 //! | `space` | writes while an owner is short of disk or memory |
 //! | `transactions` | transactions, and the sweeps for what they have left |
 //! | `fast` | reads and writes to the fast path, and its events to the coordinator |
@@ -51,8 +52,13 @@ use crate::{
         promises::{Upkeep, adoption::Adoptions, ahead::PromisesAhead},
     },
     request::{
-        Polls, Startup, admission::Admission, coordinator::Coordinator, fast::FastPath,
-        lists::Lists, report::Report,
+        Polls, Startup,
+        admission::Admission,
+        coordinator::Coordinator,
+        fast::FastPath,
+        lists::Lists,
+        memory::{LargeRequests, Need, change_buffer},
+        report::Report,
     },
     watch::{LogReads, Streams, waits::Waits},
 };
@@ -89,6 +95,7 @@ mod fast;
 mod history;
 mod layouts;
 mod levels;
+mod memory;
 mod peers;
 mod processes;
 mod promises;
@@ -116,6 +123,7 @@ pub struct Node {
     founding: Founding,
     reachability: Reachability,
     polls: Polls,
+    large_requests: LargeRequests,
     admission: Admission,
     pub(crate) fast: FastPath,
     coordinator: Coordinator,
@@ -204,6 +212,7 @@ impl Node {
             founding: Founding::default(),
             reachability: Reachability::new(start),
             polls: Polls::default(),
+            large_requests: LargeRequests::default(),
             admission: Admission::new(&options, &limits),
             fast: FastPath::default(),
             parts_wake: OnceLock::new(),
@@ -276,6 +285,10 @@ impl Node {
             Input::Reads { reads, options } => {
                 concerns_one_request = self.read_all(reads, *options, now);
             }
+            Input::Memory { buffer, id, change } => {
+                change_buffer(buffer, id, change, context!(self, now));
+                concerns_one_request = true;
+            }
             Input::Cancel { request } => self.cancel(request, now),
             Input::Received { from, via, epoch, message } => {
                 concerns_one_request = self.receive_message(epoch, from, via, message, now);
@@ -329,6 +342,9 @@ impl Node {
         }
         match self.environment.routing.outputs.front() {
             Some(Output::Send { .. } | Output::Respond { .. }) => self.complete_envelope(),
+            Some(Output::Store { op, .. }) => {
+                self.environment.memory.sizes.note_stored(op.value_bytes())
+            }
             Some(_) => {}
             None => self.queue_instance_output(),
         }
@@ -396,6 +412,7 @@ impl Node {
                 self.handle_internal(internal, now);
             }
             self.run_layout(now);
+            self.run_large_requests(now);
             while let Some((request, body)) = self.admission.next(context!(self, now)) {
                 self.coordinate(now, |it, cx| it.start(request, body, cx));
             }
@@ -415,7 +432,10 @@ impl Node {
             self.run_startup(now);
             self.pubsub.run(context!(self, now));
             self.begin_step_reads(now);
-            if !self.environment.routing.has_internal() && !self.handoff.has_action() {
+            if !self.environment.routing.has_internal()
+                && !self.handoff.has_action()
+                && !self.large_requests.has_work(&self.environment.memory)
+            {
                 self.parts_have_work = false;
                 return;
             }
@@ -430,6 +450,9 @@ impl Node {
             }
             Internal::Reply { request, waiter, reply } => {
                 self.step_ended(request, waiter, *reply, now)
+            }
+            Internal::Replied { request, reply_bytes } => {
+                self.large_requests.replied(request, reply_bytes, context!(self, now));
             }
             Internal::Unsent { call } => self.end_call(call, Err(Failure::Refused), now),
             Internal::Hint { waiter: HintWaiter::Fallback(origin), outcome } => {
@@ -451,6 +474,7 @@ impl Node {
                 Timer::Write(_)
                 | Timer::Resend(_)
                 | Timer::Read(_)
+                | Timer::ReadAgain(_)
                 | Timer::WaitForOwners(_)
                 | Timer::VersionWait(_)
                 | Timer::Swap(_)
@@ -472,6 +496,7 @@ impl Node {
                 Timer::QueuedList(id) => self.lists.waited_too_long(id, context!(self, now)),
                 Timer::Clocks => self.coordinate(now, Coordinator::resume_writes),
                 Timer::Queued(id) => self.admission.waited_too_long(id, context!(self, now)),
+                Timer::Memory(id) => self.large_requests.timer_fired(id, context!(self, now)),
                 Timer::Held(id) => self.hold_ended(id, now),
                 Timer::Poll(request) => {
                     if let Some(step) = self.polls.read_again(request) {
@@ -497,6 +522,12 @@ impl Node {
             self.parts_have_work |= !matches!(report, Report::Left | Report::Succeeded { .. });
             match report {
                 Report::Left => self.admission.left(),
+                Report::NeedsMemory { request, body, bytes } => {
+                    self.admission.left();
+                    let cx = context!(self, now);
+                    let need = Need::with_values(&body, bytes, cx);
+                    self.large_requests.push(request, *body, need, cx);
+                }
                 Report::Succeeded { took } => self.admission.succeeded(took),
                 Report::TimedOut => self.admission.timed_out(&self.environment.peers),
                 Report::Overdue { peer, sent } => self.environment.peers.overdue(peer, sent),

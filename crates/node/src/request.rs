@@ -12,6 +12,7 @@ pub(crate) mod forwarder;
 pub(crate) mod header;
 pub(crate) mod inspection;
 pub(crate) mod lists;
+pub(crate) mod memory;
 pub(crate) mod participants;
 mod pending;
 mod polls;
@@ -40,7 +41,7 @@ pub(crate) use self::{
 use crate::{Expiry, KeyAction, KeyOperation, Update};
 
 /// A read or write of one key, validated and with all defaults filled in.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct KeyRequest {
     pub(crate) key: Key,
     pub(crate) action: Action,
@@ -54,6 +55,17 @@ pub(crate) struct KeyRequest {
 }
 
 impl KeyRequest {
+    /// A request without the optional parts of a write.
+    pub(crate) const fn new(
+        key: Key,
+        action: Action,
+        quorum: Quorum,
+        mode: Mode,
+        timeout: Duration,
+    ) -> Self {
+        Self { key, action, quorum, mode, wait_for_owners: false, timeout, extras: None }
+    }
+
     /// The round trips to a majority of all zones that the request usually needs.
     pub(crate) fn round_trips(&self) -> u32 {
         match self.action {

@@ -520,6 +520,8 @@ bugs! {
         "An aborted Redis transaction runs key by key, although its commands depend on each other.";
     ReservationKept, "reservation-kept",
         "A transaction that turns out to need locks keeps the memory that it had reserved for reading.";
+    RejectionKeepsMemory, "rejection-keeps-memory",
+        "A request that is rejected for lack of memory keeps its place in the ledger.";
     NoPendingWrite, "no-pending-write",
         "A write is acknowledged without a majority, and its coordinator does not keep it.";
     DeliveryComparesBallot, "delivery-compares-ballot",

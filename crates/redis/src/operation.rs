@@ -198,6 +198,26 @@ impl Operation {
         self.commands.iter().map(Command::size_bytes).sum()
     }
 
+    /// The length to which `SETBIT` or `SETRANGE` extends a string, which the size of the request does not show.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn padded_bytes(&self) -> usize {
+        let padded = |command: &Command| {
+            let units_per_byte = match command.spec().name() {
+                "setbit" => 8,
+                "setrange" => 1,
+                _ => return None,
+            };
+            usize::try_from(crate::integer::parse(command.args().get(2)?)? / units_per_byte).ok()
+        };
+        self.commands
+            .iter()
+            .filter_map(padded)
+            .filter(|it| *it <= MAX_VALUE_BYTES)
+            .max()
+            .unwrap_or(0)
+    }
+
     /// Whether the change is [`Change::Keep`] for every value, so that a read is enough.
     #[must_use]
     pub fn is_read_only(&self) -> bool {

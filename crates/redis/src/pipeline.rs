@@ -26,7 +26,7 @@ use self::{
 use crate::{
     Command, Completion, Database, Operation, Plan, Protocol, Reply,
     multi_operation::{MultiOperation, Scope},
-    plan::{AcrossKeys, MAX_TOTAL_REPLY_BYTES},
+    plan::AcrossKeys,
     split::{Cause, Next, after_operations},
 };
 
@@ -54,13 +54,12 @@ pub struct Pipeline<T> {
     /// The next operation of each key that has none running.
     ready: VecDeque<Ready>,
     running: usize,
+    max_running: usize,
     /// For each transaction by its slot, the stages that wait for the running one.
     stages: BTreeMap<u64, Stages>,
     transactions: Transactions,
     split_count: u64,
     bytes: usize,
-    /// Whether any slot may [have attached replies](Progress::has_attached_replies).
-    has_attached_replies: bool,
     is_ordered: bool,
     /// In an ordered pipeline, the key of the newest plan, if it has only one.
     last_key: Option<Bytes>,
@@ -74,6 +73,15 @@ pub struct Pipeline<T> {
 enum Ready {
     Operation(Lane, Part),
     Read(KeyRead),
+}
+
+impl Ready {
+    const fn slot(&self) -> u64 {
+        match self {
+            Self::Operation(_, part) => part.slot,
+            Self::Read(read) => read.slot(),
+        }
+    }
 }
 
 /// Operations with their [stage](Plan::stages), in ascending order.
@@ -140,11 +148,11 @@ impl<T> Pipeline<T> {
             lanes: Lanes::default(),
             ready: VecDeque::new(),
             running: 0,
+            max_running: MAX_RUNNING,
             stages: BTreeMap::new(),
             transactions: Transactions::default(),
             split_count: 0,
             bytes: 0,
-            has_attached_replies: false,
             is_ordered,
             last_key: None,
             discards_replies: false,
@@ -185,6 +193,13 @@ impl<T> Pipeline<T> {
         self.slots.is_empty()
     }
 
+    /// The number of commands whose replies have not been taken.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn command_count(&self) -> usize {
+        self.slots.len()
+    }
+
     /// Whether another command may be added.
     #[must_use]
     pub fn has_room(&self) -> bool {
@@ -200,13 +215,29 @@ impl<T> Pipeline<T> {
         self.bytes
     }
 
-    /// Whether a waiting reply keeps a large value in the node's memory for reads.
+    /// The part of [`size_bytes`](Self::size_bytes) that the client has sent. This takes a pass over the commands.
     #[doc(hidden)]
     #[must_use]
-    pub fn holds_values(&self) -> bool {
-        let holds =
-            |slot: &Slot<T>| matches!(&slot.state, State::Running(it) if it.has_attached_replies());
-        self.has_attached_replies && self.slots.iter().any(holds)
+    pub fn request_bytes(&self) -> usize {
+        let of_slot = |slot: &Slot<T>| match &slot.state {
+            State::Running(progress) => progress.command_bytes(),
+            State::Done(Reply::Deferred(_)) => slot.bytes,
+            State::Done(_) => 0,
+        };
+        self.slots.iter().map(of_slot).sum()
+    }
+
+    /// The number of operations that are running, and the number that would be without [a limit](Self::limit_running).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn running_and_wanted(&self) -> (usize, usize) {
+        (self.running, MAX_RUNNING.min(self.running + self.ready.len()))
+    }
+
+    /// Starts no operation while this many are running.
+    #[doc(hidden)]
+    pub const fn limit_running(&mut self, count: usize) {
+        self.max_running = count;
     }
 
     /// Adds a command that has its reply already.
@@ -281,6 +312,7 @@ impl<T> Pipeline<T> {
     /// The next operation to start, if there is one that may.
     pub fn next_batch(&mut self) -> Option<Batch> {
         while self.may_run() {
+            self.prefer_oldest();
             let (lane, first) = match self.ready.pop_front()? {
                 Ready::Operation(lane, part) => (lane, part),
                 Ready::Read(read) => read.into_operation(),
@@ -306,14 +338,13 @@ impl<T> Pipeline<T> {
     }
 
     /// Records how a batch has ended. Merged operations are retried one by one if they were aborted, or rejected with the code `OOM`.
-    pub fn complete(&mut self, batch: Batch, completion: Completion) {
-        // A `Completion` has no other way to carry this cause.
-        let is_full = matches!(&completion, Completion::Rejected(it) if it.has_code("OOM"));
-        self.complete_with_cause(
-            batch,
-            completion,
-            if is_full { Cause::NoSpace } else { Cause::Other },
-        );
+    pub fn complete(&mut self, batch: Batch, mut completion: Completion) {
+        // The caller may count a value for as long as a reply refers to it, and need that memory for the other batches.
+        if let (Completion::Applied(replies), 2..) = (&mut completion, self.running) {
+            replies.iter_mut().for_each(Reply::detach);
+        }
+        let cause = Cause::of_untyped(&completion);
+        self.complete_with_cause(batch, completion, cause);
     }
 
     /// Like [`complete`](Self::complete), for a caller that knows the cause of a rejection.
@@ -353,7 +384,15 @@ impl<T> Pipeline<T> {
             }
         }
         self.release(lane);
-        self.detach_waiting_replies();
+    }
+
+    /// Takes back a batch that has not started. It is still the next of its key.
+    #[doc(hidden)]
+    pub fn postpone(&mut self, Batch { key, hash, parts, .. }: Batch) {
+        let lane = Lane { hash, key };
+        self.running -= 1;
+        parts.into_iter().rev().for_each(|part| self.lanes.push_front(&lane, part));
+        self.release(lane);
     }
 
     /// Whether the oldest command has completed. [`next_batch`](Self::next_batch) can complete one that has failed, by dropping
@@ -377,7 +416,6 @@ impl<T> Pipeline<T> {
             self.ready.shrink_to(MAX_RUNNING);
             self.lanes.shrink_to(MAX_RUNNING);
         }
-        self.detach_waiting_replies();
         let reply = match state {
             State::Done(reply) => reply,
             State::Running(progress) => progress.reply(execute),
@@ -385,23 +423,19 @@ impl<T> Pipeline<T> {
         Some((delivery.apply(reply), protocol, label))
     }
 
-    /// Releases the node's memory for reads while the oldest command is incomplete, because that command may be waiting for it.
-    fn detach_waiting_replies(&mut self) {
-        if self.has_attached_replies
-            && self.bytes <= MAX_TOTAL_REPLY_BYTES
-            && self.slots.front().is_some_and(Slot::is_incomplete)
+    /// While replies pile up, the oldest command runs next, because no reply can be sent before its own.
+    #[inline]
+    fn prefer_oldest(&mut self) {
+        if self.bytes >= MAX_BYTES
+            && self.ready.front().is_some_and(|it| it.slot() > self.first)
+            && let Some(place) = (0..self.ready.len()).min_by_key(|it| self.ready[*it].slot())
         {
-            self.has_attached_replies = false;
-            for slot in &mut self.slots {
-                if let State::Running(progress) = &mut slot.state {
-                    progress.detach_replies();
-                }
-            }
+            self.ready.rotate_left(place);
         }
     }
 
     const fn may_run(&self) -> bool {
-        self.running < if self.bytes < MAX_BYTES { MAX_RUNNING } else { 1 }
+        self.running < if self.bytes < MAX_BYTES { self.max_running } else { 1 }
     }
 
     fn next_slot(&self) -> u64 {
@@ -461,10 +495,7 @@ impl<T> Pipeline<T> {
         };
         finish(progress);
         let (remaining, new_bytes) = (progress.remaining, progress.memory_bytes());
-        let (old_bytes, is_attached) =
-            (mem::replace(bytes, new_bytes), progress.has_attached_replies());
-        self.has_attached_replies |= is_attached;
-        self.bytes = self.bytes - old_bytes + new_bytes;
+        self.bytes = self.bytes - mem::replace(bytes, new_bytes) + new_bytes;
         if self.stages.get(&slot).is_some_and(|later| later.len() == remaining) {
             self.start_next_stage(slot);
         }

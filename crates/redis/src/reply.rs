@@ -57,6 +57,12 @@ impl Reply {
     /// The status `OK`.
     pub const OK: Self = Self::status("OK");
 
+    /// The error for a command that has waited for memory in vain.
+    #[doc(hidden)]
+    pub const NO_MEMORY: Self = crate::error::fixed(
+        "TRYAGAIN overloaded: the node's memory for large values did not become free in time",
+    );
+
     /// The maximum nesting of the reply to a command of an operation.
     pub const MAX_DEPTH: usize = 128;
 

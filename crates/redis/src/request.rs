@@ -129,7 +129,9 @@ pub struct RequestParser {
     partial: Vec<u8>,
     args: Vec<Bytes>,
     args_bytes: usize,
+    /// The number of arguments that `args` will have at the end of the request.
     announced_args: usize,
+    is_skipping: bool,
 }
 
 /// The part of a request that comes next.
@@ -157,6 +159,7 @@ impl RequestParser {
             args: Vec::new(),
             args_bytes: 0,
             announced_args: 0,
+            is_skipping: false,
         }
     }
 
@@ -176,6 +179,55 @@ impl RequestParser {
     #[must_use]
     pub const fn is_inside_request(&self) -> bool {
         !matches!(self.state, State::Start | State::Failed(_))
+    }
+
+    /// The memory that [`skip_request`](Self::skip_request) would free.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn skippable_bytes(&self) -> usize {
+        if matches!(self.state, State::Inline) { 0 } else { self.buffered_bytes() }
+    }
+
+    /// Whether the current request has at most one large argument if it is valid.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_one_value(&self) -> bool {
+        let is_named =
+            |name: &[u8]| self.args.first().is_some_and(|it| it.eq_ignore_ascii_case(name));
+        is_named(b"set") || is_named(b"restore")
+    }
+
+    /// How much [`buffered_bytes`](Self::buffered_bytes) grows until the end of the current argument, and whether that is the last.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn announced_bytes(&self) -> (usize, bool) {
+        match self.state {
+            State::Data { len } if !self.is_skipping => (
+                len.saturating_sub(self.partial.capacity()),
+                self.args.len() + 1 == self.announced_args,
+            ),
+            _ => (0, false),
+        }
+    }
+
+    /// Drops the current multibulk request, including the part that has not arrived. [`parse`](Self::parse) then returns it without
+    /// arguments.
+    #[doc(hidden)]
+    pub fn skip_request(&mut self) {
+        match &mut self.state {
+            State::Start | State::Inline | State::Count | State::Failed(_) => return,
+            State::Data { len } => *len -= mem::take(&mut self.partial).len(),
+            _ => {}
+        }
+        self.announced_args -= mem::take(&mut self.args).len();
+        (self.args_bytes, self.is_skipping) = (0, true);
+    }
+
+    /// Whether the current request is being dropped.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_skipping(&self) -> bool {
+        self.is_skipping
     }
 
     /// Consumes `input` through the end of the next request, and returns its arguments. There is at
@@ -198,8 +250,8 @@ impl RequestParser {
             self.state = self.advance(next, input).unwrap_or_else(State::Failed);
             match self.state {
                 State::Failed(error) => return Err(error),
-                State::Start if !self.args.is_empty() => {
-                    self.args_bytes = 0;
+                State::Start if !self.args.is_empty() || self.is_skipping => {
+                    (self.args_bytes, self.is_skipping) = (0, false);
                     return Ok(Some(mem::take(&mut self.args)));
                 }
                 _ => {}
@@ -233,6 +285,7 @@ impl RequestParser {
             (State::Dollar, b'$') => State::Length,
             (State::Dollar, _) => return Err(ProtocolError::ExpectedBulk(next)),
             (State::Length, _) => return self.read_length(input),
+            (State::Data { len }, _) if self.is_skipping => return Ok(self.skip_data(len, input)),
             (State::Data { len }, _) => return Ok(self.read_data(len, input)),
             (State::CarriageReturn, b'\r') => State::LineFeed,
             (State::LineFeed, b'\n') if self.args.len() < self.announced_args => State::Dollar,
@@ -303,6 +356,16 @@ impl RequestParser {
         }
         let arg = mem::take(&mut self.partial).into_boxed_slice();
         self.push(arg.into());
+        State::CarriageReturn
+    }
+
+    fn skip_data(&mut self, len: usize, input: &mut &[u8]) -> State {
+        let skipped = input.len().min(len);
+        *input = &input[skipped..];
+        if skipped < len {
+            return State::Data { len: len - skipped };
+        }
+        self.announced_args -= 1;
         State::CarriageReturn
     }
 

@@ -138,6 +138,21 @@ impl Session {
         self.transaction.as_ref().map_or(0, Transaction::size_bytes)
     }
 
+    /// Whether commands are being queued for `EXEC`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_in_multi(&self) -> bool {
+        self.transaction.is_some()
+    }
+
+    /// Drops the commands that are queued since `MULTI`, if there is one. Its `EXEC` then replies with `error`.
+    #[doc(hidden)]
+    pub fn fail_transaction(&mut self, error: Reply) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.fail_with(error);
+        }
+    }
+
     /// Whether a command that is queued since `MULTI` may write.
     #[doc(hidden)]
     #[must_use]

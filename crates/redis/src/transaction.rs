@@ -23,7 +23,8 @@ pub struct Transaction {
     /// An `Err` is the reply to a command that was executed when it was queued.
     commands: Vec<Result<Command, Reply>>,
     bytes: usize,
-    is_aborted: bool,
+    /// The reply to `EXEC`, once the transaction is aborted.
+    error: Option<Reply>,
 }
 
 impl Transaction {
@@ -91,7 +92,7 @@ impl Transaction {
         if self.bytes + bytes > MAX_BYTES {
             return self.abort(TOO_LARGE);
         }
-        if !self.is_aborted {
+        if !self.is_aborted() {
             self.bytes += bytes;
             self.commands.push(command);
         }
@@ -111,8 +112,8 @@ impl Transaction {
     /// `EXECABORT` if a request was rejected while queueing. `CROSSSLOT` if the transaction has
     /// several keys and is not accepted, or if it has several keys including the watched ones.
     pub fn plan(self, watched: &[Bytes], split_any: bool) -> Result<Plan, Reply> {
-        if self.is_aborted {
-            return Err(ABORTED);
+        if let Some(error) = self.error {
+            return Err(error);
         }
         let may_split = split_any || self.commands().all(is_safe_to_split);
         let plan = Plan::transaction(self.commands, watched);
@@ -143,12 +144,19 @@ impl Transaction {
     }
 
     pub(crate) const fn is_aborted(&self) -> bool {
-        self.is_aborted
+        self.error.is_some()
     }
 
     fn abort(&mut self, reply: Reply) -> Reply {
-        *self = Self { is_aborted: true, ..Self::default() };
+        if !self.is_aborted() {
+            self.fail_with(ABORTED);
+        }
         reply
+    }
+
+    /// Drops the queued commands, and makes `EXEC` reply with `error`.
+    pub(crate) fn fail_with(&mut self, error: Reply) {
+        *self = Self { error: Some(error), ..Self::default() };
     }
 }
 

@@ -96,7 +96,7 @@ impl Access {
         let Some(clients) = &self.clients else { return Principal::client() };
         match token.and_then(|token| find(token, clients, |it| &it.text)) {
             Some(known) => Principal::limited_client(known.read_only, known.key_prefix.clone())
-                .with_token_name(known.name.clone()),
+                .with_token(&known.text, known.name.clone()),
             None if token.is_some_and(|token| self.is_own(token)) => Principal::client(),
             None => Principal::nobody(),
         }

@@ -5,12 +5,10 @@ mod blocking;
 mod connections;
 mod disk_reads;
 mod job_batches;
-mod large_reads;
 mod links;
 mod members;
 pub(crate) mod memory;
 pub(crate) mod pubsub;
-mod round_memory;
 mod shares;
 mod timers;
 mod workers;
@@ -23,22 +21,24 @@ use std::{
 
 use quorate_local::{DataDir, Lane, Started};
 use quorate_node::{
-    Envelope, IdMap, Input, Node, Now, Output, PeerMessage, Reply, StoreOp, internal::Delivery,
+    Envelope, IdMap, Input, Node, Now, Output, PeerMessage, PeerResponse, Reader, Refusal, Reply,
+    StoreOp, StoreResult,
+    internal::{Buffer, Delivery},
 };
 use quorate_record::NodeId;
 use quorate_redis::ScriptEngine;
 use quorate_storage::DirLock;
 use quorate_transport::{Outbox, PeerLinks, SendError};
 use tokio::{
-    sync::{Notify, mpsc},
+    sync::{Notify, mpsc, oneshot},
     task::JoinSet,
 };
 
+pub(crate) use self::connections::random;
 use self::{
     batch::Batch, blocking::Lanes, connections::Connections, disk_reads::DiskReads,
-    large_reads::LargeReads, memory::ValueMemory, workers::Workers,
+    memory::Releases, workers::Workers,
 };
-pub(crate) use self::{connections::random, memory::large_value};
 pub use self::{connections::this_process, members::ready_to_join, memory::SMALL_VALUE_BYTES};
 use crate::{Stopped, addresses::AddressBook, clock::now, mailbox::ReplyTo, scrub::Scrub};
 
@@ -54,14 +54,13 @@ pub(crate) struct Driver {
     pub(crate) cluster: Cluster,
     lanes: Lanes,
     pub(crate) workers: Workers,
-    value_memory: ValueMemory,
+    releases: Releases,
     pub(crate) renewal: OnceLock<Renewal>,
 
     // Each of these wakes one task.
     pub(crate) renewed: Notify,
     batch_opened: Notify,
     earlier_wake: Notify,
-    read_deferred: Notify,
     read_missed: Notify,
     busy: Notify,
     members_changed: Notify,
@@ -70,7 +69,6 @@ pub(crate) struct Driver {
 /// The settings that the driver keeps.
 pub(crate) struct Settings {
     pub(crate) cluster_name: Option<String>,
-    pub(crate) max_read_bytes: usize,
     pub(crate) scripts: Option<Arc<dyn ScriptEngine>>,
 }
 
@@ -100,7 +98,8 @@ struct State {
     /// When the timer task will wake the node.
     wake_at: Option<Instant>,
     batch: Batch,
-    large_reads: LargeReads,
+    /// The receivers of the grants that buffers wait for, by the id of the buffer.
+    grants: IdMap<oneshot::Sender<usize>>,
     disk_reads: DiskReads,
     is_shut_down: bool,
 }
@@ -113,14 +112,15 @@ struct Inbound {
 impl Driver {
     /// Spawns the tasks of the event loop into `tasks`. `stored` is notified whenever the store may have completions.
     pub(crate) fn start(
-        Started { node, data_dir, fingerprint, .. }: Started,
+        Started { mut node, data_dir, fingerprint, .. }: Started,
         lock: DirLock,
         scrub: Scrub,
-        Settings { cluster_name, max_read_bytes, scripts }: Settings,
+        Settings { cluster_name, scripts }: Settings,
         addresses: AddressBook,
         stored: Arc<Notify>,
         tasks: &mut JoinSet<()>,
     ) -> Arc<Self> {
+        node.count_large_values(data_dir.record_sizes());
         let state = State {
             node,
             replies: IdMap::default(),
@@ -130,12 +130,13 @@ impl Driver {
             last_id: 0,
             wake_at: None,
             batch: Batch::default(),
-            large_reads: LargeReads::default(),
+            grants: IdMap::default(),
             disk_reads: DiskReads::default(),
             is_shut_down: false,
         };
         let (lanes, files, scans) = Lanes::new();
-        let (workers, jobs) = Workers::new(scripts, max_read_bytes / 2);
+        let (workers, jobs) = Workers::new(scripts);
+        let (releases, released) = mpsc::unbounded_channel();
         let driver = Arc::new(Self {
             state: Mutex::new(state),
             data_dir,
@@ -146,19 +147,18 @@ impl Driver {
             cluster: Cluster { name: cluster_name, fingerprint },
             lanes,
             workers,
-            value_memory: ValueMemory::new(max_read_bytes),
+            releases,
             renewal: OnceLock::new(),
             renewed: Notify::new(),
             batch_opened: Notify::new(),
             earlier_wake: Notify::new(),
-            read_deferred: Notify::new(),
             read_missed: Notify::new(),
             busy: Notify::new(),
             members_changed: Notify::new(),
         });
         tasks.spawn(Arc::clone(&driver).report_completions(stored));
         tasks.spawn(Arc::clone(&driver).close_batches());
-        tasks.spawn(Arc::clone(&driver).resume_large_reads());
+        tasks.spawn(Arc::clone(&driver).report_releases(released));
         tasks.spawn(Arc::clone(&driver).run_disk_reads());
         tasks.spawn(Arc::clone(&driver).report_time());
         tasks.spawn(Arc::clone(&driver).report_lag());
@@ -170,10 +170,6 @@ impl Driver {
 
     pub(crate) fn inspect<T>(&self, inspect: impl FnOnce(&Node) -> T) -> T {
         inspect(&self.lock().node)
-    }
-
-    pub(crate) fn is_value_memory_short(&self) -> bool {
-        self.value_memory.is_short()
     }
 
     /// Passes one input to the node, and executes its outputs.
@@ -202,9 +198,10 @@ impl Driver {
         self.links.iter().for_each(|link| self.links.retire(link.peer()));
         let state = &mut *self.lock();
         state.is_shut_down = true;
+        state.grants.clear();
         #[expect(clippy::iter_over_hash_type, reason = "clients cannot tell the order")]
         for (_, reply_to) in state.replies.drain() {
-            reply_to.send(Err(Stopped));
+            reply_to.send(Err(Stopped), None);
         }
     }
 
@@ -247,7 +244,12 @@ impl Driver {
                 }
                 Some(Output::Store { id, op }) => self.store(state, id, op, now),
                 Some(Output::Evaluate(job)) => self.workers.queue(job),
-                Some(Output::Reply { request, reply }) => state.reply(request, reply),
+                Some(Output::Reply { request, reply }) => self.reply(state, request, reply),
+                Some(Output::MemoryGranted { id, bytes }) => {
+                    if let Some(grant) = state.grants.remove(&id) {
+                        let _ = grant.send(bytes); // the client may have gone
+                    }
+                }
                 Some(Output::Deliver { subscribers, delivery }) => {
                     state.deliver(&subscribers, &delivery)
                 }
@@ -273,6 +275,32 @@ impl Driver {
             _ => Input::Unsent { to, id },
         };
         state.node.handle_input(input, now);
+    }
+
+    fn reply(&self, state: &mut State, request: u64, reply: Box<Reply>) {
+        let guard = state
+            .node
+            .counts_reply(request)
+            .then(|| Box::new(self.guard(Buffer::Replies, request)));
+        if let Some(reply_to) = state.replies.remove(&request) {
+            reply_to.send(Ok(reply), guard);
+        }
+    }
+
+    /// Executes a store operation that returns one record, unless that would not fit in the queue of the peer that wants it.
+    fn read_record(&self, state: &mut State, id: u64, op: &StoreOp) -> Option<StoreResult> {
+        let store = self.data_dir.store();
+        if state.node.has_large_values()
+            && let StoreOp::Get { key, known } = op
+            && let Some(Reader::Peer { via }) = state.node.reader_of(id)
+            && let Some(bytes) = store.record_bytes(key).and_then(|it| usize::try_from(it).ok())
+            && bytes > SMALL_VALUE_BYTES
+            && known.as_ref().is_none_or(|stamp| !store.holds(key, stamp))
+            && !state.inbound.get(&via).is_some_and(|inbound| inbound.outbox.has_room(bytes))
+        {
+            return Some(StoreResult::Read(PeerResponse::Refused(Refusal::Overloaded)));
+        }
+        self.execute_or_queue(state, id, op)
     }
 
     fn store(&self, state: &mut State, id: u64, op: StoreOp, now: Now) {
@@ -327,13 +355,6 @@ impl State {
     fn shed_if_congested(&mut self, via: u64, now: Now) {
         if self.inbound.get(&via).is_some_and(|inbound| inbound.outbox.is_congested()) {
             self.node.reject_forwarded(via, now);
-        }
-    }
-
-    fn reply(&mut self, request: u64, reply: Box<Reply>) {
-        self.large_reads.end(request);
-        if let Some(reply_to) = self.replies.remove(&request) {
-            reply_to.send(Ok(reply));
         }
     }
 

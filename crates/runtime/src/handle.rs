@@ -7,18 +7,17 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::Bytes;
 use quorate_local::DataDir;
-use quorate_node::{Activity, Command, Input, ItemResult, Node, Rejection, Reply};
+use quorate_node::{Activity, Command, Input, Node, Rejection, Reply};
 use quorate_record::NodeId;
 use quorate_storage::{BackupError, BackupInfo, SnapshotError, SnapshotInfo};
 use quorate_transport::{Accepting, Address, Introduction, PeerLinks};
 use tokio::sync::oneshot;
 
 use crate::{
-    NodeAddresses, Principal, SMALL_VALUE_BYTES, ScrubStatus, backups,
-    driver::{Driver, large_value},
-    mailbox::ReplyTo,
+    NodeAddresses, Principal, ScrubStatus, backups,
+    driver::Driver,
+    mailbox::{ReplyGuard, ReplyTo},
 };
 
 /// A handle through which front ends use a running node. It is cheap to clone, and can be used from
@@ -33,14 +32,19 @@ pub struct Handle(pub(crate) Arc<Driver>);
 pub struct WeakHandle(Weak<Driver>);
 
 /// A future for the reply to a command. Dropping it cancels a long poll or a watch, but other commands run to
-/// completion.
+/// completion. A large reply counts against the node's memory until this is dropped.
 #[must_use = "the command runs anyway, but its reply is lost"]
 pub struct PendingReply {
-    receiver: oneshot::Receiver<Box<Reply>>,
+    receiver: Receiver,
     /// For a long poll that has no reply yet, the driver and the request id that are needed to
     /// cancel it.
     poll: Option<(Weak<Driver>, u64)>,
-    is_detached: bool,
+    guard: ReplyGuard,
+}
+
+enum Receiver {
+    Node(oneshot::Receiver<(Box<Reply>, ReplyGuard)>),
+    Other(oneshot::Receiver<Box<Reply>>),
 }
 
 /// The node stopped before it replied. A write may have taken effect.
@@ -58,22 +62,14 @@ impl Handle {
         }
         let is_poll = matches!(*command, Command::Poll(_) | Command::Watch(_));
         let (sender, receiver) = oneshot::channel();
-        let request = self.0.submit(command, ReplyTo::Channel(sender));
+        let request = self.0.submit(principal.sender, command, ReplyTo::Channel(sender));
         let poll = is_poll.then(|| (Arc::downgrade(&self.0), request));
-        PendingReply { receiver, poll, is_detached: false }
+        PendingReply { receiver: Receiver::Node(receiver), poll, guard: None }
     }
 
     /// Reads the state of the node. The node is locked meanwhile, so `inspect` must be quick and must not execute commands.
     pub fn inspect<T>(&self, inspect: impl FnOnce(&Node) -> T) -> T {
         self.0.inspect(inspect)
-    }
-
-    /// Whether reads of large values may have to wait for memory. A front end then closes the connections of clients that hold
-    /// such values and do not read them.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_value_memory_short(&self) -> bool {
-        self.0.is_value_memory_short()
     }
 
     /// The node's files, for statistics.
@@ -171,11 +167,8 @@ impl WeakHandle {
 }
 
 impl PendingReply {
-    /// Makes the reply contain a copy of the value if the value is large. Without the copy, a large
-    /// value counts against the node's memory budget for reads until it is dropped. Use this if the
-    /// application may hold on to the value.
-    pub fn detached(mut self) -> Self {
-        self.is_detached = true;
+    /// Has no effect: the application may keep the values of any reply.
+    pub fn detached(self) -> Self {
         self
     }
 
@@ -185,38 +178,20 @@ impl PendingReply {
     }
 
     fn poll_boxed(&mut self, cx: &mut Context<'_>) -> Poll<Result<Box<Reply>, Stopped>> {
-        let received = ready!(Pin::new(&mut self.receiver).poll(cx));
+        let received = match &mut self.receiver {
+            Receiver::Node(receiver) => ready!(Pin::new(receiver).poll(cx)),
+            Receiver::Other(receiver) => ready!(Pin::new(receiver).poll(cx)).map(|it| (it, None)),
+        };
         self.poll = None;
-        let mut reply = received.map_err(|_| Stopped)?;
-        if self.is_detached {
-            copy_large_values(&mut reply);
-        }
+        let (reply, guard) = received.map_err(|_| Stopped)?;
+        self.guard = guard;
         Poll::Ready(Ok(reply))
-    }
-}
-
-fn copy_large_values(reply: &mut Reply) {
-    let copy = |value: &mut Bytes| *value = Bytes::copy_from_slice(value);
-    match reply {
-        Reply::Read(read) => {
-            read.receipt.found.iter_mut().filter_map(large_value).for_each(copy);
-        }
-        Reply::Committed(results) => {
-            for result in results {
-                if let ItemResult::Found { value, .. } = result
-                    && value.len() > SMALL_VALUE_BYTES
-                {
-                    copy(value);
-                }
-            }
-        }
-        _ => {}
     }
 }
 
 impl From<oneshot::Receiver<Box<Reply>>> for PendingReply {
     fn from(receiver: oneshot::Receiver<Box<Reply>>) -> Self {
-        Self { receiver, poll: None, is_detached: false }
+        Self { receiver: Receiver::Other(receiver), poll: None, guard: None }
     }
 }
 

@@ -30,7 +30,10 @@ pub use scrub::ScrubStatus;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
-        driver::pubsub::PubSubClient,
+        driver::{
+            memory::{Lease, MemoryGuard},
+            pubsub::PubSubClient,
+        },
         mailbox::{Mailbox, TaggedReply},
     };
 }

@@ -6,11 +6,14 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use quorate_node::{Command, Rejection, Reply, RequestOptions, Scope};
+use quorate_node::{Command, Rejection, Reply, RequestOptions, Scope, internal::Sender};
 use quorate_record::Key;
 use tokio::sync::oneshot;
 
-use crate::{Handle, Principal, Stopped};
+use crate::{Handle, Principal, Stopped, driver::memory::MemoryGuard};
+
+/// Counts a large reply in the node's ledger. Its receiver drops this once it has reported what it keeps of the reply.
+pub(crate) type ReplyGuard = Option<Box<MemoryGuard>>;
 
 /// A reply with the tag of its command.
 pub type TaggedReply = (usize, Result<Box<Reply>, Stopped>);
@@ -29,13 +32,15 @@ pub(crate) struct Inbox(Mutex<Contents>);
 #[derive(Default)]
 struct Contents {
     replies: Vec<TaggedReply>,
+    /// Those of the large ones among `replies`, by tag.
+    guards: Vec<(usize, MemoryGuard)>,
     waker: Option<Waker>,
     is_closed: bool,
 }
 
 /// The receiver of a command's reply.
 pub(crate) enum ReplyTo {
-    Channel(oneshot::Sender<Box<Reply>>),
+    Channel(oneshot::Sender<(Box<Reply>, ReplyGuard)>),
     Inbox { inbox: Arc<Inbox>, tag: usize },
 }
 
@@ -46,10 +51,15 @@ impl Mailbox {
         Self { handle, principal, inbox: Arc::default() }
     }
 
+    /// Sets the client for which the following commands wait for memory.
+    pub const fn set_sender(&mut self, sender: Sender) {
+        self.principal.sender = sender;
+    }
+
     /// Starts a command.
     pub fn execute(&self, tag: usize, command: Box<Command>) {
         if let Some(reply_to) = self.authorize(tag, command.scope()) {
-            self.handle.0.submit(command, reply_to);
+            self.handle.0.submit(self.principal.sender, command, reply_to);
         }
     }
 
@@ -57,11 +67,21 @@ impl Mailbox {
     pub fn read_all(&self, reads: impl Iterator<Item = (usize, Key)>, options: &RequestOptions) {
         let reads =
             reads.filter_map(|(tag, key)| Some((self.authorize(tag, Scope::ReadKey(&key))?, key)));
-        self.handle.0.submit_reads(reads, options);
+        self.handle.0.submit_reads(self.principal.sender, reads, options);
     }
 
     /// Moves the replies that have arrived to `replies`, which must be empty.
     pub fn poll_replies(&self, cx: &Context<'_>, replies: &mut Vec<TaggedReply>) -> Poll<()> {
+        self.poll_with_guards(cx, replies, &mut Vec::new())
+    }
+
+    /// Like [`poll_replies`](Self::poll_replies), but the large ones stay in the node's ledger until their `guards` are dropped.
+    pub fn poll_with_guards(
+        &self,
+        cx: &Context<'_>,
+        replies: &mut Vec<TaggedReply>,
+        guards: &mut Vec<(usize, MemoryGuard)>,
+    ) -> Poll<()> {
         let contents = &mut *self.inbox.lock();
         if contents.replies.is_empty() {
             if !contents.waker.as_ref().is_some_and(|it| it.will_wake(cx.waker())) {
@@ -70,6 +90,7 @@ impl Mailbox {
             return Poll::Pending;
         }
         mem::swap(&mut contents.replies, replies);
+        guards.append(&mut contents.guards);
         Poll::Ready(())
     }
 
@@ -79,7 +100,7 @@ impl Mailbox {
         if self.principal.allows(scope) {
             return Some(reply_to);
         }
-        reply_to.send(Ok(Box::new(Rejection::Forbidden.into())));
+        reply_to.send(Ok(Box::new(Rejection::Forbidden.into())), None);
         None
     }
 }
@@ -97,9 +118,9 @@ impl Inbox {
 }
 
 impl ReplyTo {
-    pub(crate) fn send(self, reply: Result<Box<Reply>, Stopped>) {
+    pub(crate) fn send(self, reply: Result<Box<Reply>, Stopped>, guard: ReplyGuard) {
         match (self, reply) {
-            (Self::Channel(sender), Ok(reply)) => _ = sender.send(reply), // the client may have gone
+            (Self::Channel(sender), Ok(reply)) => _ = sender.send((reply, guard)), // the client may have gone
             (Self::Channel(_), Err(Stopped)) => {}
             (Self::Inbox { inbox, tag }, reply) => {
                 let contents = &mut *inbox.lock();
@@ -107,18 +128,13 @@ impl ReplyTo {
                     return;
                 }
                 contents.replies.push((tag, reply));
+                if let Some(guard) = guard {
+                    contents.guards.push((tag, *guard));
+                }
                 if let (1, Some(waker)) = (contents.replies.len(), &contents.waker) {
                     waker.wake_by_ref();
                 }
             }
-        }
-    }
-
-    /// Whether the client no longer waits for the reply.
-    pub(crate) fn is_closed(&self) -> bool {
-        match self {
-            Self::Channel(sender) => sender.is_closed(),
-            Self::Inbox { inbox, .. } => inbox.lock().is_closed,
         }
     }
 }

@@ -3,15 +3,26 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_node::Scope;
+use quorate_node::{Scope, internal::Sender};
 
 /// The permissions of the authenticated sender of a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 pub struct Principal {
     role: Role,
     /// The sender may access only keys with this prefix.
     key_prefix: Bytes,
     token_name: Option<Arc<str>>,
+    /// Whose turn it is when its commands wait for memory.
+    #[doc(hidden)]
+    pub sender: Sender,
+}
+
+/// Compares the permissions and the name, and not the secret of the token.
+impl PartialEq for Principal {
+    fn eq(&self, other: &Self) -> bool {
+        (self.role, &self.key_prefix, &self.token_name)
+            == (other.role, &other.key_prefix, &other.token_name)
+    }
 }
 
 /// The role of a sender. Each role includes the rights of those listed before it.
@@ -27,19 +38,34 @@ impl Principal {
     /// A sender without any rights.
     #[must_use]
     pub const fn nobody() -> Self {
-        Self { role: Role::Nobody, key_prefix: Bytes::new(), token_name: None }
+        Self {
+            role: Role::Nobody,
+            key_prefix: Bytes::new(),
+            token_name: None,
+            sender: Sender::ANONYMOUS,
+        }
     }
 
     /// A client that may read and write all keys.
     #[must_use]
     pub const fn client() -> Self {
-        Self { role: Role::Writer, key_prefix: Bytes::new(), token_name: None }
+        Self {
+            role: Role::Writer,
+            key_prefix: Bytes::new(),
+            token_name: None,
+            sender: Sender::ANONYMOUS,
+        }
     }
 
     /// A sender that may execute every command.
     #[must_use]
     pub const fn operator() -> Self {
-        Self { role: Role::Operator, key_prefix: Bytes::new(), token_name: None }
+        Self {
+            role: Role::Operator,
+            key_prefix: Bytes::new(),
+            token_name: None,
+            sender: Sender::ANONYMOUS,
+        }
     }
 
     pub(crate) const fn limited_client(read_only: bool, key_prefix: Bytes) -> Self {
@@ -47,11 +73,12 @@ impl Principal {
             role: if read_only { Role::Reader } else { Role::Writer },
             key_prefix,
             token_name: None,
+            sender: Sender::ANONYMOUS,
         }
     }
 
-    pub(crate) fn with_token_name(self, token_name: Option<Arc<str>>) -> Self {
-        Self { token_name, ..self }
+    pub(crate) fn with_token(self, text: &str, token_name: Option<Arc<str>>) -> Self {
+        Self { token_name, sender: Sender::with_token(text.as_bytes()), ..self }
     }
 
     #[doc(hidden)]

@@ -11,7 +11,7 @@ use quorate_redis::{
 
 use crate::{Handle, Principal, clock::now, driver::random};
 
-/// How long a read or a script without a key waits for a worker thread.
+/// How long a read or a script without a key waits for a worker thread, unless the default timeout is longer.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Handle {
@@ -112,7 +112,8 @@ impl Handle {
             environment.has_pubsub = true;
             work(&environment)
         };
-        let done = self.0.on_worker(workload, now().instant + WORKER_TIMEOUT, work).await;
+        let timeout = self.inspect(|node| node.rules().settings().timeout).max(WORKER_TIMEOUT);
+        let done = self.0.on_worker(workload, now().instant + timeout, work).await;
         done.ok_or_else(|| Reply::error("TRYAGAIN", "too many scripts are running on this node"))
     }
 }

@@ -44,7 +44,8 @@ pub struct RuntimeConfig {
     pub scrub_interval: Option<Duration>,
     /// The interpreter for the scripts of Redis clients.
     pub scripts: Option<Arc<dyn ScriptEngine>>,
-    /// The memory for the large values that the node holds for reads, in bytes. It must fit five of the largest.
+    /// The memory for the large values that the node holds for reads, in bytes. It is a quarter of
+    /// [`Limits::request_bytes`](quorate_node::Limits::request_bytes), which any other value than the default replaces.
     pub max_read_bytes: usize,
 }
 
@@ -73,6 +74,10 @@ pub enum RuntimeError {
     Renew(#[from] OpenError),
 }
 
+fn default_read_bytes() -> usize {
+    quorate_node::Limits::default().request_bytes / 4
+}
+
 impl RuntimeConfig {
     /// Returns the default settings: peers are accepted only on loopback addresses, and scrubbing
     /// is off.
@@ -87,7 +92,7 @@ impl RuntimeConfig {
             snapshot_interval: None,
             scrub_interval: None,
             scripts: None,
-            max_read_bytes: crate::driver::memory::MAX_BYTES,
+            max_read_bytes: default_read_bytes(),
         }
     }
 }
@@ -110,6 +115,9 @@ impl Runtime {
             // A directory with `meta` and without this file is taken for one of an earlier release.
             addresses::save(&dir, &book.text(|_| false)).map_err(StartError::Io)?;
         }
+        if config.max_read_bytes != default_read_bytes() {
+            settings.limits.request_bytes = config.max_read_bytes.saturating_mul(4);
+        }
         settings.proposed_cluster_id = random();
         settings.sleep = Some(std::thread::sleep);
         settings.requests.runs_scripts = config.scripts.is_some();
@@ -124,11 +132,7 @@ impl Runtime {
         let identity = Identity { node: id, incarnation, fingerprint, newest: Protocol::NEWEST };
         let scrub = Scrub::new(config.scrub_interval, &dir);
         let mut tasks = JoinSet::new();
-        let kept = Settings {
-            cluster_name,
-            max_read_bytes: config.max_read_bytes,
-            scripts: config.scripts,
-        };
+        let kept = Settings { cluster_name, scripts: config.scripts };
         let driver = Driver::start(started, lock, scrub, kept, book, stored, &mut tasks);
         // The version of a move must be durable before it is announced. If this fails, `follow_members` retries.
         let text = driver.known_addresses();

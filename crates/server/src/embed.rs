@@ -156,7 +156,7 @@ impl EmbeddedNode {
 impl EmbeddedHandle {
     /// Starts executing a command, like [`EmbeddedNode::execute`].
     pub fn execute(&self, principal: &Principal, command: Command) -> Option<PendingReply> {
-        self.with_handle(|handle| handle.execute(principal, command).detached())
+        self.with_handle(|handle| handle.execute(principal, command))
     }
 
     fn with_handle<T>(&self, call: impl FnOnce(&Handle) -> T) -> Option<T> {

@@ -21,6 +21,7 @@ mod required_auth;
 mod run;
 mod serve_config;
 mod size;
+mod stall;
 mod token_slots;
 
 pub use quorate_local as local;

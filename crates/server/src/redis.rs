@@ -7,12 +7,12 @@ mod cursors;
 mod input;
 mod keyspace;
 mod listener;
-mod memory;
 mod output;
 mod pubsub;
 mod registry;
 mod rename;
 mod scripts;
+mod slots;
 mod slow_log;
 mod statistics;
 mod stop;
@@ -20,7 +20,7 @@ mod store;
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use prometheus_client::metrics::counter::Counter;
@@ -31,8 +31,8 @@ use quorate_transport::Tls;
 
 pub(crate) use self::listener::serve;
 use self::{
-    census::Census, cursors::Cursors, memory::SharedMemory, registry::Registry,
-    scripts::ScriptCache, slow_log::SlowLog, statistics::Statistics, store::Store,
+    census::Census, cursors::Cursors, registry::Registry, scripts::ScriptCache, slow_log::SlowLog,
+    statistics::Statistics, store::Store,
 };
 use crate::{
     LiveAccess,
@@ -42,9 +42,6 @@ use crate::{
     memory::MemoryLimit,
     token_slots::TokenSlots,
 };
-
-/// The memory that all connections share for requests and replies, beyond the small amount that each has of its own.
-const SHARED_BYTES: usize = 256 << 20;
 
 const OUTCOMES: [&str; 4] = ["ok", "error", "unavailable", "indeterminate"];
 
@@ -56,7 +53,9 @@ pub(crate) struct Service {
     access: LiveAccess,
     tls: Option<Tls>,
     limits: HttpLimits,
-    memory: SharedMemory,
+    /// How long a large request waits for the memory to be received.
+    max_memory_wait: Duration,
+    pipeline_slots: slots::SharedSlots,
     /// A slot for each connection that has sent a token.
     connection_slots: Arc<TokenSlots>,
     memory_limit: MemoryLimit,
@@ -105,7 +104,8 @@ impl Service {
             access: environment.access.clone(),
             tls: http.tls.clone(),
             limits: http.limits.clone(),
-            memory: SharedMemory::new(MemoryLimit::of(config).buffer(SHARED_BYTES, 5)),
+            max_memory_wait: config.timeout * 3 / 4,
+            pipeline_slots: slots::SharedSlots::new(),
             connection_slots: TokenSlots::new(http.max_connections),
             memory_limit: MemoryLimit::of(config),
             statistics: Statistics::new(),

@@ -189,7 +189,6 @@ async fn serve(
     runtime.addresses = config.nodes.iter().map(|node| (node.id, node.into())).collect();
     (runtime.trust, runtime.resolver) = (trust.clone(), resolver);
     runtime.cluster_name = config.cluster.clone();
-    runtime.max_read_bytes = MemoryLimit::of(&config).buffer(runtime.max_read_bytes, 5);
     runtime.snapshot_interval = config.snapshot_interval;
     runtime.scrub_interval = config.scrub_interval;
     #[cfg(feature = "scripting")]
@@ -357,7 +356,7 @@ fn start_config(
     let (mut local, memory) = (LocalOptions::default(), MemoryLimit::of(config));
     for log in [&mut local.store.log, &mut local.hints.log] {
         log.sync = log_sync(config.sync);
-        log.queue_bytes = memory.buffer(LOG_QUEUE_BYTES, 1) as u64;
+        log.queue_bytes = memory.buffer(LOG_QUEUE_BYTES, 2) as u64;
         log.max_open_files = files.segments;
     }
     local.store.cache_bytes = memory.buffer(RECORD_CACHE_BYTES, 0) as u64;
@@ -366,14 +365,13 @@ fn start_config(
     start.max_promises = config.max_promises;
     (start.suspend_after, start.max_key_memory_bytes) = (config.suspend_after, memory.for_keys());
     let limits = &mut start.limits;
-    for bytes in [
-        &mut limits.queued_bytes,
-        &mut limits.queued_operation_bytes,
-        &mut limits.deferred_bytes,
-        &mut limits.sibling_bytes,
-        &mut limits.request_bytes,
-    ] {
-        *bytes = memory.buffer(*bytes, 1);
+    limits.request_bytes = memory.buffer(limits.request_bytes, 16);
+    limits.deferred_bytes = memory.buffer(limits.deferred_bytes, 1);
+    // The large values in these queues have reserved their memory, here or at the peer that has forwarded them.
+    for bytes in
+        [&mut limits.queued_bytes, &mut limits.queued_operation_bytes, &mut limits.sibling_bytes]
+    {
+        *bytes = limits.request_bytes / 4;
     }
     start.options.max_peer_bytes = memory.buffer(start.options.max_peer_bytes, 2);
     start.requests = RequestSettings::new(default_quorum(config));
@@ -384,14 +382,7 @@ fn start_config(
 }
 
 fn http_limits(config: &ClusterConfig, max_refusals: usize) -> HttpLimits {
-    let (full, memory) = (HttpLimits::default(), MemoryLimit::of(config));
-    HttpLimits {
-        idle_timeout: config.idle_timeout,
-        max_refusals,
-        max_body_bytes_in_flight: memory.buffer(full.max_body_bytes_in_flight, 3),
-        max_answer_bytes_in_flight: memory.buffer(full.max_answer_bytes_in_flight, 3),
-        ..full
-    }
+    HttpLimits { idle_timeout: config.idle_timeout, max_refusals, ..HttpLimits::default() }
 }
 
 fn default_quorum(config: &ClusterConfig) -> Quorum {

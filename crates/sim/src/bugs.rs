@@ -347,6 +347,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::PipelineOvertakesTransaction | Bug::AnyTransactionSplits => {
             Setting::Profile("pipelines")
         }
+        Bug::RejectionKeepsMemory => Setting::Profile("pipelines-limits"),
         Bug::ReservationKept => Setting::Profile("transactions"),
     }
 }

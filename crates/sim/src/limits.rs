@@ -24,7 +24,8 @@ const OF_ROUNDS: [Capacity; 4] = [
     Capacity::DeltaBaseBytes,
 ];
 
-/// Ledgers with room for one round at a time, for a few rounds, and for the keys of a few transactions.
+/// Ledgers with room for one request at a time, for a few values, and for the keys of a few transactions. In the first two every value
+/// is large, and in the third those above 64 bytes.
 const REQUEST_BYTES: [usize; 3] = [0, 4 << 10, 1 << 20];
 
 /// The coverage names of the node's capacities, followed by those of the store.

@@ -18,6 +18,7 @@ mod health;
 mod late_reads;
 pub(crate) mod layouts;
 pub(crate) mod log_reads;
+mod memory;
 mod meter;
 mod nodes;
 mod owed;
@@ -484,6 +485,7 @@ impl World {
                 self.finish_read(node, life, id, *read, *result);
             }
             Happening::Evaluate { node, life, job } => self.evaluate(node, life, *job),
+            Happening::ReplyRead { node, life, request } => self.reply_read(node, life, request),
             Happening::Dial { from, life, to } => self.dial(from, life, to),
             Happening::Broken { connection } => self.lose(connection),
         }
@@ -497,6 +499,7 @@ impl World {
             | Happening::Wake { node, .. }
             | Happening::Scan { node, .. }
             | Happening::Evaluate { node, .. }
+            | Happening::ReplyRead { node, .. }
             | Happening::Stored { node, .. }
             | Happening::RunRead { node, .. }
             | Happening::FinishRead { node, .. }

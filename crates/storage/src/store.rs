@@ -530,6 +530,13 @@ impl Store {
         self.core.intact_version(key)
     }
 
+    /// Returns [`record_bytes`](Self::record_bytes) as a function that does not keep the store open.
+    #[doc(hidden)]
+    pub fn record_sizes(&self) -> impl Fn(&Key) -> Option<u64> + Send + Sync + use<> {
+        let core = Arc::downgrade(&self.core);
+        move |key| core.upgrade()?.record_bytes(key)
+    }
+
     /// Returns an upper bound for the [size](Self::record_bytes) of every intact record.
     #[doc(hidden)]
     #[must_use]

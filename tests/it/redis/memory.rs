@@ -79,3 +79,65 @@ fn p8_stuck_subscribers_are_disconnected_and_logged_while_other_clients_continue
     assert!(receivers.iter().any(|it| it == ":0"));
     node.wait_for_log("closing a Redis connection: the node is short of memory");
 }
+
+#[test]
+fn the_rest_of_a_pipeline_that_does_not_fit_is_rejected_and_its_writes_are_not_repeated() {
+    let _core = ReservedCore::wait();
+    let (cluster, value) = (start(), "x".repeat(1 << 20));
+    let mut redis = cluster.node("n1").redis();
+    redis.call(&["SET", "page", &value]);
+    let commands =
+        [multibulk(&["GET", "page"]), multibulk(&["ECHO", &value]), multibulk(&["INCR", "n"])];
+    // Like most blocking clients, it sends everything before it reads.
+    (0..200).for_each(|_| redis.send(&commands.concat()));
+    let counts: Vec<_> = (0..600).map(|_| redis.reply()).skip(2).step_by(3).collect();
+    let applied = counts.iter().take_while(|it| it.to_string().starts_with(':')).count();
+    assert!((1..200).contains(&applied));
+    assert!(counts[applied..].iter().all(|it| it.code() == "OOM"));
+    redis.expect_closed();
+    assert_eq!(cluster.node("n1").redis().run("GET n").text, applied.to_string());
+}
+
+#[test]
+fn stalled_uploads_make_room_for_others_and_get_an_error_that_allows_a_retry() {
+    let _core = ReservedCore::wait();
+    let (cluster, value) = (start(), "x".repeat(6 << 20));
+    let set = multibulk(&["SET", "page", &value]);
+    let (start, end) = set.split_at(set.len() - 10);
+    let mut clients: Vec<_> = (0..12).map(|_| cluster.node("n1").redis()).collect();
+    for redis in &mut clients {
+        redis.expect("MULTI", "+OK");
+        redis.send(start);
+    }
+    cluster.node("n1").wait_for_log("rejecting a stalled Redis request");
+    let mut rejected = 0;
+    for redis in &mut clients {
+        redis.send(end);
+        let (queued, executed) = (redis.reply(), redis.run("EXEC"));
+        if queued.text != "QUEUED" {
+            assert_eq!(executed.code(), "TRYAGAIN", "{queued} {executed}");
+            rejected += 1;
+        }
+    }
+    assert!(rejected > 0);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn p8_many_replies_of_small_values_stay_within_the_memory_limit() {
+    let _core = ReservedCore::wait();
+    let (cluster, value) = (start(), "x".repeat(9_000));
+    let (node, keys) = (cluster.node("n1"), || (0..64).map(|key| format!("k{key}")));
+    let mut redis = node.redis();
+    redis.call(&["HSET", "hash", "f", &value]);
+    keys().for_each(|key| _ = redis.call(&["SET", &key, &value]));
+    let gets: Vec<_> = keys().cycle().take(640).flat_map(|key| multibulk(&["GET", &key])).collect();
+    for request in [gets, multibulk(&words(&format!("HMGET hash{}", " f".repeat(800))))] {
+        let mut clients: Vec<_> = (0..100).map(|_| node.redis()).collect();
+        clients.iter_mut().for_each(|it| it.send(&request));
+        // Those that have not read in time are disconnected.
+        let served = clients.into_iter().filter_map(|mut it| it.try_call(&["PING"]).ok());
+        assert!(served.count() > 0);
+    }
+    assert!(crate::memory::peak_mib(node) <= LIMIT_MIB);
+}

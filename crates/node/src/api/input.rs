@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_record::{Key, NodeId};
 
+use super::memory::{Buffer, BufferChange};
 use crate::{
     Activity, Command, Evaluated, Facts, PeerMessage, Process, RequestOptions, StoreResult, Usage,
 };
@@ -136,9 +137,12 @@ pub enum Input {
     /// Reads with the same options, each with its request id. This is equivalent to one [`Command::Read`] for each, but cheaper.
     #[doc(hidden)]
     Reads { reads: Vec<(u64, Key)>, options: Box<RequestOptions> },
+    /// A front end holds or needs memory for a client. The upper half of `id` is the client's `Sender`.
+    #[doc(hidden)]
+    Memory { buffer: Buffer, id: u64, change: BufferChange },
 }
 
 name_variants! {
     Input: Command, Cancel, Received, Facts, Unsent, Unsupported, ConnectionOpened, ConnectionClosed, Connected, Lost, Stored,
-    Evaluated, Damaged, Usage, Activity, Woken, Lagged, Stopping, Reads,
+    Evaluated, Damaged, Usage, Activity, Woken, Lagged, Stopping, Reads, Memory,
 }

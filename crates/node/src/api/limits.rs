@@ -165,9 +165,9 @@ limits! {
     /// The total size in bytes of the recent records that this node, as a replica, keeps in memory
     /// to apply deltas to. Further ones are read from the store.
     DeltaBaseBytes, delta_base_bytes = 16 << 20, 0;
-    /// The memory in bytes that transactions and the rounds of large values reserve for the values that
-    /// they read and build. A transaction reserves its worst case. Further work waits until its deadline.
-    RequestBytes, request_bytes = 512 << 20, 0;
+    /// The memory in bytes for the requests in flight: their bodies, the values that they read, build and
+    /// write, and their replies. Further work waits until its deadline.
+    RequestBytes, request_bytes = 1 << 30, 0;
 }
 
 impl Limits {

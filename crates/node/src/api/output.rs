@@ -58,6 +58,9 @@ pub enum Output {
     /// Pass an event to the connections of these subscribers. Only pub/sub commands cause this.
     #[doc(hidden)]
     Deliver { subscribers: Vec<u64>, delivery: super::pubsub::Delivery },
+    /// The buffer with this id may grow to this size. Only [`Input::Memory`](crate::Input::Memory) causes this.
+    #[doc(hidden)]
+    MemoryGranted { id: u64, bytes: usize },
 }
 
 /// An outgoing message with the data that precedes it on the connection.

@@ -77,6 +77,9 @@ pub enum Reply {
     /// The nodes that have responded have changed their scripts. `is_supported` is `false` if one runs a release that cannot.
     #[doc(hidden)]
     ScriptsChanged { is_supported: bool },
+    /// A request of a pipeline has not started, because its connection holds many replies. The pipeline submits it again in turn.
+    #[doc(hidden)]
+    Postponed,
 }
 
 /// The result of a read.
@@ -242,6 +245,9 @@ pub enum Rejection {
     /// The owners of the key have no room for the write. Deletes still work.
     #[error("{0}")]
     NoSpace(NoSpace),
+    /// The request has large values, and other requests held the memory for those until it was too late to start.
+    #[error("overloaded: the node's memory for large values did not become free in time")]
+    NoMemory,
 }
 
 /// A feature that older releases do not support.
@@ -301,6 +307,25 @@ impl fmt::Display for Feature {
             Self::Transactions => "transactions",
             Self::History => "point-in-time backups",
         })
+    }
+}
+
+impl Reply {
+    /// The size of the values in this reply.
+    pub(crate) fn value_bytes(&self) -> usize {
+        let of_item = |result: &ItemResult| match result {
+            ItemResult::Found { value, .. } => value.len(),
+            _ => 0,
+        };
+        match self {
+            Self::Read(read) => read.receipt.found.as_ref().map_or(0, super::peer::value_bytes),
+            Self::Committed(results) => results.iter().map(of_item).sum(),
+            Self::Redis(RedisReply {
+                completion: quorate_redis::Completion::Applied(replies),
+                ..
+            }) => replies.iter().map(quorate_redis::Reply::size_bytes).sum(),
+            _ => 0,
+        }
     }
 }
 

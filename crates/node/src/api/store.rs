@@ -329,3 +329,16 @@ pub enum StoreResult {
     /// `true` if all records in the ranges are gone, and stay gone after a crash.
     Forgotten(Result<bool, Refusal>),
 }
+
+impl StoreOp {
+    /// The size of the value that this operation stores as a record.
+    pub(crate) fn value_bytes(&self) -> usize {
+        match self {
+            Self::Write { record, .. }
+            | Self::Merge { record, .. }
+            | Self::WriteBack { record, .. }
+            | Self::Repair { record, .. } => super::peer::value_bytes(record),
+            _ => 0,
+        }
+    }
+}

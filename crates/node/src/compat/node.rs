@@ -406,7 +406,8 @@ impl Node {
                     Output::Verdict(_)
                     | Output::Renew { .. }
                     | Output::Evaluate(_)
-                    | Output::Deliver { .. } => false,
+                    | Output::Deliver { .. }
+                    | Output::MemoryGranted { .. } => false,
                 }
         });
         outputs.remove(place?)

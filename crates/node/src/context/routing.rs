@@ -304,6 +304,7 @@ pub(crate) enum Timer {
     Write(u64),
     Resend(u64),
     Read(u64),
+    ReadAgain(u64),
     WaitForOwners(u64),
     VersionWait(u64),
     Swap(u64),
@@ -322,6 +323,7 @@ pub(crate) enum Timer {
     QueuedList(u64),
     Clocks,
     Queued(u64),
+    Memory(u64),
     Held(u64),
     Poll(u64),
     Stream(u64),
@@ -335,6 +337,7 @@ pub(crate) enum Internal {
     Request { call: u64, body: PeerRequest },
     Response { call: u64, response: PeerResponse },
     Reply { request: u64, waiter: StepWaiter, reply: Box<Reply> },
+    Replied { request: u64, reply_bytes: usize },
     Unsent { call: u64 },
     Hint { waiter: HintWaiter, outcome: PutOutcome },
 }

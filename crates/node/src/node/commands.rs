@@ -12,7 +12,7 @@ use crate::{
     cluster::founding::Founding,
     cluster::shared_scripts::SharedScripts,
     context::{Environment, StepWaiter, routing::Origin},
-    request::{KeyRequest, PollStep},
+    request::{KeyRequest, PollStep, memory::Need},
 };
 
 impl Node {
@@ -201,9 +201,17 @@ impl Node {
     /// Continues a command after one of its steps. See [`Context::capture_replies`](crate::context::Context::capture_replies).
     pub(super) fn step_ended(&mut self, request: u64, waiter: StepWaiter, reply: Reply, now: Now) {
         match waiter {
-            StepWaiter::Existence => self.existence_read(request, &reply, now),
+            StepWaiter::Existence => {
+                self.large_requests.release(request, context!(self, now));
+                self.existence_read(request, &reply, now);
+            }
             StepWaiter::Poll => {
-                for (poll, step) in self.polls.step_ended(request, reply, context!(self, now)) {
+                let steps = self.polls.step_ended(request, reply, context!(self, now));
+                // A poll that continues has dropped the value.
+                if self.environment.routing.holds_memory(request) {
+                    self.large_requests.release(request, context!(self, now));
+                }
+                for (poll, step) in steps {
                     self.run_poll(poll, step, now);
                 }
             }
@@ -217,6 +225,17 @@ impl Node {
             self.environment.routing.reply(request, Rejection::NotAMember.into());
             return false;
         }
+        let cx = context!(self, now);
+        if let Some(need) = Need::of(&body, cx) {
+            self.large_requests.push(request, body, need, cx);
+            return false;
+        }
+        self.admit(request, body, now)
+    }
+
+    /// Like [`submit`](Self::submit), for a request that has its memory.
+    #[inline]
+    pub(super) fn admit(&mut self, request: u64, body: KeyRequest, now: Now) -> bool {
         let open = self.open_requests();
         let admitted = self.admission.admit(request, body, open, context!(self, now));
         admitted.map(|body| self.begin(request, body, now)).is_some()

@@ -31,10 +31,14 @@ impl Node {
     /// Executes [`Input::Reads`](crate::Input::Reads). Returns whether that concerns these reads and nothing else.
     pub(super) fn read_all(
         &mut self,
-        reads: Vec<(u64, Key)>,
+        mut reads: Vec<(u64, Key)>,
         options: RequestOptions,
         now: Now,
     ) -> bool {
+        let mut large = Vec::new();
+        if self.has_large_values() && reads.len() > 1 {
+            large.extend(reads.extract_if(.., |(_, key)| self.is_large(key)));
+        }
         let mut reads = reads.into_iter();
         while reads.len() > 1
             && let Some(terms) = self.batch_terms(&options, now)
@@ -51,7 +55,7 @@ impl Node {
             }
         }
         let mut concerns_only_requests = true;
-        for (request, key) in reads {
+        for (request, key) in reads.chain(large) {
             let read = Command::Read(ReadCommand { key, siblings: false, options });
             concerns_only_requests &= self.command(request, Box::new(read), now);
         }

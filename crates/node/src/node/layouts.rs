@@ -331,6 +331,7 @@ impl Node {
         self.handoff.begin_epoch(|node| members.contains(&node), &*context!(self, now));
         self.absences.begin_epoch(now.instant);
         self.admission.resize(resize);
+        self.large_requests.resize(resize);
         self.polls.resize(resize);
         self.shortages
             .held

@@ -68,6 +68,7 @@ impl Node {
         let Environment { peers, epoch, .. } = &self.environment;
         let is_quiet = !self.parts_have_work
             && !self.promises.has_had_many_requests()
+            && !self.large_requests.has_work(&self.environment.memory)
             && !peers.has_action()
             && epoch.change.is_none();
         if self.admission.queued() > 0 || !is_quiet {

@@ -95,6 +95,7 @@ impl Node {
                 self.submit(request, body, now);
                 return;
             }
+            Reply::Postponed => return self.environment.routing.reply(request, Reply::Postponed),
             Reply::Rejected(rejection) => rejection.clone(),
             // Nothing was written, and a retry may find the key.
             Reply::ReadFailed(failure) => {

@@ -48,7 +48,7 @@ impl Node {
     pub fn verify(&self) {
         self.fast.verify();
         self.coordinator.verify();
-        self.environment.memory.verify(|holder| self.coordinator.needs_memory(holder));
+        self.verify_memory();
     }
 
     /// Whether a request waits because its peer has too many.
@@ -134,7 +134,7 @@ impl Node {
     /// The number of open client requests: queued, running, or still finishing after their reply.
     #[must_use]
     pub fn open_requests(&self) -> usize {
-        self.fast.open_requests() + self.coordinator.open_requests() + self.admission.queued()
+        self.fast.open_requests() + self.coordinator.open_requests() + self.queued_requests()
     }
 
     /// Whether peers may be waiting for operations that they have forwarded to this node. After
@@ -154,7 +154,7 @@ impl Node {
     /// The number of client requests that wait for admission.
     #[must_use]
     pub fn queued_requests(&self) -> usize {
-        self.admission.queued()
+        self.admission.queued() + self.large_requests.len()
     }
 
     /// How long each client request waited for admission.

@@ -1,12 +1,13 @@
 //! Connects transactions to admission, to the shortages of space and to the local store.
 
 use quorate_record::Key;
-use quorate_redis::internal::MAX_TRANSACTION_KEYS;
+use quorate_redis::internal::{MAX_TRANSACTION_KEYS, MultiOperation};
 
 use super::Node;
 use crate::{
-    Feature, Fullness, Level, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Now, RedisTransaction,
-    Rejection, Reply, StuckLock, TransactionCommand, TransactionCounters,
+    Feature, Fullness, Level, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS,
+    MAX_TRANSACTION_READ_BYTES, Now, RedisTransaction, Rejection, Reply, StuckLock,
+    TransactionCommand, TransactionCounters,
     api::transaction::max_transaction_keys,
     cluster::space::{Effect, Fit},
     request::{
@@ -16,6 +17,9 @@ use crate::{
 };
 
 const _: () = assert!(MAX_TRANSACTION_KEYS == MAX_TRANSACTION_ITEMS);
+
+/// More than the log adds to the key and the value of a record.
+const RECORD_OVERHEAD_BYTES: usize = 256;
 
 impl Node {
     /// The counts of transactions and locks since the start.
@@ -59,11 +63,22 @@ impl Node {
         let operation = &command.operation;
         if operation.keys().len() > max_transaction_keys(self.environment.level)
             || redis::write_bytes(operation) > MAX_TRANSACTION_BYTES
+            || (operation.may_split() && self.reads_too_much(operation))
         {
             self.environment.routing.reply(request, RedisTransaction::too_large());
             return Ok(false);
         }
         self.submit_program(request, self.rules().redis_transaction(command)?, now)
+    }
+
+    /// Whether the local records alone exceed the limit on reads, so that reading them would be in vain.
+    fn reads_too_much(&self, operation: &MultiOperation) -> bool {
+        let sizes = &self.environment.memory.sizes;
+        let value_bytes = |(key, _): &(Key, _)| {
+            sizes.stored_bytes(key).saturating_sub(key.as_bytes().len() + RECORD_OVERHEAD_BYTES)
+        };
+        sizes.has_large_values()
+            && operation.keys().iter().map(value_bytes).sum::<usize>() > MAX_TRANSACTION_READ_BYTES
     }
 
     fn submit_program(

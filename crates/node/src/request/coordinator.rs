@@ -152,7 +152,7 @@ impl Coordinator {
                 self.transaction_event(event, cx);
             } else if let Some(step) = self.deliveries.poll_step() {
                 self.transaction_event(transaction::Event::Step(step), cx);
-            } else if let Some(holder) = cx.memory.poll_granted() {
+            } else if let Some(holder) = cx.memory.poll_granted(&[Share::Readers, Share::Rounds]) {
                 self.memory_granted(holder, cx);
             } else if let Some(key) = self.proposer.poll_ready() {
                 let (preference, tickets) = self.forwarder.for_new_round();
@@ -167,7 +167,7 @@ impl Coordinator {
         match share {
             Share::Readers => self.transactions.runner.begin_reading(id, cx),
             Share::Rounds => self.proposer.memory_granted(id, cx),
-            Share::Attempts => unreachable!("their transactions wait in the runner's queue"),
+            _ => unreachable!("the coordinator does not wait for {share:?}"),
         }
     }
 
@@ -427,6 +427,7 @@ impl Coordinator {
             Share::Readers => self.transactions.runner.is_reader(id),
             Share::Attempts => self.transactions.runner.is_running(id),
             Share::Rounds => self.proposer.is_running(id),
+            _ => false,
         }
     }
 

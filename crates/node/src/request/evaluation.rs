@@ -3,7 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use quorate_record::{NodeId, Record, Timestamp, Version, internal::Lock};
 use quorate_redis::{
     Environment, ScriptEngine,
@@ -12,6 +11,7 @@ use quorate_redis::{
 
 use crate::{
     KeyOperation, OperationResult, Refusal,
+    api::peer::value_bytes,
     context::clock::{NodeClock, UnixTime},
     request::{
         expiry::{first_expiry_ms, without_expired},
@@ -190,22 +190,6 @@ impl EvaluationJob {
     }
 }
 
-impl Evaluated {
-    /// The size of the replies, and the value that the round will store. The round keeps that value until it ends.
-    #[doc(hidden)]
-    pub fn contents_mut(&mut self) -> (usize, Option<&mut Bytes>) {
-        let Evaluation { record, results, .. } = match &mut self.0 {
-            WorkResult::Round(_, evaluation) => evaluation,
-            WorkResult::Transactions(run) => return run.contents_mut(),
-        };
-        let results = results.iter().filter_map(|(_, it)| it.as_ref().ok());
-        (
-            results.map(OperationResult::value_bytes).sum(),
-            record.as_mut().and_then(|it| it.value.as_mut()),
-        )
-    }
-}
-
 impl Attempt {
     /// The node that has written the current record, if that is recent and not this node's.
     fn recent_other_writer(&self) -> Option<NodeId> {
@@ -307,6 +291,12 @@ pub(super) fn redis_environment<'a>(
 }
 
 impl Evaluation {
+    /// The size of the new value, or of the largest reply if that is more.
+    pub(crate) fn largest_bytes(&self) -> usize {
+        let replies = self.results.iter().flat_map(|(_, it)| it).map(OperationResult::value_bytes);
+        replies.chain(self.record.as_ref().map(value_bytes)).max().unwrap_or(0)
+    }
+
     /// The version that an operation has written.
     pub(crate) fn written_by(&self, id: u64) -> Option<Version> {
         let (_, result) = self.results.iter().find(|(member, _)| *member == id)?;
@@ -318,6 +308,7 @@ impl Evaluation {
 mod tests {
     use std::sync::Arc;
 
+    use bytes::Bytes;
     use quorate_record::Writer;
     use quorate_redis::{Command, Completion, Operation, Reply, Script};
 

@@ -211,6 +211,7 @@ impl Poll {
 fn is_overload(reply: &Reply) -> bool {
     match reply {
         Reply::Rejected(Rejection::Refused(why)) => *why == Refusal::Overloaded,
+        Reply::Rejected(Rejection::NoMemory) => true,
         Reply::ReadFailed(failure) => failure.reason == Some(Refusal::Overloaded),
         _ => false,
     }

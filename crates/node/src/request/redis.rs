@@ -170,6 +170,7 @@ impl RedisCall {
                 Rejection::NotReady { .. } => RedisReply::error("LOADING", why),
                 Rejection::NoSpace(_) => RedisReply::error("OOM", why),
                 Rejection::NotAMember => RedisReply::error("CLUSTERDOWN", why),
+                Rejection::NoMemory => RedisReply::NO_MEMORY,
                 Rejection::Refused(_) | Rejection::Stopping => RedisReply::error("TRYAGAIN", why),
                 _ => RedisReply::error("ERR", why),
             },

@@ -7,6 +7,7 @@ use std::{
 
 use quorate_record::{Hint, Key, NodeId, Record};
 
+use super::KeyRequest;
 use crate::{
     Reply,
     context::{Context, HintWaiter},
@@ -17,6 +18,8 @@ use crate::{
 pub(crate) enum Report {
     /// A request no longer counts as running.
     Left,
+    /// A request has found larger values than it has memory for. It has had no effect, and starts again once it has `bytes`.
+    NeedsMemory { request: u64, body: Box<KeyRequest>, bytes: usize },
     /// A request has succeeded after this time, not counting the distance to its replicas.
     Succeeded { took: Duration },
     /// A request has timed out.

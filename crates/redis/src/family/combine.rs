@@ -210,7 +210,7 @@ fn counted<'a>(
 fn limit(options: &[Bytes]) -> Result<usize, CommandError> {
     let limit = options.chunks(2).try_fold(0, |_, option| match option {
         [name, count] if keyword(name) == b"limit" => integer::at_least(0, count, NEGATIVE_LIMIT),
-        _ => Err(error::SYNTAX.into()),
+        _ => Err(error::SYNTAX),
     })?;
     Ok(if limit == 0 { usize::MAX } else { limit })
 }

@@ -11,16 +11,11 @@ use crate::{
 
 const TOO_LARGE: Reply = error::fixed("ERR the reply exceeds 64 MiB; read fewer keys at once");
 
-/// The node counts the memory of values from about this size on, until the last reply that refers to them is dropped.
-const LARGE_REPLY_BYTES: usize = 56 << 10;
-
 #[derive(Debug)]
 pub(super) struct Progress {
     form: Form,
     /// The replies of each operation; `None` if they are too large, or cannot be delivered.
     replies: Option<SmallVec<[Replies; 1]>>,
-    /// The operations whose large replies may still refer to the node's copy of their value.
-    attached: Vec<usize>,
     command_bytes: usize,
     reply_bytes: usize,
     reply_memory_bytes: usize,
@@ -102,7 +97,6 @@ impl Progress {
             form,
             replies: Some(replies),
             command_bytes,
-            attached: Vec::new(),
             reply_bytes: 0,
             reply_memory_bytes: 0,
             remaining: operations,
@@ -111,6 +105,10 @@ impl Progress {
             may_have_written: false,
             may_publish: false,
         }
+    }
+
+    pub(super) const fn command_bytes(&self) -> usize {
+        self.command_bytes
     }
 
     pub(super) const fn memory_bytes(&self) -> usize {
@@ -134,20 +132,8 @@ impl Progress {
         }
     }
 
-    pub(super) const fn has_attached_replies(&self) -> bool {
-        !self.attached.is_empty()
-    }
-
-    /// Copies the large replies, which releases the node's memory for reads.
-    pub(super) fn detach_replies(&mut self) {
-        for index in self.attached.drain(..) {
-            self.replies.iter_mut().flat_map(|it| &mut it[index]).for_each(Reply::detach);
-        }
-    }
-
     fn drop_replies(&mut self) {
         (self.replies, self.reply_memory_bytes) = (None, 0);
-        self.attached.clear();
     }
 
     /// Records the end of an operation; `None` if it was not started.
@@ -204,6 +190,5 @@ impl Progress {
         }
         self.reply_memory_bytes += replies.iter().map(Reply::memory_bytes).sum::<usize>();
         kept[index] = replies;
-        self.attached.extend((bytes > LARGE_REPLY_BYTES).then_some(index));
     }
 }

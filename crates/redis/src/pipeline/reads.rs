@@ -101,6 +101,10 @@ impl KeyRead {
         self.source.spec
     }
 
+    pub(super) const fn slot(&self) -> u64 {
+        self.source.slot
+    }
+
     pub(super) fn into_operation(self) -> (Lane, Part) {
         let (_, name) = Database::of_stored(&self.lane.key).expect("a client has named the key");
         let part = self.source.part(Bytes::copy_from_slice(name));
@@ -143,16 +147,24 @@ impl<T> Pipeline<T> {
     /// The next key to read, unless [`next_batch`](Self::next_batch) comes first.
     #[doc(hidden)]
     pub fn next_read(&mut self) -> Option<KeyRead> {
+        if !self.may_run() {
+            return None;
+        }
+        self.prefer_oldest();
         let Some(Ready::Read(read)) = self.ready.front() else { return None };
-        if !self.may_run()
-            || self.lanes.front(&read.lane).is_some()
-            || !self.progress(read.source.slot).needs(false)
-        {
+        if self.lanes.front(&read.lane).is_some() || !self.progress(read.source.slot).needs(false) {
             return None;
         }
         let Some(Ready::Read(read)) = self.ready.pop_front() else { return None };
         self.running += 1;
         Some(read)
+    }
+
+    /// Like [`postpone`](Self::postpone), for a read.
+    #[doc(hidden)]
+    pub fn postpone_read(&mut self, read: KeyRead) {
+        self.running -= 1;
+        self.ready.push_back(Ready::Read(read));
     }
 
     /// Records the value of a key, or the error with which its read has failed.
@@ -162,6 +174,5 @@ impl<T> Pipeline<T> {
         self.running -= 1;
         self.update(slot, |progress| progress.finish_read(index, value.map(|it| kind.reply(it))));
         self.release(read.lane);
-        self.detach_waiting_replies();
     }
 }

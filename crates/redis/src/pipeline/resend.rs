@@ -77,6 +77,10 @@ impl Delivery {
         let Reply::Error(text) = &reply else { return reply };
         let text = String::from_utf8_lossy(text);
         match (self, text.strip_prefix("LOADING ")) {
+            // Redis has an error for that, which no client retries either.
+            (Self::Indeterminate, _) if reply == Reply::NO_MEMORY => {
+                Reply::error("OOM", text.trim_start_matches("TRYAGAIN "))
+            }
             (Self::Indeterminate, _) => Reply::error(
                 "INDETERMINATE",
                 format_args!(

@@ -169,7 +169,8 @@ impl<T> Pipeline<T> {
 
     /// Records how a transaction has ended.
     #[doc(hidden)]
-    pub fn complete_transaction(&mut self, batch: TransactionBatch, ending: Ending) {
+    pub fn complete_transaction(&mut self, batch: TransactionBatch, ending: impl Into<Ending>) {
+        let ending = ending.into();
         let TransactionBatch { operation, mut parts } = batch;
         self.transactions.running = None;
         let source = if parts.len() > 1 { Source::Merged } else { Source::Request(&operation) };
@@ -195,7 +196,6 @@ impl<T> Pipeline<T> {
                 parts.into_iter().for_each(|it| self.end_transaction(it, Some(completion.clone())));
             }
         }
-        self.detach_waiting_replies();
     }
 
     /// Queues the transaction of the next slot.

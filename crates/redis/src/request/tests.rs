@@ -107,3 +107,24 @@ fn the_dump_of_the_largest_value_fits_in_an_argument() {
     let payload = crate::dump::serialize(&value).unwrap();
     assert_eq!(AUTHENTICATED.check_length(payload.len(), 2_000), Ok(()));
 }
+
+#[test]
+fn a_request_can_be_skipped_from_any_byte_on() {
+    const SET: &[u8] = b"*3\r\n$3\r\nSET\r\n$0\r\n\r\n$10\r\n\r\nPING x\r\n\r\n";
+    for cut in "*3\r\n".len()..SET.len() {
+        let mut parser = RequestParser::new(AUTHENTICATED);
+        assert_eq!(parser.parse(&mut &SET[..cut]), Ok(None));
+        parser.skip_request();
+        let rest = [&SET[cut..], b"*1\r\n$4\r\nQUIT\r\n"].concat();
+        let parsed: Vec<_> =
+            rest.chunks(1).filter_map(|mut it| parser.parse(&mut it).unwrap()).collect();
+        assert_eq!(parsed, [vec![], vec![Bytes::from("QUIT")]], "{cut}");
+    }
+}
+
+#[test]
+fn an_inline_request_has_nothing_to_skip() {
+    let mut parser = RequestParser::new(AUTHENTICATED);
+    assert_eq!(parser.parse(&mut &b"SET cat meow"[..]), Ok(None));
+    assert_eq!((parser.buffered_bytes() > 0, parser.skippable_bytes()), (true, 0));
+}

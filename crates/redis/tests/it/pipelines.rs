@@ -249,3 +249,34 @@ fn replies_that_wait_for_other_reads_do_not_keep_their_values_in_memory() {
         assert!(!value.is_unique(), "a reply that is due is not copied");
     }
 }
+
+#[test]
+fn a_rejection_for_memory_before_further_writes_is_neither_resent_nor_indeterminate() {
+    let mut pipeline = Pipeline::default();
+    pipeline.mark_start();
+    pipeline.push_reply(Reply::NO_MEMORY, Protocol::Resp2, ());
+    pipeline.set_more_input(true);
+    assert!(pipeline.pop_reply(|_| Reply::OK).unwrap().0.has_code("OOM"));
+}
+
+#[test]
+fn a_reply_that_waits_for_another_read_is_counted_apart_from_the_requests() {
+    for lines in [&["MGET a b"][..], &["GET a", "GET b"]] {
+        let mut pipeline = pipeline(lines);
+        let (request_bytes, second) = (pipeline.request_bytes(), started(&mut pipeline).remove(1));
+        assert_eq!(request_bytes, pipeline.size_bytes());
+        pipeline.complete(second, Completion::Applied(vec![Reply::Bulk(vec![7; 100_000].into())]));
+        assert_eq!(pipeline.request_bytes(), request_bytes);
+        assert!(pipeline.size_bytes() >= request_bytes + 100_000, "{lines:?}");
+    }
+}
+
+#[test]
+fn the_oldest_command_runs_first_once_later_replies_pile_up() {
+    let mut pipeline = pipeline(&["GET a", "GET b", "GET c"]);
+    let [a, b, c] = started(&mut pipeline).try_into().unwrap();
+    let oldest = a.key.clone();
+    pipeline.complete(b, Completion::Applied(vec![Reply::Bulk(vec![7; 8 << 20].into())]));
+    [c, a].into_iter().for_each(|batch| pipeline.postpone(batch));
+    assert_eq!(started(&mut pipeline).into_iter().map(|it| it.key).collect::<Vec<_>>(), [oldest]);
+}

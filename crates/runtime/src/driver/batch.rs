@@ -8,7 +8,8 @@
 use std::{mem, sync::Arc, time::Duration};
 
 use quorate_node::{
-    Command, Input, Now, ReadCommand, RequestOptions, Scope, internal::MAX_BATCHED_READS,
+    Command, Input, Node, Now, ReadCommand, RequestOptions, Scope,
+    internal::{MAX_BATCHED_READS, Sender},
 };
 use quorate_record::Key;
 
@@ -38,9 +39,9 @@ pub(super) struct Batch {
 }
 
 /// Reads with the same options, which the node gets as one input (decision 57).
-pub(super) struct ReadGroup {
-    pub(super) reads: Vec<(u64, Key)>,
-    pub(super) options: Box<RequestOptions>,
+struct ReadGroup {
+    reads: Vec<(u64, Key)>,
+    options: Box<RequestOptions>,
 }
 
 impl Batch {
@@ -63,9 +64,9 @@ impl Batch {
 }
 
 /// A command that the node has not received yet.
-pub(super) struct Arrived {
-    pub(super) request: u64,
-    pub(super) command: Box<Command>,
+struct Arrived {
+    request: u64,
+    command: Box<Command>,
 }
 
 impl Arrived {
@@ -79,11 +80,11 @@ impl Arrived {
 
 impl Driver {
     /// Adds a command to the batch, and returns its id.
-    pub(crate) fn submit(&self, command: Box<Command>, reply_to: ReplyTo) -> u64 {
+    pub(crate) fn submit(&self, sender: Sender, command: Box<Command>, reply_to: ReplyTo) -> u64 {
         let state = &mut *self.lock();
-        let request = state.fresh_id();
+        let request = sender.id(state.fresh_id());
         if state.is_shut_down {
-            reply_to.send(Err(Stopped));
+            reply_to.send(Err(Stopped), None);
             return request;
         }
         state.replies.insert(request, reply_to);
@@ -100,20 +101,21 @@ impl Driver {
     /// Like [`submit`](Self::submit), for several reads.
     pub(crate) fn submit_reads(
         &self,
+        sender: Sender,
         reads: impl Iterator<Item = (ReplyTo, Key)>,
         options: &RequestOptions,
     ) {
         let State { batch, replies, last_id, is_shut_down, .. } = &mut *self.lock();
         if *is_shut_down {
-            return reads.for_each(|(reply_to, _)| reply_to.send(Err(Stopped)));
+            return reads.for_each(|(reply_to, _)| reply_to.send(Err(Stopped), None));
         }
         let (mut reads, mut count) = (reads.peekable(), 0);
         while reads.peek().is_some() {
             let group = batch.reads_with(options);
             for (reply_to, key) in reads.by_ref().take(MAX_BATCHED_READS - group.len()) {
                 *last_id += 1;
-                replies.insert(*last_id, reply_to);
-                group.push((*last_id, key));
+                replies.insert(sender.id(*last_id), reply_to);
+                group.push((sender.id(*last_id), key));
                 count += 1;
             }
         }
@@ -144,7 +146,9 @@ impl Driver {
                 let state = &mut *self.lock();
                 mem::swap(&mut arrived, &mut state.batch.arrived);
                 mem::swap(&mut reads, &mut state.batch.reads);
-                self.separate_large_reads(state, &mut reads, &mut arrived);
+                if state.node.has_large_values() {
+                    restore_order(&state.node, &mut reads, &mut arrived);
+                }
             }
             self.begin_all(&mut arrived);
             reads.drain(..).for_each(|group| self.begin_reads(group));
@@ -170,7 +174,7 @@ impl Driver {
             self.data_dir.store().prefetch(next.filter_map(Arrived::key));
             self.update(|state, now| {
                 for arrived in rest.by_ref().take(MAX_IN_A_ROW) {
-                    self.begin_or_defer(state, arrived, now);
+                    self.begin(state, arrived, now);
                 }
                 if state.node.is_busy() {
                     self.busy.notify_one();
@@ -189,14 +193,34 @@ impl Driver {
     }
 
     /// Passes a command to the node.
-    pub(super) fn begin(&self, state: &mut State, arrived: Arrived, now: Now) {
+    fn begin(&self, state: &mut State, arrived: Arrived, now: Now) {
         let Arrived { request, command } = arrived;
         if matches!(*command, Command::Poll(_)) && !state.replies.contains_key(&request) {
             // The poll was cancelled before it reached the node.
-            return state.large_reads.end(request);
+            return;
         }
         self.handle(state, Input::Command { request, command }, now);
     }
+}
+
+/// Takes the reads of large values out of their groups, so that they ask for memory in the order of their arrival. An application that
+/// awaits its replies in order holds the later values meanwhile, so a read that was overtaken could wait for that memory in vain.
+fn restore_order(node: &Node, groups: &mut [ReadGroup], arrived: &mut Vec<Arrived>) {
+    if arrived.is_empty() && groups.len() < 2 {
+        return;
+    }
+    for ReadGroup { reads, options } in groups {
+        arrived.extend(reads.extract_if(.., |(_, key)| node.is_large(key)).map(
+            |(request, key)| {
+                let mut read = ReadCommand::new(key);
+                read.options = **options;
+                Arrived { request, command: Box::new(Command::Read(read)) }
+            },
+        ));
+    }
+    // Serial numbers wrap around, and commands of pub/sub must keep their order.
+    let first = arrived.first().map_or(0, |it| it.request);
+    arrived.sort_by_key(|it| (it.request.wrapping_sub(first) << 32).cast_signed());
 }
 
 /// Yields to other tasks and to socket polling for as long as the batch is small and still growing.

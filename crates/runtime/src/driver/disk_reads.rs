@@ -89,9 +89,6 @@ impl Driver {
 
     #[cold]
     fn queue_read(&self, state: &mut State, id: u64, read: DiskRead) -> Option<StoreResult> {
-        if read.record().is_some() {
-            state.large_reads.expect_value(read.bytes());
-        }
         self.read_missed.notify_one();
         state.disk_reads.queue(id, read)
     }
@@ -129,12 +126,10 @@ impl Driver {
         result: &StoreResult,
         now: Now,
     ) {
-        let key = read.record().map(|(key, _)| key);
         for id in state.disk_reads.end(id, read) {
             let finished = read.clone().finish(&self.data_dir, result.clone());
             let result = finished.map_or_else(|again| self.queue_read(state, id, again), Some);
-            if let Some(mut result) = result {
-                self.count_value(state, id, key.as_ref(), &mut result);
+            if let Some(result) = result {
                 self.handle(state, Input::Stored { id, result }, now);
             }
         }

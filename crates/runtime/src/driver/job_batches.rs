@@ -7,8 +7,6 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate_node::{Evaluated, EvaluationJob};
 use quorate_redis::{Environment, internal::Workload};
 
-use super::round_memory::RoundMemory;
-
 /// A batch starts no further job after this time, so that slow scripts run in parallel and take turns with other work.
 const BATCH_DURATION: Duration = Duration::from_millis(2);
 
@@ -35,18 +33,13 @@ pub(super) fn group(
     (batches, alone)
 }
 
-/// Runs jobs for [`BATCH_DURATION`]. Defers the remaining ones, and any whose result has to wait for memory.
-pub(super) fn run(
-    jobs: Vec<EvaluationJob>,
-    environment: &Environment<'_>,
-    memory: &RoundMemory,
-) -> JobResults {
+/// Runs jobs for [`BATCH_DURATION`], and defers the remaining ones.
+pub(super) fn run(jobs: Vec<EvaluationJob>, environment: &Environment<'_>) -> JobResults {
     let mut results = JobResults::default();
     for job in jobs {
-        let has_time = (environment.elapsed)() < BATCH_DURATION;
-        match has_time.then(|| memory.run(job.clone(), environment, None)) {
-            Some(Ok(evaluated)) => results.evaluated.push(evaluated),
-            _ => results.deferred.push(job),
+        match (environment.elapsed)() < BATCH_DURATION {
+            true => results.evaluated.push(job.run_in(environment)),
+            false => results.deferred.push(job),
         }
     }
     results

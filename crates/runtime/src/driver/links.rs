@@ -46,11 +46,7 @@ impl PeerHandler for Driver {
     fn received(&self, from: NodeId, incoming: Incoming) {
         match incoming {
             Incoming::Messages { epoch, mut messages, .. } => {
-                messages.retain_mut(|message| {
-                    let PeerMessage::Response { body, .. } = message else { return false };
-                    self.value_memory.count(body);
-                    true
-                });
+                messages.retain(|message| matches!(message, PeerMessage::Response { .. }));
                 self.update(|state, now| {
                     for message in messages {
                         self.handle(state, Input::Received { from, via: 0, epoch, message }, now);

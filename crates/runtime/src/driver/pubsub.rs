@@ -4,10 +4,10 @@ use std::task::{Context, Poll};
 
 use quorate_node::{Command, internal::Delivery};
 use quorate_redis::internal::PubSubCommand;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 use super::State;
-use crate::{Handle, PendingReply, mailbox::ReplyTo};
+use crate::{Handle, PendingReply, Principal};
 
 /// A client of pub/sub. Dropping it ends its subscriptions.
 #[doc(hidden)]
@@ -35,10 +35,8 @@ impl PubSubClient {
     /// Commands take effect in the order of the calls. The caller checks the client's rights.
     pub fn execute(&mut self, command: PubSubCommand) -> PendingReply {
         self.has_subscribed |= command.changes_subscriptions();
-        let (sender, receiver) = oneshot::channel();
         let command = Command::PubSub { subscriber: self.id, token: self.token, command };
-        self.handle.0.submit(Box::new(command), ReplyTo::Channel(sender));
-        receiver.into()
+        self.handle.execute(&Principal::operator(), command)
     }
 
     /// The queue has no limit, so the caller must keep polling, and limit its own backlog.

@@ -1,6 +1,9 @@
 //! Runs scripts, and Redis commands on large collections, off the event loop.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use quorate_node::{Evaluated, EvaluationJob, Input};
 use quorate_redis::{
@@ -9,7 +12,7 @@ use quorate_redis::{
 };
 use tokio::{
     sync::mpsc,
-    task::{JoinSet, spawn_blocking},
+    task::{JoinSet, spawn_blocking, yield_now},
     time::{sleep, timeout_at},
 };
 
@@ -17,7 +20,6 @@ use super::{
     Driver,
     blocking::joined,
     job_batches::{self, JobResults},
-    round_memory::RoundMemory,
     shares::Shares,
 };
 use crate::clock::{now, precise_now};
@@ -25,10 +27,12 @@ use crate::clock::{now, precise_now};
 /// The number of jobs that are grouped into batches at once.
 const MAX_BATCH_JOBS: usize = 64;
 
+/// The result of a longer job may also keep the event loop busy for milliseconds.
+const LONG_JOB: Duration = Duration::from_millis(4);
+
 pub(crate) struct Workers {
     pub(crate) scripts: Option<Arc<dyn ScriptEngine>>,
     shares: Shares,
-    memory: Arc<RoundMemory>,
     clock: Arc<ScriptClock>,
     /// Unbounded, because each job belongs to a running round, and is dropped when that times out.
     jobs: mpsc::UnboundedSender<Box<EvaluationJob>>,
@@ -38,10 +42,9 @@ pub(super) type Jobs = mpsc::UnboundedReceiver<Box<EvaluationJob>>;
 
 impl Workers {
     /// Also returns the receiver for [`Driver::evaluate`].
-    pub(super) fn new(scripts: Option<Arc<dyn ScriptEngine>>, memory_bytes: usize) -> (Self, Jobs) {
-        let memory = Arc::new(RoundMemory::new(memory_bytes));
+    pub(super) fn new(scripts: Option<Arc<dyn ScriptEngine>>) -> (Self, Jobs) {
         let (jobs, queued) = mpsc::unbounded_channel();
-        (Self { scripts, shares: Shares::default(), memory, clock: Arc::default(), jobs }, queued)
+        (Self { scripts, shares: Shares::default(), clock: Arc::default(), jobs }, queued)
     }
 
     pub(super) fn queue(&self, job: Box<EvaluationJob>) {
@@ -61,14 +64,19 @@ impl Driver {
             timeout_at(deadline.into(), self.workers.shares.acquire(workload)).await.ok()?;
         let (scripts, clock_us) = (self.workers.scripts.clone(), self.script_clock());
         let thread = spawn_blocking(move || {
-            let (_permits, started) = (permits, now().instant);
+            let started = now().instant;
             let elapsed = || now().instant - started;
             let mut environment = Environment::new(0, 0);
             (environment.scripts, environment.elapsed) = (scripts.as_deref(), &elapsed);
             environment.clock_us = Some(&clock_us);
-            work(environment)
+            (work(environment), elapsed(), permits)
         });
-        Some(joined(thread.await).await)
+        // The worker stays occupied until the event loop takes the result, so that large results cannot pile up there.
+        let (result, took, _permits) = joined(thread.await).await;
+        if took > LONG_JOB {
+            yield_now().await; // the sockets are polled first
+        }
+        Some(result)
     }
 
     /// The clock of `TIME`: the node's Unix time in microseconds. Reading it does not lock the node.
@@ -127,28 +135,15 @@ impl Driver {
         jobs: Vec<EvaluationJob>,
     ) -> JobResults {
         let deadline = jobs.iter().map(EvaluationJob::deadline).max().expect("a batch has a job");
-        let memory = Arc::clone(&self.workers.memory);
-        let run = move |environment: Environment<'_>| job_batches::run(jobs, &environment, &memory);
+        let run = move |environment: Environment<'_>| job_batches::run(jobs, &environment);
         self.on_worker(workload, deadline, run).await.unwrap_or_default()
     }
 
-    /// Returns `None` at the deadline of the job. A result for which there is no memory is dropped, and built again once there is.
+    /// Returns `None` at the deadline of the job.
     async fn run_job(self: Arc<Self>, job: EvaluationJob) -> Option<Evaluated> {
         if !job.delay().is_zero() {
             sleep(job.delay()).await;
         }
-        let (workload, deadline, mut reserved) = (job.workload(), job.deadline(), None);
-        loop {
-            let (job, memory) = (job.clone(), Arc::clone(&self.workers.memory));
-            let run = move |environment: Environment<'_>| memory.run(job, &environment, reserved);
-            reserved = match self.on_worker(workload, deadline, run).await? {
-                Ok(evaluated) => return Some(evaluated),
-                Err(shortfall) => {
-                    timeout_at(deadline.into(), self.workers.memory.reserve(shortfall))
-                        .await
-                        .ok()?
-                }
-            };
-        }
+        self.on_worker(job.workload(), job.deadline(), move |it| job.run_in(&it)).await
     }
 }

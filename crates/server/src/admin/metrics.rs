@@ -202,8 +202,13 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
     );
     add(
         "queued_requests",
-        "Client requests waiting for admission",
+        "Client requests waiting for admission or memory",
         view.node.queued_requests() as u64,
+    );
+    add(
+        "request_memory_bytes",
+        "Memory reserved for requests in flight",
+        view.node.reserved_bytes() as u64,
     );
     let stuck_locks = view.node.stuck_locks(view.now).count();
     add("stuck_locks", "Locks that this node cannot release", stuck_locks as u64);

@@ -298,8 +298,8 @@ impl NodeApi for ServedNode {
         Some(&self.environment)
     }
 
-    fn is_value_memory_short(&self) -> bool {
-        self.handle.is_value_memory_short()
+    fn handle(&self) -> Option<&Handle> {
+        Some(&self.handle)
     }
 
     fn top(&self) -> BoxFuture<'_, wire::Top> {

@@ -14,9 +14,10 @@ use hyper::{Method, StatusCode, http::request::Parts};
 use quorate_node::{
     Command, ItemAction, ReadCommand, ReadReply, Scope, TransactionItem, UpdateCommand,
     UpdateReply, WriteCommand, WriteReply,
+    internal::{Buffer, Sender},
 };
 use quorate_record::Version;
-use quorate_runtime::{Budget, Held, Principal, Share};
+use quorate_runtime::{Budget, Principal, Share};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
@@ -28,9 +29,10 @@ use super::{
     failure::{self, Submitted, SuccessRef},
     items::{self, Form, ItemForm},
     json,
+    memory::Reservation,
     params::KeyParams,
     problem::Problem,
-    service::{FREE_ANSWER_BYTES, Service, no_room},
+    service::{FREE_ANSWER_BYTES, Service, no_memory},
     siblings::{self, QUORATE_CONTEXT, SiblingForm},
     update,
 };
@@ -105,19 +107,31 @@ impl RecordForm {
 }
 
 /// Tracks the memory of the values in a response. It is reserved before each value is encoded.
-struct ValueMemory {
+pub(super) struct ValueMemory<'a> {
+    service: &'a Service,
+    sender: Sender,
     /// Bytes of the values so far, before encoding.
     value_bytes: usize,
-    /// The length of those values in base64. The reservation `held` covers all but the first
-    /// [`FREE_ANSWER_BYTES`].
+    /// The length of those values in base64.
     encoded_bytes: usize,
-    held: Held,
+    /// It covers all but the first [`FREE_ANSWER_BYTES`].
+    held: Option<Reservation>,
 }
 
-impl ValueMemory {
-    fn new(service: &Service) -> Self {
-        let held = service.answer_bytes().hold(0).expect("an empty share always fits");
-        Self { value_bytes: 0, encoded_bytes: 0, held }
+impl<'a> ValueMemory<'a> {
+    pub(super) const fn new(service: &'a Service, sender: Sender) -> Self {
+        Self { service, sender, value_bytes: 0, encoded_bytes: 0, held: None }
+    }
+
+    /// Counts a response whose values have this length in base64. Returns `false` if the memory is exceeded.
+    pub(super) fn set(&mut self, encoded_bytes: usize) -> bool {
+        self.encoded_bytes = encoded_bytes;
+        let new = || self.service.memory().reservation(Buffer::Replies, self.sender);
+        (encoded_bytes <= FREE_ANSWER_BYTES && self.held.is_none())
+            || self
+                .held
+                .get_or_insert_with(new)
+                .set(encoded_bytes.saturating_sub(FREE_ANSWER_BYTES))
     }
 
     /// Reserves memory for one more value.
@@ -128,13 +142,12 @@ impl ValueMemory {
         if self.value_bytes + value_bytes > MAX_BYTES {
             return Err(Problem::too_large(MAX_BYTES));
         }
-        let encoded_bytes = self.encoded_bytes + value_bytes.div_ceil(3) * 4;
-        let counted = |bytes: usize| bytes.saturating_sub(FREE_ANSWER_BYTES);
-        if !self.held.grow(counted(encoded_bytes) - counted(self.encoded_bytes)) {
-            return Err(no_room());
+        let earlier_bytes = self.encoded_bytes;
+        if !self.set(earlier_bytes + value_bytes.div_ceil(3) * 4) {
+            self.set(earlier_bytes);
+            return Err(no_memory());
         }
         self.value_bytes += value_bytes;
-        self.encoded_bytes = encoded_bytes;
         Ok(())
     }
 }
@@ -161,9 +174,9 @@ struct Batch<'a> {
 }
 
 /// The results of a batch's items.
-struct Finished {
+struct Finished<'a> {
     results: Vec<ItemResult>,
-    memory: ValueMemory,
+    memory: ValueMemory<'a>,
     is_snapshot: bool,
 }
 
@@ -173,7 +186,6 @@ pub(super) async fn call(
     parts: &Parts,
     upload: &mut Upload,
 ) -> Result<Answer, Problem> {
-    let came = Instant::now();
     let params = items::options(parts, "batch")?;
     let rules = service.node().rules();
     rules.quorum(&params.options, false).map_err(|why| failure::rejection(&why))?;
@@ -181,6 +193,7 @@ pub(super) async fn call(
     // The body is freed after parsing, but its memory reservation is kept to cover the parsed
     // items.
     let mut received = service.collect(upload, MAX_BYTES, params.options.timeout).await?;
+    let came = Instant::now();
     let form: Form<MAX_ITEMS> = json::parse(&mem::take(&mut received.bytes))?;
     let items = form.items.into_iter().map(|item| command(item, service, &params));
     let items: Vec<Command> = items.collect::<Result<_, _>>()?;
@@ -199,7 +212,8 @@ pub(super) async fn call(
         return Err(Problem::bad(QUORATE_CONTEXT.as_str(), detail));
     }
 
-    let principal = &service.current_rights(parts)?;
+    let principal = &mut service.current_rights(parts)?;
+    principal.sender = service.memory().batch_of(principal.sender);
 
     // No error may be returned from here on.
     let batch = Batch { service, principal, came, timeout: rules.timeout(&params.options) };
@@ -209,15 +223,14 @@ pub(super) async fn call(
     } else {
         batch.run(items).await
     };
-    Ok(response(results, Some(is_snapshot), memory.encoded_bytes, memory.held))
+    Ok(response(results, Some(is_snapshot), memory))
 }
 
-/// Builds the response, which keeps the reservation `held` until it is written. `encoded_bytes` is the length of its values.
+/// Builds the response, which keeps its memory until it is written.
 pub(super) fn response(
     results: Vec<ItemResult>,
     snapshot: Option<bool>,
-    encoded_bytes: usize,
-    held: Held,
+    ValueMemory { encoded_bytes, held, .. }: ValueMemory<'_>,
 ) -> Answer {
     /// The buffer space to reserve for a typical result, excluding its value. Growing the buffer
     /// later would copy the values and double its size.
@@ -225,7 +238,9 @@ pub(super) fn response(
     let capacity = encoded_bytes + (results.len() + 1) * RESULT_BYTES;
     let body = answer::json_line_with_capacity(&Results { results, snapshot }, capacity);
     let mut response = answer::with_body(StatusCode::OK, Some("application/json"), body);
-    response.extensions_mut().insert(Arc::new(held));
+    if let Some(held) = held {
+        response.extensions_mut().insert(Arc::new(held));
+    }
     response
 }
 
@@ -271,9 +286,9 @@ fn command(mut form: ItemForm, service: &Service, params: &KeyParams) -> Result<
 
 impl Batch<'_> {
     /// Executes the items independently.
-    async fn run(&self, items: Vec<Command>) -> Finished {
+    async fn run(&self, items: Vec<Command>) -> Finished<'_> {
         let (mut results, mut running) = (Vec::with_capacity(items.len()), VecDeque::new());
-        let mut memory = ValueMemory::new(self.service);
+        let mut memory = ValueMemory::new(self.service, self.principal.sender);
         for item in items {
             if running.len() == MAX_RUNNING {
                 results.extend(self.end(running.pop_front(), &mut memory).await);
@@ -314,7 +329,7 @@ impl Batch<'_> {
     async fn end(
         &self,
         running: Option<Running<'_>>,
-        memory: &mut ValueMemory,
+        memory: &mut ValueMemory<'_>,
     ) -> Option<ItemResult> {
         let result = match running? {
             Running::Rejected(problem) => Err(problem),
@@ -343,7 +358,7 @@ fn is_sloppy(success: SuccessRef<'_>) -> bool {
 
 fn shown(
     success: SuccessRef<'_>,
-    memory: &mut ValueMemory,
+    memory: &mut ValueMemory<'_>,
 ) -> Result<(StatusCode, RecordForm), Problem> {
     match success {
         SuccessRef::Written(WriteReply { receipt, expires_ms, .. }) => {

@@ -7,40 +7,40 @@ use hyper::{
     body::{Body, Frame, Incoming},
     header::{EXPECT, HeaderMap},
 };
-
-use tokio::time::{Instant, timeout, timeout_at};
+use quorate_node::internal::{Buffer, Sender};
+use tokio::{
+    task::yield_now,
+    time::{Instant, timeout, timeout_at},
+};
 
 use super::{
-    HttpLimits,
-    body_memory::{BodyMemory, BodySize, Reservation},
+    HttpLimits, admit,
+    memory::{Memory, Reservation},
     problem::Problem,
-    stall::Progress,
+    service::no_memory,
 };
+use crate::stall::Progress;
 
 /// A request body that may not have been read yet.
 pub(super) struct Upload {
     incoming: Incoming,
     state: State,
+    sender: Sender,
 }
 
 enum State {
     /// The client is waiting for `100 Continue` before it sends the body.
     Withheld,
     Coming,
+    /// The body is valid so far, but has got no memory.
+    Dropped,
     Finished,
 }
 
-/// A complete request body, with its reservation in the memory budget for bodies.
-pub(super) struct Received<'a> {
+/// A complete request body, with its reservation if it is large.
+pub(super) struct Received {
     pub(super) bytes: Bytes,
-    reservation: Reservation<'a>,
-}
-
-impl Received<'_> {
-    /// How long it has waited for memory, which counts against the timeout of its request.
-    pub(super) const fn waited(&self) -> Duration {
-        self.reservation.waited
-    }
+    _reservation: Option<Box<Reservation>>,
 }
 
 /// The most memory that is allocated up front on the basis of `Content-Length`.
@@ -63,27 +63,28 @@ impl Upload {
         } else {
             State::Coming
         };
-        Self { incoming, state }
+        let sender = admit::bearer_token(headers).map_or(Sender::ANONYMOUS, Sender::with_token);
+        Self { incoming, state, sender }
     }
 
-    /// Reads the body to its end. While it is stalled, `evicts` decides whether it must make room for others.
+    /// The client, as the memory ledger knows it.
+    pub(super) const fn sender(&self) -> Sender {
+        self.sender
+    }
+
+    /// Reads the body to its end. While it is stalled, `evicts` decides whether it must end, given whether others need its memory.
     ///
     /// # Errors
     /// `413` if the body exceeds `most_bytes` (without reading it, if `Content-Length` already
     /// does), `503` if it gets no memory within `max_wait`, `408` if the body arrives too
     /// slowly, and `400` if it is truncated.
-    pub(super) async fn collect<'a>(
+    pub(super) async fn collect(
         &mut self,
         most_bytes: usize,
         limits: &HttpLimits,
-        (memory, max_wait): (&'a BodyMemory, Duration),
-        evicts: impl Fn() -> bool,
-    ) -> Result<Received<'a>, Problem> {
-        let full = || {
-            Problem::overloaded(
-                "too many bodies are being received, and the memory for them is full",
-            )
-        };
+        (memory, max_wait): (&Memory, Duration),
+        evicts: impl Fn(bool) -> bool,
+    ) -> Result<Received, Problem> {
         let announced = match self.incoming.size_hint().exact() {
             Some(len) => match usize::try_from(len) {
                 Ok(len) if len <= most_bytes => Some(len),
@@ -91,23 +92,25 @@ impl Upload {
             },
             None => None,
         };
-        let size = announced.map_or(BodySize::AtMost(most_bytes), BodySize::Announced);
-        let mut reservation = memory.reserve(size, max_wait).ok_or_else(full)?;
-        let mut bytes = BytesMut::new();
+        if !memory.accepts_body(announced.unwrap_or(0)) {
+            return Err(no_memory());
+        }
+        let (mut bytes, mut reservation) = (BytesMut::new(), None::<Box<Reservation>>);
         if let State::Finished = self.state {
-            return Ok(Received { bytes: bytes.freeze(), reservation: reservation.complete() });
+            return Ok(Received { bytes: bytes.freeze(), _reservation: None });
         }
         self.state = State::Coming;
-        let mut waiting = None;
+        let (mut waiting, mut waited) = (None, Duration::ZERO);
         loop {
             let frame = match self.frame_already_here().await {
                 Some(frame) => frame,
                 None => {
                     let (start, progress) =
                         waiting.get_or_insert_with(|| (Instant::now(), Progress::start()));
-                    let due = *start + reservation.waited + limits.body_due(bytes.len());
+                    let due = *start + waited + limits.body_due(bytes.len());
+                    let evicts = || evicts(reservation.as_ref().is_some_and(|it| it.is_needed()));
                     // Boxed to keep the timer out of the future, since small bodies never need it.
-                    Box::pin(self.next_frame(due, progress, &evicts)).await?
+                    Box::pin(self.next_frame(due, progress, evicts)).await?
                 }
             };
             let frame = match frame {
@@ -122,19 +125,27 @@ impl Upload {
             if data.len() > most_bytes - bytes.len() {
                 return Err(Problem::too_large(most_bytes));
             }
-            let waited = reservation.waited;
-            if !reservation.grow(data.len()).await {
-                return Err(full().closing());
-            }
-            // The client was not slow meanwhile.
-            if let Some((_, progress)) = waiting.as_mut().filter(|_| reservation.waited > waited) {
-                *progress = Progress::start();
+            if memory.counts_body(bytes.len() + data.len()) {
+                let new = || Box::new(memory.reservation(Buffer::Requests, self.sender));
+                let (reservation, began) = (reservation.get_or_insert_with(new), Instant::now());
+                let (final_bytes, time_left) =
+                    (announced.unwrap_or(most_bytes), max_wait.saturating_sub(waited));
+                if !reservation.receive(bytes.len() + data.len(), final_bytes, time_left).await {
+                    self.state = State::Dropped;
+                    return Err(no_memory());
+                }
+                // The client was not slow meanwhile.
+                let pause = began.elapsed();
+                waited += pause;
+                if let Some((_, progress)) = &mut waiting {
+                    progress.period_end += pause;
+                }
             }
             if announced == Some(data.len()) {
                 self.state = State::Finished;
                 let is_shared = data.len() >= MIN_SHARED_BYTES;
                 let bytes = if is_shared { data } else { Bytes::copy_from_slice(&data) };
-                return Ok(Received { bytes, reservation: reservation.complete() });
+                return Ok(Received { bytes, _reservation: reservation });
             }
             if bytes.is_empty() {
                 bytes.reserve(announced.unwrap_or(data.len()).min(MAX_ADVANCE_BYTES));
@@ -148,7 +159,10 @@ impl Upload {
         if announced.is_some_and(|len| len != bytes.len()) {
             return Err(cut_short());
         }
-        Ok(Received { bytes: bytes.freeze(), reservation: reservation.complete() })
+        if let Some(reservation) = reservation.as_mut().filter(|_| announced.is_none()) {
+            reservation.set(bytes.len());
+        }
+        Ok(Received { bytes: bytes.freeze(), _reservation: reservation })
     }
 
     async fn next_frame(
@@ -193,8 +207,8 @@ impl Upload {
     pub(super) async fn ignore(
         &mut self,
         limits: &HttpLimits,
-        memory: &BodyMemory,
-        evicts: impl Fn() -> bool,
+        memory: &Memory,
+        evicts: impl Fn(bool) -> bool,
     ) -> Result<(), Problem> {
         if let State::Finished = self.state {
             return Ok(());
@@ -213,9 +227,13 @@ impl Upload {
     ///
     /// Does nothing if the client is still waiting for `100 Continue`.
     pub(super) fn linger(self, limits: &HttpLimits) {
-        let State::Coming = self.state else { return };
-        let (most_bytes, most_time) = (limits.linger_bytes, limits.linger);
-        let mut incoming = self.incoming;
+        let most_time = match self.state {
+            State::Coming => limits.linger,
+            // Many clients read the response only once they have sent everything, and this one has done nothing wrong.
+            State::Dropped => limits.body_timeout,
+            State::Withheld | State::Finished => return,
+        };
+        let (mut incoming, most_bytes) = (self.incoming, limits.linger_bytes);
         tokio::spawn(timeout(most_time, async move {
             let mut seen_bytes = 0;
             while let Some(Ok(frame)) = incoming.frame().await {
@@ -223,6 +241,7 @@ impl Upload {
                 if seen_bytes > most_bytes {
                     break;
                 }
+                yield_now().await; // accepted requests go first
             }
         }));
     }

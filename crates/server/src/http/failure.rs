@@ -161,7 +161,9 @@ pub(super) fn rejection(rejection: &Rejection) -> Problem {
             feature.level().number().into(),
         ),
         Rejection::NotAMember => Problem::unavailable(detail).field("reason", "not_a_member"),
-        Rejection::TooManyPolls | Rejection::TooManyWatches => Problem::overloaded(detail),
+        Rejection::TooManyPolls | Rejection::TooManyWatches | Rejection::NoMemory => {
+            Problem::overloaded(detail)
+        }
         Rejection::Refused(why) => refusal(why),
         Rejection::NoSpace(_) => Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail),
         _ => Problem::unavailable(detail),

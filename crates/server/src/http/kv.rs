@@ -19,7 +19,7 @@ use quorate_runtime::Principal;
 
 use super::{
     Answer, answer,
-    body::{Received, Upload},
+    body::Upload,
     conditions::{self, Precondition},
     failure::{self, Submitted, Success, SuccessRef},
     key_path,
@@ -117,7 +117,7 @@ pub(super) async fn execute(
     received.map_err(|problem| failure::not_started(problem, &command, service))?;
 
     if let Some(options) = command.options_mut() {
-        options.elapsed = elapsed + memory.as_ref().map_or(Duration::ZERO, Received::waited);
+        options.elapsed = elapsed;
     }
     let mut submitted = Submitted::new(service, &rights()?, command);
     submitted.reply(service).await

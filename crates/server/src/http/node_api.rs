@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode, body::Incoming};
 use quorate_node::{Command, Refusal, Rejection, RequestRules, internal::ReadyFor};
 use quorate_record::{Key, NodeId, Record};
-use quorate_runtime::{Access, PendingReply, Principal};
+use quorate_runtime::{Access, Handle, PendingReply, Principal};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
@@ -51,9 +51,9 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
         None
     }
 
-    /// Whether reads of large values may have to wait for memory.
-    fn is_value_memory_short(&self) -> bool {
-        false
+    /// `None` for a backend of an earlier release, which has no memory ledger.
+    fn handle(&self) -> Option<&Handle> {
+        None
     }
 
     fn top(&self) -> BoxFuture<'_, quorate_client::internal::Top> {

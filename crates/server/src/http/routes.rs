@@ -231,7 +231,7 @@ impl Service {
             Route::KeyList => {
                 self.check_member()?;
                 let answer = lists::call(self, &self.client(parts), parts).await?;
-                self.with_room(answer)
+                self.with_room(answer, upload.sender())
             }
             Route::Watch => {
                 self.check_member()?;
@@ -265,7 +265,9 @@ impl Service {
             Route::FinishUpgrade => operator::finish_upgrade(self, query).await,
             Route::Layout => operator::layout(self, &parts.method, query).await,
             Route::Put => internal::put(self, upload).await,
-            Route::Get => internal::get(self, upload).await.and_then(|it| self.with_room(it)),
+            Route::Get => {
+                internal::get(self, upload).await.and_then(|it| self.with_room(it, upload.sender()))
+            }
             Route::Keys => internal::keys(self, upload).await,
             Route::Join => internal::join(self, query),
             Route::Node => internal::node(self, query),
@@ -312,7 +314,7 @@ impl Service {
         };
         let mut result = success.and_then(|it| kv::response(&it, &parts.headers, this, has_waited));
         if method != Method::HEAD {
-            result = result.and_then(|response| self.with_room(response));
+            result = result.and_then(|response| self.with_room(response, upload.sender()));
         }
         if polled_key.is_some() {
             // The duration of a long poll is not recorded as latency.

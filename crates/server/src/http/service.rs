@@ -11,16 +11,19 @@ use hyper::{
     header::{CACHE_CONTROL, CONNECTION, HeaderValue, X_CONTENT_TYPE_OPTIONS},
     http::request::Parts,
 };
-use quorate_node::{Rejection, internal::ReadyFor};
-use quorate_runtime::{Budget, Held, Principal, SMALL_VALUE_BYTES, Share};
-use tokio::time::{Instant, sleep, sleep_until};
+use quorate_node::{
+    Rejection,
+    internal::{Buffer, ReadyFor, Sender},
+};
+use quorate_runtime::{Budget, Principal, SMALL_VALUE_BYTES, Share};
+use tokio::time::{Instant, sleep_until};
 
 use super::{
     Answer, HttpSettings, NodeApi, admit,
     body::{Received, Upload},
-    body_memory::BodyMemory,
     connection::{Pace, Spread},
     hosts::Hosts,
+    memory::{Memory, is_short},
     problem::Problem,
     revocation, sender,
     throttle::Throttle,
@@ -39,10 +42,7 @@ pub(super) struct Service {
     polls: Arc<TokenSlots>,
     watches: Arc<TokenSlots>,
     inspections: Budget,
-    bodies: BodyMemory,
-    answer_bytes: Arc<Budget>,
-    /// Lets one response at a time wait for memory.
-    answer_queue: tokio::sync::Mutex<()>,
+    memory: Memory,
     log: Throttle,
     outage: Mutex<Outage>,
     started: Instant,
@@ -77,9 +77,7 @@ impl Service {
             polls: TokenSlots::new(max_polls(settings.max_connections)),
             watches: TokenSlots::new(MAX_WATCHES),
             inspections: Budget::new(MAX_INSPECTIONS),
-            bodies: BodyMemory::new(settings.limits.max_body_bytes_in_flight),
-            answer_bytes: Arc::new(Budget::new(settings.limits.max_answer_bytes_in_flight)),
-            answer_queue: tokio::sync::Mutex::default(),
+            memory: Memory::new(&*node),
             log: Throttle::default(),
             outage: Mutex::default(),
             started: Instant::now(),
@@ -110,9 +108,11 @@ impl Service {
         upload: &mut Upload,
         most_bytes: usize,
         timeout: Option<Duration>,
-    ) -> Result<Received<'_>, Problem> {
-        let memory = (&self.bodies, timeout.unwrap_or(self.settings().timeout) * 3 / 4);
-        upload.collect(most_bytes, &self.settings().limits, memory, || self.evicts_upload()).await
+    ) -> Result<Received, Problem> {
+        let memory = (&self.memory, timeout.unwrap_or(self.settings().timeout) * 3 / 4);
+        upload
+            .collect(most_bytes, &self.settings().limits, memory, |it| self.evicts_upload(it))
+            .await
     }
 
     /// Takes one of the `max_in_flight` request slots, or fails with `503`.
@@ -149,8 +149,8 @@ impl Service {
     }
 
     /// Decides whether a stalled upload must end because others need its memory or its request slot, and logs that.
-    fn evicts_upload(&self) -> bool {
-        let is_needed = is_short(self.bodies.budget()) || is_short(&self.requests);
+    fn evicts_upload(&self, is_memory_needed: bool) -> bool {
+        let is_needed = is_memory_needed || is_short(&self.requests);
         if is_needed {
             sender::note_limited(
                 self,
@@ -161,17 +161,13 @@ impl Service {
         is_needed
     }
 
-    /// Decides whether a stalled large response must end because others need its memory, and logs that.
-    pub(super) fn evicts_response(&self) -> bool {
-        let is_needed = is_short(&self.answer_bytes) || self.node.is_value_memory_short();
-        if is_needed {
-            sender::note_limited(
-                self,
-                None,
-                "closing an HTTP connection that does not read its response, because others need its memory",
-            );
-        }
-        is_needed
+    /// Logs that a stalled response ends because others need its memory.
+    pub(super) fn note_evicted_response(&self) {
+        sender::note_limited(
+            self,
+            None,
+            "closing an HTTP connection that does not read its response, because others need its memory",
+        );
     }
 
     /// Takes one of the slots for comparing the replicas of a key, or fails with `503`.
@@ -182,7 +178,7 @@ impl Service {
     }
 
     pub(super) async fn ignore(&self, upload: &mut Upload) -> Result<(), Problem> {
-        upload.ignore(&self.settings().limits, &self.bodies, || self.evicts_upload()).await
+        upload.ignore(&self.settings().limits, &self.memory, |it| self.evicts_upload(it)).await
     }
 
     /// Finalizes a response: drains any unread request body, logs failures, and adds the common
@@ -216,39 +212,26 @@ impl Service {
         outage.is_lasting(Instant::now(), || self.node.ready(ReadyFor::Requests).is_ok())
     }
 
-    /// The memory budget for large responses that have not been written yet.
-    pub(super) fn answer_bytes(&self) -> &Arc<Budget> {
-        &self.answer_bytes
+    pub(super) const fn memory(&self) -> &Memory {
+        &self.memory
     }
 
     /// Reserves memory for a large response until it is written, so that slow readers cannot
     /// exhaust the node's memory.
     ///
     /// # Errors
-    /// `503` with `Retry-After` if the budget is exhausted. Clients retry on that header, so use
+    /// `503` with `Retry-After` if the memory is exceeded. Clients retry on that header, so use
     /// this only for requests that have changed nothing.
-    pub(super) fn with_room(&self, mut answer: Answer) -> Result<Answer, Problem> {
+    pub(super) fn with_room(&self, mut answer: Answer, sender: Sender) -> Result<Answer, Problem> {
         let bytes = answer.body().size_hint().exact().and_then(|len| usize::try_from(len).ok());
         if let Some(bytes) = bytes.filter(|bytes| *bytes > FREE_ANSWER_BYTES) {
-            let held = self.answer_bytes.hold(bytes).ok_or_else(no_room)?;
+            let mut held = self.memory.reservation(Buffer::Replies, sender);
+            if !held.set(bytes) {
+                return Err(no_memory());
+            }
             answer.extensions_mut().insert(Arc::new(held));
         }
         Ok(answer)
-    }
-
-    /// Waits for memory for a response that must not fail. It takes what becomes free, so later requests cannot starve it, and
-    /// the shortage ends the responses that their clients do not read.
-    pub(super) async fn wait_for_room(&self, bytes: usize) -> Held {
-        const CHECK_EVERY: Duration = Duration::from_millis(5);
-        let _turn = self.answer_queue.lock().await;
-        let bytes = bytes.min(self.answer_bytes.limit());
-        let mut held = self.answer_bytes.hold(0).expect("an empty share always fits");
-        while held.amount() < bytes {
-            if !held.grow((bytes - held.amount()).min(FREE_ANSWER_BYTES)) {
-                sleep(CHECK_EVERY).await;
-            }
-        }
-        held
     }
 
     /// If this node is not a cluster member, adds the addresses of the members to a `503`.
@@ -347,13 +330,8 @@ pub(super) fn status_of(result: Result<&Answer, &Problem>) -> StatusCode {
     result.map_or_else(Problem::status, Answer::status)
 }
 
-pub(super) fn no_room() -> Problem {
-    Problem::overloaded("too many large responses are waiting to be read")
-}
-
-/// Whether stalled clients must release their part of a budget. That begins early enough to leave room for the largest value.
-fn is_short(budget: &Budget) -> bool {
-    !budget.has(budget.limit() / 3)
+pub(super) fn no_memory() -> Problem {
+    Problem::overloaded(Rejection::NoMemory.to_string())
 }
 
 /// How many connections may wait in a long poll.

@@ -60,10 +60,11 @@ pub struct HttpLimits {
     /// The minimum average rate at which a request body must arrive after `body_grace`. Must not be
     /// 0.
     pub min_body_bytes_per_s: u32,
-    /// The maximum total size of the request bodies in memory, across all connections.
+    /// The maximum total size of the request bodies in memory, across all connections. It applies only
+    /// to a custom backend: a node counts bodies and responses in its own ledger.
     pub max_body_bytes_in_flight: usize,
     /// The maximum total size of the responses that are waiting to be written. Only responses above
-    /// 64 KiB count.
+    /// 64 KiB count. It also applies only to a custom backend.
     pub max_answer_bytes_in_flight: usize,
     /// How long a write may be blocked because the client is not reading the response.
     pub write_timeout: Duration,

@@ -15,7 +15,7 @@ use quorate_runtime::{Principal, Stopped};
 
 use super::{
     Answer,
-    batch::{self, RecordForm},
+    batch::{self, RecordForm, ValueMemory},
     body::Upload,
     connection::Pace,
     failure::{self, with_outcome},
@@ -23,7 +23,7 @@ use super::{
     json,
     problem::Problem,
     sender::Observed,
-    service::{FREE_ANSWER_BYTES, Service, no_room, status_of},
+    service::{Service, no_memory, status_of},
     siblings::QUORATE_CONTEXT,
     trace, update,
 };
@@ -58,11 +58,11 @@ pub(super) async fn call(
         let mut received =
             service.collect(upload, MAX_BODY_BYTES, Some(timeout)).await.map_err(rejected)?;
         let form = json::parse(&mem::take(&mut received.bytes))?;
-        let command = command(service, form, params.options, elapsed + received.waited())?;
+        let command = command(service, form, params.options, elapsed)?;
         has_writes = command.items.iter().any(TransactionItem::is_write);
         let results = execute(service, &service.current_rights(parts)?, command).await?;
         drop(received);
-        response(service, results, has_writes).await
+        response(ValueMemory::new(service, upload.sender()), results, has_writes)
     }
     .await;
     let method = if has_writes { Method::POST } else { Method::GET };
@@ -168,9 +168,9 @@ fn rejected(problem: Problem) -> Problem {
     problem
 }
 
-/// Reserves memory for the values, and only then encodes them.
-async fn response(
-    service: &Service,
+/// Counts the values, for which the node has reserved memory, and only then encodes them.
+fn response(
+    mut memory: ValueMemory<'_>,
     results: Vec<ItemResult>,
     has_writes: bool,
 ) -> Result<Answer, Problem> {
@@ -178,14 +178,10 @@ async fn response(
         ItemResult::Found { value, .. } => value.len().div_ceil(3) * 4,
         _ => 0,
     };
-    let encoded_bytes: usize = results.iter().map(encoded).sum();
-    let counted_bytes = encoded_bytes.saturating_sub(FREE_ANSWER_BYTES);
-    let held = match service.answer_bytes().hold(counted_bytes) {
-        Some(held) => held,
-        None if has_writes => service.wait_for_room(counted_bytes).await,
-        None => return Err(rejected(no_room())),
-    };
-    Ok(batch::response(results.into_iter().map(shown).collect(), None, encoded_bytes, held))
+    if !memory.set(results.iter().map(encoded).sum()) && !has_writes {
+        return Err(rejected(no_memory()));
+    }
+    Ok(batch::response(results.into_iter().map(shown).collect(), None, memory))
 }
 
 fn shown(result: ItemResult) -> batch::ItemResult {

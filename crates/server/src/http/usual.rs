@@ -172,7 +172,7 @@ impl Usual {
                 let answer = success.and_then(|success| {
                     kv::response(&success, &self.headers, settings.node, false)
                 });
-                let result = answer.and_then(|answer| service.with_room(answer));
+                let result = answer.and_then(|answer| service.with_room(answer, upload.sender()));
                 service.served(result.as_ref(), &self.method, came, pace);
                 service.finish(result, upload, &head_of(&self.key, self.method))
             }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
+use quorate_node::internal::Sender;
 use quorate_quorum::Quorum;
 use quorate_redis::{
     Host, Reply, ServerInfo,
@@ -39,6 +40,12 @@ impl<'a> Client<'a> {
 
     pub(super) const fn principal(&self) -> &Principal {
         &self.principal
+    }
+
+    /// This connection, as the memory ledger knows it.
+    #[expect(clippy::cast_possible_truncation, reason = "the numbers may wrap around")]
+    pub(super) fn sender(&self) -> Sender {
+        self.principal.sender.on_connection(self.entry.id as u32).pipelined()
     }
 
     /// `None` unless the cluster has several client tokens.
@@ -86,7 +93,6 @@ impl Drop for Client<'_> {
     fn drop(&mut self) {
         self.service.status.connections.dec();
         self.service.registry.remove(self.entry.id);
-        self.service.memory.release(self.entry.id);
     }
 }
 

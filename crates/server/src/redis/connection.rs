@@ -30,17 +30,17 @@ use tokio::{
     time::{Instant, Sleep, sleep, sleep_until},
 };
 
-use self::operations::Operations;
+use self::{accounting::Buffers, operations::Operations};
 use super::{
     Service,
     client::Client,
     input::{Input, READ_BYTES},
     keyspace,
-    memory::{Holding, MAX_STALL},
     output::{self, Linger, Output},
     pubsub::PubSub,
     registry::Entry,
     scripts::Resolved,
+    slots::Slots,
     statistics::Call,
     stop::StopSignal,
 };
@@ -55,6 +55,8 @@ const MIN_READ_AHEAD_BYTES: usize = 256 << 10;
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a draining connection continues a pipeline. Clients resend all of a pipeline if some of its replies are missing.
 const LAST_PIPELINE: Duration = Duration::from_secs(1);
+const PIPELINE_TOO_LARGE: &str =
+    "the pipeline does not fit in the node's memory for requests: read replies before sending more";
 
 /// The reason for which a connection is closed.
 #[derive(Debug, thiserror::Error)]
@@ -84,13 +86,12 @@ struct Connection<'a> {
     exclusive: Option<(Call, BoxFuture<'a, Finished>)>,
     pipeline: Pipeline<Call>,
     operations: Operations<'a>,
+    slots: Slots,
     /// `None` until the client uses pub/sub.
     pubsub: Option<Box<PubSub>>,
     output: Output,
-    /// Its part of the shared memory, as last reported.
-    memory: Holding,
-    /// When a stalled connection last checked whether others need the values that it holds.
-    values_checked: Option<Instant>,
+    /// `None` while it needs little memory.
+    buffers: Option<Box<Buffers>>,
     /// Whether replies can still reach the client.
     is_replying: bool,
     is_reading_ahead: bool,
@@ -127,8 +128,13 @@ enum Event {
     Written(io::Result<()>),
     /// The client has stopped reading, and no further command can start.
     Blocked,
-    /// The client has read nothing for a while, and the waiting replies may hold large values.
-    StalledWithValues,
+    /// It has not read since, and there is no memory to read ahead.
+    Deadlocked,
+    /// The client has stalled while the connection holds memory.
+    Stalled,
+    MemoryGranted,
+    /// A large request has waited for memory for too long.
+    UploadTimedOut,
     Disconnect(Cause),
     Draining,
     DrainTimedOut,
@@ -153,9 +159,9 @@ pub(super) async fn serve(
         pipeline: Pipeline::new(service.orders_pipelines)
             .with_scripts(Arc::clone(&service.script_history)),
         operations: Operations::new(&service.store),
+        slots: service.pipeline_slots.for_pipeline(),
         output: Output::default(),
-        memory: Holding::default(),
-        values_checked: None,
+        buffers: None,
         is_replying: true,
         is_reading_ahead: false,
         drain_timer: None,
@@ -184,13 +190,16 @@ impl<'a> Connection<'a> {
             let now = || *time.get_or_init(Instant::now);
             self.advance(socket, now);
             self.account();
-            if self.may_start() {
+            if self.reserve_operations() {
                 self.start_operations(now);
             }
             if self.may_start() && self.pipeline.has_reply() {
                 continue;
             }
             if self.drain_timer.is_some() && !self.has_commands() && !self.input.expects_more() {
+                self.stop_reading();
+            }
+            if self.input.is_rejecting() && self.is_idle() && !self.input.has_request() {
                 self.stop_reading();
             }
             if !self.input.is_open() && self.input.is_empty() && self.is_idle() {
@@ -210,14 +219,19 @@ impl<'a> Connection<'a> {
                 }
                 Event::Finished(finished) => self.finish(finished),
                 Event::Read if self.is_replying => {
-                    // A client that reads nothing cannot keep its replies in memory with an occasional request.
-                    let is_progress = self.may_start() || self.input.is_streaming();
+                    let is_progress = self.is_read_progress();
                     self.stalled_since.take_if(|_| self.input.is_open() && is_progress);
+                    if self.input.parser.is_skipping() {
+                        yield_now().await; // accepted requests go first
+                    }
                 }
                 // Handling this input never waits for the client, so it could starve other tasks.
                 Event::Read | Event::NextChunk => yield_now().await,
                 Event::Written(Ok(())) => {
-                    (self.stalled_since, self.is_reading_ahead) = (None, false)
+                    (self.stalled_since, self.is_reading_ahead) = (None, false);
+                    if !self.output.is_empty() {
+                        yield_now().await; // one write can copy several MiB, and small requests must not wait for many
+                    }
                 }
                 Event::Written(Err(error)) => {
                     tracing::debug!(%error, "cannot write to a Redis connection");
@@ -225,7 +239,10 @@ impl<'a> Connection<'a> {
                 }
                 Event::PubSub => {}
                 Event::Blocked => self.is_reading_ahead = true,
-                Event::StalledWithValues => self.check_values(),
+                Event::Deadlocked => self.reject_rest(),
+                Event::Stalled => self.check_stall(),
+                Event::MemoryGranted => _ = self.stalled_since.take_if(|_| self.output.is_empty()),
+                Event::UploadTimedOut => self.reject_upload(),
                 Event::Disconnect(cause) => self.disconnect(&cause),
                 Event::Draining => self.drain(),
                 Event::DrainTimedOut => self.stop_reading(),
@@ -247,8 +264,8 @@ impl<'a> Connection<'a> {
         }
         // A steady flow of messages must not keep the connection from writing and reading.
         let has_news = self.pubsub.as_mut().is_some_and(|it| it.poll(cx).is_ready());
-        if self.client.entry.take_eviction() {
-            return Poll::Ready(Event::Disconnect(Cause::NoMemory));
+        if self.buffers.as_mut().is_some_and(|it| it.poll_granted(cx).is_ready()) {
+            return Poll::Ready(Event::MemoryGranted);
         }
         if let Poll::Ready(result) = self.output.poll_write(socket, cx) {
             return Poll::Ready(Event::Written(result));
@@ -286,9 +303,12 @@ impl<'a> Connection<'a> {
         Poll::Ready(event)
     }
 
-    /// If the connection waits for its client, returns until when, and what happens then.
+    /// If the connection waits for its client or for memory, returns until when, and what happens then.
     fn deadline(&mut self) -> Option<(Instant, Event)> {
         let (limits, too_slow) = (&self.service.limits, Event::Disconnect(Cause::TooSlow));
+        if let Some(deadline) = self.buffers.as_ref().and_then(|it| it.upload_deadline()) {
+            return Some((deadline, Event::UploadTimedOut));
+        }
         if !self.is_replying && self.has_commands() {
             return None;
         }
@@ -297,19 +317,18 @@ impl<'a> Connection<'a> {
         }
         let is_blocked = !self.may_start() && self.input.is_open() && !self.may_read();
         let (timeout, event) = if is_blocked && self.is_reading_ahead {
-            (DEADLOCK_TIMEOUT, Event::Disconnect(Cause::NoMemory))
+            (DEADLOCK_TIMEOUT, Event::Deadlocked)
         } else if is_blocked {
             (READ_AHEAD_AFTER, Event::Blocked)
-        } else if !self.output.is_empty() || (self.memory.bytes > 0 && self.is_idle()) {
+        } else if !self.output.is_empty() || (self.buffers.is_some() && self.is_idle()) {
             (limits.write_timeout, too_slow)
         } else {
             return None;
         };
         let since = *self.stalled_since.get_or_insert_with(Instant::now);
-        let check = self.values_checked.map_or(since, |at| at.max(since)) + MAX_STALL;
-        Some(match self.pipeline.holds_values() && check < since + timeout {
-            true => (check, Event::StalledWithValues),
-            false => (since + timeout, event),
+        Some(match self.buffers.as_ref().map(|it| it.next_stall_check(since)) {
+            Some(check) if check < since + timeout => (check, Event::Stalled),
+            _ => (since + timeout, event),
         })
     }
 
@@ -318,6 +337,7 @@ impl<'a> Connection<'a> {
         if self.held.is_some() || !self.input.is_empty() {
             self.client.refresh();
         }
+        self.input.drop_rejected();
         loop {
             let may_write = self.has_unplanned_commands() && !self.is_rest_read_only(socket);
             self.pipeline.set_more_input(may_write);
@@ -328,7 +348,8 @@ impl<'a> Connection<'a> {
                 self.reply(reply, protocol, call, now());
             }
             self.advance_pubsub();
-            let is_blocked = self.exclusive.is_some()
+            let is_blocked = !self.slots.reserve_command(self.pipeline.command_count())
+                || self.exclusive.is_some()
                 || !self.pipeline.has_room()
                 || self.pubsub.as_ref().is_some_and(|it| it.is_full());
             let Some(command) =
@@ -411,6 +432,12 @@ impl<'a> Connection<'a> {
     }
 
     fn parse(&mut self) -> Option<Result<Command, Reply>> {
+        if self.input.is_rejecting() {
+            return self
+                .input
+                .take_rejected()
+                .then(|| Err(Reply::error("OOM", PIPELINE_TOO_LARGE)));
+        }
         if self.input.is_empty() {
             return None;
         }
@@ -419,6 +446,7 @@ impl<'a> Connection<'a> {
             false => RequestLimits::UNAUTHENTICATED,
         });
         match parsed {
+            Ok(Some(args)) if args.is_empty() => Some(Err(Reply::NO_MEMORY)),
             Ok(args) => args.map(Command::new),
             Err(error) => {
                 tracing::debug!(%error, "closing a Redis connection");
@@ -451,7 +479,9 @@ impl<'a> Connection<'a> {
                 KeyspaceCommand::Scan(..) | KeyspaceCommand::Keys(..) | KeyspaceCommand::Count(_),
             ) if !self.is_replying => return,
             Action::Keyspace(command) => {
-                keyspace::execute(command, self.service).map(Finished::Reply).boxed()
+                keyspace::execute(command, self.client.principal().sender, self.service)
+                    .map(Finished::Reply)
+                    .boxed()
             }
             Action::Script(command) => {
                 scripts.execute(command, self.client.caller()).map(Finished::Script).boxed()
@@ -528,11 +558,15 @@ impl<'a> Connection<'a> {
     }
 
     fn may_read(&self) -> bool {
-        self.input.is_empty()
-            || (self.is_reading_ahead
-                && self.client.is_authenticated()
-                && (self.input.memory_bytes() < MIN_READ_AHEAD_BYTES
-                    || self.service.memory.has_headroom()))
+        if self.is_reading_ahead && self.client.is_authenticated() {
+            return self.input.memory_bytes() < MIN_READ_AHEAD_BYTES
+                || self.has_room_for_requests();
+        }
+        self.input.is_empty() && (self.has_room_for_requests() || !self.input.is_open())
+    }
+
+    fn has_room_for_requests(&self) -> bool {
+        self.buffers.as_ref().is_none_or(|it| it.has_room_for_requests())
     }
 
     fn may_start(&self) -> bool {
@@ -540,6 +574,7 @@ impl<'a> Connection<'a> {
         let unsent_bytes = self.output.unsent_bytes();
         unsent_bytes < READ_BYTES
             || (self.client.is_authenticated()
+                && self.buffers.as_ref().is_none_or(|it| it.has_room_for_replies())
                 && unsent_bytes + self.pipeline.size_bytes() < MAX_OUTPUT_BYTES)
     }
 
@@ -548,6 +583,7 @@ impl<'a> Connection<'a> {
         !self.pipeline.is_empty()
             || self.exclusive.is_some()
             || self.held.is_some()
+            || self.input.has_rejected()
             || self.pubsub.as_ref().is_some_and(|it| it.has_replies())
     }
 
@@ -564,7 +600,7 @@ impl<'a> Connection<'a> {
         self.pipeline.depends_on_more_input()
             && self.may_start()
             && self.client.is_authenticated()
-            && self.service.memory.has_headroom()
+            && self.has_room_for_requests()
             && self.exclusive.is_none()
             && !self.held.as_ref().is_some_and(|command| command.spec().has_effect())
             && !self.session.has_queued_writes()

@@ -21,13 +21,16 @@ pub(super) const READ_BYTES: usize = 16 << 10;
 const MAX_LOOKAHEAD_BYTES: usize = 1 << 20;
 
 pub(super) struct Input {
-    parser: RequestParser,
+    pub(super) parser: RequestParser,
     /// The chunk that is being parsed.
     current: BytesMut,
     /// The chunks that were read ahead of it.
     backlog: VecDeque<BytesMut>,
     /// Whether the last read filled its buffer, so that the socket probably has more.
     was_full: bool,
+    received_bytes: usize,
+    /// Once all requests are rejected, the number of those that have been dropped and still need their error.
+    rejected: Option<usize>,
     is_discarding: bool,
     is_at_end: bool,
 }
@@ -39,6 +42,8 @@ impl Input {
             current: BytesMut::new(),
             backlog: VecDeque::new(),
             was_full: false,
+            received_bytes: 0,
+            rejected: None,
             is_discarding: false,
             is_at_end: false,
         }
@@ -69,6 +74,15 @@ impl Input {
         self.was_full
     }
 
+    /// Whether this much has arrived since the last call that returned `true`.
+    pub(super) const fn take_received(&mut self, bytes: usize) -> bool {
+        let is_enough = self.received_bytes >= bytes;
+        if is_enough {
+            self.received_bytes = 0;
+        }
+        is_enough
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         self.parser.buffered_bytes() + self.backlog.len() * READ_BYTES
     }
@@ -76,6 +90,35 @@ impl Input {
     /// Drops all unparsed input, now and later. Reading continues, because a client that is still sending may not read its replies.
     pub(super) fn discard(&mut self) {
         *self = Self { is_discarding: true, is_at_end: self.is_at_end, ..Self::new() };
+    }
+
+    /// Keeps only the number of the requests that have not been parsed, and of all later ones.
+    pub(super) fn reject_rest(&mut self) {
+        self.rejected.get_or_insert(0);
+    }
+
+    pub(super) const fn is_rejecting(&self) -> bool {
+        self.rejected.is_some()
+    }
+
+    pub(super) fn has_rejected(&self) -> bool {
+        self.rejected.is_some_and(|count| count > 0)
+    }
+
+    /// Removes one rejected request, and returns whether there was one.
+    pub(super) fn take_rejected(&mut self) -> bool {
+        self.rejected.as_mut().filter(|count| **count > 0).map(|count| *count -= 1).is_some()
+    }
+
+    /// Counts and drops the requests of the current chunk, if they are rejected.
+    pub(super) fn drop_rejected(&mut self) {
+        while let Some(count) = self.rejected {
+            match self.parse(RequestLimits::AUTHENTICATED) {
+                Ok(Some(_)) => self.rejected = Some(count + 1),
+                Ok(None) => return self.parser.skip_request(),
+                Err(_) => self.discard(),
+            }
+        }
     }
 
     /// Reads from the socket once. A read error ends the input, and the requests before it remain valid.
@@ -100,6 +143,7 @@ impl Input {
         if self.is_discarding {
             chunk.clear();
         }
+        self.received_bytes = self.received_bytes.saturating_add(bytes);
         (self.is_at_end, self.was_full) = (bytes == 0, chunk.len() == chunk.capacity());
         Poll::Ready(())
     }

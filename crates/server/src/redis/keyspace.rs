@@ -2,8 +2,13 @@
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use quorate_node::{ListCommand, MAX_LISTED, WriteCommand};
+use quorate_node::{
+    ListCommand, MAX_LISTED, WriteCommand,
+    internal::{Buffer, Sender},
+};
 use quorate_redis::{Database, Glob, KeyspaceCommand, Reply, Scan, ValueType};
+use quorate_runtime::internal::Lease;
+use tokio::time::timeout;
 
 use super::{
     Service,
@@ -16,6 +21,8 @@ use super::{
 /// The number of keys that `KEYS` and `DBSIZE` examine, and the size of those that `KEYS` returns.
 const MAX_KEYS: usize = 100_000;
 const MAX_KEYS_BYTES: usize = 8 << 20;
+/// `KEYS` reserves memory for a larger result than this.
+const SMALL_KEYS_BYTES: usize = 64 << 10;
 
 /// The smallest page of `SCAN`. Each page costs a request to every node, and a write.
 const MIN_PAGE: usize = 100;
@@ -23,13 +30,13 @@ const MIN_PAGE: usize = 100;
 /// The number of keys that are read or deleted at a time.
 const AT_ONCE: usize = 64;
 
-pub(super) async fn execute(command: KeyspaceCommand, service: &Service) -> Reply {
+pub(super) async fn execute(command: KeyspaceCommand, sender: Sender, service: &Service) -> Reply {
     let Service { store, census, cursors, .. } = service;
     let result = match command {
         KeyspaceCommand::Scan(database, arguments) => {
             scan(database, &arguments, store, cursors).await
         }
-        KeyspaceCommand::Keys(database, pattern) => keys(database, &pattern, store).await,
+        KeyspaceCommand::Keys(database, pattern) => keys(database, &pattern, sender, service).await,
         KeyspaceCommand::Count(database) => count(database, store, census).await.map(Reply::count),
         KeyspaceCommand::Rename { from, to } => Ok(rename::execute(from, to, service).await),
         KeyspaceCommand::Flush(databases) => {
@@ -86,16 +93,42 @@ async fn count(database: Database, store: &Store, census: &Census) -> Result<usi
     Ok(if counted > limit { estimate.max(counted) } else { counted })
 }
 
-async fn keys(database: Database, pattern: &Glob, store: &Store) -> Result<Reply, Reply> {
-    let (mut found, mut bytes) = (Vec::new(), 0);
+/// The size of the result is not known in advance, so a large one is collected again once there is memory for the largest.
+async fn keys(
+    database: Database,
+    pattern: &Glob,
+    sender: Sender,
+    service: &Service,
+) -> Result<Reply, Reply> {
+    let (store, mut bytes) = (&service.store, 0);
+    let result = matching_keys(database, pattern, SMALL_KEYS_BYTES, &mut bytes, store).await;
+    if bytes <= SMALL_KEYS_BYTES {
+        return result;
+    }
+    let mut lease = Lease::new(&store.handle, Buffer::Replies, sender);
+    let reserved = lease.grow(2 * MAX_KEYS_BYTES, 0); // the keys, and their encoded copy
+    timeout(service.max_memory_wait, reserved).await.map_err(|_| Reply::NO_MEMORY)?;
+    matching_keys(database, pattern, MAX_KEYS_BYTES, &mut 0, store).await
+}
+
+/// Adds the sizes of the keys to `bytes`, and fails once that exceeds `max_bytes`.
+async fn matching_keys(
+    database: Database,
+    pattern: &Glob,
+    max_bytes: usize,
+    bytes: &mut usize,
+    store: &Store,
+) -> Result<Reply, Reply> {
+    let mut found = Vec::new();
     let collect = |key: Bytes| {
         if pattern.matches(&key) {
-            bytes += key.len();
-            found.push(key);
+            *bytes += key.len();
+            // A slice would keep its whole page in memory.
+            found.push(Bytes::copy_from_slice(&key));
         }
-        match bytes {
-            ..=MAX_KEYS_BYTES => Ok(()),
-            _ => Err(Reply::error("ERR", "the matching keys exceed 8 MiB; use SCAN")),
+        match *bytes <= max_bytes {
+            true => Ok(()),
+            false => Err(Reply::error("ERR", "the matching keys exceed 8 MiB; use SCAN")),
         }
     };
     if visit(database, pattern.literal_prefix(), MAX_KEYS, store, collect).await? > MAX_KEYS {

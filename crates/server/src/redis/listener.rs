@@ -196,6 +196,7 @@ impl Connections {
     fn start(&mut self, mut socket: TcpStream, port: u16, service: &Arc<Service>) {
         let tuned = socket
             .set_nodelay(true)
+            .and_then(|()| crate::stall::limit_unsent(&socket))
             .and_then(|()| SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE));
         if let Err(error) = tuned {
             tracing::debug!(%error, "cannot set socket options");

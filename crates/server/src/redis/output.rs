@@ -1,8 +1,10 @@
 //! The replies that a connection has not yet written, and closing its socket without losing them.
 
+mod deferred;
+
 use std::{
     collections::VecDeque,
-    io,
+    io, mem,
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -15,22 +17,79 @@ use tokio::{
     time::timeout,
 };
 
+use self::deferred::Deferred;
+
 /// The capacity that an empty buffer keeps.
 const KEPT_BYTES: usize = 16 << 10;
 
 #[derive(Default)]
 pub(super) struct Output {
-    /// The parts that precede `buffer`, each with this connection's share of its memory.
-    shared: VecDeque<(Bytes, usize)>,
+    /// The parts that precede `buffer`.
+    shared: VecDeque<Part>,
     buffer: Vec<u8>,
     /// The length of the part of `buffer` that has been written.
     written: usize,
     needs_flush: bool,
 }
 
+enum Part {
+    /// Bytes that are sent without a copy.
+    Encoded {
+        unsent: Bytes,
+        /// This connection's share of their memory.
+        memory_bytes: usize,
+        is_message: bool,
+    },
+    Deferred(Deferred),
+}
+
+impl Part {
+    const fn of_replies(unsent: Bytes) -> Self {
+        Self::Encoded { memory_bytes: unsent.len(), unsent, is_message: false }
+    }
+
+    const fn unsent_bytes(&self) -> usize {
+        match self {
+            Self::Encoded { unsent, .. } => unsent.len(),
+            Self::Deferred(replies) => replies.size_bytes(),
+        }
+    }
+
+    const fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Encoded { memory_bytes, .. } => *memory_bytes,
+            Self::Deferred(replies) => replies.size_bytes(),
+        }
+    }
+}
+
 impl Output {
-    pub(super) fn push(&mut self, reply: &Reply, protocol: Protocol) {
-        reply.encode(protocol, &mut self.buffer);
+    pub(super) fn push(&mut self, reply: Reply, protocol: Protocol) {
+        let bytes = reply.size_bytes();
+        match self.shared.back_mut() {
+            Some(Part::Deferred(last))
+                if self.buffer.is_empty() && last.accepts(bytes, protocol) =>
+            {
+                last.push(reply);
+            }
+            _ if Deferred::is_worthwhile(bytes, self.buffer.len()) => {
+                self.share(Part::Deferred(Deferred::new(reply, protocol)));
+            }
+            _ => reply.encode(protocol, &mut self.buffer),
+        }
+    }
+
+    fn share(&mut self, part: Part) {
+        if !self.buffer.is_empty() {
+            let head = Bytes::from(mem::take(&mut self.buffer));
+            let unsent = head.slice(mem::take(&mut self.written)..);
+            self.shared.push_back(Part::Encoded {
+                unsent,
+                memory_bytes: head.len(),
+                is_message: false,
+            });
+        }
+        self.shared.push_back(part);
     }
 
     /// A large payload is not copied, because it may go to many `receivers` at once.
@@ -44,9 +103,8 @@ impl Output {
         let payload = &message.payload;
         message.encode_head(pattern, protocol, &mut self.buffer);
         if payload.len() > KEPT_BYTES {
-            let head = Bytes::from(std::mem::take(&mut self.buffer));
-            self.shared.push_back((head.slice(std::mem::take(&mut self.written)..), head.len()));
-            self.shared.push_back((payload.clone(), payload.len() / receivers));
+            let memory_bytes = payload.len() / receivers;
+            self.share(Part::Encoded { unsent: payload.clone(), memory_bytes, is_message: true });
         } else {
             self.buffer.extend_from_slice(payload);
         }
@@ -54,17 +112,22 @@ impl Output {
     }
 
     pub(super) fn unsent_bytes(&self) -> usize {
-        self.shared.iter().map(|(part, _)| part.len()).sum::<usize>() + self.buffer.len()
-            - self.written
+        self.shared.iter().map(Part::unsent_bytes).sum::<usize>() + self.buffer.len() - self.written
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.shared.iter().map(|(_, bytes)| bytes).sum::<usize>() + self.buffer.len()
+        self.shared.iter().map(Part::memory_bytes).sum::<usize>() + self.buffer.len()
+    }
+
+    /// The part of [`memory_bytes`](Self::memory_bytes) that large messages take.
+    pub(super) fn message_bytes(&self) -> usize {
+        let is_message = |it: &&Part| matches!(it, Part::Encoded { is_message: true, .. });
+        self.shared.iter().filter(is_message).map(Part::memory_bytes).sum()
     }
 
     /// Whether all replies have been written and flushed.
-    pub(super) const fn is_empty(&self) -> bool {
-        self.buffer.is_empty() && !self.needs_flush
+    pub(super) fn is_empty(&self) -> bool {
+        self.buffer.is_empty() && self.shared.is_empty() && !self.needs_flush
     }
 
     /// Completes when some bytes have been written or flushed, and never if there are none.
@@ -77,9 +140,17 @@ impl Output {
             return Poll::Pending;
         }
         let mut socket = Pin::new(socket);
-        if let Some((part, _)) = self.shared.front_mut() {
+        if let Some(Part::Deferred(replies)) = self.shared.front_mut() {
+            let chunk = replies.next_chunk();
+            if replies.is_empty() {
+                self.shared.pop_front();
+            }
+            self.shared.push_front(Part::of_replies(chunk));
+        }
+        if let Some(Part::Encoded { unsent: part, .. }) = self.shared.front_mut() {
+            self.needs_flush = true;
             match ready!(socket.poll_write(cx, part))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                0 if !part.is_empty() => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 bytes if bytes < part.len() => part.advance(bytes),
                 _ => _ = self.shared.pop_front(),
             }

@@ -99,8 +99,14 @@ impl PubSub {
         self.backlog_bytes
     }
 
-    pub(super) const fn memory_bytes(&self) -> usize {
-        self.reply_bytes + self.backlog_share_bytes
+    /// The size of the commands that wait for the node.
+    pub(super) const fn request_bytes(&self) -> usize {
+        self.reply_bytes
+    }
+
+    /// This connection's share of the memory of its backlog.
+    pub(super) const fn message_bytes(&self) -> usize {
+        self.backlog_share_bytes
     }
 
     /// Starts the work of a reply, if it has any, and queues the reply after the earlier ones. `is_last` is whether the client has

@@ -36,7 +36,6 @@ pub(super) struct Entry {
     last_command: AtomicUsize,
     last_active_s: AtomicU64,
     is_killed: AtomicBool,
-    is_evicted: AtomicBool,
     pub(super) task: AtomicWaker,
 }
 
@@ -64,14 +63,6 @@ impl Registry {
         entries.len()
     }
 
-    /// Closes a connection whose memory others need.
-    pub(super) fn evict(&self, id: i64) {
-        if let Some(entry) = lock(&self.0).get(&id) {
-            entry.is_evicted.store(true, Relaxed);
-            entry.task.wake();
-        }
-    }
-
     fn select(&self, filters: &[ClientFilter]) -> Vec<Arc<Entry>> {
         lock(&self.0)
             .values()
@@ -93,7 +84,6 @@ impl Entry {
             last_command: usize::MAX.into(),
             last_active_s: 0.into(),
             is_killed: false.into(),
-            is_evicted: false.into(),
             task: AtomicWaker::new(),
         }
     }
@@ -114,11 +104,6 @@ impl Entry {
     /// Returns `true` once.
     pub(super) fn take_kill(&self) -> bool {
         self.is_killed.load(Relaxed) && self.is_killed.swap(false, Relaxed)
-    }
-
-    /// Returns `true` once.
-    pub(super) fn take_eviction(&self) -> bool {
-        self.is_evicted.load(Relaxed) && self.is_evicted.swap(false, Relaxed)
     }
 
     pub(super) fn describe(&self) -> TopClient {

@@ -26,6 +26,7 @@ pub(super) enum Happening {
     RunRead { node: usize, life: u64, id: u64, read: Box<DiskRead> },
     FinishRead { node: usize, life: u64, id: u64, read: Box<DiskRead>, result: Box<StoreResult> },
     Evaluate { node: usize, life: u64, job: Box<EvaluationJob> },
+    ReplyRead { node: usize, life: u64, request: u64 },
     Dial { from: usize, life: u64, to: usize },
     Broken { connection: u64 },
 }

@@ -2,7 +2,9 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use quorate_node::{Command, Input, ReadCommand, Rejection, Reply, Scope, UpdateReply};
+use quorate_node::{
+    Command, Input, ReadCommand, Rejection, Reply, Scope, UpdateReply, internal::Sender,
+};
 use quorate_record::Key;
 
 use super::{
@@ -104,6 +106,18 @@ impl World {
         self.send_command(node, command, Some(deadline))
     }
 
+    /// Like [`submit_with_deadline`](Self::submit_with_deadline), for a client with a token and a connection.
+    pub(crate) fn submit_as(
+        &mut self,
+        sender: Sender,
+        node: usize,
+        command: Command,
+        deadline: Deadline,
+    ) -> u64 {
+        let delay = self.command_delay();
+        self.plan_command(delay, sender, node, command, Some(deadline))
+    }
+
     /// Sends `read` in one batch with reads of the `others` keys. Returns the ids of their results, starting with that of `read`.
     pub(crate) fn submit_reads(
         &mut self,
@@ -193,8 +207,19 @@ impl World {
         command: Command,
         deadline: Option<Deadline>,
     ) -> u64 {
+        self.plan_command(delay, Sender::ANONYMOUS, node, command, deadline)
+    }
+
+    fn plan_command(
+        &mut self,
+        delay: Duration,
+        sender: Sender,
+        node: usize,
+        command: Command,
+        deadline: Option<Deadline>,
+    ) -> u64 {
         self.next_request += 1;
-        let request = self.next_request;
+        let request = sender.id(self.next_request);
         let submission = Box::new(Submission { request, command, deadline, batched: Vec::new() });
         self.plan(self.now_us + micros(delay), Happening::Command { node, submission });
         request

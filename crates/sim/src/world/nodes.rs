@@ -99,7 +99,12 @@ impl World {
                 self.availability.note_script(job.redis_key(), self.now_us..at_us);
                 self.plan(at_us, Happening::Evaluate { node, life, job });
             }
-            Output::Reply { request, reply } => self.replied(node, request, *reply),
+            Output::Reply { request, reply } => {
+                if process.node.counts_reply(request) {
+                    self.plan_reply_read(node, request);
+                }
+                self.replied(node, request, *reply);
+            }
             Output::Deliver { subscribers, delivery } => {
                 self.deliver(node, &process.node, &subscribers, &delivery);
             }

@@ -181,7 +181,9 @@ impl World {
             FastPath::Off => false,
         };
         let (fs, dir) = (Arc::new(machine.fs.clone()), Path::new(DATA_DIR));
-        quorate_local::start(fs, dir, config, || self.now_at(node), || {})
+        let mut started = quorate_local::start(fs, dir, config, || self.now_at(node), || {})?;
+        started.node.count_large_values(started.data_dir.record_sizes());
+        Ok(started)
     }
 
     fn start_as(&mut self, node: usize, instance: Instance) -> Result<(), String> {

@@ -14,7 +14,7 @@ const EXCEPTIONS: [&str; 1] = [
 /// The maximum number of seeds per test. A test stops early once it has reached everything.
 const MAX_SEEDS: u64 = 300;
 /// These seeds are tried first. Only about one in 200 reaches `HintsAwaitingSpace`.
-const RARE_SEEDS: [u64; 1] = [185];
+const RARE_SEEDS: [u64; 1] = [192];
 
 /// Runs seeds of these profiles and of layout changes until all `wanted` names are counted. Returns those that are not.
 fn missing(

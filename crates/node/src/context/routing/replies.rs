@@ -16,6 +16,8 @@ pub(crate) struct Delivery {
     pub(crate) keeps_attributes: bool,
     /// A read of this key returns all of its values.
     pub(crate) siblings_of: Option<Key>,
+    /// The command has reservations in the ledger, so the node gets [`Internal::Replied`].
+    pub(crate) holds_memory: bool,
 }
 
 impl Routing {
@@ -25,6 +27,11 @@ impl Routing {
 
     pub(crate) fn has_deliveries(&self) -> bool {
         !self.deliveries.is_empty()
+    }
+
+    /// Whether a command has reserved memory, and has no reply yet.
+    pub(crate) fn holds_memory(&self, request: u64) -> bool {
+        self.deliveries.get(&request).is_some_and(|it| it.holds_memory)
     }
 
     pub(crate) fn trace_of(&self, request: u64) -> Option<TraceId> {
@@ -45,6 +52,9 @@ impl Routing {
     /// Passes the reply to a command to the driver.
     pub(crate) fn final_reply(&mut self, request: u64, mut reply: Box<Reply>) {
         let delivery = if self.has_deliveries() { self.deliveries.remove(&request) } else { None };
+        if delivery.as_ref().is_some_and(|it| it.holds_memory) {
+            self.report(Internal::Replied { request, reply_bytes: reply.value_bytes() });
+        }
         if let Reply::Read(read) = &mut *reply
             && !delivery.as_ref().is_some_and(|it| it.keeps_attributes)
         {

@@ -97,6 +97,7 @@ impl Coordinator {
             Timer::Write(id) => direct.write_timer_fired(id, cx),
             Timer::Resend(id) => direct.resend_timer_fired(id, cx),
             Timer::Read(id) => direct.read_timer_fired(id, cx),
+            Timer::ReadAgain(id) => direct.ask_again(id, cx),
             Timer::BlockedRead(id) => direct.blocked_read_timed_out(id, cx),
             Timer::WaitForOwners(id) => direct.owners_timer_fired(id, cx),
             Timer::VersionWait(id) => {

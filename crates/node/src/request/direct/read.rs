@@ -1,5 +1,7 @@
 //! Coordinates reads.
 
+mod memory;
+
 use std::{
     mem,
     time::{Duration, Instant},
@@ -67,6 +69,8 @@ pub(super) struct Read {
     blocked_until: Option<Instant>,
     /// The nodes that the fast path has already contacted.
     already_sent: Vec<NodeId>,
+    /// The owners that had no room to send the value, and are asked again after a pause.
+    congested: Vec<NodeId>,
     /// Only the planted bug `EarlierAnswersKept` uses this, to replay events in a later epoch.
     kept: Vec<GetEvent<NodeId, Record>>,
 }
@@ -123,6 +127,9 @@ impl Direct {
     }
 
     fn start_any_read(&mut self, header: Header, is_step: bool, cx: &mut Context<'_>) -> u64 {
+        if !is_step && !self.reserve_or_return(&header, cx.large_bytes(&header.key), cx) {
+            return cx.fresh_id();
+        }
         let now = cx.now.instant;
         cx.hedge.earn();
         let hedge_after = cx.hedge.hedge_after(header.time_left(now));
@@ -174,6 +181,9 @@ impl Direct {
         // A read from the fast path may prefer another replica by now, and ignores this response. It must be able to ask again.
         if let Some(read) = self.reads.get_mut(&id) {
             read.already_sent.retain(|node| *node != from);
+        }
+        if outcome.as_ref().is_ok_and(|it| !self.accepts_response(id, from, it, cx)) {
+            return;
         }
         if from == cx.id {
             let own = match &outcome {
@@ -488,11 +498,9 @@ impl Direct {
                 }
             }
         }
-        if read.get.is_done() {
-            read.calls.iter().for_each(|call| cx.drop_call(*call));
-            if let Some(at) = read.timer {
-                cx.clear_timer(at, Timer::Read(id));
-            }
+        // The reservation ends with the reply, so a large value is not kept for the repair of a replica that may never respond.
+        if read.get.is_done() || (read.has_replied && cx.large_bytes(&read.header.key) > 0) {
+            read.release(id, cx);
         } else {
             if read.has_replied {
                 cx.give_up_waiting(&read.calls);
@@ -601,6 +609,7 @@ impl Read {
             is_passed_over: false,
             blocked_until: None,
             already_sent: Vec::new(),
+            congested: Vec::new(),
             kept: Vec::new(),
         }
     }
@@ -617,6 +626,14 @@ impl Read {
                 self.written_back.as_ref().is_some_and(may_be_from_round)
             }
             PutOutcome::Stored | PutOutcome::Refused(_) => false,
+        }
+    }
+
+    /// Drops the read's calls and its timer.
+    fn release(&self, id: u64, cx: &mut Context<'_>) {
+        self.calls.iter().for_each(|call| cx.drop_call(*call));
+        if let Some(at) = self.timer {
+            cx.clear_timer(at, Timer::Read(id));
         }
     }
 

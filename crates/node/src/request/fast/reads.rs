@@ -175,7 +175,9 @@ impl FastPath {
             let Some(read) = self.slots.remove_read(call, part.index) else { continue };
             match progress {
                 Progress::Agreed if terms.is_step() => rest.steps.push(read),
-                Progress::Agreed => self.reply_with_record(read, terms.quorum, took, cx),
+                Progress::Agreed if holds_value(&read, cx) => {
+                    self.reply_with_record(read, terms.quorum, took, cx)
+                }
                 Progress::Skipped => self.read_alone(read, *terms, cx),
                 _ => self.restart_read(read.request, read.key, terms),
             }
@@ -348,4 +350,11 @@ fn is_final(own: &Record, terms: &ReadTerms, environment: &Environment, now: Now
         environment.clock.unix_time(terms.quorum.r(), now).has_expired(Some(ms)) == Some(false)
     };
     !own.is_sibling_set() && own.expiry_ms().is_none_or(is_alive)
+}
+
+/// Whether a client's read has the memory for the value that it has found.
+fn holds_value(read: &Read, cx: &mut FastContext<'_>) -> bool {
+    let bytes = read.found().map_or(0, crate::api::peer::value_bytes);
+    !cx.environment.memory.sizes.is_large(bytes)
+        || cx.shared().hold_value(read.request, &read.key, bytes)
 }

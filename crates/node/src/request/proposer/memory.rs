@@ -1,16 +1,19 @@
 //! Makes the round of a large value wait for the memory of its copies (decision 63).
 //!
-//! The size is known only once a record has been read. An owner reads its own record first, and drops it while it waits. Any other
-//! round waits after the owners have reported theirs.
+//! A round reserves by the expected size before each attempt. If it then reads or builds a larger value for which there is no room,
+//! it drops that value, and gets it again once it has the memory.
+
+use std::time::Instant;
 
 use quorate_quorum::ReplicaRecord;
-use quorate_record::{Record, Version};
+use quorate_record::{Record, Timestamp, Version};
 
 use super::{Proposer, swap::RunningSwap};
 use crate::{
-    Refusal,
+    Capacity, PeerResponse, Refusal,
     api::peer::value_bytes,
     context::{Context, memory::Share},
+    request::evaluation::Attempt,
 };
 
 /// The record that was found, the result of the evaluation, and the record that is sent.
@@ -21,22 +24,63 @@ const UNCOUNTED_DIVISOR: usize = 16_384;
 /// What a round does once it has its memory.
 #[derive(Debug)]
 pub(super) enum AfterGrant {
+    RequestVersions,
     ReadOwnRecord,
+    EvaluateAgain(Box<Attempt>),
     Evaluate { phase: u32, version: Version, found: Option<Box<ReplicaRecord<Version, Record>>> },
 }
 
 impl Proposer {
     pub(in crate::request) fn memory_granted(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(mut swapping) = self.swaps.remove(&id) else { return };
-        swapping.reason.take_if(|it| *it == Refusal::Overloaded);
-        match swapping.after_grant.take() {
+        let next = swapping
+            .after_grant
+            .take()
+            .filter(|(_, since)| self.has_time(id, &swapping, *since, cx));
+        if next.is_some() {
+            swapping.reason.take_if(|it| *it == Refusal::Overloaded);
+        }
+        match next.map(|(next, _)| next) {
+            Some(AfterGrant::RequestVersions) => swapping.needs_versions = true,
             Some(AfterGrant::ReadOwnRecord) => swapping.read_own_record_again(),
+            Some(AfterGrant::EvaluateAgain(attempt)) => self.evaluate(*attempt, &mut swapping, cx),
             Some(AfterGrant::Evaluate { phase, version, found }) => {
                 self.begin_evaluation((id, phase), &mut swapping, version, found.map(|it| *it), cx);
             }
-            None => {}
+            None => swapping.release_memory(id, cx),
         }
         self.run_swap(id, swapping, cx);
+    }
+
+    /// Whether a round that has waited `since` then can still finish. If not, it times out without writing, and so without an unknown outcome.
+    fn has_time(&self, id: u64, swapping: &RunningSwap, since: Instant, cx: &Context<'_>) -> bool {
+        let (now, held) = (cx.now.instant, cx.memory.held_bytes((Share::Rounds, id)).unwrap_or(0));
+        let deadline = swapping.round().and_then(|it| self.queues.latest_deadline(&it.members));
+        cx.memory.is_small(Share::Rounds, held)
+            || deadline
+                .is_none_or(|it| now + (3 * (now - since)).min(cx.requests.timeout / 2) <= it)
+    }
+
+    /// Gives up a large round whose evaluation has ended too late for its write, while other rounds compete with it. Returns whether
+    /// it has. The round then times out like one that lacks [time](Self::has_time) after its wait.
+    pub(super) fn give_up_if_late(
+        &self,
+        id: u64,
+        swapping: &mut RunningSwap,
+        cx: &mut Context<'_>,
+    ) -> bool {
+        let Some(held) = cx.memory.held_bytes((Share::Rounds, id)) else { return false };
+        let arrival = swapping
+            .round()
+            .and_then(|it| self.queues.open(&it.members).map(|(_, it)| it.began).max());
+        let is_late = cx.memory.used_bytes(Share::Rounds) >= 2 * held
+            && arrival.is_some_and(|it| !self.has_time(id, swapping, it, cx));
+        if is_late {
+            cx.note_full(Capacity::RequestBytes);
+            swapping.reason = Some(Refusal::Overloaded);
+            swapping.release_memory(id, cx);
+        }
+        is_late
     }
 
     /// Whether this is the id of a round that has not ended.
@@ -46,31 +90,62 @@ impl Proposer {
 }
 
 impl RunningSwap {
-    /// Reserves the memory for a round on this record. Returns `false` if the caller must [wait](Self::wait_for_memory).
-    pub(super) fn reserve(
-        &mut self,
-        id: u64,
-        record: Option<&Record>,
-        cx: &mut Context<'_>,
-    ) -> bool {
-        let (holder, bytes) = ((Share::Rounds, id), COPIES * record.map_or(0, value_bytes));
+    /// Reserves the memory for a round on a value of this size. Returns `false` if the caller must [wait](Self::wait_for_memory).
+    pub(super) fn reserve(&mut self, id: u64, value_bytes: usize, cx: &mut Context<'_>) -> bool {
+        self.stop_waiting(id, cx);
+        if self.try_reserve(id, value_bytes, cx) {
+            return true;
+        }
+        cx.memory.release((Share::Rounds, id));
+        cx.reserve_memory((Share::Rounds, id), COPIES * value_bytes)
+    }
+
+    fn try_reserve(&mut self, id: u64, value_bytes: usize, cx: &mut Context<'_>) -> bool {
+        let (holder, bytes) = ((Share::Rounds, id), COPIES * value_bytes);
         if bytes <= cx.memory.capacity_bytes(Share::Rounds) / UNCOUNTED_DIVISOR
             || self.round().is_none_or(|it| it.has_ended)
         {
             return true;
         }
-        self.stop_waiting(id, cx);
         self.has_reserved = true;
         // It has had its turn. Waiting again could starve the round of a value that keeps growing.
-        if cx.memory.holds(holder) {
-            cx.memory.set(holder, bytes);
+        if let Some(held) = cx.memory.held_bytes(holder).filter(|held| bytes <= 2 * held) {
+            cx.memory.set(holder, bytes.max(held));
             return true;
         }
-        cx.reserve_memory(holder, bytes)
+        self.after_grant.is_none() && cx.memory.try_resize(holder, bytes)
     }
 
-    pub(super) fn wait_for_memory(&mut self, next: AfterGrant) {
-        self.after_grant = Some(next);
+    /// Replaces an owner's response to the first phase if either side has no room for the value. The round then makes another
+    /// attempt, which waits for memory first.
+    pub(super) fn limit_response(
+        &mut self,
+        id: u64,
+        response: PeerResponse,
+        cx: &mut Context<'_>,
+    ) -> PeerResponse {
+        let lacks_room = match response.counted() {
+            PeerResponse::Promised(Some(record)) | PeerResponse::ConditionFailed(Some(record))
+                if cx.memory.sizes.is_large(value_bytes(record)) =>
+            {
+                cx.learn_size(&self.key, value_bytes(record));
+                !self.try_reserve(id, value_bytes(record), cx)
+            }
+            PeerResponse::Refused(Refusal::Overloaded) => {
+                !self.has_reserved && self.round().is_some() && cx.guess_size(&self.key).is_some()
+            }
+            _ => false,
+        };
+        if !lacks_room {
+            return response;
+        }
+        cx.note_full(Capacity::RequestBytes);
+        self.reason.get_or_insert(Refusal::Overloaded);
+        PeerResponse::Below(Timestamp::ZERO)
+    }
+
+    pub(super) fn wait_for_memory(&mut self, next: AfterGrant, cx: &Context<'_>) {
+        self.after_grant = Some((next, cx.now.instant));
         self.reason.get_or_insert(Refusal::Overloaded);
     }
 

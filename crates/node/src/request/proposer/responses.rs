@@ -34,6 +34,7 @@ impl Proposer {
             cx.recent_rounds.note_promise(&swapping.key, *promise, None, cx.now.instant);
             swapping.swap.give_way();
         }
+        let outcome = outcome.map(|response| swapping.limit_response(id, response, cx));
         let event = outcome.map(|response| swapping.promise_event(from, phase, response));
         self.owner_responded(
             id,

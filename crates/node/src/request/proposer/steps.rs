@@ -11,6 +11,7 @@ use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
 use super::{
     Proposer, ReadyKey, Return,
+    memory::AfterGrant,
     results::has_unstored_replies,
     round::{Round, shared_condition},
     swap::{Purpose, RunningSwap},
@@ -130,7 +131,12 @@ impl Proposer {
     }
 
     /// Applies the members that have not timed out, or passes them to the driver if that may take long.
-    fn evaluate(&mut self, attempt: Attempt, swapping: &mut RunningSwap, cx: &mut Context<'_>) {
+    pub(super) fn evaluate(
+        &mut self,
+        attempt: Attempt,
+        swapping: &mut RunningSwap,
+        cx: &mut Context<'_>,
+    ) {
         let Purpose::Round(round) = &swapping.purpose else { return };
         let now = cx.now.instant;
         let open = self.queues.open(&round.members).filter(|(id, pending)| {
@@ -167,7 +173,9 @@ impl Proposer {
             planted!(TimedOutOperationStored, is_outdated = false);
             if is_outdated {
                 self.evaluate(attempt, &mut swapping, cx);
-            } else {
+            } else if !swapping.reserve(id, evaluation.largest_bytes(), cx) {
+                swapping.wait_for_memory(AfterGrant::EvaluateAgain(Box::new(attempt)), cx);
+            } else if evaluation.record.is_none() || !self.give_up_if_late(id, &mut swapping, cx) {
                 self.end_evaluation(number, evaluation, &mut swapping, cx);
             }
         }

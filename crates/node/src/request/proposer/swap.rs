@@ -10,7 +10,7 @@ use quorate_record::{ClockError, Key, NodeId, Record, Stamp, Timestamp, Version}
 use super::{Event, Proposer, deltas::Base, memory::AfterGrant, record::SentRecord, round::Round};
 use crate::{
     OperationOutcome, PeerRequest, PeerResponse, Refusal, RequestFailure,
-    api::peer::Prepare,
+    api::peer::{Prepare, value_bytes},
     context::{
         Context,
         clock::UnixTime,
@@ -63,7 +63,7 @@ pub(super) struct RunningSwap {
     /// Whether the next first phase must look for such a record in the local store.
     needs_own_record: bool,
     /// Whether the next attempt waits for this node to issue its versions.
-    needs_versions: bool,
+    pub(super) needs_versions: bool,
     /// The next version has to exceed this.
     exceed: Timestamp,
     lost_races: u32,
@@ -77,8 +77,8 @@ pub(super) struct RunningSwap {
     pub(super) reason: Option<Refusal>,
     /// Whether it has asked the ledger for memory.
     pub(super) has_reserved: bool,
-    /// Set while it waits for that.
-    pub(super) after_grant: Option<AfterGrant>,
+    /// While it waits for that: how it continues, and since when it has waited.
+    pub(super) after_grant: Option<(AfterGrant, Instant)>,
 }
 
 impl Proposer {
@@ -165,8 +165,8 @@ impl Proposer {
             if let Some(PeerResponse::Found(Some(record))) = response
                 && !record.version.is_buried()
             {
-                if !swapping.reserve(id, Some(&record), cx) {
-                    return swapping.wait_for_memory(AfterGrant::ReadOwnRecord);
+                if !swapping.reserve(id, value_bytes(&record), cx) {
+                    return swapping.wait_for_memory(AfterGrant::ReadOwnRecord, cx);
                 }
                 swapping.known = Some((record.stamp(), record));
             }
@@ -249,13 +249,16 @@ impl Proposer {
                 }
                 SwapAction::Evaluate { round: phase, version, found } => {
                     swapping.base.record = found.as_ref().map(|found| found.payload.clone());
-                    match swapping.reserve(id, found.as_ref().map(|it| &it.payload), cx) {
+                    match swapping.reserve(
+                        id,
+                        found.as_ref().map_or(0, |it| value_bytes(&it.payload)),
+                        cx,
+                    ) {
                         true => self.begin_evaluation((id, phase), swapping, version, found, cx),
-                        false => swapping.wait_for_memory(AfterGrant::Evaluate {
-                            phase,
-                            version,
-                            found: found.map(Box::new),
-                        }),
+                        false => swapping.wait_for_memory(
+                            AfterGrant::Evaluate { phase, version, found: found.map(Box::new) },
+                            cx,
+                        ),
                     }
                 }
                 SwapAction::Write { to, round: phase, record } => {
@@ -328,6 +331,10 @@ impl RunningSwap {
 
     /// Gets the versions for the next attempt. Before the first, it reads the local record.
     fn request_versions(&mut self, id: u64, cx: &mut Context<'_>) -> Option<Event> {
+        if !self.reserve(id, cx.large_bytes(&self.key), cx) {
+            self.wait_for_memory(AfterGrant::RequestVersions, cx);
+            return None;
+        }
         if std::mem::take(&mut self.needs_own_record) {
             let read = PeerRequest::Get { key: self.key.clone(), from_hints: false, known: None };
             cx.call_within(OWN_READ_TIMEOUT, cx.id, read, Waiter::OwnRecord { id });

@@ -15,7 +15,7 @@ use crate::{
         Action, KeyRequest,
         transaction::{
             Program,
-            program::{Body, default_timeout, items},
+            program::{Body, default_timeout, items, placeholder_key},
         },
     },
 };
@@ -42,7 +42,7 @@ impl RequestRules {
         self.require(Feature::Transactions)?;
         // A script may name no key.
         let first = operation.keys().first().map(|(key, _)| key.clone());
-        let key = first.unwrap_or_else(|| Key::new("script").expect("it is short"));
+        let key = first.unwrap_or_else(placeholder_key);
         self.request_of(key, Body::Redis(operation), quorum, &options)
     }
 
@@ -63,15 +63,8 @@ impl RequestRules {
             options.timeout = Some(default_timeout(self.settings.timeout, keys));
             program.default_timeout = options.timeout;
         }
-        Ok(KeyRequest {
-            key,
-            action: Action::Transaction(Box::new(program)),
-            quorum,
-            mode: Mode::Atomic,
-            wait_for_owners: false,
-            timeout: self.time_left(&options)?,
-            extras: None,
-        })
+        let action = Action::Transaction(Box::new(program));
+        Ok(KeyRequest::new(key, action, quorum, Mode::Atomic, self.time_left(&options)?))
     }
 
     pub(super) fn check_transaction(

@@ -11,13 +11,17 @@ use quorate_quorum::{Outcome, PutError, Quorum};
 use quorate_record::{Key, Timestamp};
 
 use super::{
-    program::{KeyUse, Program, default_timeout},
+    program::{KeyUse, Program, default_timeout, placeholder_key},
     steps::StepFailure,
 };
 use crate::{
-    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Refusal, Reply, RequestFailure,
+    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Refusal, Rejection, Reply, RequestFailure,
     context::{Context, routing::Timer},
-    request::participants::sees_majority,
+    request::{
+        Action, KeyRequest,
+        header::Mode,
+        participants::{majorities, sees_majority},
+    },
 };
 
 /// After this many runs that find new keys, `TIME` stops advancing, because the script may derive the keys from it. With a lower
@@ -145,6 +149,21 @@ impl Member {
         has_new_write || new_keys > 0
     }
 
+    /// The request with which it starts again, in the time that it has left.
+    pub(super) fn into_request(self, cx: &Context<'_>) -> KeyRequest {
+        let key = self.keys.into_keys().next().unwrap_or_else(placeholder_key);
+        let program =
+            Program { default_timeout: self.default_timeout, ..Arc::unwrap_or_clone(self.program) };
+        let time_left = self.deadline.saturating_duration_since(cx.now.instant);
+        KeyRequest::new(
+            key,
+            Action::Transaction(Box::new(program)),
+            majorities(cx),
+            Mode::Atomic,
+            time_left,
+        )
+    }
+
     /// The reply at the deadline.
     pub(super) fn into_late_reply(self, cx: &Context<'_>) -> Reply {
         // With enough replicas and no other cause, it has either met a conflict or had too much work.
@@ -153,7 +172,8 @@ impl Member {
             && self.keys.keys().all(|key| sees_majority(key, cx));
         let mut outcome = match self.place {
             Place::Committed(reply) => return reply,
-            Place::Waiting | Place::Queued if self.failure.is_none() => {
+            Place::Queued => return Rejection::NoMemory.into(),
+            Place::Waiting if self.failure.is_none() => {
                 return Refusal::Overloaded.into();
             }
             Place::Committing { has_written: true, .. } => Outcome::Indeterminate,

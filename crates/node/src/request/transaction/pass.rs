@@ -2,7 +2,6 @@
 
 use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_quorum::Quorum;
 use quorate_record::{Key, Record, Timestamp, Writer};
@@ -206,17 +205,6 @@ impl Pass {
             effect = limit_keys(effect, operation, self.max_keys);
         }
         (effect, times_us.take())
-    }
-}
-
-impl Run {
-    /// Returns the total size of the replies and of all written values but the largest, and that largest value.
-    pub(crate) fn contents_mut(&mut self) -> (usize, Option<&mut Bytes>) {
-        let replies = self.results.iter().map(|it| redis_bytes(&it.reply));
-        let bytes: usize = replies.chain(self.writes.values().map(value_bytes)).sum();
-        let largest =
-            self.writes.values_mut().filter_map(|it| it.value.as_mut()).max_by_key(|it| it.len());
-        (bytes.saturating_sub(largest.as_ref().map_or(0, |it| it.len())), largest)
     }
 }
 

@@ -9,10 +9,16 @@ use quorate_record::{Key, Record};
 use quorate_redis::{Environment, internal::MultiOperation};
 
 use super::values::{Values, Writes};
-use crate::{ItemError, NoSpace, Rejection, Reply, RequestRules, TransactionItem};
+use crate::{
+    ItemError, NoSpace, Rejection, Reply, RequestRules, TransactionItem,
+    context::memory::READ_COPIES,
+};
 
 /// A transaction gets the default timeout once for each this many keys.
 const KEYS_PER_TIMEOUT: usize = 1_024;
+
+/// A decoded collection of short members takes about this many times its stored size.
+const DECODED_COPIES: usize = 8;
 
 /// A transaction that has been validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +62,11 @@ pub(super) struct Effect {
 pub(crate) fn default_timeout(usual: Duration, keys: usize) -> Duration {
     let count = u32::try_from(keys.div_ceil(KEYS_PER_TIMEOUT)).unwrap_or(u32::MAX);
     usual.saturating_mul(count).min(RequestRules::MAX_DURATION).max(usual)
+}
+
+/// Stands for the first key in the request of a script that declares none.
+pub(crate) fn placeholder_key() -> Key {
+    Key::new("script").expect("it is short")
 }
 
 impl KeyUse {
@@ -102,6 +113,28 @@ impl Program {
             Body::Items(items) => items.iter().all(|it| !items::key_use(it).1.writes),
             Body::Redis(operation) => !operation.has_script() && operation.is_read_only(),
         }
+    }
+
+    /// Whether any of its items or commands is a write.
+    pub(crate) fn may_write(&self) -> bool {
+        self.redis().map_or_else(|| !self.only_reads(), |it| !it.is_read_only())
+    }
+
+    /// The memory that it needs for each byte that it reads.
+    pub(crate) fn read_copies(&self) -> usize {
+        match self.redis().is_some_and(|it| it.passes_over_values() != Some(0)) {
+            true => DECODED_COPIES,
+            false => READ_COPIES,
+        }
+    }
+
+    /// The keys that it names, which may repeat.
+    pub(crate) fn declared_keys(&self) -> impl Iterator<Item = &Key> {
+        let (items, keys) = match &self.body {
+            Body::Items(items) => (&items[..], &[][..]),
+            Body::Redis(operation) => (&[][..], operation.keys()),
+        };
+        items.iter().map(|it| &it.key).chain(keys.iter().map(|(key, _)| key))
     }
 
     /// The size of the writes that is known before the transaction runs.

@@ -205,15 +205,20 @@ impl Runner {
     /// Replies to a transaction at its deadline. Its attempt continues without it, unless that has already run it.
     pub(super) fn timed_out(&mut self, request: u64, resolver: &Resolver, cx: &mut Context<'_>) {
         let Some(mut member) = self.remove(request, cx) else { return };
-        match member.place {
-            Place::Running { attempt } => {
-                member.has_conflict |= self.is_blocked(attempt, &member, resolver, cx);
-                self.members_left(attempt, cx);
-            }
+        if let Place::Running { attempt } = member.place {
+            member.has_conflict |= self.is_blocked(attempt, &member, resolver, cx);
+        }
+        self.leave_place(&member.place, cx);
+        self.reply(request, member.into_late_reply(cx), cx);
+    }
+
+    /// Ends the reads of a transaction that was removed.
+    fn leave_place(&mut self, place: &Place, cx: &mut Context<'_>) {
+        match *place {
+            Place::Running { attempt } => self.members_left(attempt, cx),
             Place::Reading { first_step } => drop(self.snapshots.remove(&first_step)),
             _ => {}
         }
-        self.reply(request, member.into_late_reply(cx), cx);
     }
 
     pub(super) fn step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {

@@ -38,7 +38,7 @@ pub(super) fn applies(items: &[Command], params: &KeyParams, rules: &RequestRule
 
 impl Batch<'_> {
     /// Executes `reads`, as a snapshot if possible.
-    pub(super) async fn read_snapshot(&self, reads: Vec<Command>) -> Finished {
+    pub(super) async fn read_snapshot(&self, reads: Vec<Command>) -> Finished<'_> {
         if reads.len() < 2 {
             // One atomic read is a snapshot by itself.
             let finished = self.run(reads).await;
@@ -51,7 +51,7 @@ impl Batch<'_> {
             Ok(values) => values,
             Err(separate) => return separate,
         };
-        let mut memory = ValueMemory::new(self.service);
+        let mut memory = ValueMemory::new(self.service, self.principal.sender);
         let (mut results, mut absent) = (Vec::with_capacity(reads.len()), Vec::new());
         for ((value, read), observed) in values.into_iter().zip(reads).zip(observed) {
             let quorate_node::ItemResult::Found { version, value, expires_ms, media_type } = value
@@ -82,7 +82,7 @@ impl Batch<'_> {
     async fn transaction_or_reads(
         &self,
         reads: &[Command],
-    ) -> Result<Vec<quorate_node::ItemResult>, Finished> {
+    ) -> Result<Vec<quorate_node::ItemResult>, Finished<'_>> {
         let mut transaction = pin!(self.transaction(reads, self.timeout / TIMEOUT_DIVISOR));
         let mut separate = pin!(async { self.run(reads.to_vec()).await });
         let hedge_at = self.came + self.timeout / HEDGE_DIVISOR;

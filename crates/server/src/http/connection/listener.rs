@@ -237,7 +237,8 @@ fn report(ended: Result<(), JoinError>) {
 }
 
 async fn connection(mut socket: TcpStream, registered: Registered, mut served: Served) {
-    if let Err(error) = tune(&socket, served.service.settings().limits.write_timeout) {
+    let tuned = tune(&socket, served.service.settings().limits.write_timeout);
+    if let Err(error) = tuned.and_then(|()| crate::stall::limit_unsent(&socket)) {
         tracing::debug!(%error, "cannot set socket options");
     }
     let (opened, linger) = (Instant::now(), served.service.settings().limits.linger);
@@ -372,7 +373,10 @@ async fn serve_connection(
         tokio::select! {
             () = last_call(&mut stopped, opened, is_unused) => End::Gracefully { evicted_at: None },
             at = eviction(activity, opened, linger, is_unused) => End::Gracefully { evicted_at: Some(at) },
-            () = connection_state.stalled_with_memory(|| service.evicts_response()) => End::AtOnce,
+            () = connection_state.stalled_with_memory() => {
+                service.note_evicted_response();
+                End::AtOnce
+            }
         }
     };
     // `FuturesUnordered` polls the future only when its own waker fires, not on every request.

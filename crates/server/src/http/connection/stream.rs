@@ -15,7 +15,6 @@ use hyper::{
     body::Body,
     header::{CONTENT_LENGTH, HeaderValue},
 };
-use quorate_runtime::Held;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::Notify,
@@ -27,7 +26,10 @@ use super::{
     idle::Activity,
     scan::{Ambiguity, Awaited, Scan, State},
 };
-use crate::http::{hosts::Hosts, stall::Progress};
+use crate::{
+    http::{hosts::Hosts, memory::Reservation},
+    stall::Progress,
+};
 
 /// A stream wrapper that inspects incoming bytes. It detects requests with an ambiguous length or
 /// target, malformed trailers, and headers that arrive too slowly.
@@ -61,7 +63,6 @@ pub(super) struct ReadLimits {
 }
 
 /// State shared between a [`CheckedStream`] and the handler of its requests.
-#[derive(Debug)]
 pub(in crate::http) struct ConnectionState {
     ambiguity: OnceLock<(u64, Ambiguity)>, // with the first affected request, counted from 0
     asked: AtomicU64,
@@ -71,7 +72,7 @@ pub(in crate::http) struct ConnectionState {
     is_http_over: AtomicBool,
     is_closing: AtomicBool,
     /// The memory reservations of responses that have not been written yet.
-    held: Mutex<Vec<Arc<Held>>>,
+    held: Mutex<Vec<Arc<Reservation>>>,
     began_holding: Notify,
     /// The bytes that were written since [`stalled_with_memory`](Self::stalled_with_memory) last looked.
     written_bytes: AtomicUsize,
@@ -235,28 +236,22 @@ impl ConnectionState {
     }
 
     /// Keeps a response's memory reservation until the response has been written.
-    pub(super) fn hold(&self, held: Arc<Held>) {
+    pub(super) fn hold(&self, held: Arc<Reservation>) {
         self.held.lock().unwrap_or_else(PoisonError::into_inner).push(held);
         self.began_holding.notify_one();
     }
 
-    /// Completes when a response with a memory reservation is stalled, and `evicts` decides that it must make room for others.
-    pub(super) async fn stalled_with_memory(&self, evicts: impl Fn() -> bool) {
-        let holds_memory = || {
-            self.held
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .iter()
-                .any(|it| it.amount() > 0)
-        };
+    /// Completes when a response with a memory reservation is stalled, and others need that memory.
+    pub(super) async fn stalled_with_memory(&self) {
+        let held = || self.held.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             self.began_holding.notified().await;
             let mut progress = Progress::start();
             self.written_bytes.store(0, Ordering::Relaxed);
-            while holds_memory() {
+            while !held().is_empty() {
                 Box::pin(sleep_until(progress.period_end)).await;
                 progress.bytes = self.written_bytes.swap(0, Ordering::Relaxed);
-                if progress.end_period() && holds_memory() && evicts() {
+                if progress.end_period() && held().iter().any(|it| it.is_needed()) {
                     return;
                 }
             }

@@ -21,7 +21,7 @@ use quorate_redis::{
 };
 use quorate_runtime::{
     Principal, Stopped,
-    internal::{Mailbox, TaggedReply},
+    internal::{Mailbox, MemoryGuard, TaggedReply},
 };
 use tokio::time::Instant;
 
@@ -46,6 +46,8 @@ pub(super) struct Operations<'a> {
     /// The operations whose replies are converted on a worker thread, or need another read.
     converting: FuturesUnordered<BoxFuture<'a, (Executed, Completion)>>,
     converted: Option<(Executed, Completion)>,
+    /// These keep the large replies in the ledger until the connection has reported them as its own.
+    guards: Vec<(usize, MemoryGuard)>,
 }
 
 enum Started {
@@ -62,6 +64,7 @@ struct Executed {
     value_bytes: usize,
     /// The cause, if the node has rejected it.
     rejection: Cause,
+    guard: Option<(usize, MemoryGuard)>,
 }
 
 impl Operations<'_> {
@@ -75,6 +78,7 @@ impl Operations<'_> {
             replies: Vec::new(),
             converting: FuturesUnordered::new(),
             converted: None,
+            guards: Vec::new(),
         }
     }
 
@@ -89,7 +93,11 @@ impl Operations<'_> {
         if self.free_tags.len() == self.started.len() {
             return Poll::Pending;
         }
-        self.mailbox.poll_replies(cx, &mut self.replies)
+        self.mailbox.poll_with_guards(cx, &mut self.replies, &mut self.guards)
+    }
+
+    pub(super) fn release_replies(&mut self) {
+        self.guards.clear();
     }
 
     /// Returns the tag for the command.
@@ -118,6 +126,7 @@ impl Connection<'_> {
     /// Starts everything that the pipeline has ready.
     pub(super) fn start_operations(&mut self, now: impl Fn() -> Instant) {
         let (operations, options) = (&mut self.operations, options(Consistency::Atomic));
+        operations.mailbox.set_sender(self.client.sender());
         if let Some(batch) = self.pipeline.next_transaction() {
             let transaction = RedisTransaction { operation: batch.operation.clone(), options };
             let tag = operations.insert(Started::Transaction(batch), now());
@@ -158,7 +167,10 @@ impl Connection<'_> {
         // Most reads have begun together, and subtracting instants is slow.
         let mut last = (now, Duration::ZERO);
         for (tag, reply) in replies.drain(..) {
+            let is_postponed = matches!(reply.as_deref(), Ok(NodeReply::Postponed));
             match self.operations.remove(tag) {
+                (Started::Read(read), _) if is_postponed => self.pipeline.postpone_read(read),
+                (Started::Batch(batch, ..), _) if is_postponed => self.pipeline.postpone(batch),
                 (Started::Read(read), began) => {
                     if began != last.0 {
                         last = (began, now - began);
@@ -175,7 +187,11 @@ impl Connection<'_> {
                         reply.as_ref().map_or(0, |it| value_bytes(it, args.map(Bytes::len).sum()));
                     let rejection =
                         reply.as_deref().map_or(Cause::Other, RedisCall::rejection_cause);
-                    let executed = Executed { batch, kind, began, value_bytes, rejection };
+                    // Converting the reply may have to wait for a worker.
+                    let guards = &mut self.operations.guards;
+                    let guard =
+                        guards.iter().rposition(|it| it.0 == tag).map(|it| guards.swap_remove(it));
+                    let executed = Executed { batch, kind, began, value_bytes, rejection, guard };
                     self.convert(executed, call, reply, now);
                 }
             }
@@ -225,7 +241,8 @@ impl Connection<'_> {
     }
 
     fn complete_batch(&mut self, executed: Executed, completion: Completion, now: Instant) {
-        let Executed { batch, kind, began, value_bytes: bytes, rejection } = executed;
+        let Executed { batch, kind, began, value_bytes: bytes, rejection, guard } = executed;
+        self.operations.guards.extend(guard);
         let took = now - began;
         self.service.store.times.of(kind, outcome_of(&completion)).add(took);
         self.record(batch.operation.commands(), Some(&batch.key), bytes, took);

@@ -19,7 +19,7 @@ impl Connection<'_> {
             let is_last = self.pipeline.is_empty() && !self.has_unplanned_commands();
             self.pubsub.get_or_insert_with(new).push(reply, protocol, call, is_last, &self.client);
         } else if self.is_replying {
-            self.encode(&reply, protocol, call, now);
+            self.encode(reply, protocol, call, now);
         }
     }
 
@@ -41,12 +41,12 @@ impl Connection<'_> {
                 return self.disconnect(&Cause::Backlog);
             }
             let Some((reply, protocol, call)) = pubsub.pop_reply(&mut self.session) else { return };
-            self.encode(&reply, protocol, call, Instant::now());
+            self.encode(reply, protocol, call, Instant::now());
         }
     }
 
-    fn encode(&mut self, reply: &Reply, protocol: Protocol, call: Call, now: Instant) {
-        self.note_reply(reply, call, now);
+    fn encode(&mut self, reply: Reply, protocol: Protocol, call: Call, now: Instant) {
+        self.note_reply(&reply, call, now);
         self.output.push(reply, protocol);
     }
 }

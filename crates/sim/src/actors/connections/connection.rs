@@ -8,6 +8,7 @@ use std::{
 use bytes::Bytes;
 use quorate_node::{
     Command as NodeCommand, Consistency, ReadCommand, RedisCall, RedisTransaction, RequestOptions,
+    internal::{MAX_BATCHED_RECORD_BYTES, Sender},
 };
 use quorate_record::MAX_VALUE_BYTES;
 use quorate_redis::{
@@ -20,6 +21,9 @@ use crate::{CommandResult, Deadline, World};
 
 const SPLIT: &str = "redis: a request runs key by key";
 const MERGED: &str = "redis: operations of a pipeline are merged";
+
+/// More than the operations that a connection runs at once, which is one for each key and a transaction.
+const MAX_RUNNING: u32 = 16;
 
 pub(super) struct Connection {
     pub(super) number: usize,
@@ -92,7 +96,10 @@ impl Connection {
         let started = self.started.remove(&result.request).expect("this connection has sent it");
         self.is_lost |= result.reply.is_err();
         let Some(reply) = result.reply.clone().ok().filter(|_| !self.is_lost) else { return };
+        let is_postponed = reply == quorate_node::Reply::Postponed;
         match started {
+            Started::Read(read) if is_postponed => self.pipeline.postpone_read(read),
+            Started::Batch(batch, _) if is_postponed => self.pipeline.postpone(batch),
             Started::Read(read) => {
                 self.pipeline.complete_read(read, RedisCall::value(reply.into()))
             }
@@ -180,7 +187,15 @@ impl Connection {
     }
 
     fn start(&mut self, command: NodeCommand, started: Started, world: &mut World) {
-        let request = world.submit_with_deadline(self.node, command, Deadline::after(self.timeout));
+        let number = u32::try_from(self.number).expect("there are few connections");
+        let sender =
+            Sender::with_token(&(number % 2).to_le_bytes()).on_connection(number).pipelined();
+        // The timeout of a large request starts once those before it have started.
+        let mut deadline = Deadline::after(self.timeout);
+        if world.node(self.node).is_some_and(|it| it.max_small_bytes() < MAX_BATCHED_RECORD_BYTES) {
+            deadline = deadline.with_wait(self.timeout * MAX_RUNNING);
+        }
+        let request = world.submit_as(sender, self.node, command, deadline);
         self.started.insert(request, started);
     }
 

@@ -224,7 +224,9 @@ fn cause(request: &Request, reply: &Reply) -> Option<Cause> {
             _ => named(&failure.reason),
         },
         Reply::Rejected(Rejection::Refused(refusal)) => named(&Some(refusal.clone())),
-        Reply::Rejected(Rejection::TooManyPolls) => Cause::Refused(Refusal::Overloaded),
+        Reply::Rejected(Rejection::TooManyPolls | Rejection::NoMemory) => {
+            Cause::Refused(Refusal::Overloaded)
+        }
         Reply::Listed(list) if list.is_overloaded => Cause::Refused(Refusal::Overloaded),
         Reply::Listed(list) if !list.is_complete => Cause::Unnamed,
         Reply::Rejected(_) => Cause::Unnamed,

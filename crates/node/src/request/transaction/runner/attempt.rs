@@ -193,6 +193,12 @@ impl Runner {
                 return self.handle(id, &key, AttemptEvent::Yielded, cx);
             }
         );
+        if matches!(step.step, Step::Read)
+            && outcome.as_ref().is_err_and(|it| it.reason == Some(Refusal::Overloaded))
+            && self.running.get_mut(&id).is_some_and(|it| it.window.note_size(&key, cx))
+        {
+            self.reserve_large_values(id, cx);
+        }
         let event = match outcome {
             Ok(StepReply::Applied(StepResult::Locked(lock))) => AttemptEvent::Locked(lock),
             Ok(StepReply::Applied(StepResult::Unlocked)) => AttemptEvent::Yielded,
@@ -216,7 +222,7 @@ impl Runner {
         if let Some(running) =
             self.running.get_mut(&id).filter(|_| !matches!(step.step, Step::Unlock { .. }))
         {
-            running.window.step_ended();
+            running.window.step_ended(&key);
             if !matches!(event, AttemptEvent::Abandoned) {
                 running.progressed = Some(cx.now.instant);
             }
@@ -271,8 +277,14 @@ impl Runner {
             self.note_conflict(id);
         }
         let Some(running) = self.running.get_mut(&id) else { return observation };
+        let is_unexpected = cx.learn_size(key, found.as_ref().map_or(0, value_bytes));
         running.keep(key, found);
-        if running.read_bytes <= MAX_TRANSACTION_READ_BYTES {
+        if let read_bytes @ ..=MAX_TRANSACTION_READ_BYTES = running.read_bytes {
+            match running.requests[..] {
+                [request] => _ = self.hold_total(request, read_bytes, cx),
+                _ if is_unexpected => self.reserve_large_values(id, cx),
+                _ => {}
+            }
             return observation;
         }
         if let [_] = running.requests[..] {

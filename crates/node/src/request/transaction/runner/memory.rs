@@ -1,8 +1,9 @@
 //! The memory that transactions reserve, and the limit on the steps that an attempt has open (decision 63).
 //!
-//! The size of a value is known only once it has been read, so each key counts as the largest value that the driver does not count.
+//! Looking up the sizes of small values would cost as much as reading them, so each key counts as the largest small value. A transaction
+//! has reserved for its large values before it was admitted. If it finds more than fits, it gives everything back and starts again.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use quorate_record::Key;
 
@@ -11,10 +12,16 @@ use crate::{
     Capacity, MAX_TRANSACTION_READ_BYTES,
     api::step::Step,
     context::{Context, memory::Share},
-    request::transaction::member::Place,
+    request::{report::Report, transaction::member::Place},
 };
 
-const KEY_BYTES: usize = 64 << 10;
+const MAX_KEY_BYTES: usize = 64 << 10;
+/// Each key counts as at least this much, for the state of its step.
+const MIN_KEY_BYTES: usize = 16 << 10;
+/// The small values of a transaction count as a large one once they add up to this many times the threshold.
+const SMALL_VALUES: usize = 16;
+/// An attempt opens no further step while the large values of its open ones have this size.
+const MAX_OPEN_BYTES: usize = 4 << 20;
 /// The most steps that an attempt has open while it locks or reads, if memory allows.
 const MAX_OPEN_STEPS: usize = 1_024;
 
@@ -22,6 +29,8 @@ const MAX_OPEN_STEPS: usize = 1_024;
 #[derive(Debug, Default)]
 pub(super) struct StepWindow {
     open: usize,
+    /// The sizes of the large values of the open steps.
+    large: BTreeMap<Key, usize>,
     waiting: VecDeque<(Key, Step)>,
 }
 
@@ -30,8 +39,27 @@ impl StepWindow {
         self.waiting.push_back((key, step));
     }
 
-    pub(super) const fn step_ended(&mut self) {
+    pub(super) fn step_ended(&mut self, key: &Key) {
         self.open -= 1;
+        self.large.remove(key);
+    }
+
+    /// Opens the next step, if there is room for it.
+    fn pop(&mut self, cx: &Context<'_>) -> Option<(Key, Step)> {
+        self.waiting.front()?;
+        if self.open >= max_open_steps(cx) || self.large.values().sum::<usize>() >= MAX_OPEN_BYTES {
+            return None;
+        }
+        let (key, step) = self.waiting.pop_front()?;
+        self.open += 1;
+        self.note_size(&key, cx);
+        Some((key, step))
+    }
+
+    /// Notes the size of the value of an open step. Returns whether it is large, and was not known to be.
+    pub(super) fn note_size(&mut self, key: &Key, cx: &Context<'_>) -> bool {
+        let bytes = cx.large_bytes(key);
+        bytes > 0 && self.large.insert(key.clone(), bytes).is_none()
     }
 
     /// The keys whose steps have not been sent.
@@ -40,13 +68,17 @@ impl StepWindow {
     }
 }
 
+fn key_bytes(cx: &Context<'_>) -> usize {
+    cx.memory.sizes.max_small_bytes().clamp(MIN_KEY_BYTES, MAX_KEY_BYTES)
+}
+
 pub(super) fn max_open_steps(cx: &Context<'_>) -> usize {
-    (cx.memory.capacity_bytes(Share::Readers) / KEY_BYTES).clamp(2, MAX_OPEN_STEPS)
+    (cx.memory.capacity_bytes(Share::Readers) / key_bytes(cx)).clamp(2, MAX_OPEN_STEPS)
 }
 
 /// The most that the values of this many keys take: those of the open steps, and those that are kept.
 pub(super) fn reservation_bytes(keys: usize, cx: &Context<'_>) -> usize {
-    (keys * KEY_BYTES).min(max_open_steps(cx) * KEY_BYTES + MAX_TRANSACTION_READ_BYTES)
+    (keys * key_bytes(cx)).min(max_open_steps(cx) * key_bytes(cx) + MAX_TRANSACTION_READ_BYTES)
 }
 
 impl Runner {
@@ -71,7 +103,8 @@ impl Runner {
     /// Reserves memory for the keys that the scripts of an attempt have found. If there is none, the attempt gives back all that it
     /// has, and its transactions wait.
     pub(super) fn reserve_for_found_keys(&mut self, id: u64, cx: &mut Context<'_>) {
-        let running = &self.running[&id];
+        self.reserve_large_values(id, cx);
+        let Some(running) = self.running.get(&id) else { return };
         let (bytes, first) = (reservation_bytes(running.keys.len(), cx), running.requests[0]);
         if running.holder.is_some() {
             if !cx.memory.try_resize((Share::Attempts, id), bytes) {
@@ -85,13 +118,53 @@ impl Runner {
         }
     }
 
+    /// Reserves memory for the large values that the transactions of an attempt are now known to have.
+    pub(super) fn reserve_large_values(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(running) = self.running.get(&id).filter(|_| cx.memory.sizes.has_large_values())
+        else {
+            return;
+        };
+        for request in running.requests.clone() {
+            let Some(member) = self.members.get(&request) else { continue };
+            if let bytes @ 1.. = member.keys.keys().map(|key| cx.large_bytes(key)).sum() {
+                self.hold_values(request, bytes, cx);
+            }
+        }
+    }
+
+    /// Reserves memory for the values that a transaction has read or built, if they add up to much. Returns whether it continues.
+    #[inline]
+    pub(super) fn hold_total(&mut self, request: u64, bytes: usize, cx: &mut Context<'_>) -> bool {
+        !cx.memory.sizes.is_large(bytes / SMALL_VALUES) || self.hold_values(request, bytes, cx)
+    }
+
+    /// Without room, the transaction leaves its attempt and goes back to the node.
+    fn hold_values(&mut self, request: u64, value_bytes: usize, cx: &mut Context<'_>) -> bool {
+        let Some(member) = self.members.get(&request) else { return false };
+        // The departure of another transaction can have let its attempt commit.
+        if !matches!(member.place, Place::Running { .. } | Place::Reading { .. }) {
+            return true;
+        }
+        let copies = member.program.read_copies();
+        let needed = |bytes: usize| copies * bytes.min(MAX_TRANSACTION_READ_BYTES);
+        if cx.hold_values(request, needed(value_bytes)) {
+            return true;
+        }
+        let member = self.remove(request, cx).expect("it is open");
+        self.leave_place(&member.place, cx);
+        // It may have read only a part, and should not have to wait yet again.
+        let size = |key| cx.expected_bytes(key);
+        let bytes = needed(member.keys.keys().map(size).sum::<usize>().max(2 * value_bytes));
+        let body = Box::new(member.into_request(cx));
+        self.reports.push(Report::NeedsMemory { request, body, bytes });
+        false
+    }
+
     /// Sends the locks and reads for which the attempt's window has room.
     pub(super) fn send_waiting_steps(&mut self, id: u64, cx: &mut Context<'_>) {
-        let max_open = max_open_steps(cx);
-        while let Some(running) = self.running.get_mut(&id).filter(|it| it.window.open < max_open)
-            && let Some((key, step)) = running.window.waiting.pop_front()
+        while let Some(running) = self.running.get_mut(&id)
+            && let Some((key, step)) = running.window.pop(cx)
         {
-            running.window.open += 1;
             let timeout = running.timeout;
             self.send(timeout, key, step, Purpose::Prepare(id), cx);
         }

@@ -100,6 +100,13 @@ impl Runner {
 
     /// Commands such as `COPY` write more than their size shows. If there is no room for that, they wait like a large request.
     fn finish_if_room(&mut self, id: u64, run: Run, cx: &mut Context<'_>) {
+        // A short script can build a large reply.
+        if let [MemberResult { request, ref reply, .. }] = run.results[..]
+            && run.deferred.is_empty()
+            && !self.hold_total(request, reply.value_bytes(), cx)
+        {
+            return;
+        }
         let (expected, bytes) = (self.running[&id].write_bytes, size_bytes(run.writes.iter()));
         if bytes > expected {
             if bytes > room_beside(self.open_bytes() - counted_bytes(expected)) {

@@ -41,7 +41,14 @@ impl Runner {
     /// Starts a transaction that needs no locks yet, and has its memory.
     pub(crate) fn begin_reading(&mut self, request: u64, cx: &mut Context<'_>) {
         let member = &self.members[&request];
-        if !(1..=max_open_steps(cx)).contains(&member.keys.len()) || !member.program.only_reads() {
+        // A snapshot reads all of its keys at once.
+        let is_too_large = cx.memory.sizes.has_large_values()
+            && member.keys.keys().map(|it| cx.large_bytes(it)).sum::<usize>()
+                > MAX_TRANSACTION_READ_BYTES;
+        if is_too_large
+            || !(1..=max_open_steps(cx)).contains(&member.keys.len())
+            || !member.program.only_reads()
+        {
             return self.begin(vec![request], None, cx);
         }
         let reads: Vec<_> = member.keys.keys().map(|key| (key.clone(), never_written())).collect();
@@ -88,11 +95,13 @@ impl Runner {
         snapshot.open -= 1;
         let can_continue = match outcome {
             Ok(StepReply::Found(found)) => {
+                cx.learn_size(&snapshot.reads[index].0, found.as_ref().map_or(0, value_bytes));
                 snapshot.note(index, found.unwrap_or_else(never_written))
             }
             _ => false,
         };
-        if can_continue && snapshot.open > 0 {
+        let Snapshot { request, read_bytes, open, .. } = *snapshot;
+        if can_continue && (!self.hold_total(request, read_bytes, cx) || open > 0) {
             return None;
         }
         let snapshot = self.snapshots.remove(&first_step).expect("it was found");
@@ -100,8 +109,6 @@ impl Runner {
             self.read_all(Snapshot { is_confirming: true, ..snapshot }, cx);
             return None;
         }
-        let request = snapshot.request;
-
         match can_continue.then(|| self.pass_of(snapshot, cx)).flatten() {
             Some(pass) => self.end(request, pass.run(None).results.remove(0).reply, cx),
             None => self.begin(vec![request], None, cx),

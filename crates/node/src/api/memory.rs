@@ -1,0 +1,120 @@
+//! The interface between the node's memory ledger and its driver (decision 63).
+
+use std::ops::RangeInclusive;
+
+/// The token and the connection from which a request comes.
+///
+/// It is the upper half of the id of a request or a buffer. It therefore follows a request along every path, and costs small
+/// requests nothing. Two senders that get the same number only share their turns.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Sender(u32);
+
+const CONNECTION_MASK: u32 = (1 << 19) - 1;
+const PIPELINE_FLAG: u32 = 1 << 19;
+const TOKEN_SHIFT: u32 = 20;
+
+impl Sender {
+    /// A client without a token, whose requests are independent.
+    pub const ANONYMOUS: Self = Self(0);
+
+    /// A client with this token, whose requests are independent.
+    #[must_use]
+    pub fn with_token(token: &[u8]) -> Self {
+        Self(Self::of(quorate_ring::token(token)).0 << TOKEN_SHIFT)
+    }
+
+    /// The same token on a connection that keeps some replies until it has others.
+    #[must_use]
+    pub const fn on_connection(self, number: u32) -> Self {
+        Self(self.token() << TOKEN_SHIFT | (1 + number % CONNECTION_MASK))
+    }
+
+    /// Makes the connection a pipeline, in which the timeout of a large request does not run while it waits for earlier ones.
+    #[must_use]
+    pub const fn pipelined(self) -> Self {
+        Self(self.0 | PIPELINE_FLAG)
+    }
+
+    /// The id of a request or a buffer of this sender. The lower half of `serial` must be unique among the open ones.
+    #[must_use]
+    pub const fn id(self, serial: u64) -> u64 {
+        (self.0 as u64) << 32 | (serial & u32::MAX as u64)
+    }
+
+    /// All ids of this sender.
+    pub(crate) const fn ids(self) -> RangeInclusive<u64> {
+        self.id(0)..=self.id(u64::MAX)
+    }
+
+    pub(crate) const fn of(id: u64) -> Self {
+        Self((id >> 32) as u32)
+    }
+
+    pub(crate) const fn token(self) -> u32 {
+        self.0 >> TOKEN_SHIFT
+    }
+
+    pub(crate) const fn has_connection(self) -> bool {
+        self.0 & CONNECTION_MASK != 0
+    }
+
+    pub(crate) const fn is_pipeline(self) -> bool {
+        self.0 & PIPELINE_FLAG != 0
+    }
+}
+
+/// A kind of memory that a front end holds for a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Buffer {
+    /// Requests, from their first byte to their reply.
+    Requests,
+    /// Replies that the client has not read.
+    Replies,
+    /// Published messages that a subscriber has not read.
+    Messages,
+}
+
+/// A change in the size of a [`Buffer`]. It cancels an earlier claim of the same buffer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BufferChange {
+    /// The buffer has this size now. With 0, it is gone.
+    Set(usize),
+    /// The buffer waits for [`Output::MemoryGranted`](crate::Output::MemoryGranted).
+    Claim {
+        /// The size that it needs next.
+        bytes: usize,
+        /// A size with which it can finish without another claim.
+        final_bytes: usize,
+    },
+}
+
+/// How much of the memory for a kind of [`Buffer`] is in use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pressure {
+    /// There is room.
+    #[default]
+    Low,
+    /// Others wait, or soon will.
+    High,
+    /// Buffers must not grow without a claim.
+    Full,
+    /// Growth that nobody could reserve has gone too far, and this buffer is among the larger ones.
+    Exceeded,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_names_its_sender() {
+        let token = Sender::with_token(b"secret");
+        for number in [0, CONNECTION_MASK, u32::MAX] {
+            let sender = token.on_connection(number);
+            assert!(sender.has_connection() && !sender.is_pipeline());
+            assert_eq!(Sender::of(sender.pipelined().id(u64::MAX)), sender.pipelined());
+            assert_eq!(sender.pipelined().token(), token.token());
+        }
+        assert!(!token.has_connection() && token != Sender::with_token(b"other"));
+    }
+}

@@ -1,0 +1,87 @@
+//! Connects the memory ledger to admission and to the driver.
+
+use quorate_record::Key;
+
+use super::Node;
+use crate::{
+    Now,
+    api::memory::{Buffer, Pressure},
+    context::memory::{RecordSizes, Share},
+};
+
+#[doc(hidden)]
+impl Node {
+    /// Makes requests reserve memory for large values. From now on, the upper half of each request id must be its `Sender`, and the
+    /// driver must release each [reply that is counted](Self::counts_reply).
+    pub fn count_large_values(&mut self, index: RecordSizes) {
+        self.environment.memory.sizes.enable(index, self.environment.limits.request_bytes);
+    }
+
+    /// The size up to which values and buffers are not counted.
+    #[must_use]
+    pub const fn max_small_bytes(&self) -> usize {
+        self.environment.memory.sizes.max_small_bytes()
+    }
+
+    /// Whether this node has seen any larger value.
+    #[must_use]
+    pub const fn has_large_values(&self) -> bool {
+        self.environment.memory.sizes.has_large_values()
+    }
+
+    /// Whether a read of this key would have to reserve memory.
+    #[must_use]
+    pub fn is_large(&self, key: &Key) -> bool {
+        self.environment.memory.sizes.large_bytes(key, self.now.instant) > 0
+    }
+
+    /// Whether the reply to this request stays in the ledger, as one of the [`Buffer::Replies`] with the same id.
+    #[must_use]
+    pub fn counts_reply(&self, request: u64) -> bool {
+        self.environment.memory.held_bytes((Share::Values, request)).is_some()
+    }
+
+    #[must_use]
+    pub fn memory_pressure(&self, buffer: Buffer, id: u64) -> Pressure {
+        self.environment.memory.pressure((buffer.into(), id))
+    }
+
+    /// Whether the memory for values and replies is below its limit.
+    #[must_use]
+    pub const fn has_room_for_replies(&self) -> bool {
+        let memory = &self.environment.memory;
+        memory.used_bytes(Share::Values) < memory.capacity_bytes(Share::Values)
+    }
+
+    /// Whether other connections wait for the kind of memory that this buffer holds.
+    #[must_use]
+    pub fn is_memory_wanted(&self, buffer: Buffer, id: u64) -> bool {
+        self.environment.memory.is_wanted((buffer.into(), id))
+    }
+
+    /// The sum of all reservations.
+    #[must_use]
+    pub fn reserved_bytes(&self) -> usize {
+        Share::ALL.into_iter().map(|it| self.environment.memory.used_bytes(it)).sum()
+    }
+}
+
+impl Node {
+    /// Admits the requests that have got their memory.
+    pub(super) fn run_large_requests(&mut self, now: Now) {
+        while self.large_requests.has_work(&self.environment.memory)
+            && let Some((request, body)) = self.large_requests.poll_ready(context!(self, now))
+        {
+            self.admit(request, body, now);
+        }
+    }
+
+    pub(super) fn verify_memory(&self) {
+        self.environment.memory.verify(|(share, id)| match share {
+            Share::Values | Share::Writes => {
+                self.large_requests.is_waiting(id) || self.environment.routing.holds_memory(id)
+            }
+            _ => self.coordinator.needs_memory((share, id)),
+        });
+    }
+}

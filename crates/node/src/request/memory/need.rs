@@ -1,0 +1,82 @@
+//! Estimates the memory that a request needs for large values.
+
+use crate::{
+    MAX_TRANSACTION_READ_BYTES, Update,
+    context::{Context, memory::READ_COPIES},
+    request::{Action, KeyRequest, transaction::Program},
+};
+
+/// The state that a transaction and its steps keep for each key.
+const KEY_BYTES: usize = 1 << 10;
+/// A transaction with at most this many keys is small, unless its values are large.
+const MAX_SMALL_KEYS: usize = 256;
+
+/// The reservations of a request. Each is 0 unless it is large.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Need {
+    /// For the values that it reads, and for its reply.
+    pub(super) value_bytes: usize,
+    /// For the values that it sends to the replicas.
+    pub(super) write_bytes: usize,
+    /// For storing the current value of its key again. Updates that share a round do that once.
+    pub(super) rewrite_bytes: usize,
+}
+
+impl Need {
+    /// Returns `None` for a small request.
+    #[inline]
+    pub(crate) fn of(body: &KeyRequest, cx: &Context<'_>) -> Option<Self> {
+        let large = |bytes| if cx.memory.sizes.is_large(bytes) { bytes } else { 0 };
+        // A write with a context stores the whole set of siblings.
+        let siblings = || match body.extras.as_ref().is_some_and(|it| it.context.is_some()) {
+            true => cx.large_bytes(&body.key),
+            false => 0,
+        };
+        let mut need = Self::default();
+        match &body.action {
+            Action::Read => need.value_bytes = READ_COPIES * cx.large_bytes(&body.key),
+            Action::Put(value) => need.write_bytes = large(value.len()) + siblings(),
+            Action::Delete => need.write_bytes = siblings(),
+            Action::Update(update) => {
+                need.rewrite_bytes = cx.large_bytes(&body.key);
+                if let Update::Redis(operation) = update {
+                    need.value_bytes = need.rewrite_bytes;
+                    need.write_bytes = large(operation.size_bytes());
+                    need.rewrite_bytes = need.rewrite_bytes.max(large(operation.padded_bytes()));
+                }
+            }
+            Action::Transaction(program) => need = Self::of_transaction(program, cx),
+        }
+        (need != Self::default()).then_some(need)
+    }
+
+    /// The need of a request that starts again, because it has found that its values take this much.
+    pub(crate) fn with_values(body: &KeyRequest, bytes: usize, cx: &Context<'_>) -> Self {
+        let need = Self::of(body, cx).unwrap_or_default();
+        Self { value_bytes: need.value_bytes.max(bytes), ..need }
+    }
+
+    fn of_transaction(program: &Program, cx: &Context<'_>) -> Self {
+        let (sizes, mut need) = (&cx.memory.sizes, Self::default());
+        let key_bytes = Some(program.declared_keys().count())
+            .filter(|keys| *keys > MAX_SMALL_KEYS && sizes.is_large(keys * KEY_BYTES))
+            .map_or(0, |keys| keys * KEY_BYTES);
+        let keys = program.declared_keys();
+        let stored_bytes: usize = match (key_bytes, sizes.has_large_values()) {
+            // This many small values can add up to a large one.
+            (1.., _) => keys.map(|key| cx.expected_bytes(key)).sum(),
+            (0, true) => keys.map(|key| cx.large_bytes(key)).sum(),
+            (0, false) => 0,
+        };
+        if stored_bytes + key_bytes > 0 {
+            need.value_bytes =
+                program.read_copies() * stored_bytes.min(MAX_TRANSACTION_READ_BYTES) + key_bytes;
+        }
+        // New values go to the journal and to their keys, and a lock stores the old value again.
+        let write_bytes = 2 * program.write_bytes() + stored_bytes + key_bytes;
+        if sizes.is_large(write_bytes) && program.may_write() {
+            need.write_bytes = write_bytes;
+        }
+        need
+    }
+}

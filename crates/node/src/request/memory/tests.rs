@@ -1,0 +1,144 @@
+use std::{iter, time::Duration};
+
+use quorate_quorum::Quorum;
+
+use super::*;
+use crate::{
+    context::memory::RecordSizes,
+    request::header::Mode,
+    testing::{MS, Surroundings, key},
+};
+
+/// A read of this size uses up its share.
+const STORED_BYTES: usize = 128 << 20;
+
+struct Fixture {
+    requests: LargeRequests,
+    node: Surroundings,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let mut node = Surroundings::new(3);
+        let index = RecordSizes { of_key: Box::new(|_| STORED_BYTES), largest_bytes: STORED_BYTES };
+        node.context().memory.sizes.enable(index, 1 << 30);
+        Self { requests: LargeRequests::default(), node }
+    }
+
+    fn push(&mut self, requests: &[u64], action: &Action) {
+        let (quorum, cx) = (Quorum::new(3, 2, 2, true).unwrap(), &mut self.node.context());
+        for request in requests {
+            let body = KeyRequest::new(key("cat"), action.clone(), quorum, Mode::Plain, MS * 800);
+            let need = Need::of(&body, cx).expect("it is large");
+            self.requests.push(*request, body, need, cx);
+        }
+    }
+
+    /// The requests that start, with the time that they have left.
+    fn started(&mut self) -> Vec<(u64, Duration)> {
+        let ready = iter::from_fn(|| self.requests.poll_ready(&mut self.node.context()));
+        ready.map(|(request, body)| (request, body.timeout)).collect()
+    }
+
+    fn end_after(&mut self, ms: u32, request: u64) -> Vec<(u64, Duration)> {
+        self.node.pass(MS * ms);
+        self.requests.replied(request, 0, &mut self.node.context());
+        self.started()
+    }
+
+    fn rejected(&mut self) -> Vec<u64> {
+        let replies = self.node.replies();
+        assert!(replies.iter().all(|(_, reply)| *reply == Rejection::NoMemory.into()));
+        replies.into_iter().map(|(request, _)| request).collect()
+    }
+}
+
+fn put() -> Action {
+    Action::Put(vec![0; 8 << 20].into())
+}
+
+#[test]
+fn reads_wait_in_order_until_the_driver_has_passed_the_earlier_reply_on() {
+    let mut it = Fixture::new();
+    it.push(&[1, 2, 3], &Action::Read);
+    assert_eq!(it.started(), [(1, MS * 800)]);
+    it.requests.replied(1, 2 * STORED_BYTES, &mut it.node.context());
+    assert_eq!(it.started(), []);
+    it.node.pass(MS * 10);
+    change_buffer(Buffer::Replies, 1, BufferChange::Set(0), &mut it.node.context());
+    assert_eq!(it.started(), [(2, MS * 790)]);
+    it.requests.timer_fired(3, &mut it.node.context());
+    assert_eq!((it.rejected(), it.end_after(0, 2)), (vec![3], vec![]));
+}
+
+#[test]
+fn a_pipeline_does_not_time_out_behind_itself_and_takes_turns_with_others() {
+    let mut it = Fixture::new();
+    let [a, b, c, d] = [1, 2, 3, 4].map(|it| Sender::ANONYMOUS.on_connection(1).pipelined().id(it));
+    it.push(&[a, b, c, d], &Action::Read);
+    assert_eq!(it.started(), [(a, MS * 800)]);
+    assert_eq!(it.end_after(500, a), [(b, MS * 800)]);
+    it.push(&[9], &Action::Read);
+    assert_eq!(it.end_after(200, b), [(c, MS * 800)]);
+    assert_eq!(it.end_after(200, c), [(9, MS * 400)]);
+}
+
+#[test]
+fn a_slow_write_does_not_get_the_rest_of_its_pipeline_rejected() {
+    let mut it = Fixture::new();
+    let [a, b] = [1, 2].map(|it| Sender::ANONYMOUS.on_connection(1).pipelined().id(it));
+    it.push(&[a, b], &put());
+    it.started();
+    it.node.pass(MS * 600);
+    it.requests.timer_fired(b, &mut it.node.context());
+    assert_eq!((it.end_after(150, a), it.rejected()), (vec![(b, MS * 800)], vec![]));
+}
+
+#[test]
+fn the_rest_of_a_pipeline_is_rejected_with_its_first_request() {
+    let mut it = Fixture::new();
+    let ids = [1, 2, 3].map(|it| Sender::ANONYMOUS.on_connection(1).pipelined().id(it));
+    it.push(&ids, &Action::Read);
+    it.started();
+    it.requests.timer_fired(ids[1], &mut it.node.context());
+    assert_eq!(it.rejected(), ids[1..]);
+}
+
+#[test]
+fn a_pipeline_whose_replies_fill_the_memory_gets_one_value_and_its_other_reads_back() {
+    let mut it = Fixture::new();
+    let [buffer, a, b] = [0, 1, 2].map(|it| Sender::ANONYMOUS.on_connection(1).pipelined().id(it));
+    change_buffer(Buffer::Replies, buffer, BufferChange::Set(1 << 30), &mut it.node.context());
+    it.push(&[a, b], &Action::Read);
+    assert_eq!(
+        (it.started(), it.node.replies()),
+        (vec![(a, MS * 800)], vec![(b, Reply::Postponed)])
+    );
+}
+
+#[test]
+fn a_write_that_could_not_finish_in_time_is_rejected_and_a_later_one_starts() {
+    let mut it = Fixture::new();
+    it.push(&[1, 2, 3], &put());
+    assert_eq!(it.started(), [(1, MS * 800)]);
+    assert_eq!(it.end_after(180, 1), [(2, MS * 620)]);
+    it.push(&[4], &put());
+    assert_eq!((it.end_after(180, 2), it.rejected()), (vec![(4, MS * 620)], vec![3]));
+}
+
+#[test]
+fn more_writes_run_at_once_while_they_are_quick() {
+    let mut it = Fixture::new();
+    it.push(&[1, 2, 3, 4, 5, 6], &put());
+    it.started();
+    assert_eq!([1, 2, 3].map(|request| it.end_after(10, request).len()), [1, 1, 2]);
+}
+
+#[test]
+fn one_token_cannot_fill_the_queue() {
+    let mut it = Fixture::new();
+    it.push(&Vec::from_iter(0..3_000), &Action::Read);
+    assert_eq!(it.rejected().len(), 3_000 - 1 - 2_048 * 7 / 8);
+    it.push(&[Sender::with_token(b"other").id(0)], &Action::Read);
+    assert_eq!(it.rejected(), []);
+}

@@ -1,0 +1,132 @@
+//! Reports the sizes of bodies and responses to the node's ledger (decision 63).
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+
+use quorate_node::{
+    Node,
+    internal::{Buffer, Pressure, Sender},
+};
+use quorate_runtime::{Budget, Handle, Held, SMALL_VALUE_BYTES, internal::Lease};
+use tokio::time::timeout;
+
+use super::NodeApi;
+
+/// The memory for bodies and responses.
+pub(super) struct Memory {
+    source: Source,
+    /// Bodies of up to this size are counted by the slots of their requests.
+    max_small_bytes: usize,
+    batches: AtomicU32,
+}
+
+enum Source {
+    Ledger(Handle),
+    /// A backend of an earlier release has the fixed limits of its settings, and nothing waits for them.
+    Fixed {
+        bodies: Arc<Budget>,
+        responses: Arc<Budget>,
+    },
+}
+
+/// The memory of one body or response, which is released when this is dropped.
+pub(super) enum Reservation {
+    Lease(Lease),
+    Fixed(Held, Arc<Budget>),
+}
+
+impl Memory {
+    pub(super) fn new(node: &dyn NodeApi) -> Self {
+        let limits = &node.settings().limits;
+        let fixed = || Source::Fixed {
+            bodies: Arc::new(Budget::new(limits.max_body_bytes_in_flight)),
+            responses: Arc::new(Budget::new(limits.max_answer_bytes_in_flight)),
+        };
+        Self {
+            source: node.handle().cloned().map_or_else(fixed, Source::Ledger),
+            max_small_bytes: node.handle().map_or(0, |it| it.inspect(Node::max_small_bytes)),
+            batches: AtomicU32::new(0),
+        }
+    }
+
+    /// Whether a body of this size needs a reservation.
+    pub(super) const fn counts_body(&self, bytes: usize) -> bool {
+        bytes > self.max_small_bytes
+    }
+
+    /// Whether a body of this size fits now, or can wait.
+    pub(super) fn accepts_body(&self, bytes: usize) -> bool {
+        match &self.source {
+            Source::Ledger(_) => true,
+            Source::Fixed { bodies, .. } => bodies.has(bytes),
+        }
+    }
+
+    /// The sender for the items of one batch, which keeps their values until it has all.
+    pub(super) fn batch_of(&self, sender: Sender) -> Sender {
+        sender.on_connection(self.batches.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// An empty reservation.
+    pub(super) fn reservation(&self, buffer: Buffer, sender: Sender) -> Reservation {
+        match &self.source {
+            Source::Ledger(handle) => Reservation::Lease(Lease::new(handle, buffer, sender)),
+            Source::Fixed { bodies, responses } => {
+                let budget = if buffer == Buffer::Requests { bodies } else { responses };
+                let held = budget.hold(0).expect("an empty share always fits");
+                Reservation::Fixed(held, Arc::clone(budget))
+            }
+        }
+    }
+}
+
+impl Reservation {
+    /// Covers the `bytes` of a body that have arrived, out of at most `final_bytes`. Returns `false` if that takes more than `max_wait`.
+    ///
+    /// It asks for only a little more than has arrived. Otherwise a client could block others by declaring a size.
+    pub(super) async fn receive(
+        &mut self,
+        bytes: usize,
+        final_bytes: usize,
+        max_wait: Duration,
+    ) -> bool {
+        match self {
+            Self::Lease(lease) if bytes <= lease.bytes() => true,
+            Self::Lease(lease) => {
+                let next_bytes = (bytes + bytes / 2 + SMALL_VALUE_BYTES).min(final_bytes);
+                // Boxed to keep the timer out of the future, since most bodies never need it.
+                Box::pin(timeout(max_wait, lease.grow(next_bytes, final_bytes))).await.is_ok()
+            }
+            Self::Fixed(held, _) => held.resize(bytes),
+        }
+    }
+
+    /// Counts memory that is in use already. Returns `false` if the caller should drop it, provided that its request has had no effect.
+    pub(super) fn set(&mut self, bytes: usize) -> bool {
+        match self {
+            Self::Lease(lease) => {
+                lease.set(bytes);
+                lease.pressure() < Pressure::Exceeded
+            }
+            Self::Fixed(held, _) => held.resize(bytes),
+        }
+    }
+
+    /// Whether a client that has stalled must give this up.
+    pub(super) fn is_needed(&self) -> bool {
+        match self {
+            Self::Lease(lease) => lease.pressure() >= Pressure::High,
+            Self::Fixed(_, budget) => is_short(budget),
+        }
+    }
+}
+
+/// Whether stalled clients must release their part of a budget.
+pub(super) fn is_short(budget: &Budget) -> bool {
+    !budget.has(budget.limit() / 3)
+}
