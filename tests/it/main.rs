@@ -32,6 +32,7 @@ mod init;
 mod interrupted_backup;
 mod join_auth;
 mod keys_and_values;
+mod large_values;
 mod layout;
 mod limits;
 mod listed_addrs;
