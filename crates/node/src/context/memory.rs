@@ -155,7 +155,7 @@ impl Ledger {
         shares.iter().any(|it| self.accounts[*it as usize].may_grant())
     }
 
-    /// Makes the reservation of the next holder that has waited for one of these shares, and may start now.
+    /// Grants the next waiting claim that fits in one of `shares`, and returns its holder.
     #[inline]
     pub(crate) fn poll_granted(&mut self, shares: &[Share]) -> Option<Holder> {
         shares.iter().find_map(|&share| {

@@ -53,7 +53,7 @@ impl Lease {
         self.bytes
     }
 
-    /// Whether it has a claim that has not been seen to be granted.
+    /// Whether a claim is pending. It stays pending until `poll_granted` completes.
     #[must_use]
     pub const fn is_waiting(&self) -> bool {
         self.grant.is_some()

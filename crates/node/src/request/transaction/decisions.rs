@@ -110,7 +110,7 @@ impl Decisions {
         }
     }
 
-    /// Ends a load, and returns the checks that have waited for it. `decision` is `None` if it has failed.
+    /// Finishes loading a decision, and returns the waiting checks. `decision` is `None` if loading failed.
     pub(super) fn loaded(&mut self, holder: LockHolder, decision: Option<Decision>) -> Vec<u64> {
         let state =
             decision.map_or(State::Unknown { single_closes: MAX_SINGLE_CLOSES }, State::Known);

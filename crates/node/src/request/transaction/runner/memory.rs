@@ -141,7 +141,7 @@ impl Runner {
     /// Without room, the transaction leaves its attempt and goes back to the node.
     fn hold_values(&mut self, request: u64, value_bytes: usize, cx: &mut Context<'_>) -> bool {
         let Some(member) = self.members.get(&request) else { return false };
-        // The departure of another transaction can have let its attempt commit.
+        // The attempt may have committed already, when another transaction left it.
         if !matches!(member.place, Place::Running { .. } | Place::Reading { .. }) {
             return true;
         }
