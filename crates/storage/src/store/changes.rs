@@ -174,7 +174,10 @@ impl Core {
         if after.seq == applied {
             return Ok(Some(found));
         }
-        let segment = self.segment_from(after.seq + 1);
+        let Some(segment) = self.segment_from(after.seq + 1) else {
+            let next = LogMark::after(applied);
+            return Ok(Some(StoredChanges { next, is_damaged: true, ..found }));
+        };
         let window = self.window(segment.number)?;
         let Some(mut window) = window.filter(|_| segment.first_seq <= after.seq + 1) else {
             // The copies of the skipped records may be newer than `applied`, so this is never the end.
@@ -219,16 +222,16 @@ impl Core {
         Ok(Some(found))
     }
 
-    /// The segment that contains the frame `seq`, or else the next one.
-    fn segment_from(&self, seq: u64) -> Span {
+    /// The segment that contains the frame `seq`, or else the next one. A log has no segment before its first write.
+    fn segment_from(&self, seq: u64) -> Option<Span> {
         self.log.segments.with(|slots| {
-            let (newest, sealed) = slots.split_last().expect("a log has a segment");
+            let (newest, sealed) = slots.split_last()?;
             let (slot, last_seq) = match sealed.get(sealed.partition_point(|it| it.end_seq <= seq))
             {
                 Some(slot) => (slot, slot.end_seq - 1),
                 None => (newest, u64::MAX),
             };
-            Span { number: slot.number, first_seq: slot.first_seq, last_seq }
+            Some(Span { number: slot.number, first_seq: slot.first_seq, last_seq })
         })
     }
 
@@ -247,7 +250,7 @@ impl Core {
 
     /// Whether the log has the frame of a mark. A mark in a removed segment cannot be checked, and counts as valid.
     fn has_mark(&self, mark: LogMark) -> Result<bool, ReadError> {
-        let segment = self.segment_from(mark.seq);
+        let Some(segment) = self.segment_from(mark.seq) else { return Ok(true) };
         if mark.offset == 0 || segment.first_seq > mark.seq {
             return Ok(true);
         }

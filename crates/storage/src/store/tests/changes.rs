@@ -17,6 +17,15 @@ fn follow(store: &Store, mark: &mut LogMark, prefix: &str) -> (BTreeMap<Key, u64
 }
 
 #[test]
+fn a_reader_can_start_before_the_first_write() {
+    let (_, store) = store();
+    let mut mark = store.end_mark().unwrap();
+    assert_eq!(follow(&store, &mut mark, ""), (BTreeMap::new(), false));
+    put(&store, 1, 200);
+    assert_eq!(follow(&store, &mut mark, ""), ([(key(1), 200)].into(), false));
+}
+
+#[test]
 fn a_reader_gets_the_records_with_its_prefix_after_its_mark_also_after_a_restart() {
     let (fs, store) = store();
     (0..30).for_each(|number| put(&store, number, number + 1));
