@@ -322,6 +322,15 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         self.settle(now);
     }
 
+    /// Contacts another node in place of one that cannot respond yet. A later response of that node still counts.
+    #[doc(hidden)]
+    pub fn mark_late(&mut self, node: &I, now: Instant) {
+        if let Some(waiting) = self.waiting.iter_mut().find(|it| it.node == *node) {
+            waiting.late_at = None;
+            self.settle(now);
+        }
+    }
+
     /// Returns the next action for the caller to execute, or `None` if no action is pending.
     pub fn poll_action(&mut self) -> Option<GetAction<I, P>> {
         self.actions.pop_front()

@@ -71,6 +71,8 @@ pub(super) struct Read {
     already_sent: Vec<NodeId>,
     /// The owners that had no room to send the value, and are asked again after a pause.
     congested: Vec<NodeId>,
+    /// How often that has happened.
+    retries: u32,
     /// Only the planted bug `EarlierAnswersKept` uses this, to replay events in a later epoch.
     kept: Vec<GetEvent<NodeId, Record>>,
 }
@@ -610,6 +612,7 @@ impl Read {
             blocked_until: None,
             already_sent: Vec::new(),
             congested: Vec::new(),
+            retries: 0,
             kept: Vec::new(),
         }
     }

@@ -417,3 +417,24 @@ fn a_read_from_the_fast_path_goes_on_whichever_replica_it_has_contacted() {
         assert!(matches!(surroundings.replies()[..], [(1, Reply::Read(_))]));
     }
 }
+
+#[test]
+fn a_read_retries_a_congested_replica_although_it_has_seen_no_large_value() {
+    let mut surroundings = Surroundings::new(3);
+    let mut coordinator = start(&mut surroundings, atomic(Action::Read));
+    let (read, found) = (only(coordinator.direct.read_ids()), PeerResponse::Found(Some(record(0))));
+    let waiter = || Waiter::Read { id: read };
+    coordinator.respond(waiter(), id("n1"), Ok(found.clone()), &mut surroundings.context());
+    let (congested, _) = surroundings.requests().pop().expect("a peer gets a request");
+    let overloaded = Ok(PeerResponse::Refused(crate::Refusal::Overloaded));
+    coordinator.respond(waiter(), congested, overloaded, &mut surroundings.context());
+    let (other, _) = surroundings.requests().pop().expect("the other peer gets one at once");
+    coordinator.respond(waiter(), other, Err(Failure::Unknown), &mut surroundings.context());
+
+    coordinator.fire(Timer::ReadAgain(read), &mut surroundings.context());
+    assert!(
+        matches!(surroundings.requests()[..], [(to, PeerRequest::Get { .. })] if to == congested)
+    );
+    coordinator.respond(waiter(), congested, Ok(found), &mut surroundings.context());
+    assert!(matches!(reply(&mut surroundings), Some(Reply::Read(_))));
+}

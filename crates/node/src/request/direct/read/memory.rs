@@ -14,7 +14,12 @@ use crate::{
 };
 
 /// The pause before a congested replica is asked again. Its queue has then sent a value or two.
-const PAUSE: Duration = Duration::from_millis(10);
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
+
+fn pause(retries: u32) -> Duration {
+    MAX_PAUSE.min(FIRST_PAUSE * (1 + retries))
+}
 
 impl Direct {
     /// Reserves the memory for a client's read of a large value. Without room, returns the request to the node, and `false`.
@@ -59,17 +64,31 @@ impl Direct {
             PeerResponse::Refused(Refusal::Overloaded)
                 if from != cx.id
                     && cx.owns(from, key)
-                    && read.header.time_left(cx.now.instant) > 2 * PAUSE =>
+                    && read.header.time_left(cx.now.instant) > 2 * pause(read.retries) =>
             {
-                let Some(bytes) = cx.guess_size(key) else { return true };
-                read.reason = Some(Refusal::Overloaded);
-                read.congested.push(from);
-                if read.is_step || self.reserve_or_end(id, bytes, cx) {
-                    cx.set_timer(cx.now.instant + PAUSE, Timer::ReadAgain(id));
-                }
+                self.retry_later(id, from, cx);
                 false
             }
             _ => true,
+        }
+    }
+
+    /// Schedules another request to a replica that had no room for its response.
+    fn retry_later(&mut self, id: u64, from: NodeId, cx: &mut Context<'_>) {
+        let Some(read) = self.reads.get_mut(&id) else { return };
+        read.reason = Some(Refusal::Overloaded);
+        read.congested.push(from);
+        cx.set_timer(cx.now.instant + pause(read.retries), Timer::ReadAgain(id));
+        read.retries += 1;
+        match cx.guess_size(&read.header.key) {
+            Some(_) if read.is_step => {}
+            Some(bytes) => _ = self.reserve_or_end(id, bytes, cx),
+            // The value may be small, so another replica is worth a request. It may also be large, because a rejection can overtake
+            // the values that have caused it.
+            None => {
+                read.get.mark_late(&from, cx.now.instant);
+                self.resume_read(id, cx);
+            }
         }
     }
 
