@@ -23,6 +23,7 @@ mod rules;
 mod shared_reads;
 mod startup;
 pub(crate) mod stored_results;
+mod timeout;
 pub(crate) mod transaction;
 
 use std::time::{Duration, Instant};
@@ -37,6 +38,7 @@ pub(crate) use self::{
     polls::{PollStep, Polls},
     rules::MAX_TTL_MS,
     startup::Startup,
+    timeout::TimeoutScale,
 };
 use crate::{Expiry, KeyAction, KeyOperation, Update};
 
@@ -50,6 +52,7 @@ pub(crate) struct KeyRequest {
     pub(crate) wait_for_owners: bool,
     /// The time that is left.
     pub(crate) timeout: Duration,
+    pub(crate) scale: TimeoutScale,
     /// `None` if the request has none of them.
     pub(crate) extras: Option<Box<WriteExtras>>,
 }
@@ -62,8 +65,9 @@ impl KeyRequest {
         quorum: Quorum,
         mode: Mode,
         timeout: Duration,
+        scale: TimeoutScale,
     ) -> Self {
-        Self { key, action, quorum, mode, wait_for_owners: false, timeout, extras: None }
+        Self { key, action, quorum, mode, wait_for_owners: false, timeout, scale, extras: None }
     }
 
     /// The round trips to a majority of all zones that the request usually needs.
@@ -83,7 +87,7 @@ impl KeyRequest {
 
     /// Converts a request whose TTL has been [resolved](coordinator::resolve_ttl). Its context is dropped.
     pub(crate) fn into_operation(self, request: u64, began: Instant) -> ClientOperation {
-        let Self { key, action, quorum, mode, wait_for_owners, timeout, extras } = self;
+        let Self { key, action, quorum, mode, wait_for_owners, timeout, scale, extras } = self;
         let WriteExtras { condition, expiry, media_type, .. } =
             extras.map(|extras| *extras).unwrap_or_default();
         let action = match action {
@@ -98,7 +102,7 @@ impl KeyRequest {
             Expiry::AfterMs(_) => unreachable!("the TTL has been resolved"),
         });
         ClientOperation {
-            header: Header { request, key, quorum, mode, began, deadline: began + timeout },
+            header: Header { request, key, quorum, mode, began, deadline: began + timeout, scale },
             operation: KeyOperation { action, condition, expires_ms },
             wait_for_owners,
         }

@@ -16,7 +16,7 @@ use crate::{
     NodeOptions, Notes, Now, Output, PeerMessage, Process, PromiseTable, Refusal, StoreOp,
     StoreResult, Usage, Verdict, WireFormat,
     context::routing::StoreWaiter,
-    request::{KeyRequest, WriteExtras},
+    request::{KeyRequest, TimeoutScale, WriteExtras},
 };
 
 /// Starting a node.
@@ -437,6 +437,7 @@ fn resolve(
         return Err(Refusal::Malformed);
     }
     Ok(KeyRequest {
+        scale: TimeoutScale::FIXED,
         key,
         action: operation.into(),
         quorum,

@@ -8,7 +8,7 @@ use crate::{
     api::read_batch::MAX_BATCHED_READS,
     cluster::founding::Founding,
     request::{
-        KeyRequest,
+        KeyRequest, TimeoutScale,
         fast::{Purpose, ReadTerms, step_batches},
     },
 };
@@ -81,6 +81,7 @@ impl Node {
             purpose: Purpose::Clients,
             began: now.instant,
             timeout,
+            scale: TimeoutScale::of(options),
         })
     }
 

@@ -254,6 +254,7 @@ mod tests {
             quorum: Quorum::new(3, 2, 2, true).unwrap(),
             mode: crate::request::header::Mode::Plain,
             wait_for_owners: false,
+            scale: crate::request::TimeoutScale::FIXED,
             extras: None,
             timeout: MS * 800,
         }

@@ -66,7 +66,7 @@ impl Coordinator {
     /// Starts a request that was admitted.
     pub(crate) fn start(&mut self, request: u64, mut body: KeyRequest, cx: &mut Context<'_>) {
         if let Action::Transaction(program) = body.action {
-            return self.transactions.runner.start(request, *program, body.timeout, cx);
+            return self.transactions.runner.start(request, *program, body.timeout, body.scale, cx);
         }
         if let Err(why) = resolve_ttl(&mut body, cx) {
             cx.counters.refused_clock_ahead += 1;

@@ -88,13 +88,14 @@ impl FastPath {
         match (is_read, body.mode.is_atomic()) {
             _ if !qualifies => Some(body),
             (true, _) => {
-                let KeyRequest { key, quorum, mode, timeout, .. } = body;
+                let KeyRequest { key, quorum, mode, timeout, scale, .. } = body;
                 let terms = ReadTerms {
                     quorum,
                     mode,
                     purpose: Purpose::Clients,
                     began: cx.now.instant,
                     timeout,
+                    scale,
                 };
                 self.begin_reads(iter::once((request, key)), terms, cx);
                 None

@@ -29,6 +29,7 @@ pub(super) use self::{
     take_back::{PATIENCE, usual_rtt},
 };
 use super::{
+    TimeoutScale,
     direct::{ExtraOwners, WrittenInRound},
     fallback::{self, Fallback},
     header::{ClientOperation, Header, Mode},
@@ -135,14 +136,19 @@ impl Forwarder {
         proposer: &mut Proposer,
         cx: &mut Context<'_>,
     ) {
-        let Header { request, quorum, began, mode, deadline, .. } = new.header;
+        let Header { request, quorum, began, mode, deadline, scale, .. } = new.header;
         let wait_for_owners = new.wait_for_owners;
         let is_outbid = matches!(earlier, Earlier::Outbid);
         let may_fall_back = is_outbid || (mode == Mode::Default && new.operation.is_blind_write());
-        let deadline = match earlier {
-            Earlier::Read(_) => fallback::read_round_deadline(&new.header, cx),
-            _ if may_fall_back => fallback::write_round_deadline(&new.header, cx),
-            _ => Some(deadline),
+        // A round must not take the time of the fallback that follows it.
+        let (deadline, scale) = match earlier {
+            Earlier::Read(_) => {
+                (fallback::read_round_deadline(&new.header, cx), TimeoutScale::FIXED)
+            }
+            _ if may_fall_back => {
+                (fallback::write_round_deadline(&new.header, cx), TimeoutScale::FIXED)
+            }
+            _ => (Some(deadline), scale),
         };
         let Some(deadline) = deadline else {
             return self.events.push_back(earlier.without_round(new));
@@ -162,7 +168,8 @@ impl Forwarder {
             None => Sender::Client { request },
         };
         let retry = RetryState::default();
-        let mut pending = PendingOperation { sender, key, operation, began, deadline, retry };
+        let mut pending =
+            PendingOperation { sender, key, operation, began, deadline, scale, retry };
         self.ensure_ticket(&mut pending, cx);
         match earlier {
             Earlier::Nothing => {}
@@ -308,15 +315,21 @@ impl Forwarder {
     /// Runs a client's write without a Paxos round, because no rounds are active for its key.
     fn decline(&mut self, request: u64, pending: PendingOperation, cx: &mut Context<'_>) {
         self.end_ticket(&pending);
-        let PendingOperation { key, operation, began, deadline, .. } = pending;
+        let PendingOperation { key, operation, began, deadline, scale, .. } = pending;
         if cx.stores_results && !cx.owns(cx.id, &key) {
             cx.recent_rounds.note_left(&key, cx.now.instant);
         }
         let header = match self.fallbacks.remove(&request) {
             Some(Fallback::Write { header, .. }) => header,
-            _ => {
-                Header { request, key, quorum: majorities(cx), mode: Mode::Atomic, began, deadline }
-            }
+            _ => Header {
+                request,
+                key,
+                quorum: majorities(cx),
+                mode: Mode::Atomic,
+                began,
+                deadline,
+                scale,
+            },
         };
         let mut write = ClientOperation { header, operation, wait_for_owners: false };
         if let Some(extra) = self.extra_owners.remove(&request) {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_quorum::Quorum;
 use quorate_record::Key;
 
+use super::TimeoutScale;
 use crate::KeyOperation;
 
 /// How a request is ordered with the others of its key (decision 62).
@@ -41,6 +42,7 @@ pub(crate) struct Header {
     /// Its latency counts from this time.
     pub(crate) began: Instant,
     pub(crate) deadline: Instant,
+    pub(crate) scale: TimeoutScale,
 }
 
 impl Header {

@@ -143,6 +143,8 @@ impl LargeRequests {
                 return self.queue(waiting, cx);
             }
         }
+        // Only now, so that a request that gets no memory is rejected as quickly as any other.
+        body.timeout += body.scale.raise(need.timeout_scale(), cx.requests.timeout);
         let waited = cx.now.instant - waiting.since;
         if cx.now.instant > waiting.until || !self.pace.try_start(request, body, need, waited, cx) {
             return self.reject(request, cx);

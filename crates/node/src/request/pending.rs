@@ -8,6 +8,7 @@ use quorate_quorum::{
 };
 use quorate_record::{Key, Timestamp, Version};
 
+use super::TimeoutScale;
 use crate::{
     KeyOperation, OperationOutcome, OperationResult, PeerResponse, Refusal, RequestFailure,
     context::{Context, routing::Origin},
@@ -21,6 +22,7 @@ pub(super) struct PendingOperation {
     pub(super) operation: KeyOperation,
     pub(super) began: Instant,
     pub(super) deadline: Instant,
+    pub(super) scale: TimeoutScale,
     pub(super) retry: RetryState,
 }
 

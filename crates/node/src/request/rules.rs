@@ -8,7 +8,7 @@ use quorate_planted::planted;
 use quorate_quorum::{Condition, Quorum, QuorumError};
 use quorate_record::{CausalContext, Key, MAX_EXPIRY_MS, Version, internal::JournalId};
 
-use super::{Action, KeyRequest, WriteExtras, header::Mode};
+use super::{Action, KeyRequest, TimeoutScale, WriteExtras, header::Mode};
 use crate::{
     Command, Consistency, Expiry, Feature, Level, ListCommand, ListRequest, MAX_LISTED,
     PeerRequest, PollCommand, ReadCommand, Refusal, Rejection, Replicas, RequestOptions,
@@ -235,6 +235,7 @@ impl RequestRules {
             mode,
             wait_for_owners: false,
             timeout: self.time_left(&options)?,
+            scale: TimeoutScale::of(&options),
             extras: None,
         })
     }
@@ -273,6 +274,7 @@ impl RequestRules {
             mode,
             wait_for_owners,
             timeout: self.time_left(&options)?,
+            scale: TimeoutScale::of(&options),
             extras: extras.boxed(),
         })
     }
@@ -292,6 +294,7 @@ impl RequestRules {
             mode: Mode::Atomic,
             wait_for_owners: false,
             timeout: self.time_left(&options)?,
+            scale: TimeoutScale::of(&options),
             extras: extras.boxed(),
         })
     }

@@ -128,6 +128,7 @@ mod tests {
             mode: Mode::Plain,
             wait_for_owners: false,
             timeout: Duration::from_secs(1),
+            scale: crate::request::TimeoutScale::FIXED,
             extras: None,
         }
     }

@@ -17,7 +17,7 @@ use crate::{
     PeerRequest, PeerResponse, StoreOp,
     api::read_batch::{Lookup, LookupResult, LookupResults, Wanted},
     request::{
-        Action, KeyRequest,
+        Action, KeyRequest, TimeoutScale,
         header::{Header, Mode},
     },
 };
@@ -31,6 +31,7 @@ pub(crate) struct ReadTerms {
     pub(crate) began: Instant,
     /// Counted from `began`.
     pub(crate) timeout: Duration,
+    pub(crate) scale: TimeoutScale,
 }
 
 /// What the reads of a batch are for.
@@ -113,14 +114,12 @@ impl ReadTerms {
     }
 
     pub(crate) fn header(&self, request: u64, key: Key) -> Header {
-        let Self { quorum, mode, began, timeout, .. } = *self;
-        Header { request, key, quorum, mode, began, deadline: began + timeout }
+        let Self { quorum, mode, began, timeout, scale, .. } = *self;
+        Header { request, key, quorum, mode, began, deadline: began + timeout, scale }
     }
 
     pub(crate) fn request(&self, key: Key) -> KeyRequest {
-        let Self { quorum, mode, timeout, .. } = *self;
-        let action = Action::Read;
-        KeyRequest { key, action, quorum, mode, wait_for_owners: false, timeout, extras: None }
+        KeyRequest::new(key, Action::Read, self.quorum, self.mode, self.timeout, self.scale)
     }
 
     pub(crate) fn time_left(&self, now: Instant) -> Duration {

@@ -337,6 +337,7 @@ mod tests {
     fn query(request: u64) -> FastRequest {
         let (quorum, began) = (quorate_quorum::Quorum::new(3, 2, 2, true).unwrap(), origin());
         let terms = ReadTerms {
+            scale: crate::request::TimeoutScale::FIXED,
             quorum,
             mode: crate::request::header::Mode::Plain,
             purpose: Purpose::Clients,

@@ -29,9 +29,15 @@ impl FastPath {
         purpose: Purpose,
         cx: &mut FastContext<'_>,
     ) {
-        let Header { quorum, began, deadline, .. } = headers[0];
-        let terms =
-            ReadTerms { quorum, mode: Mode::Atomic, purpose, began, timeout: deadline - began };
+        let Header { quorum, began, deadline, scale, .. } = headers[0];
+        let terms = ReadTerms {
+            quorum,
+            mode: Mode::Atomic,
+            purpose,
+            began,
+            timeout: deadline - began,
+            scale,
+        };
         let reads = headers.iter().map(|it| (it.request, it.key.clone()));
         let declined = match self.accepts(quorum, cx) {
             true => self.begin_batch(reads, terms, cx),

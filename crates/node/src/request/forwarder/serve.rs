@@ -10,6 +10,7 @@ use crate::{
     Forward, KeyAction, KeyOperation, PeerResponse, Refusal,
     context::{Context, routing::Origin},
     request::{
+        TimeoutScale,
         participants::sees_majority,
         pending::{PendingOperation, RetryState, Sender},
         proposer::Proposer,
@@ -37,8 +38,15 @@ impl Forwarder {
         let timeout = timeout.min(Duration::from_millis(left_ms));
         let (sender, began, retry) =
             (Sender::Peer(origin), cx.now.instant, RetryState::new(ticket));
-        let pending =
-            PendingOperation { sender, key, operation, began, deadline: began + timeout, retry };
+        let pending = PendingOperation {
+            sender,
+            key,
+            operation,
+            began,
+            deadline: began + timeout,
+            scale: TimeoutScale::FIXED,
+            retry,
+        };
         let is_unavailable = is_delayed
             || self.preference.is_stopping()
             || !cx.epoch.is_member

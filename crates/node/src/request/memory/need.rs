@@ -3,7 +3,7 @@
 use crate::{
     MAX_TRANSACTION_READ_BYTES, Update,
     context::{Context, memory::READ_COPIES},
-    request::{Action, KeyRequest, transaction::Program},
+    request::{Action, KeyRequest, TimeoutScale, transaction::Program},
 };
 
 /// The state that a transaction and its steps keep for each key.
@@ -54,6 +54,13 @@ impl Need {
     pub(crate) fn with_values(body: &KeyRequest, bytes: usize, cx: &Context<'_>) -> Self {
         let need = Self::of(body, cx).unwrap_or_default();
         Self { value_bytes: need.value_bytes.max(bytes), ..need }
+    }
+
+    /// The default timeout that moving these values takes.
+    pub(super) fn timeout_scale(self) -> TimeoutScale {
+        TimeoutScale::for_bytes(
+            (self.write_bytes + self.rewrite_bytes).max(self.value_bytes / READ_COPIES),
+        )
     }
 
     fn of_transaction(program: &Program, cx: &Context<'_>) -> Self {

@@ -21,6 +21,8 @@ use crate::{
 const MIN_WINDOW_BYTES: usize = 4 << 20;
 /// The window shrinks if writes take more than this fraction of the default timeout.
 const TARGET_DIVISOR: u32 = 8;
+/// A write stops counting after this fraction of the default timeout for its size.
+const SLOW_DIVISOR: u32 = 4;
 /// While requests wait, a write needs this multiple of the recent duration.
 const MARGIN: u32 = 3;
 /// That rule applies for this long after a request has had to wait.
@@ -96,9 +98,10 @@ impl Pace {
             return false;
         }
         let is_first_update = need.rewrite_bytes > 0 && self.rewritten.insert(body.key.clone());
+        let scaled_timeout = need.timeout_scale().timeout(cx.requests.timeout);
         let write = RunningWrite {
             began,
-            slow_at: began + cx.requests.timeout,
+            slow_at: began + cx.requests.timeout.max(scaled_timeout / SLOW_DIVISOR),
             distance,
             bytes,
             ahead_bytes: cx.memory.used_bytes(Share::Writes),

@@ -5,7 +5,7 @@ use quorate_quorum::Quorum;
 use super::*;
 use crate::{
     context::memory::RecordSizes,
-    request::header::Mode,
+    request::{TimeoutScale, header::Mode},
     testing::{MS, Surroundings, key},
 };
 
@@ -15,6 +15,7 @@ const STORED_BYTES: usize = 128 << 20;
 struct Fixture {
     requests: LargeRequests,
     node: Surroundings,
+    scale: TimeoutScale,
 }
 
 impl Fixture {
@@ -22,13 +23,20 @@ impl Fixture {
         let mut node = Surroundings::new(3);
         let index = RecordSizes { of_key: Box::new(|_| STORED_BYTES), largest_bytes: STORED_BYTES };
         node.context().memory.sizes.enable(index, 1 << 30);
-        Self { requests: LargeRequests::default(), node }
+        Self { requests: LargeRequests::default(), node, scale: TimeoutScale::FIXED }
     }
 
     fn push(&mut self, requests: &[u64], action: &Action) {
         let (quorum, cx) = (Quorum::new(3, 2, 2, true).unwrap(), &mut self.node.context());
         for request in requests {
-            let body = KeyRequest::new(key("cat"), action.clone(), quorum, Mode::Plain, MS * 800);
+            let body = KeyRequest::new(
+                key("cat"),
+                action.clone(),
+                quorum,
+                Mode::Plain,
+                MS * 800,
+                self.scale,
+            );
             let need = Need::of(&body, cx).expect("it is large");
             self.requests.push(*request, body, need, cx);
         }
@@ -124,6 +132,15 @@ fn a_write_that_could_not_finish_in_time_is_rejected_and_a_later_one_starts() {
     assert_eq!(it.end_after(180, 1), [(2, MS * 620)]);
     it.push(&[4], &put());
     assert_eq!((it.end_after(180, 2), it.rejected()), (vec![(4, MS * 620)], vec![3]));
+}
+
+#[test]
+fn a_default_timeout_grows_for_a_large_write_but_its_wait_does_not() {
+    let mut it = Fixture { scale: TimeoutScale::DEFAULT, ..Fixture::new() };
+    it.push(&[1, 2, 3], &put());
+    assert_eq!(it.started(), [(1, MS * 8_000)]);
+    assert_eq!(it.end_after(500, 1), [(2, MS * 7_500)]);
+    assert_eq!((it.end_after(101, 2), it.rejected()), (vec![], vec![3]));
 }
 
 #[test]

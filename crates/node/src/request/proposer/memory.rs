@@ -13,7 +13,7 @@ use crate::{
     Capacity, PeerResponse, Refusal,
     api::peer::value_bytes,
     context::{Context, memory::Share},
-    request::evaluation::Attempt,
+    request::{TimeoutScale, evaluation::Attempt},
 };
 
 /// The record that was found, the result of the evaluation, and the record that is sent.
@@ -33,6 +33,7 @@ pub(super) enum AfterGrant {
 impl Proposer {
     pub(in crate::request) fn memory_granted(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(mut swapping) = self.swaps.remove(&id) else { return };
+        self.extend_timeouts(id, &mut swapping, cx);
         let next = swapping
             .after_grant
             .take()
@@ -50,6 +51,21 @@ impl Proposer {
             None => swapping.release_memory(id, cx),
         }
         self.run_swap(id, swapping, cx);
+    }
+
+    /// Gives the members of a round the time for the value that it has reserved for, which may be larger than they expected.
+    pub(super) fn extend_timeouts(
+        &mut self,
+        id: u64,
+        swapping: &mut RunningSwap,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(round) = swapping.round().filter(|_| swapping.has_reserved) else { return };
+        let bytes = cx.memory.held_bytes((Share::Rounds, id)).unwrap_or(0) / COPIES;
+        self.queues.extend_timeouts(&round.members, TimeoutScale::for_bytes(bytes), cx);
+        if let Some(deadline) = self.queues.latest_deadline(&round.members) {
+            swapping.extend_deadline(deadline);
+        }
     }
 
     /// Whether a round that has waited `since` then can still finish. If not, it times out without writing, and so without an unknown outcome.

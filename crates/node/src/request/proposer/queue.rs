@@ -12,7 +12,7 @@ use crate::{
     Capacity,
     api::step::Step,
     context::{Context, ids::IdMap, routing::Timer},
-    request::pending::PendingOperation,
+    request::{TimeoutScale, pending::PendingOperation},
 };
 
 /// The operations that this node coordinates, from their arrival to their outcome. Their ids give their order.
@@ -82,6 +82,25 @@ impl KeyQueues {
 
     pub(super) fn latest_deadline(&self, ids: &[u64]) -> Option<Instant> {
         self.open(ids).map(|(_, pending)| pending.deadline).max()
+    }
+
+    /// Extends the default timeouts of the operations among `ids` that have not timed out.
+    pub(super) fn extend_timeouts(
+        &mut self,
+        ids: &[u64],
+        needed: TimeoutScale,
+        cx: &mut Context<'_>,
+    ) {
+        for &id in ids {
+            if let Some(pending) = self.get_mut(id)
+                && pending.scale < needed
+                && pending.deadline > cx.now.instant
+            {
+                cx.clear_timer(pending.deadline, Timer::Operation(id));
+                pending.deadline += pending.scale.raise(needed, cx.requests.timeout);
+                cx.set_timer(pending.deadline, Timer::Operation(id));
+            }
+        }
     }
 
     /// Whether an operation may wait. The first one of a key never has to.

@@ -137,6 +137,7 @@ impl Proposer {
         swapping: &mut RunningSwap,
         cx: &mut Context<'_>,
     ) {
+        self.extend_timeouts(attempt.id.0, swapping, cx);
         let Purpose::Round(round) = &swapping.purpose else { return };
         let now = cx.now.instant;
         let open = self.queues.open(&round.members).filter(|(id, pending)| {
@@ -175,8 +176,11 @@ impl Proposer {
                 self.evaluate(attempt, &mut swapping, cx);
             } else if !swapping.reserve(id, evaluation.largest_bytes(), cx) {
                 swapping.wait_for_memory(AfterGrant::EvaluateAgain(Box::new(attempt)), cx);
-            } else if evaluation.record.is_none() || !self.give_up_if_late(id, &mut swapping, cx) {
-                self.end_evaluation(number, evaluation, &mut swapping, cx);
+            } else {
+                self.extend_timeouts(id, &mut swapping, cx);
+                if evaluation.record.is_none() || !self.give_up_if_late(id, &mut swapping, cx) {
+                    self.end_evaluation(number, evaluation, &mut swapping, cx);
+                }
             }
         }
         self.run_swap(id, swapping, cx);

@@ -12,10 +12,10 @@ use crate::{
     RequestOptions, TransactionCommand, TransactionItem,
     api::transaction::max_transaction_keys,
     request::{
-        Action, KeyRequest,
+        Action, KeyRequest, TimeoutScale,
         transaction::{
             Program,
-            program::{Body, default_timeout, items, placeholder_key},
+            program::{Body, items, placeholder_key},
         },
     },
 };
@@ -57,14 +57,11 @@ impl RequestRules {
             Body::Items(items) => items.len(),
             Body::Redis(operation) => operation.keys().len(),
         };
+        let scale = TimeoutScale::of(options).max(TimeoutScale::for_keys(keys));
         let mut options = *options;
-        let mut program = Program::new(body);
-        if options.timeout.is_none() {
-            options.timeout = Some(default_timeout(self.settings.timeout, keys));
-            program.default_timeout = options.timeout;
-        }
-        let action = Action::Transaction(Box::new(program));
-        Ok(KeyRequest::new(key, action, quorum, Mode::Atomic, self.time_left(&options)?))
+        options.timeout.get_or_insert_with(|| scale.timeout(self.settings.timeout));
+        let action = Action::Transaction(Box::new(Program::new(body)));
+        Ok(KeyRequest::new(key, action, quorum, Mode::Atomic, self.time_left(&options)?, scale))
     }
 
     pub(super) fn check_transaction(

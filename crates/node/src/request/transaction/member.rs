@@ -11,14 +11,14 @@ use quorate_quorum::{Outcome, PutError, Quorum};
 use quorate_record::{Key, Timestamp};
 
 use super::{
-    program::{KeyUse, Program, default_timeout, placeholder_key},
+    program::{KeyUse, Program, placeholder_key},
     steps::StepFailure,
 };
 use crate::{
     MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Refusal, Rejection, Reply, RequestFailure,
     context::{Context, routing::Timer},
     request::{
-        Action, KeyRequest,
+        Action, KeyRequest, TimeoutScale,
         header::Mode,
         participants::{majorities, sees_majority},
     },
@@ -38,8 +38,7 @@ pub(super) struct Member {
     pub(super) age: Timestamp,
     pub(super) timeout: Duration,
     pub(super) deadline: Instant,
-    /// The default timeout that `deadline` is based on; `None` if its client has chosen a timeout.
-    default_timeout: Option<Duration>,
+    scale: TimeoutScale,
     pub(super) place: Place,
     /// The keys that it locks even if it only reads them, because they change too often.
     pub(super) contended: BTreeSet<Key>,
@@ -79,10 +78,16 @@ pub(super) enum Place {
 }
 
 impl Member {
-    pub(super) fn new(program: Program, age: Timestamp, timeout: Duration, now: Instant) -> Self {
+    pub(super) fn new(
+        program: Program,
+        age: Timestamp,
+        timeout: Duration,
+        scale: TimeoutScale,
+        now: Instant,
+    ) -> Self {
         Self {
             keys: program.keys(),
-            default_timeout: program.default_timeout,
+            scale,
             program: Arc::new(program),
             age,
             timeout,
@@ -115,14 +120,20 @@ impl Member {
         }
     }
 
-    /// Extends a default timeout for the keys that its scripts have found, as if it had declared them.
-    pub(super) fn extend_timeout(&mut self, request: u64, cx: &mut Context<'_>) {
-        let needed = default_timeout(cx.requests.timeout, self.keys.len());
-        let Some(granted) = self.default_timeout.filter(|it| *it < needed) else { return };
+    /// Extends a default timeout for keys or values that were not known when it started.
+    pub(super) fn extend_timeout(
+        &mut self,
+        request: u64,
+        needed: TimeoutScale,
+        cx: &mut Context<'_>,
+    ) {
+        if needed <= self.scale {
+            return;
+        }
         cx.clear_timer(self.deadline, Timer::Transaction(request));
-        self.default_timeout = Some(needed);
-        self.timeout += needed - granted;
-        self.deadline += needed - granted;
+        let added = self.scale.raise(needed, cx.requests.timeout);
+        self.timeout += added;
+        self.deadline += added;
         cx.set_timer(self.deadline, Timer::Transaction(request));
     }
 
@@ -152,8 +163,7 @@ impl Member {
     /// The request with which it starts again, in the time that it has left.
     pub(super) fn into_request(self, cx: &Context<'_>) -> KeyRequest {
         let key = self.keys.into_keys().next().unwrap_or_else(placeholder_key);
-        let program =
-            Program { default_timeout: self.default_timeout, ..Arc::unwrap_or_clone(self.program) };
+        let program = Arc::unwrap_or_clone(self.program);
         let time_left = self.deadline.saturating_duration_since(cx.now.instant);
         KeyRequest::new(
             key,
@@ -161,6 +171,7 @@ impl Member {
             majorities(cx),
             Mode::Atomic,
             time_left,
+            self.scale,
         )
     }
 

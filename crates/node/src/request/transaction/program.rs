@@ -3,19 +3,13 @@
 pub(crate) mod items;
 pub(crate) mod redis;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_record::{Key, Record};
 use quorate_redis::{Environment, internal::MultiOperation};
 
 use super::values::{Values, Writes};
-use crate::{
-    ItemError, NoSpace, Rejection, Reply, RequestRules, TransactionItem,
-    context::memory::READ_COPIES,
-};
-
-/// A transaction gets the default timeout once for each this many keys.
-const KEYS_PER_TIMEOUT: usize = 1_024;
+use crate::{ItemError, NoSpace, Rejection, Reply, TransactionItem, context::memory::READ_COPIES};
 
 /// A decoded collection of short members takes about this many times its stored size.
 const DECODED_COPIES: usize = 8;
@@ -28,8 +22,6 @@ pub(crate) struct Program {
     pub(crate) must_exist: BTreeMap<Key, Option<NoSpace>>,
     /// The error for a write that creates any other key, such as one that a script finds.
     pub(crate) others_must_exist: Option<NoSpace>,
-    /// The [`default_timeout`] for its declared keys; `None` if its client has chosen a timeout.
-    pub(crate) default_timeout: Option<Duration>,
     /// The first results of `TIME`, once its scripts keep finding new keys.
     pub(super) fixed_times_us: Vec<u64>,
 }
@@ -56,12 +48,6 @@ pub(super) struct Effect {
     pub(super) writes: Writes,
     /// The keys whose use may differ from its declaration, each with whether it was written.
     pub(super) used: Vec<(Key, bool)>,
-}
-
-/// The default timeout of a transaction grows with its work, so that a large one succeeds wherever a small one does.
-pub(crate) fn default_timeout(usual: Duration, keys: usize) -> Duration {
-    let count = u32::try_from(keys.div_ceil(KEYS_PER_TIMEOUT)).unwrap_or(u32::MAX);
-    usual.saturating_mul(count).min(RequestRules::MAX_DURATION).max(usual)
 }
 
 /// Stands for the first key in the request of a script that declares none.
@@ -95,7 +81,6 @@ impl Program {
             body,
             must_exist: BTreeMap::new(),
             others_must_exist: None,
-            default_timeout: None,
             fixed_times_us: Vec::new(),
         }
     }

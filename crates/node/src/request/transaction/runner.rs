@@ -29,6 +29,7 @@ use crate::{
     api::step::Step,
     context::{Context, ids::IdMap, memory::Share, routing::Timer},
     request::{
+        TimeoutScale,
         header::ClientOperation,
         report::{Report, Reports},
     },
@@ -83,11 +84,12 @@ impl Runner {
         request: u64,
         program: Program,
         timeout: Duration,
+        scale: TimeoutScale,
         cx: &mut Context<'_>,
     ) {
         let age = self.last_age.next().max(Timestamp::from_wall_ms(cx.clock().agreed_ms(cx.now)));
         self.last_age = age;
-        let mut member = Member::new(program, age, timeout, cx.now.instant);
+        let mut member = Member::new(program, age, timeout, scale, cx.now.instant);
         cx.set_timer(member.deadline, Timer::Transaction(request));
         let needs_locks = member.needs_locks();
         member.place = Place::Queued;
@@ -97,6 +99,17 @@ impl Runner {
             self.start_attempt(age, cx);
         } else {
             self.start_reader(request, cx);
+        }
+    }
+
+    /// Extends the default timeout of a transaction, and that of its attempt's further steps.
+    fn extend_timeout(&mut self, request: u64, needed: TimeoutScale, cx: &mut Context<'_>) {
+        let Some(member) = self.members.get_mut(&request) else { return };
+        member.extend_timeout(request, needed, cx);
+        if let Place::Running { attempt } = member.place
+            && let Some(running) = self.running.get_mut(&attempt)
+        {
+            running.timeout = running.timeout.max(member.timeout);
         }
     }
 

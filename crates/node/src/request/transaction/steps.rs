@@ -10,6 +10,7 @@ use crate::{
     api::step::{Step, StepResult},
     context::{Context, ids::IdMap, routing::Timer},
     request::{
+        TimeoutScale,
         header::{ClientOperation, Header, Mode},
         participants::majorities,
     },
@@ -107,7 +108,15 @@ impl<P> Steps<P> {
         let (began, quorum) = (cx.now.instant, majorities(cx));
         let (key, deadline) = (key.clone(), began + *timeout);
         self.ready.push_back(Box::new(ClientOperation {
-            header: Header { request: id, key, quorum, mode: Mode::Atomic, began, deadline },
+            header: Header {
+                request: id,
+                key,
+                quorum,
+                mode: Mode::Atomic,
+                began,
+                deadline,
+                scale: TimeoutScale::FIXED,
+            },
             operation: KeyOperation::new(KeyAction::Step(Box::new(step.clone()))),
             wait_for_owners: false,
         }));

@@ -10,7 +10,9 @@ use crate::request::header::Mode;
 use crate::{
     Expiry, Output, PeerRequest, PutOutcome, Reply, WriteReply,
     context::routing::Internal,
-    request::{Action, WriteExtras, direct::HandedOverRead, header::Header, report::Report},
+    request::{
+        Action, TimeoutScale, WriteExtras, direct::HandedOverRead, header::Header, report::Report,
+    },
     testing::{MS, START_MS, Surroundings, id, key, record},
 };
 
@@ -24,6 +26,7 @@ fn request(action: Action) -> KeyRequest {
         mode: Mode::Plain,
         wait_for_owners: false,
         timeout: TIMEOUT,
+        scale: TimeoutScale::FIXED,
         extras: None,
     }
 }
@@ -396,6 +399,7 @@ fn a_read_from_the_fast_path_goes_on_whichever_replica_it_has_contacted() {
                 mode: Mode::Plain,
                 began: now,
                 deadline: now + TIMEOUT,
+                scale: TimeoutScale::FIXED,
             },
             own: own.clone(),
             to: contacted,

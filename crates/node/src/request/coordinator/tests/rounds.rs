@@ -12,7 +12,7 @@ use crate::{
     PutOutcome, Refusal, Reply, Update, UpdateError, WireFormat,
     context::routing::Origin,
     request::{
-        Action, WriteExtras,
+        Action, TimeoutScale, WriteExtras,
         forwarder::Earlier,
         header::ClientOperation,
         pending::{PendingOperation, Sender, indeterminate},
@@ -63,6 +63,7 @@ impl Case {
             mode: Mode::Atomic,
             wait_for_owners: false,
             timeout,
+            scale: TimeoutScale::DEFAULT,
             extras: WriteExtras { condition, ..WriteExtras::default() }.boxed(),
         }
     }

@@ -40,6 +40,7 @@ impl Direct {
             header.quorum,
             header.mode,
             time_left,
+            header.scale,
         );
         self.reports.push(Report::NeedsMemory { request, body: Box::new(body), bytes });
         false

@@ -12,7 +12,7 @@ use crate::{
     Capacity, MAX_TRANSACTION_READ_BYTES,
     api::step::Step,
     context::{Context, memory::Share},
-    request::{report::Report, transaction::member::Place},
+    request::{TimeoutScale, report::Report, transaction::member::Place},
 };
 
 const MAX_KEY_BYTES: usize = 64 << 10;
@@ -148,6 +148,7 @@ impl Runner {
         let copies = member.program.read_copies();
         let needed = |bytes: usize| copies * bytes.min(MAX_TRANSACTION_READ_BYTES);
         if cx.hold_values(request, needed(value_bytes)) {
+            self.extend_timeout(request, TimeoutScale::for_bytes(value_bytes), cx);
             return true;
         }
         let member = self.remove(request, cx).expect("it is open");

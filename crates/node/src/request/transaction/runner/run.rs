@@ -9,6 +9,7 @@ use super::Runner;
 use crate::{
     EvaluationJob, MAX_TRANSACTION_ITEMS,
     context::Context,
+    request::TimeoutScale,
     request::transaction::{
         member::Member,
         pass::{MemberResult, Pass, Run},
@@ -62,17 +63,20 @@ impl Runner {
     /// Commits a run if the pass has confirmed all keys that it has used.
     fn judge(&mut self, run: Run, cx: &mut Context<'_>) {
         let id = run.attempt;
-        let Some(running) = self.running.get_mut(&id) else { return };
+        if !self.running.contains_key(&id) {
+            return;
+        }
         let mut has_new_keys = false;
         for MemberResult { request, used, times_us, .. } in &run.results {
             let member = self.members.get_mut(request).expect("it is open");
             if member.note_used(used) {
                 member.note_discovery(times_us);
-                member.extend_timeout(*request, cx);
-                running.timeout = running.timeout.max(member.timeout);
+                let needed = TimeoutScale::for_keys(member.keys.len());
+                self.extend_timeout(*request, needed, cx);
                 has_new_keys = true;
             }
         }
+        let running = self.running.get_mut(&id).expect("it is running");
         if has_new_keys {
             running.update_keys(&self.members);
         }
@@ -118,6 +122,9 @@ impl Runner {
                 return self.requeue(id, |_| {}, cx);
             }
             self.running.get_mut(&id).expect("it is running").write_bytes = bytes;
+        }
+        for result in &run.results {
+            self.extend_timeout(result.request, TimeoutScale::for_bytes(bytes), cx);
         }
         self.finish(id, run, cx);
     }

@@ -14,6 +14,7 @@ use crate::{
     api::peer::value_bytes,
     context::Context,
     request::{
+        TimeoutScale,
         header::{Header, Mode},
         participants::majorities,
         transaction::{
@@ -64,6 +65,7 @@ impl Runner {
         let member = self.members.get_mut(&snapshot.request).expect("it is open");
         let (quorum, began, deadline) = (majorities(cx), cx.now.instant, member.deadline);
         let header = |(key, _): &(Key, Record)| Header {
+            scale: TimeoutScale::FIXED,
             request: cx.fresh_id(),
             key: key.clone(),
             quorum,

@@ -144,6 +144,7 @@ fn a_forwarded_script_that_stops_at_an_unknown_command_is_declined_unless_it_has
         let (sender, began) = (Sender::Peer(origin), case.surroundings.now.instant);
         let operation = KeyOperation::new(KeyAction::Update(update("EVAL script 1 k")));
         let pending = PendingOperation {
+            scale: TimeoutScale::FIXED,
             sender,
             key: case.key.clone(),
             operation,
@@ -159,4 +160,17 @@ fn a_forwarded_script_that_stops_at_an_unknown_command_is_declined_unless_it_has
         case.call(|it, cx| it.forwarder.finish(pending, Ok(outcome), &mut it.proposer, cx));
         assert_eq!(case.surroundings.responses() == [PeerResponse::Declined], written.is_none());
     }
+}
+
+#[test]
+fn an_update_that_finds_a_large_value_gets_more_time() {
+    let mut case = Case::preferred();
+    case.run(1, "PEXPIRE k 5000");
+    case.promise(Some(Record::live(past(1), vec![0; 1 << 20])));
+    let pending = case.coordinator.proposer.operations().next().unwrap();
+    assert_eq!(pending.deadline - pending.began, 4 * TIMEOUT);
+    case.surroundings.pass(2 * TIMEOUT);
+    case.coordinator.fire(Timer::Swap(case.swap()), &mut case.surroundings.context());
+    case.store();
+    assert_eq!(case.completions(), [integers(&[1])]);
 }

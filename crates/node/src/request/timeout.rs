@@ -1,0 +1,74 @@
+//! Scales the default timeout with the size of a request, so that a large one succeeds wherever a small one does (decision 63).
+
+use std::time::Duration;
+
+use super::RequestRules;
+use crate::{MAX_TRANSACTION_ITEMS, RequestOptions};
+
+/// A request gets the default timeout once for each this many keys, or for each this many bytes of values.
+const KEYS_PER_TIMEOUT: usize = 1_024;
+const BYTES_PER_TIMEOUT: usize = 256 << 10;
+const MAX_SCALE: u8 = 10;
+const _: () = assert!(MAX_TRANSACTION_ITEMS <= MAX_SCALE as usize * KEYS_PER_TIMEOUT);
+
+/// The multiple of the default timeout that a request gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TimeoutScale(u8);
+
+impl TimeoutScale {
+    /// For a timeout that never grows, such as one that the client has chosen.
+    pub(crate) const FIXED: Self = Self(MAX_SCALE);
+    pub(crate) const DEFAULT: Self = Self(1);
+
+    /// The scale with which a client's request starts.
+    pub(crate) const fn of(options: &RequestOptions) -> Self {
+        if options.timeout.is_some() { Self::FIXED } else { Self::DEFAULT }
+    }
+
+    pub(crate) fn for_keys(keys: usize) -> Self {
+        Self::clamped(keys.div_ceil(KEYS_PER_TIMEOUT))
+    }
+
+    pub(crate) fn for_bytes(bytes: usize) -> Self {
+        Self::clamped(bytes.div_ceil(BYTES_PER_TIMEOUT))
+    }
+
+    fn clamped(scale: usize) -> Self {
+        Self(u8::try_from(scale).unwrap_or(MAX_SCALE).clamp(1, MAX_SCALE))
+    }
+
+    /// The whole timeout at this scale.
+    pub(crate) fn timeout(self, default: Duration) -> Duration {
+        default.saturating_mul(self.0.into()).min(RequestRules::MAX_DURATION).max(default)
+    }
+
+    /// Raises the scale to at least `needed`, and returns the time that this adds.
+    pub(crate) fn raise(&mut self, needed: Self, default: Duration) -> Duration {
+        let earlier = self.timeout(default);
+        *self = needed.max(*self);
+        self.timeout(default) - earlier
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_timeout_grows_once_for_each_size_and_at_most_tenfold() {
+        let mut scale = TimeoutScale::DEFAULT;
+        let added = [256, 1_024, 1_024, 0, 1 << 20]
+            .map(|kib| scale.raise(TimeoutScale::for_bytes(kib << 10), SECOND).as_secs());
+        assert_eq!(added, [0, 3, 0, 0, 6]);
+        assert_eq!(scale.timeout(20 * SECOND), RequestRules::MAX_DURATION);
+    }
+
+    #[test]
+    fn a_timeout_that_the_client_has_chosen_does_not_grow() {
+        let options = RequestOptions { timeout: Some(SECOND), ..RequestOptions::default() };
+        let added = TimeoutScale::of(&options).raise(TimeoutScale::for_keys(10_000), SECOND);
+        assert_eq!(added, Duration::ZERO);
+    }
+}
