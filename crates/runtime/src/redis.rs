@@ -114,6 +114,11 @@ impl Handle {
         };
         let timeout = self.inspect(|node| node.rules().settings().timeout).max(WORKER_TIMEOUT);
         let done = self.0.on_worker(workload, now().instant + timeout, work).await;
-        done.ok_or_else(|| Reply::error("TRYAGAIN", "too many scripts are running on this node"))
+        done.ok_or_else(|| {
+            Reply::error(
+                "TRYAGAIN",
+                "too many scripts or commands on large values are running on this node",
+            )
+        })
     }
 }

@@ -47,6 +47,8 @@ pub(super) struct RetryState {
     pub(super) was_taken_back: bool,
     /// Whether it has moved to the coordinator at which the others wait for a lock.
     pub(super) has_followed_lock: bool,
+    /// Whether it has timed out in a round that was waiting for memory.
+    pub(super) lacked_memory: bool,
     /// Why a round has failed that the operation was in or waited for, if owners are overloaded or the clocks disagree. A later
     /// attempt may time out before it learns that.
     earlier_refusal: Option<Refusal>,

@@ -156,7 +156,11 @@ impl Proposer {
         let outcome = match self.queues.swap_of(id) {
             Some(swap) => {
                 let swapping = self.swaps.get(&swap).expect("a round ends all its members");
-                Ok(swapping.failure_of(id, swapping.swap.timeout_error()))
+                let failure = swapping.failure_of(id, swapping.swap.timeout_error());
+                if swapping.lacks_memory {
+                    self.note_lack_of_memory(id);
+                }
+                Ok(failure)
             }
             None => Err(Refusal::Overloaded),
         };

@@ -6,7 +6,7 @@ use quorate_record::{Key, NodeId, Record};
 use super::{Event, Forwarder, take_back::SLOW_ROUND_TRIPS};
 use crate::{
     KeyAction, OperationOutcome, OperationResult, PeerResponse, ReadReply, RedisReply, Refusal,
-    Reply, RequestFailure, UpdateReply, WriteReply,
+    Rejection, Reply, RequestFailure, UpdateReply, WriteReply,
     context::Context,
     request::{
         direct::{ExtraOwners, PlainRetry, WrittenInRound},
@@ -78,7 +78,15 @@ impl Forwarder {
             fallback => fallback,
         };
         self.report_latency(&pending, &outcome, cx);
-        let mut reply = outcome.map_or_else(Reply::from, |outcome| reply_to(&pending, outcome, cx));
+        let mut reply = match outcome {
+            Ok(OperationOutcome::Failed { failure, .. })
+                if pending.retry.lacked_memory && failure.error.outcome() == Outcome::Rejected =>
+            {
+                Rejection::NoMemory.into()
+            }
+            Ok(outcome) => reply_to(&pending, outcome, cx),
+            Err(why) => why.into(),
+        };
         if let Some(fallback) = &fallback {
             self.complete_receipt(&mut reply, fallback, &pending.key, cx);
         }

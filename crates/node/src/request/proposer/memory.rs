@@ -39,6 +39,7 @@ impl Proposer {
             .take()
             .filter(|(_, since)| self.has_time(id, &swapping, *since, cx));
         if next.is_some() {
+            swapping.lacks_memory = false;
             swapping.reason.take_if(|it| *it == Refusal::Overloaded);
         }
         match next.map(|(next, _)| next) {
@@ -93,10 +94,17 @@ impl Proposer {
             && arrival.is_some_and(|it| !self.has_time(id, swapping, it, cx));
         if is_late {
             cx.note_full(Capacity::RequestBytes);
-            swapping.reason = Some(Refusal::Overloaded);
+            (swapping.reason, swapping.lacks_memory) = (Some(Refusal::Overloaded), true);
             swapping.release_memory(id, cx);
         }
         is_late
+    }
+
+    /// Lets an operation that is about to fail name memory as the cause.
+    pub(super) fn note_lack_of_memory(&mut self, id: u64) {
+        if let Some(pending) = self.queues.get_mut(id) {
+            pending.retry.lacked_memory = true;
+        }
     }
 
     /// Whether this is the id of a round that has not ended.
@@ -161,12 +169,13 @@ impl RunningSwap {
     }
 
     pub(super) fn wait_for_memory(&mut self, next: AfterGrant, cx: &Context<'_>) {
-        self.after_grant = Some((next, cx.now.instant));
+        (self.after_grant, self.lacks_memory) = (Some((next, cx.now.instant)), true);
         self.reason.get_or_insert(Refusal::Overloaded);
     }
 
     /// Gives up the round's place in the queue, because its attempt is over.
     pub(super) fn stop_waiting(&mut self, id: u64, cx: &mut Context<'_>) {
+        self.lacks_memory = false;
         if self.after_grant.take().is_some() {
             cx.memory.release((Share::Rounds, id));
         }

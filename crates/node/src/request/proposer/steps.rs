@@ -268,6 +268,9 @@ impl Proposer {
             }
             Err(error) => {
                 for id in members {
+                    if swapping.lacks_memory {
+                        self.note_lack_of_memory(id);
+                    }
                     self.end(id, Ok(swapping.failure_of(id, error)), cx);
                 }
             }

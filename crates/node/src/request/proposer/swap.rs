@@ -77,6 +77,8 @@ pub(super) struct RunningSwap {
     pub(super) reason: Option<Refusal>,
     /// Whether it has asked the ledger for memory.
     pub(super) has_reserved: bool,
+    /// Whether it waits for that, or has got it too late.
+    pub(super) lacks_memory: bool,
     /// While it waits for that: how it continues, and since when it has waited.
     pub(super) after_grant: Option<(AfterGrant, Instant)>,
 }
@@ -149,6 +151,7 @@ impl Proposer {
             calls: Vec::new(),
             reason: None,
             has_reserved: false,
+            lacks_memory: false,
             after_grant: None,
         };
         self.run_swap(id, Box::new(swapping), cx);

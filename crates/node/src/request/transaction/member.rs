@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Refusal, Rejection, Reply, RequestFailure,
-    context::{Context, routing::Timer},
+    context::{Context, memory::Share, routing::Timer},
     request::{
         Action, KeyRequest, TimeoutScale,
         header::Mode,
@@ -185,7 +185,12 @@ impl Member {
             Place::Committed(reply) => return reply,
             Place::Queued => return Rejection::NoMemory.into(),
             Place::Waiting if self.failure.is_none() => {
-                return Refusal::Overloaded.into();
+                return match cx.memory.used_bytes(Share::Attempts)
+                    < cx.memory.capacity_bytes(Share::Attempts)
+                {
+                    true => Refusal::Overloaded.into(),
+                    false => Rejection::NoMemory.into(),
+                };
             }
             Place::Committing { has_written: true, .. } => Outcome::Indeterminate,
             _ => Outcome::Rejected,

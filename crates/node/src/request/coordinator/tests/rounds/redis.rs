@@ -3,6 +3,7 @@
 use quorate_redis::{Command, Completion, Reply as RedisReply};
 
 use super::*;
+use crate::{Rejection, context::memory::Share};
 
 /// An operation on the key `k`. Its commands are separated by semicolons.
 pub(super) fn update(lines: &str) -> Update {
@@ -173,4 +174,15 @@ fn an_update_that_finds_a_large_value_gets_more_time() {
     case.coordinator.fire(Timer::Swap(case.swap()), &mut case.surroundings.context());
     case.store();
     assert_eq!(case.completions(), [integers(&[1])]);
+}
+
+#[test]
+fn an_update_whose_round_gets_no_memory_is_rejected_with_that_cause() {
+    let mut case = Case::preferred();
+    case.surroundings.context().memory.set((Share::Rounds, u64::MAX), 1 << 30);
+    case.run(1, "PEXPIRE k 5000");
+    case.promise(Some(Record::live(past(1), vec![0; 8 << 20])));
+    case.surroundings.pass(TIMEOUT);
+    case.coordinator.fire(Timer::Swap(case.swap()), &mut case.surroundings.context());
+    assert_eq!(case.surroundings.replies(), [(1, Rejection::NoMemory.into())]);
 }
