@@ -84,7 +84,7 @@ impl Node {
                 self.lists.answered(id, to, is_voting, outcome, cx);
             }
             Waiter::ListRead { id, key } => {
-                self.lists.key_read(id, key, outcome.ok(), context!(self, now));
+                self.lists.key_read(id, key, to, outcome.ok(), context!(self, now));
             }
             Waiter::Layout => match outcome {
                 Ok(PeerResponse::Layout(letter)) => self.layout.answered(to, *letter, now.instant),

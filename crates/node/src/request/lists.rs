@@ -286,11 +286,12 @@ impl Lists {
         &mut self,
         id: u64,
         key: usize,
+        from: NodeId,
         response: Option<PeerResponse>,
         cx: &mut Context<'_>,
     ) {
         let Some(list) = self.open.get_mut(&id) else { return };
-        list.disputed[key].responded(response);
+        list.disputed[key].responded(from, response);
         list.reads_due -= 1;
         self.finish_if_complete(id, cx);
     }
@@ -419,10 +420,14 @@ impl List {
     }
 
     fn merge(mut self, cx: &Context<'_>) -> KeyList {
-        let mut has_read_all = true;
+        let (mut has_read_all, mut failed) = (true, BTreeSet::<NodeId>::new());
         for disputed in mem::take(&mut self.disputed) {
+            failed.extend(&disputed.failed);
             has_read_all &= disputed.correct(&mut self.pages);
         }
+        // A node whose read has failed counts like one that has sent no page.
+        let has_responded = |node: &NodeId| self.pages.contains_key(node) && !failed.contains(node);
+        has_read_all &= failed.is_empty() || covers(has_responded, self.query.replicas, cx);
         let (end, held) = self.held();
         let (query, pages) = (&self.query, &self.pages);
         let mut keys = Vec::with_capacity(held.len().min(query.limit));
@@ -440,8 +445,8 @@ impl List {
         let members = cx.active_members();
         let mut unreached: Vec<NodeId> = members.filter(|it| !pages.contains_key(it)).collect();
         unreached.sort_unstable();
-        let mut is_complete =
-            has_read_all && (unreached.is_empty() || covers(pages, query.replicas, cx));
+        let mut is_complete = has_read_all
+            && (unreached.is_empty() || covers(|it| pages.contains_key(it), query.replicas, cx));
         planted!(ListNeedsAllNodes, is_complete &= unreached.is_empty());
         let is_overloaded = !has_read_all || (self.has_busy_node && !is_complete);
         KeyList { keys, next, is_complete, unreached, is_overloaded }
@@ -474,12 +479,12 @@ fn present(
 }
 
 /// Whether `replicas` owners of every key have responded. During a change, that must hold in both layouts.
-fn covers(pages: &BTreeMap<NodeId, Page>, replicas: usize, cx: &Context<'_>) -> bool {
+fn covers(has_responded: impl Fn(&NodeId) -> bool, replicas: usize, cx: &Context<'_>) -> bool {
     let change = cx.epoch.change.as_ref();
     let after = change.and_then(|it| Some((it.placement.after()?, it.resize.r(replicas))));
     let covers = |(ring, replicas): (&quorate_ring::Ring<NodeId>, usize)| {
         let needed = replicas.min(ring.owners());
-        ring.arcs().all(|(_, owners)| owners.filter(|it| pages.contains_key(it)).count() >= needed)
+        ring.arcs().all(|(_, owners)| owners.filter(|it| has_responded(it)).count() >= needed)
     };
     covers((cx.ring, replicas)) && after.is_none_or(covers)
 }

@@ -16,7 +16,8 @@ pub(super) struct DisputedKey {
     pub(super) key: Key,
     pub(super) owners: Vec<NodeId>,
     merged: Option<Record>,
-    has_failed: bool,
+    /// The owners whose reads have failed.
+    pub(super) failed: Vec<NodeId>,
 }
 
 /// The keys among `held` that have to be read.
@@ -26,7 +27,7 @@ pub(super) fn disputed<'a>(
     let disputed = held.into_iter().filter(|(_, by_node)| is_disputed(by_node));
     let key = |(key, by_node): (&Key, BTreeMap<&NodeId, _>)| {
         let owners = by_node.into_keys().copied().collect();
-        DisputedKey { key: key.clone(), owners, merged: None, has_failed: false }
+        DisputedKey { key: key.clone(), owners, merged: None, failed: Vec::new() }
     };
     disputed.map(key).collect()
 }
@@ -42,16 +43,16 @@ fn is_disputed(by_node: &BTreeMap<&NodeId, &KeyListEntry>) -> bool {
 }
 
 impl DisputedKey {
-    pub(super) fn responded(&mut self, response: Option<PeerResponse>) {
+    pub(super) fn responded(&mut self, from: NodeId, response: Option<PeerResponse>) {
         match response {
             Some(PeerResponse::Found(found)) => {
                 self.merged = self.merged.take().into_iter().chain(found).reduce(Record::merge);
             }
-            _ => self.has_failed = true,
+            _ => self.failed.push(from),
         }
     }
 
-    /// Replaces the key's entries with that of the merged record. Returns whether all owners have responded.
+    /// Replaces the key's entries with that of the merged record. Returns whether any owner has responded.
     pub(super) fn correct(self, pages: &mut BTreeMap<NodeId, Page>) -> bool {
         if let Some(merged) = self.merged {
             let name = (!merged.is_absent()).then(|| merged.name());
@@ -63,6 +64,6 @@ impl DisputedKey {
                 }
             }
         }
-        !self.has_failed
+        self.failed.len() < self.owners.len()
     }
 }

@@ -67,23 +67,28 @@ fn a_key_whose_sibling_sets_differ_is_read_from_its_owners() {
     let entry = |set: &Record| {
         KeyListEntry::new(key("a"), set.version, (!set.is_tombstone()).then(|| set.name()), None)
     };
-    for is_readable in [true, false] {
-        let (mut surroundings, mut lists) = (Surroundings::new(2), Lists::default());
+    for (is_readable, nodes, is_complete) in [(true, 2, true), (false, 2, false), (false, 3, true)]
+    {
+        let (mut surroundings, mut lists) = (Surroundings::new(nodes), Lists::default());
         let cx = &mut surroundings.context();
         lists.start(7, ListRequest::new(Bytes::new(), 2, Duration::from_secs(1)), cx);
         let list = *lists.open.keys().next().unwrap();
         lists.answered(list, id("n1"), true, page(vec![entry(&live)], false), cx);
         lists.answered(list, id("n2"), true, page(vec![entry(&deleted)], false), cx);
-        lists.key_read(list, 0, Some(PeerResponse::Found(Some(live.clone()))), cx);
+        if nodes == 3 {
+            lists.answered(list, id("n3"), true, page(Vec::new(), false), cx);
+        }
+        lists.key_read(list, 0, id("n1"), Some(PeerResponse::Found(Some(live.clone()))), cx);
         lists.key_read(
             list,
             0,
+            id("n2"),
             is_readable.then(|| PeerResponse::Found(Some(deleted.clone()))),
             cx,
         );
         let Some((7, Reply::Listed(found))) = surroundings.replies().pop() else { panic!() };
         assert_eq!(found.keys, [(key("a"), live.version)]);
-        assert_eq!((found.is_complete, found.is_overloaded), (is_readable, !is_readable));
+        assert_eq!((found.is_complete, found.is_overloaded), (is_complete, !is_complete));
     }
 }
 
