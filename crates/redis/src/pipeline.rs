@@ -38,6 +38,8 @@ const MAX_COMMANDS: usize = 1024;
 const MAX_BYTES: usize = 8 << 20;
 /// The size of the operations of one key that are merged.
 const MAX_BATCH_BYTES: usize = 64 << 10;
+/// The approximate memory for an operation's lane, its place in the queue and its plan.
+const OPERATION_STATE_BYTES: usize = 700;
 
 /// Decides which operations of a connection run when, and returns the replies in order.
 ///
@@ -206,7 +208,7 @@ impl<T> Pipeline<T> {
         self.slots.len() < MAX_COMMANDS
             && self.bytes < MAX_BYTES
             && self.stages.is_empty()
-            && !self.transactions.holds_commands()
+            && self.transactions.held_count() == 0
     }
 
     /// The approximate size of the commands and replies.
@@ -225,6 +227,15 @@ impl<T> Pipeline<T> {
             State::Done(_) => 0,
         };
         self.slots.iter().map(of_slot).sum()
+    }
+
+    /// The memory that commands take beyond [`size_bytes`](Self::size_bytes) because they run key by key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn split_bytes(&self) -> usize {
+        let staged: usize = self.stages.values().map(VecDeque::len).sum();
+        let operations = self.lanes.operation_count() + self.transactions.held_count() + staged;
+        operations.saturating_sub(self.slots.len()) * OPERATION_STATE_BYTES
     }
 
     /// The number of operations that are running, and the number that would be without [a limit](Self::limit_running).

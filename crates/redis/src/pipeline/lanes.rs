@@ -33,6 +33,11 @@ impl Lanes {
         self.queues.is_empty()
     }
 
+    /// The number of operations that are running, ready or queued.
+    pub(super) fn operation_count(&self) -> usize {
+        self.queues.len() + self.queued
+    }
+
     /// Opens the lane of a key. If it is open already, queues the part that `part` returns, and returns `None`.
     pub(super) fn open(&mut self, key: Key, part: impl FnOnce() -> Part) -> Option<Lane> {
         let mut hasher = self.secret.build_hasher();

@@ -100,8 +100,8 @@ impl Transactions {
             && self.held.is_empty()
     }
 
-    pub(super) fn holds_commands(&self) -> bool {
-        !self.held.is_empty()
+    pub(super) fn held_count(&self) -> usize {
+        self.held.len()
     }
 
     pub(super) fn hold(&mut self, key: Key, part: Part) {

@@ -271,6 +271,22 @@ fn only_what_ran_key_by_key_before_level_6_still_does_and_is_counted() {
 }
 
 #[test]
+fn the_state_of_a_command_that_is_split_is_counted_until_its_keys_have_run() {
+    let with_siblings = [Key::new("0").unwrap()].into();
+    let mut server = Server { with_siblings, ..Server::default() };
+    let args = ["MGET".to_owned()].into_iter().chain((0..1_000).map(|it| it.to_string()));
+    server.push(&mut Session::new(1), Command::new(args.map(Into::into).collect()).unwrap());
+    assert_eq!(server.pipeline.split_bytes(), 0);
+    let transaction = server.pipeline.next_transaction().unwrap();
+    server.complete(Started::Transaction(transaction));
+    assert!(server.pipeline.split_bytes() > 500_000);
+    while let Some(batch) = server.pipeline.next_batch() {
+        server.complete(Started::Batch(batch));
+    }
+    assert_eq!(server.pipeline.split_bytes(), 0);
+}
+
+#[test]
 fn a_token_limits_the_keys_that_a_script_finds() {
     let mut server =
         Server { client: Client { prefix: "app/", ..Client::default() }, ..Server::default() };

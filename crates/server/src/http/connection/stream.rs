@@ -250,6 +250,8 @@ impl ConnectionState {
             self.written_bytes.store(0, Ordering::Relaxed);
             while !held().is_empty() {
                 Box::pin(sleep_until(progress.period_end)).await;
+                // If the node itself was delayed, the connection must get the chance to write first.
+                tokio::task::yield_now().await;
                 progress.bytes = self.written_bytes.swap(0, Ordering::Relaxed);
                 if progress.end_period() && held().iter().any(|it| it.is_needed()) {
                     return;

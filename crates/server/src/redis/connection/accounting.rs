@@ -20,6 +20,9 @@ use crate::stall::{MAX_STALL, MIN_PROGRESS_BYTES};
 const OWN_BYTES: usize = 64 << 10;
 /// A request of up to this size so far is assumed to end soon, so that it does not wait behind large ones.
 const SMALL_REQUEST_BYTES: usize = 320 << 10;
+/// The state of a command that runs key by key counts in the share that further such commands wait for. Up to this size, it can come from
+/// a transaction, which has waited for the share of values and replies. A command with more keys has waited as an upload.
+const MAX_SPLIT_TRANSACTION_BYTES: usize = 8 << 20;
 /// How often a stalled connection checks whether others need its memory.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -114,8 +117,10 @@ impl Connection<'_> {
     pub(super) fn account(&mut self) {
         let of_pubsub =
             self.pubsub.as_ref().map_or(0, |it| it.request_bytes() + it.message_bytes());
-        let bytes =
-            self.unplanned_bytes() + self.pipeline.size_bytes() + self.output.memory_bytes();
+        let bytes = self.unplanned_bytes()
+            + self.pipeline.size_bytes()
+            + self.pipeline.split_bytes()
+            + self.output.memory_bytes();
         match bytes + of_pubsub {
             ..=OWN_BYTES => self.buffers = None,
             total_bytes => self.report_buffers(total_bytes),
@@ -145,7 +150,10 @@ impl Connection<'_> {
         let mut buffers = self.buffers.take().unwrap_or_else(|| self.new_buffers());
         let (published, backlog) =
             self.pubsub.as_ref().map_or((0, 0), |it| (it.request_bytes(), it.message_bytes()));
-        let request_bytes = self.unplanned_bytes() + self.pipeline.request_bytes() + published;
+        let request_bytes = self.unplanned_bytes()
+            + self.pipeline.request_bytes()
+            + self.pipeline.split_bytes().saturating_sub(MAX_SPLIT_TRANSACTION_BYTES)
+            + published;
         let message_bytes = backlog + self.output.message_bytes();
         self.report_requests(&mut buffers, request_bytes);
 
@@ -258,14 +266,15 @@ impl Connection<'_> {
     pub(super) fn check_stall(&mut self) {
         let is_upload = self.is_uploading() && self.is_idle();
         let (Some(buffers), Some(since)) = (&mut self.buffers, self.stalled_since) else { return };
-        let now = *buffers.stall_checked.insert(Instant::now());
+        // The sockets were polled when this check was due. Any time since then is the node's own delay.
+        let has_stalled = buffers.next_stall_check(since) >= since + MAX_STALL;
+        buffers.stall_checked = Some(Instant::now());
         let is_needed = |Meter { lease, .. }: &Meter| {
             // Reading ahead makes no claim, so uploads also give way to a full share.
             let is_wanted =
                 || lease.is_wanted() || (is_upload && lease.pressure() >= Pressure::Full);
             lease.bytes() > 0
-                && ((now >= since + MAX_STALL && is_wanted())
-                    || lease.pressure() == Pressure::Exceeded)
+                && ((has_stalled && is_wanted()) || lease.pressure() == Pressure::Exceeded)
         };
         if ![&buffers.requests, &buffers.replies, &buffers.messages].into_iter().any(is_needed) {
             return;
