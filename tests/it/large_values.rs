@@ -137,3 +137,19 @@ fn concurrent_scripts_that_each_read_several_large_values_succeed() {
         }
     });
 }
+
+#[test]
+fn scripts_that_build_large_values_take_effect_once() {
+    const SCRIPT: &str = "return redis.call('APPEND', KEYS[1], string.rep(ARGV[1], 512))";
+    let cluster = cluster_of(3, 512).start();
+    let kibibyte = "x".repeat(1 << 10);
+    concurrently(6, |client| {
+        let (mut redis, key) = (connect(cluster.node("n1")), format!("k{client}"));
+        for length in [MIB / 2, MIB] {
+            assert_eq!(
+                redis.call(&["EVAL", SCRIPT, "1", &key, &kibibyte]).to_string(),
+                format!(":{length}")
+            );
+        }
+    });
+}

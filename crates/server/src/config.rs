@@ -208,7 +208,8 @@ impl fmt::Debug for Secret {
 }
 
 impl ClusterConfig {
-    /// How long replicas wait for a write, which may reach them as late as twice its timeout.
+    /// How long replicas wait for a write, which may reach them as late as twice its timeout. One with a longer
+    /// timeout than the configured one may need a new version.
     pub(crate) fn write_grace(&self) -> Duration {
         2 * self.timeout + Duration::from_secs(1)
     }

@@ -327,6 +327,17 @@ impl Reply {
             _ => 0,
         }
     }
+
+    /// Whether this ends a transaction that may now run key by key.
+    pub(crate) const fn may_lead_to_split(&self) -> bool {
+        matches!(
+            self,
+            Self::Redis(RedisReply {
+                cause: Some(quorate_redis::internal::Cause::NoTransaction),
+                ..
+            })
+        )
+    }
 }
 
 impl Rejection {

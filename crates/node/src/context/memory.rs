@@ -21,6 +21,8 @@ use crate::{
 
 /// A value that is read may come from two replicas, and may be copied into its reply.
 pub(crate) const READ_COPIES: usize = 2;
+/// A decoded collection of short members takes about this many times its stored size.
+pub(crate) const DECODED_COPIES: usize = 8;
 
 /// A part of [`Limits::request_bytes`](crate::Limits::request_bytes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -29,7 +29,7 @@ pub(super) use self::{
     take_back::{PATIENCE, usual_rtt},
 };
 use super::{
-    TimeoutScale,
+    Action, KeyRequest, TimeoutScale, WriteExtras,
     direct::{ExtraOwners, WrittenInRound},
     fallback::{self, Fallback},
     header::{ClientOperation, Header, Mode},
@@ -40,7 +40,7 @@ use super::{
     transaction::StepOutcome,
 };
 use crate::{
-    Level, PeerResponse, PendingWriteStatus, Refusal, Reply,
+    Expiry, KeyAction, KeyOperation, Level, PeerResponse, PendingWriteStatus, Refusal, Reply,
     context::{Context, ids::IdMap, quorums::Resize},
 };
 
@@ -195,6 +195,7 @@ impl Forwarder {
             (_, Return::Outdated { since }) => {
                 self.hand_back(&pending, PeerResponse::Below(since), cx);
             }
+            (_, Return::NeedsMemory { bytes }) => self.wait_for_memory(pending, bytes, cx),
             (Sender::Peer(_), Return::Declined) => {
                 self.hand_back(&pending, PeerResponse::Declined, cx);
             }
@@ -336,6 +337,33 @@ impl Forwarder {
             extra.restore(&mut write);
         }
         self.events.push_back(Event::Declined(Box::new(write)));
+    }
+
+    /// Returns a client's update to the node, which starts it again once there is room for a value of this size.
+    fn wait_for_memory(&mut self, pending: PendingOperation, bytes: usize, cx: &mut Context<'_>) {
+        self.end_ticket(&pending);
+        let PendingOperation { sender, key, operation, deadline, scale, .. } = pending;
+        let KeyOperation { action, condition, expires_ms } = operation;
+        let (Sender::Client { request }, KeyAction::Update(update)) = (sender, action) else {
+            unreachable!("only a client's script is returned for memory");
+        };
+        cx.learn_size(&key, bytes);
+        let time_left = deadline.saturating_duration_since(cx.now.instant);
+        let mut body = KeyRequest::new(
+            key,
+            Action::Update(update),
+            majorities(cx),
+            Mode::Atomic,
+            time_left,
+            scale,
+        );
+        body.extras = WriteExtras {
+            condition,
+            expiry: expires_ms.map(Expiry::AtMs),
+            ..WriteExtras::default()
+        }
+        .boxed();
+        self.reports.push(Report::NeedsMemory { request, body: Box::new(body), bytes });
     }
 
     fn ensure_ticket(&mut self, pending: &mut PendingOperation, cx: &Context<'_>) {

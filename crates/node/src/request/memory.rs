@@ -206,7 +206,21 @@ impl LargeRequests {
                 self.renew(waiting, cx)
             }
             Some(_) => self.reject(request, cx),
-            None => self.pace.write_is_slow(request, cx),
+            None if self.pace.end_pause(request, cx) => {
+                self.renew_pipeline(Sender::of(request), cx)
+            }
+            None => self.pace.check_slow_write(request, cx),
+        }
+    }
+
+    /// [Renews](Self::renew) the waiting request of a pipeline.
+    fn renew_pipeline(&mut self, sender: Sender, cx: &mut Context<'_>) {
+        if sender.is_pipeline()
+            && let Some((&next, _)) = self.waiting.range(sender.ids()).next()
+            && let Some(waiting) = self.waiting.remove(&next)
+        {
+            cx.clear_timer(waiting.until, Timer::Memory(next));
+            self.renew(waiting, cx);
         }
     }
 
@@ -218,16 +232,18 @@ impl LargeRequests {
     }
 
     /// Ends a request. Its reply stays in the ledger, as a buffer with the same id, until the driver has passed it on.
-    pub(crate) fn replied(&mut self, request: u64, reply_bytes: usize, cx: &mut Context<'_>) {
+    ///
+    /// Without `reply_bytes`, the whole reservation stays, because the front end continues the work and has yet to report its size.
+    pub(crate) fn replied(
+        &mut self,
+        request: u64,
+        reply_bytes: Option<usize>,
+        cx: &mut Context<'_>,
+    ) {
         self.pace.write_ended(request, cx);
-        let sender = Sender::of(request);
-        if sender.is_pipeline()
-            && let Some((&next, _)) = self.waiting.range(sender.ids()).next()
-            && let Some(waiting) = self.waiting.remove(&next)
-        {
-            cx.clear_timer(waiting.until, Timer::Memory(next));
-            self.renew(waiting, cx);
-        }
+        self.renew_pipeline(Sender::of(request), cx);
+        let reply_bytes =
+            reply_bytes.or(cx.memory.held_bytes((Share::Values, request))).unwrap_or(0);
         match cx.memory.sizes.is_large(reply_bytes) {
             true => cx.memory.set_buffer((Share::Values, request), reply_bytes),
             false => cx.memory.release((Share::Values, request)),

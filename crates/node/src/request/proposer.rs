@@ -101,6 +101,8 @@ pub(super) enum Return {
     Outdated { since: Timestamp },
     /// It was not applied, and its sender should execute it.
     Declined,
+    /// It would write a large value of this size, and must wait for its turn like other large writes. It has had no effect.
+    NeedsMemory { bytes: usize },
     /// This node cannot tell its outcome. Without a refusal, concurrent writes are the cause.
     Undecided(Option<Refusal>),
 }

@@ -53,7 +53,8 @@ impl Routing {
     pub(crate) fn final_reply(&mut self, request: u64, mut reply: Box<Reply>) {
         let delivery = if self.has_deliveries() { self.deliveries.remove(&request) } else { None };
         if delivery.as_ref().is_some_and(|it| it.holds_memory) {
-            self.report(Internal::Replied { request, reply_bytes: reply.value_bytes() });
+            let reply_bytes = (!reply.may_lead_to_split()).then(|| reply.value_bytes());
+            self.report(Internal::Replied { request, reply_bytes });
         }
         if let Reply::Read(read) = &mut *reply
             && !delivery.as_ref().is_some_and(|it| it.keeps_attributes)

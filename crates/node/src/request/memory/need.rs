@@ -1,8 +1,13 @@
 //! Estimates the memory that a request needs for large values.
 
+use quorate_redis::internal::MAX_COLLECTION_BYTES;
+
 use crate::{
     MAX_TRANSACTION_READ_BYTES, Update,
-    context::{Context, memory::READ_COPIES},
+    context::{
+        Context,
+        memory::{DECODED_COPIES, READ_COPIES},
+    },
     request::{Action, KeyRequest, TimeoutScale, transaction::Program},
 };
 
@@ -41,6 +46,11 @@ impl Need {
                 need.rewrite_bytes = cx.large_bytes(&body.key);
                 if let Update::Redis(operation) = update {
                     need.value_bytes = need.rewrite_bytes;
+                    if need.rewrite_bytes > 0 && operation.passes_over_value() != Some(0) {
+                        let decoded_bytes =
+                            DECODED_COPIES * need.rewrite_bytes.min(MAX_COLLECTION_BYTES);
+                        need.value_bytes = need.value_bytes.max(decoded_bytes);
+                    }
                     need.write_bytes = large(operation.size_bytes());
                     need.rewrite_bytes = need.rewrite_bytes.max(large(operation.padded_bytes()));
                 }

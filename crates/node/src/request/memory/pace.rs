@@ -21,8 +21,8 @@ use crate::{
 const MIN_WINDOW_BYTES: usize = 4 << 20;
 /// The window shrinks if writes take more than this fraction of the default timeout.
 const TARGET_DIVISOR: u32 = 8;
-/// A write stops counting after this fraction of the default timeout for its size.
-const SLOW_DIVISOR: u32 = 4;
+/// If a write takes more than this fraction of the default timeout while others wait, the next one starts after a pause.
+const PAUSE_DIVISOR: u32 = 4;
 /// While requests wait, a write needs this multiple of the recent duration.
 const MARGIN: u32 = 3;
 /// That rule applies for this long after a request has had to wait.
@@ -34,6 +34,8 @@ pub(super) struct Pace {
     window_bytes: usize,
     /// By the id of the request.
     running: BTreeMap<u64, RunningWrite>,
+    /// The writes that have ended, and until when they keep their part of the window.
+    pauses: BTreeMap<u64, Instant>,
     /// The keys of the running writes that store the current value again.
     rewritten: BTreeSet<Key>,
     /// The duration of recent writes. It rises at once, and falls slowly.
@@ -44,7 +46,9 @@ pub(super) struct Pace {
 #[derive(Debug)]
 struct RunningWrite {
     began: Instant,
-    /// When it stops counting.
+    /// It stops counting at this time if a peer is not up.
+    check_at: Instant,
+    /// It stops counting at this time in any case.
     slow_at: Instant,
     /// The part of its duration that no window can shorten.
     distance: Duration,
@@ -67,9 +71,11 @@ impl Pace {
         need.write_bytes + if self.rewritten.contains(key) { 0 } else { need.rewrite_bytes }
     }
 
-    /// Whether the sender is a pipeline that has a large write in progress.
+    /// Whether the sender is a pipeline that has a large write in progress, or the pause after one.
     pub(super) fn runs_pipeline(&self, sender: Sender) -> bool {
-        sender.is_pipeline() && self.running.range(sender.ids()).next().is_some()
+        sender.is_pipeline()
+            && (self.running.range(sender.ids()).next().is_some()
+                || self.pauses.range(sender.ids()).next().is_some())
     }
 
     pub(super) fn note_wait(&mut self, now: Instant) {
@@ -98,22 +104,23 @@ impl Pace {
             return false;
         }
         let is_first_update = need.rewrite_bytes > 0 && self.rewritten.insert(body.key.clone());
-        let scaled_timeout = need.timeout_scale().timeout(cx.requests.timeout);
         let write = RunningWrite {
             began,
-            slow_at: began + cx.requests.timeout.max(scaled_timeout / SLOW_DIVISOR),
+            check_at: began + cx.requests.timeout,
+            slow_at: began + need.timeout_scale().timeout(cx.requests.timeout),
             distance,
             bytes,
             ahead_bytes: cx.memory.used_bytes(Share::Writes),
             rewritten: is_first_update.then(|| body.key.clone()),
         };
-        cx.set_timer(write.slow_at, Timer::Memory(request));
+        cx.set_timer(write.check_at, Timer::Memory(request));
         self.running.insert(request, write);
         true
     }
 
     /// Adapts the window to the duration of a write.
     pub(super) fn write_ended(&mut self, request: u64, cx: &mut Context<'_>) {
+        let held_bytes = cx.memory.held_bytes((Share::Writes, request));
         let Some(write) = self.remove(request, cx) else { return };
         let took = (cx.now.instant - write.began).saturating_sub(write.distance);
         self.recent = took.max((7 * self.recent + took) / 8);
@@ -122,12 +129,40 @@ impl Pace {
         } else if write.ahead_bytes >= self.window_bytes {
             self.set_window(self.window_bytes + write.bytes / 4, cx);
         }
+        // One value can exceed the window. Without a pause, each phase of a small request would then queue behind another one.
+        let pause =
+            took.saturating_sub(cx.requests.timeout / PAUSE_DIVISOR).min(cx.requests.timeout / 2);
+        if let Some(bytes) = held_bytes.filter(|it| *it > self.window_bytes.max(MIN_WINDOW_BYTES))
+            && !pause.is_zero()
+            && self.contended_until.is_some_and(|until| cx.now.instant < until)
+        {
+            cx.memory.set_buffer((Share::Writes, request), bytes);
+            cx.set_timer(cx.now.instant + pause, Timer::Memory(request));
+            self.pauses.insert(request, cx.now.instant + pause);
+        }
     }
 
-    /// Stops counting a write with a long timeout. It may be waiting for a lock or for a replica, and must not hold the others back.
-    pub(super) fn write_is_slow(&mut self, request: u64, cx: &mut Context<'_>) {
-        cx.memory.release((Share::Writes, request));
+    /// Ends the pause after a write. Returns `false` if it has none.
+    pub(super) fn end_pause(&mut self, request: u64, cx: &mut Context<'_>) -> bool {
+        let has_pause = self.pauses.contains_key(&request);
+        if has_pause {
+            self.remove(request, cx);
+        }
+        has_pause
+    }
+
+    /// Stops counting a write that may be waiting for a lock or for a replica, because it must not hold the others back.
+    pub(super) fn check_slow_write(&mut self, request: u64, cx: &mut Context<'_>) {
         self.recent = self.recent.max(cx.requests.timeout);
+        let is_healthy = cx.peers.iter().all(|(peer, _)| cx.peers.is_up(peer));
+        match self.running.get_mut(&request).filter(|it| is_healthy && cx.now.instant < it.slow_at)
+        {
+            Some(write) => {
+                write.check_at = write.slow_at.min(cx.now.instant + cx.requests.timeout);
+                cx.set_timer(write.check_at, Timer::Memory(request));
+            }
+            None => cx.memory.release((Share::Writes, request)),
+        }
     }
 
     /// Ends a write that has not run.
@@ -137,8 +172,11 @@ impl Pace {
 
     fn remove(&mut self, request: u64, cx: &mut Context<'_>) -> Option<RunningWrite> {
         cx.memory.release((Share::Writes, request));
+        if let Some(until) = self.pauses.remove(&request) {
+            cx.clear_timer(until, Timer::Memory(request));
+        }
         let write = self.running.remove(&request)?;
-        cx.clear_timer(write.slow_at, Timer::Memory(request));
+        cx.clear_timer(write.check_at, Timer::Memory(request));
         if let Some(key) = &write.rewritten {
             self.rewritten.remove(key);
         }

@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     context::memory::RecordSizes,
     request::{TimeoutScale, header::Mode},
-    testing::{MS, Surroundings, key},
+    testing::{MS, Surroundings, id, key},
 };
 
 /// A read of this size uses up its share.
@@ -50,7 +50,13 @@ impl Fixture {
 
     fn end_after(&mut self, ms: u32, request: u64) -> Vec<(u64, Duration)> {
         self.node.pass(MS * ms);
-        self.requests.replied(request, 0, &mut self.node.context());
+        self.requests.replied(request, Some(0), &mut self.node.context());
+        self.started()
+    }
+
+    fn fire_after(&mut self, ms: u32, request: u64) -> Vec<(u64, Duration)> {
+        self.node.pass(MS * ms);
+        self.requests.timer_fired(request, &mut self.node.context());
         self.started()
     }
 
@@ -70,13 +76,24 @@ fn reads_wait_in_order_until_the_driver_has_passed_the_earlier_reply_on() {
     let mut it = Fixture::new();
     it.push(&[1, 2, 3], &Action::Read);
     assert_eq!(it.started(), [(1, MS * 800)]);
-    it.requests.replied(1, 2 * STORED_BYTES, &mut it.node.context());
+    it.requests.replied(1, Some(2 * STORED_BYTES), &mut it.node.context());
     assert_eq!(it.started(), []);
     it.node.pass(MS * 10);
     change_buffer(Buffer::Replies, 1, BufferChange::Set(0), &mut it.node.context());
     assert_eq!(it.started(), [(2, MS * 790)]);
     it.requests.timer_fired(3, &mut it.node.context());
     assert_eq!((it.rejected(), it.end_after(0, 2)), (vec![3], vec![]));
+}
+
+#[test]
+fn a_request_that_its_front_end_continues_keeps_its_memory_until_that_has_taken_over() {
+    let mut it = Fixture::new();
+    it.push(&[1, 2], &Action::Read);
+    it.started();
+    it.requests.replied(1, None, &mut it.node.context());
+    assert_eq!(it.started(), []);
+    change_buffer(Buffer::Replies, 1, BufferChange::Set(0), &mut it.node.context());
+    assert_eq!(it.started(), [(2, MS * 800)]);
 }
 
 #[test]
@@ -99,7 +116,8 @@ fn a_slow_write_does_not_get_the_rest_of_its_pipeline_rejected() {
     it.started();
     it.node.pass(MS * 600);
     it.requests.timer_fired(b, &mut it.node.context());
-    assert_eq!((it.end_after(150, a), it.rejected()), (vec![(b, MS * 800)], vec![]));
+    assert_eq!(it.end_after(150, a), []);
+    assert_eq!((it.fire_after(400, a), it.rejected()), (vec![(b, MS * 800)], vec![]));
 }
 
 #[test]
@@ -139,8 +157,34 @@ fn a_default_timeout_grows_for_a_large_write_but_its_wait_does_not() {
     let mut it = Fixture { scale: TimeoutScale::DEFAULT, ..Fixture::new() };
     it.push(&[1, 2, 3], &put());
     assert_eq!(it.started(), [(1, MS * 8_000)]);
-    assert_eq!(it.end_after(500, 1), [(2, MS * 7_500)]);
-    assert_eq!((it.end_after(101, 2), it.rejected()), (vec![], vec![3]));
+    assert_eq!(it.end_after(100, 1), [(2, MS * 7_900)]);
+    assert_eq!(it.end_after(501, 2), []);
+    assert_eq!((it.fire_after(301, 2), it.rejected()), (vec![], vec![3]));
+}
+
+#[test]
+fn a_slow_write_is_followed_by_a_pause_only_while_others_wait() {
+    let mut it = Fixture { scale: TimeoutScale::DEFAULT, ..Fixture::new() };
+    it.push(&[1], &put());
+    it.started();
+    it.end_after(300, 1);
+    it.push(&[2, 3], &put());
+    assert_eq!(it.started(), [(2, MS * 8_000)]);
+    assert_eq!(it.end_after(300, 2), []);
+    assert_eq!(it.fire_after(100, 2), [(3, MS * 7_600)]);
+}
+
+#[test]
+fn a_slow_write_holds_others_back_only_while_all_peers_are_up() {
+    let mut it = Fixture { scale: TimeoutScale::DEFAULT, ..Fixture::new() };
+    it.push(&[1], &put());
+    it.started();
+    it.fire_after(800, 1);
+    it.node.pass(MS * 700);
+    it.push(&[2], &put());
+    assert_eq!(it.started(), []);
+    it.node.mark_down(id("n2"));
+    assert_eq!(it.fire_after(100, 1), [(2, MS * 7_900)]);
 }
 
 #[test]

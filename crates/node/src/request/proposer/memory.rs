@@ -8,12 +8,15 @@ use std::time::Instant;
 use quorate_quorum::ReplicaRecord;
 use quorate_record::{Record, Timestamp, Version};
 
-use super::{Proposer, swap::RunningSwap};
+use super::{Proposer, Return, swap::RunningSwap};
 use crate::{
     Capacity, PeerResponse, Refusal,
     api::peer::value_bytes,
     context::{Context, memory::Share},
-    request::{TimeoutScale, evaluation::Attempt},
+    request::{
+        TimeoutScale,
+        evaluation::{Attempt, Evaluation},
+    },
 };
 
 /// The record that was found, the result of the evaluation, and the record that is sent.
@@ -52,6 +55,30 @@ impl Proposer {
             None => swapping.release_memory(id, cx),
         }
         self.run_swap(id, swapping, cx);
+    }
+
+    /// Returns a client's script that has unexpectedly built a large value, if it is alone in its round and has not written yet.
+    pub(super) fn return_large_script(
+        &mut self,
+        swapping: &RunningSwap,
+        evaluation: &Evaluation,
+        cx: &mut Context<'_>,
+    ) {
+        let bytes = evaluation.record.as_ref().map_or(0, value_bytes);
+        if cx.memory.sizes.is_large(bytes)
+            && !cx.memory.is_small(Share::Writes, bytes)
+            && let Some(round) = swapping.round()
+            && let [id] = round.members[..]
+            && let Some(pending) = self.queues.get(id)
+            && pending.operation.redis().is_some_and(|it| it.has_script())
+            && pending
+                .client_request()
+                .is_some_and(|it| cx.memory.held_bytes((Share::Values, it)).is_none())
+            && !(round.has_written(id) || pending.is_in_doubt() || pending.retry.was_taken_back)
+            && evaluation.written_by(id).is_some()
+        {
+            self.give_back(id, Return::NeedsMemory { bytes }, cx);
+        }
     }
 
     /// Gives the members of a round the time for the value that it has reserved for, which may be larger than they expected.

@@ -9,10 +9,10 @@ use quorate_record::{Key, Record};
 use quorate_redis::{Environment, internal::MultiOperation};
 
 use super::values::{Values, Writes};
-use crate::{ItemError, NoSpace, Rejection, Reply, TransactionItem, context::memory::READ_COPIES};
-
-/// A decoded collection of short members takes about this many times its stored size.
-const DECODED_COPIES: usize = 8;
+use crate::{
+    ItemError, NoSpace, Rejection, Reply, TransactionItem,
+    context::memory::{DECODED_COPIES, READ_COPIES},
+};
 
 /// A transaction that has been validated.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use quorate_planted::planted;
 use quorate_quorum::{Outcome, internal::CommitOutcome};
 use quorate_record::{Key, Record, Timestamp, Version, internal::LockHolder};
 
-use super::{Purpose, Runner, memory::max_open_steps};
+use super::{Purpose, Runner, memory::window_steps};
 use crate::{
     RequestFailure,
     api::step::{JournalState, LockedWrite, Step, StepResult},
@@ -185,10 +185,11 @@ impl Runner {
             commit.writes.into_iter().map(|it| (it.key, it.record)).collect();
         (finishing.open_writes, finishing.open_unlocks) = (writes.len(), finishing.locks.len());
         finishing.writes = (writes, commit.greatest);
+        let count = window_steps(finishing.locks.len(), cx);
         if finishing.locks.is_empty() {
             self.finishing.remove(&id);
         }
-        self.send_unlocks(id, max_open_steps(cx), cx);
+        self.send_unlocks(id, count, cx);
         self.dispatch(cx);
     }
 

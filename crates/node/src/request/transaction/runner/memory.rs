@@ -12,7 +12,11 @@ use crate::{
     Capacity, MAX_TRANSACTION_READ_BYTES,
     api::step::Step,
     context::{Context, memory::Share},
-    request::{TimeoutScale, report::Report, transaction::member::Place},
+    request::{
+        TimeoutScale,
+        report::Report,
+        transaction::{member::Place, waiting::is_large},
+    },
 };
 
 const MAX_KEY_BYTES: usize = 64 << 10;
@@ -24,6 +28,8 @@ const SMALL_VALUES: usize = 16;
 const MAX_OPEN_BYTES: usize = 4 << 20;
 /// The most steps that an attempt has open while it locks or reads, if memory allows.
 const MAX_OPEN_STEPS: usize = 1_024;
+/// The same for a large attempt within one data center. More would only lengthen the queues in which other requests wait.
+const MAX_NEARBY_STEPS: usize = 256;
 
 /// The locks and reads of an attempt that are open, or wait until fewer are.
 #[derive(Debug, Default)]
@@ -45,9 +51,11 @@ impl StepWindow {
     }
 
     /// Opens the next step, if there is room for it.
-    fn pop(&mut self, cx: &Context<'_>) -> Option<(Key, Step)> {
+    fn pop(&mut self, keys: usize, cx: &Context<'_>) -> Option<(Key, Step)> {
         self.waiting.front()?;
-        if self.open >= max_open_steps(cx) || self.large.values().sum::<usize>() >= MAX_OPEN_BYTES {
+        if self.open >= window_steps(keys, cx)
+            || self.large.values().sum::<usize>() >= MAX_OPEN_BYTES
+        {
             return None;
         }
         let (key, step) = self.waiting.pop_front()?;
@@ -74,6 +82,14 @@ fn key_bytes(cx: &Context<'_>) -> usize {
 
 pub(super) fn max_open_steps(cx: &Context<'_>) -> usize {
     (cx.memory.capacity_bytes(Share::Readers) / key_bytes(cx)).clamp(2, MAX_OPEN_STEPS)
+}
+
+/// The number of steps that an attempt with this many keys has open at once.
+pub(super) fn window_steps(keys: usize, cx: &Context<'_>) -> usize {
+    match is_large(keys) && cx.distances.are_all_near() {
+        true => max_open_steps(cx).min(MAX_NEARBY_STEPS),
+        false => max_open_steps(cx),
+    }
 }
 
 /// The most that the values of this many keys take: those of the open steps, and those that are kept.
@@ -164,7 +180,7 @@ impl Runner {
     /// Sends the locks and reads for which the attempt's window has room.
     pub(super) fn send_waiting_steps(&mut self, id: u64, cx: &mut Context<'_>) {
         while let Some(running) = self.running.get_mut(&id)
-            && let Some((key, step)) = running.window.pop(cx)
+            && let Some((key, step)) = running.window.pop(running.keys.len(), cx)
         {
             let timeout = running.timeout;
             self.send(timeout, key, step, Purpose::Prepare(id), cx);
