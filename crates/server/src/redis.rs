@@ -17,6 +17,7 @@ mod slow_log;
 mod statistics;
 mod stop;
 mod store;
+mod turns;
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -55,6 +56,7 @@ pub(crate) struct Service {
     limits: HttpLimits,
     /// How long a large request waits for the memory to be received.
     max_memory_wait: Duration,
+    turns: turns::Turns,
     pipeline_slots: slots::SharedSlots,
     /// A slot for each connection that has sent a token.
     connection_slots: Arc<TokenSlots>,
@@ -105,6 +107,7 @@ impl Service {
             tls: http.tls.clone(),
             limits: http.limits.clone(),
             max_memory_wait: config.timeout * 3 / 4,
+            turns: turns::Turns::default(),
             pipeline_slots: slots::SharedSlots::new(),
             connection_slots: TokenSlots::new(http.max_connections),
             memory_limit: MemoryLimit::of(config),

@@ -43,6 +43,7 @@ use super::{
     slots::Slots,
     statistics::Call,
     stop::StopSignal,
+    turns::Turn,
 };
 
 /// The size of unsent and waiting replies at which no further command is started.
@@ -80,8 +81,9 @@ struct Connection<'a> {
     client: Client<'a>,
     session: Session,
     input: Input,
-    /// A command that waits for all earlier ones.
+    /// A command that waits for all earlier ones, or for its turn.
     held: Option<Command>,
+    turn: Turn,
     /// A command that all later ones wait for.
     exclusive: Option<(Call, BoxFuture<'a, Finished>)>,
     pipeline: Pipeline<Call>,
@@ -154,6 +156,7 @@ pub(super) async fn serve(
         client: Client::new(service, entry),
         input: Input::new(),
         held: None,
+        turn: Turn::Unneeded,
         exclusive: None,
         pubsub: None,
         pipeline: Pipeline::new(service.orders_pipelines)
@@ -193,6 +196,10 @@ impl<'a> Connection<'a> {
             if self.reserve_operations() {
                 self.start_operations(now);
             }
+            if self.turn == Turn::Needed {
+                self.turn = self.service.turns.wait().await;
+                continue;
+            }
             if self.may_start() && self.pipeline.has_reply() {
                 continue;
             }
@@ -221,8 +228,11 @@ impl<'a> Connection<'a> {
                 Event::Read if self.is_replying => {
                     let is_progress = self.is_read_progress();
                     self.stalled_since.take_if(|_| self.input.is_open() && is_progress);
-                    if self.input.parser.is_skipping() {
-                        yield_now().await; // accepted requests go first
+                    // Accepted requests go first. No limit on running commands interrupts a long `MULTI`.
+                    if self.input.parser.is_skipping()
+                        || (self.input.is_streaming() && self.session.is_in_multi())
+                    {
+                        yield_now().await;
                     }
                 }
                 // Handling this input never waits for the client, so it could starve other tasks.
@@ -424,6 +434,7 @@ impl<'a> Connection<'a> {
             || (!self.pipeline.is_empty()
                 && (self.session.must_wait_at(&command, &self.client)
                     || self.pipeline.must_wait(&command)))
+            || !self.turn.allows(&command)
         {
             self.held = Some(command);
             return None;
