@@ -8,19 +8,27 @@ use std::{pin::pin, time::Duration};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::{Method, StatusCode};
 use quorate_node::{
-    Command, Consistency, ItemAction, Reply, RequestOptions, RequestRules, TransactionCommand,
-    TransactionItem,
+    Command, Consistency, ItemAction, Node, Rejection, Reply, RequestOptions, RequestRules,
+    TransactionCommand, TransactionItem,
 };
 use quorate_quorum::Quorum;
+use quorate_record::Key;
 use tokio::time::timeout_at;
 
 use super::{Batch, Finished, ItemResult, RecordForm, ValueMemory, plain};
-use crate::http::{params::KeyParams, problem::Problem, sender::Observed};
+use crate::http::{failure, params::KeyParams, problem::Problem, sender::Observed};
 
 /// The separate reads start after this fraction of the timeout at the latest, because they may need most of it.
 const HEDGE_DIVISOR: u32 = 8;
 /// The transaction gets this fraction of the timeout.
 const TIMEOUT_DIVISOR: u32 = 2;
+
+/// Why a batch has no snapshot.
+enum NoSnapshot {
+    /// Separate reads would wait for the same memory, and most would be wasted because others fail.
+    NoMemory,
+    Failed,
+}
 
 /// Whether a batch should be a snapshot.
 pub(super) fn applies(items: &[Command], params: &KeyParams, rules: &RequestRules) -> bool {
@@ -34,6 +42,10 @@ pub(super) fn applies(items: &[Command], params: &KeyParams, rules: &RequestRule
         && rules.is_read_atomic(&params.options)
         && rules.is_read_atomic(&default)
         && rules.quorum(&params.options, false).is_ok_and(is_majority)
+}
+
+const fn key_of(command: &Command) -> Option<&Key> {
+    if let Command::Read(read) = command { Some(&read.key) } else { None }
 }
 
 impl Batch<'_> {
@@ -83,39 +95,68 @@ impl Batch<'_> {
         &self,
         reads: &[Command],
     ) -> Result<Vec<quorate_node::ItemResult>, Finished<'_>> {
-        let mut transaction = pin!(self.transaction(reads, self.timeout / TIMEOUT_DIVISOR));
+        // Large values may take the whole timeout, and separate reads would not be faster.
+        let is_large =
+            self.node_has(|node| reads.iter().filter_map(key_of).any(|key| node.is_large(key)));
+        let short_timeout = self.timeout / TIMEOUT_DIVISOR;
+        let timeout = if is_large {
+            reads[0].options().and_then(|it| it.timeout)
+        } else {
+            Some(short_timeout)
+        };
+        let mut transaction = pin!(self.transaction(reads, timeout));
         let mut separate = pin!(async { self.run(reads.to_vec()).await });
         let hedge_at = self.came + self.timeout / HEDGE_DIVISOR;
-        let values = match timeout_at(hedge_at, &mut transaction).await {
-            Ok(values) => values,
+        let result = match timeout_at(hedge_at, &mut transaction).await {
+            Ok(result) => result,
+            Err(_) if is_large && !self.node_has(Node::has_room_for_replies) => transaction.await,
             Err(_) => tokio::select! {
-                values = &mut transaction => values,
-                finished = &mut separate => return transaction.await.ok_or(finished),
+                result = &mut transaction => result,
+                finished = &mut separate => {
+                    // The transaction may hold the memory that they have lacked.
+                    if finished.results.iter().any(|it| matches!(it, ItemResult::Failed(_))) {
+                        return transaction.await.map_err(|_| finished);
+                    }
+                    let result = timeout_at(self.came + short_timeout, transaction).await;
+                    return result.ok().and_then(Result::ok).ok_or(finished);
+                }
             },
         };
-        match values {
-            Some(values) => Ok(values),
-            None => Err(separate.await),
+        match result {
+            Ok(values) => Ok(values),
+            Err(NoSnapshot::NoMemory) if is_large => Err(self.rejected_for_memory(reads.len())),
+            Err(_) => Err(separate.await),
         }
+    }
+
+    /// Checks a property of the node. It is `false` for the backend of an earlier release.
+    fn node_has(&self, property: impl FnOnce(&Node) -> bool) -> bool {
+        self.service.node().handle().is_some_and(|it| it.inspect(property))
+    }
+
+    fn rejected_for_memory(&self, count: usize) -> Finished<'_> {
+        let rejected =
+            |_| ItemResult::new(Err(failure::rejection(&Rejection::NoMemory)), self.service);
+        let memory = ValueMemory::new(self.service, self.principal.sender);
+        Finished { results: (0..count).map(rejected).collect(), memory, is_snapshot: false }
     }
 
     async fn transaction(
         &self,
         reads: &[Command],
-        timeout: Duration,
-    ) -> Option<Vec<quorate_node::ItemResult>> {
-        let _slot = self.service.request_place().ok()?;
-        let item = |command: &Command| match command {
-            Command::Read(read) => Some(TransactionItem::new(read.key.clone(), ItemAction::Get)),
-            _ => None,
-        };
-        let mut command = TransactionCommand::new(reads.iter().map(item).collect::<Option<_>>()?);
-        command.options.trace = reads.first()?.options()?.trace;
-        (command.options.timeout, command.options.elapsed) = (Some(timeout), self.came.elapsed());
+        timeout: Option<Duration>,
+    ) -> Result<Vec<quorate_node::ItemResult>, NoSnapshot> {
+        let _slot = self.service.request_place().map_err(|_| NoSnapshot::Failed)?;
+        let item = |key: &Key| TransactionItem::new(key.clone(), ItemAction::Get);
+        let mut command =
+            TransactionCommand::new(reads.iter().filter_map(key_of).map(item).collect());
+        command.options.trace = reads[0].options().and_then(|it| it.trace);
+        (command.options.timeout, command.options.elapsed) = (timeout, self.came.elapsed());
         let command = Command::Transaction(command).into();
         match self.service.node().execute(self.principal, command).await {
-            Ok(Reply::Committed(values)) => Some(values),
-            _ => None,
+            Ok(Reply::Committed(values)) => Ok(values),
+            Ok(Reply::Rejected(Rejection::NoMemory)) => Err(NoSnapshot::NoMemory),
+            _ => Err(NoSnapshot::Failed),
         }
     }
 
