@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+import threading
 import time
 from base64 import b64encode
 from contextlib import closing
@@ -21,6 +22,7 @@ VALUE_BYTES = 8 * MIB
 MESSAGE_BYTES = 4 * MIB
 SIBLINGS_BYTES = VALUE_BYTES // 3 - KIB
 TRANSACTION_KEYS = 10_240
+COMMAND_KEYS = 100_000
 BATCH_ITEMS = 256
 PIPELINE_KEYS = 64
 # Stored values stay this far below their limit, so that updates can add their tags.
@@ -30,6 +32,8 @@ SMALL_BYTES = 64 * KIB
 PATIENCE_SECONDS = 60
 PATIENT = f"timeout_ms={PATIENCE_SECONDS * 1000}"
 YEAR_AHEAD_MS = (int(time.time()) + 365 * 86400) * 1000
+# Without it, all clients would miss the cache at once.
+_TEMPLATE_LOCK = threading.Lock()
 
 
 @cache
@@ -204,14 +208,40 @@ def _share(request: Request, total_bytes: int = VALUE_BYTES) -> bytes:
 
 def _created_ends(request: Request) -> Iterable[Effect]:
     """Return the effects of an atomic write on its first and its last key."""
-    keys = request.new_keys
-    return map(_created, {keys[0], keys[-1]})
+    return [_created(f"{request.tag}:{index}") for index in (0, request.load.width - 1)]
+
+
+@cache
+def _template(encode: Callable[[Request], Parts], load: Load) -> bytes:
+    return b"".join(encode(Request(0, load, Ports(0, 0))))
+
+
+def _from_template(encode: Callable[[Request], Parts], request: Request) -> Parts:
+    """Encode a request with many keys by replacing its tag. Encoding each key would keep other clients from reading."""
+    with _TEMPLATE_LOCK:
+        template = _template(encode, request.load)
+    return [template.replace(replace(request, number=0).tag.encode(), request.tag.encode())]
+
+
+def _encode_mget(request: Request) -> Parts:
+    return command(request.fill("MGET {keys}"))
+
+
+def _mget_all(client: BulkClient, request: Request) -> None:
+    client.redis(_from_template(_encode_mget, request))
+
+
+def _encode_mset(request: Request) -> Parts:
+    content = _share(request)
+    return command("MSET", *(argument for key in request.new_keys for argument in (key.encode(), content)))
 
 
 def _mset(client: BulkClient, request: Request) -> None:
-    content = _share(request)
-    arguments = [argument for key in request.new_keys for argument in (key.encode(), content)]
-    client.redis(command("MSET", *arguments), *_created_ends(request))
+    client.redis(_encode_mset(request), *_created_ends(request))
+
+
+def _mset_many(client: BulkClient, request: Request) -> None:
+    client.redis(_from_template(_encode_mset, request), *_created_ends(request))
 
 
 def _multi(client: BulkClient, request: Request) -> None:
@@ -219,8 +249,13 @@ def _multi(client: BulkClient, request: Request) -> None:
     client.multi([*reads, command(f"SET {request.tag}", value(LARGE.value_bytes))], _created(request.tag))
 
 
+def _encode_hsets(request: Request) -> Parts:
+    return [part for key in request.new_keys for part in command(f"HSET {key} f", value(600))]
+
+
 def _multi_many(client: BulkClient, request: Request) -> None:
-    client.multi([command(f"HSET {key} f", value(600)) for key in request.new_keys], *_created_ends(request))
+    parts = [*command("MULTI"), *_from_template(_encode_hsets, request), *command("EXEC")]
+    client.redis(parts, *_created_ends(request), replies=request.load.width + 2)
 
 
 def _many_arguments(client: BulkClient, request: Request) -> None:
@@ -337,10 +372,12 @@ LOADS = {
     "key-delete": Load(_remove("DEL {tag}")),
     "key-dump": Load(_read("DUMP {keys}"), LARGE),
     "mget": Load(_read("MGET {keys}"), LARGE, 2),
-    "mget-many": Load(_read("MGET {keys}"), Dataset(TRANSACTION_KEYS, 1500), TRANSACTION_KEYS),
+    "mget-many": Load(_mget_all, Dataset(TRANSACTION_KEYS, 1500), TRANSACTION_KEYS),
     "mget-split": Load(_read("MGET {keys}"), LARGE, 8),
+    "mget-split-many": Load(_mget_all, Dataset(4000, 15_000), 4000),
+    "mget-most": Load(_mget_all, Dataset(1000, 100), COMMAND_KEYS),
     "mset": Load(_mset, width=2),
-    "mset-many": Load(_mset, width=TRANSACTION_KEYS),
+    "mset-many": Load(_mset_many, width=TRANSACTION_KEYS),
     "multi": Load(_multi, LARGE, 2),
     "multi-many": Load(_multi_many, width=TRANSACTION_KEYS),
     "script-read": Load(_script(SUM_LENGTHS % "KEYS", "{count} {keys}"), LARGE, 2),
