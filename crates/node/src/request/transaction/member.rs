@@ -28,6 +28,9 @@ use crate::{
 /// limit, the time could go backward between ordinary scripts that write the same key.
 const DISCOVERIES_UNTIL_TIME_STOPS: u32 = 3;
 
+/// A commit of more than this size needs a quarter of its timeout.
+const MAX_QUICK_COMMIT_BYTES: usize = 4 << 20;
+
 /// A transaction whose client waits for the reply.
 #[derive(Debug)]
 pub(super) struct Member {
@@ -137,6 +140,18 @@ impl Member {
         cx.set_timer(self.deadline, Timer::Transaction(request));
     }
 
+    /// Whether a commit of this size may start. One that times out would have an unknown outcome.
+    pub(super) fn has_time_to_commit(
+        &self,
+        bytes: usize,
+        default_timeout: Duration,
+        now: Instant,
+    ) -> bool {
+        let needed =
+            || self.timeout.min(TimeoutScale::for_bytes(bytes).timeout(default_timeout)) / 4;
+        bytes <= MAX_QUICK_COMMIT_BYTES || now + needed() <= self.deadline
+    }
+
     /// Notes the keys that a run has used, and whether it has written each. Returns whether it has used a new key, or
     /// written one that it had only read.
     pub(super) fn note_used(&mut self, used: &[(Key, bool)]) -> bool {
@@ -211,4 +226,23 @@ impl Member {
 pub(super) fn failure_reply(mut failure: StepFailure, outcome: Outcome) -> Reply {
     failure.error = failure.error.with_outcome(outcome);
     Reply::WriteFailed { failure, version: None, is_conditional: true }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        request::transaction::program::Body,
+        testing::{MS, Surroundings},
+    };
+
+    #[test]
+    fn only_a_large_commit_needs_a_part_of_its_timeout() {
+        let (start, program) =
+            (Surroundings::new(1).now.instant, Program::new(Body::Items(Vec::new())));
+        let member = Member::new(program, Timestamp::ZERO, MS * 60_000, TimeoutScale::FIXED, start);
+        let may_commit = [(1, 59_999), (8, 58_000), (8, 58_001)]
+            .map(|(mib, ms)| member.has_time_to_commit(mib << 20, MS * 800, start + MS * ms));
+        assert_eq!(may_commit, [true, true, false]);
+    }
 }

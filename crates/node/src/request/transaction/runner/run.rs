@@ -126,6 +126,17 @@ impl Runner {
         for result in &run.results {
             self.extend_timeout(result.request, TimeoutScale::for_bytes(bytes), cx);
         }
+        if let [request] = self.running[&id].requests[..]
+            && !self.members[&request].has_time_to_commit(
+                bytes,
+                cx.requests.timeout,
+                cx.now.instant,
+            )
+        {
+            let member = self.remove(request, cx).expect("it is open");
+            self.members_left(id, cx);
+            return self.reply(request, member.into_late_reply(cx), cx);
+        }
         self.finish(id, run, cx);
     }
 }
