@@ -193,7 +193,7 @@ impl<'a> Connection<'a> {
             let now = || *time.get_or_init(Instant::now);
             self.advance(socket, now);
             self.account();
-            if self.reserve_operations() {
+            if self.reserve_operations() && !self.pipeline.is_empty() {
                 self.start_operations(now);
             }
             if self.turn == Turn::Needed {
