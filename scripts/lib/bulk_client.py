@@ -8,6 +8,7 @@ import socket
 from collections import Counter
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import cache
 from http import HTTPStatus
 from http.client import HTTPException, HTTPResponse
 from typing import TYPE_CHECKING, Any
@@ -43,6 +44,12 @@ class Effect:
     is_lasting: bool = True
 
 
+@cache
+def _without_numbers(error: str) -> str:
+    """Let messages that differ only in their numbers count as one."""
+    return re.sub(r"(?<= )\d+", "N", error)
+
+
 @dataclass
 class Outcomes:
     """The outcomes of requests. Each command of a pipeline and each item of a batch counts separately."""
@@ -59,8 +66,7 @@ class Outcomes:
             self.successes += 1
             self.acknowledged_writes += effects
             return True
-        # Messages that differ only in their numbers count as one.
-        (self.rejections if is_rejection else self.failures)[re.sub(r"(?<= )\d+", "N", error)] += 1
+        (self.rejections if is_rejection else self.failures)[_without_numbers(error)] += 1
         if is_rejection:
             self.rejected_writes += effects
         return False
@@ -145,6 +151,8 @@ def _bulk_bytes(line: bytes) -> int:
 
 def _without_long_strings(response: HTTPResponse) -> bytes:
     """Read a JSON body, and shorten the base64 values in it."""
+    if response.length is not None and response.length <= 4 * BUFFER_BYTES:
+        return response.read()
     kept = []
     while chunk := response.read(4 * BUFFER_BYTES):
         start = 0
