@@ -51,6 +51,13 @@ impl World {
         key: &Key,
         version: Version,
     ) {
+        if target == NodeId::of_pending_writes() {
+            // A majority can confirm a later write before this one has been acknowledged.
+            let is_removed = |(for_target, of_key, asked): &(NodeId, Key, Version)| {
+                (*for_target, of_key) == (target, key) && *asked <= version
+            };
+            self.machines[node].asked_to_keep.retain(|_, it| !is_removed(it));
+        }
         let slot = (target, key.clone());
         let Some(&owed) = self.machines[node].owes.get(&slot).filter(|owed| **owed <= version)
         else {
