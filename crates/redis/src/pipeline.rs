@@ -229,7 +229,7 @@ impl<T> Pipeline<T> {
         self.slots.iter().map(of_slot).sum()
     }
 
-    /// The memory that commands take beyond [`size_bytes`](Self::size_bytes) because they run key by key.
+    /// The size of the per-key state of split commands. It is not included in [`size_bytes`](Self::size_bytes).
     #[doc(hidden)]
     #[must_use]
     pub fn split_bytes(&self) -> usize {

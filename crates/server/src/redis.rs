@@ -54,7 +54,7 @@ pub(crate) struct Service {
     access: LiveAccess,
     tls: Option<Tls>,
     limits: HttpLimits,
-    /// How long a large request waits for the memory to be received.
+    /// How long an incoming request may wait for buffer memory before it is rejected.
     max_memory_wait: Duration,
     turns: turns::Turns,
     pipeline_slots: slots::SharedSlots,

@@ -328,7 +328,7 @@ impl Reply {
         }
     }
 
-    /// Whether this ends a transaction that may now run key by key.
+    /// Whether this is a failed transaction that the front end may retry key by key.
     pub(crate) const fn may_lead_to_split(&self) -> bool {
         matches!(
             self,

@@ -17,7 +17,7 @@ impl Node {
         self.environment.memory.sizes.enable(index, self.environment.limits.request_bytes);
     }
 
-    /// The size up to which values and buffers are not counted.
+    /// The maximum size of a value or buffer that needs no reservation.
     #[must_use]
     pub const fn max_small_bytes(&self) -> usize {
         self.environment.memory.sizes.max_small_bytes()

@@ -130,7 +130,7 @@ impl LargeRequests {
         }
     }
 
-    /// Makes the reservations that a request still lacks, and starts it once it has all.
+    /// Acquires a request's remaining reservations and starts it, or queues it if one is unavailable.
     fn advance(&mut self, mut waiting: Waiting, cx: &mut Context<'_>) {
         let LargeRequest { request, ref mut body, need } = waiting.large;
         self.pace.begin(cx);
@@ -143,7 +143,7 @@ impl LargeRequests {
                 return self.queue(waiting, cx);
             }
         }
-        // Only now, so that a request that gets no memory is rejected as quickly as any other.
+        // The timeout is extended after the wait, so that the extension does not delay a rejection.
         body.timeout += body.scale.raise(need.timeout_scale(), cx.requests.timeout);
         let waited = cx.now.instant - waiting.since;
         if cx.now.instant > waiting.until || !self.pace.try_start(request, body, need, waited, cx) {

@@ -228,7 +228,7 @@ impl<'a> Connection<'a> {
                 Event::Read if self.is_replying => {
                     let is_progress = self.is_read_progress();
                     self.stalled_since.take_if(|_| self.input.is_open() && is_progress);
-                    // Accepted requests go first. No limit on running commands interrupts a long `MULTI`.
+                    // Skipping a request or queuing a long `MULTI` never blocks, and could starve other connections.
                     if self.input.parser.is_skipping()
                         || (self.input.is_streaming() && self.session.is_in_multi())
                     {

@@ -16,7 +16,7 @@ use crate::api::read_batch::MAX_BATCHED_RECORD_BYTES;
 
 /// Values of up to this fraction of the ledger are counted by the slots of their requests: 4,096 of them take a quarter of it.
 const SMALL_DIVISOR: usize = 16_384;
-/// The number of remembered sizes at which the older half is dropped.
+/// The maximum number of cached sizes. When the cache is full, its older half is evicted.
 const MAX_REMEMBERED: usize = 32_768;
 /// A size is remembered for this long, because this node does not see when the value shrinks.
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);

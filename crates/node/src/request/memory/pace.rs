@@ -46,9 +46,9 @@ pub(super) struct Pace {
 #[derive(Debug)]
 struct RunningWrite {
     began: Instant,
-    /// It stops counting at this time if a peer is not up.
+    /// The next health check, which releases the reservation if a peer is not up.
     check_at: Instant,
-    /// It stops counting at this time in any case.
+    /// When the reservation is released even if all peers are up.
     slow_at: Instant,
     /// The part of its duration that no window can shorten.
     distance: Duration,
@@ -71,7 +71,7 @@ impl Pace {
         need.write_bytes + if self.rewritten.contains(key) { 0 } else { need.rewrite_bytes }
     }
 
-    /// Whether the sender is a pipeline that has a large write in progress, or the pause after one.
+    /// Whether the sender is a pipeline with a large write that is running, or whose pause has not ended.
     pub(super) fn runs_pipeline(&self, sender: Sender) -> bool {
         sender.is_pipeline()
             && (self.running.range(sender.ids()).next().is_some()

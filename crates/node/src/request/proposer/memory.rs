@@ -81,7 +81,7 @@ impl Proposer {
         }
     }
 
-    /// Gives the members of a round the time for the value that it has reserved for, which may be larger than they expected.
+    /// Extends the default timeouts of a round's members to match the size of its reservation.
     pub(super) fn extend_timeouts(
         &mut self,
         id: u64,

@@ -113,7 +113,7 @@ impl Batch<'_> {
             Err(_) => tokio::select! {
                 result = &mut transaction => result,
                 finished = &mut separate => {
-                    // The transaction may hold the memory that they have lacked.
+                    // The separate reads may have failed because the transaction holds the memory.
                     if finished.results.iter().any(|it| matches!(it, ItemResult::Failed(_))) {
                         return transaction.await.map_err(|_| finished);
                     }

@@ -20,8 +20,8 @@ use crate::stall::{MAX_STALL, MIN_PROGRESS_BYTES};
 const OWN_BYTES: usize = 64 << 10;
 /// A request of up to this size so far is assumed to end soon, so that it does not wait behind large ones.
 const SMALL_REQUEST_BYTES: usize = 320 << 10;
-/// The state of a command that runs key by key counts in the share that further such commands wait for. Up to this size, it can come from
-/// a transaction, which has waited for the share of values and replies. A command with more keys has waited as an upload.
+/// The per-key state of split commands is charged to the values share up to this size, and to the requests share beyond it.
+/// This applies backpressure to both sources: transactions wait for the first, and commands with more keys for the second.
 const MAX_SPLIT_TRANSACTION_BYTES: usize = 8 << 20;
 /// How often a stalled connection checks whether others need its memory.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -270,7 +270,7 @@ impl Connection<'_> {
         let has_stalled = buffers.next_stall_check(since) >= since + MAX_STALL;
         buffers.stall_checked = Some(Instant::now());
         let is_needed = |Meter { lease, .. }: &Meter| {
-            // Reading ahead makes no claim, so uploads also give way to a full share.
+            // Connections that read ahead do not queue for memory, so a stalled upload is also rejected if the share is full.
             let is_wanted =
                 || lease.is_wanted() || (is_upload && lease.pressure() >= Pressure::Full);
             lease.bytes() > 0
