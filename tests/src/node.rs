@@ -218,7 +218,8 @@ impl Node {
             None => record["deleted"] = true.into(),
         }
         let body = json!({ "record": record }).to_string();
-        self.request("POST", "/internal/put", body).expect_status(200);
+        let result = self.request("POST", "/internal/put", body).expect_status(200).json();
+        assert!(result.get("below").is_none(), "{} has rejected {key}: {result}", self.id);
     }
 
     /// Sends a GET request and parses the response as JSON.
