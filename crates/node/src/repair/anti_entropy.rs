@@ -404,7 +404,9 @@ impl AntiEntropy {
             is_aborted,
             covers_all_ranges: !is_aborted && !is_truncated,
         };
-        if !is_aborted {
+        // `quorate converge` counts results, so one comparison must not appear as two.
+        let is_noted = !is_truncated && running.noted.is_some_and(|it| it.counted);
+        if !is_aborted && !is_noted {
             let moved = (summary.pulled + summary.pushed).max(summary.left) as u64;
             let keys = running.noted.filter(|it| it.counted).map_or(moved, |it| it.keys);
             self.note(peer, Differing { keys, counted: !is_truncated }, cx.now.wall_ms);
