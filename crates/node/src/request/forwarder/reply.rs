@@ -27,11 +27,12 @@ impl Forwarder {
     /// no effect.
     pub(in crate::request) fn finish(
         &mut self,
-        pending: PendingOperation,
+        mut pending: PendingOperation,
         outcome: Result<OperationOutcome, Refusal>,
         proposer: &mut Proposer,
         cx: &mut Context<'_>,
     ) {
+        let has_less_doubt = self.taken_back.clear_doubts(&mut pending.retry);
         let outcome = pending.final_outcome(outcome, cx);
         let is_default =
             pending.client_request().is_some_and(|it| self.fallbacks.contains_key(&it));
@@ -44,7 +45,7 @@ impl Forwarder {
                 return self.route(pending.with_first_version(), proposer, cx);
             }
             Ok(outcome) if cx.now.instant < pending.deadline => {
-                self.retry_or_await_copies(pending, outcome, proposer, cx)
+                self.retry_or_await_copies(pending, outcome, has_less_doubt, proposer, cx)
             }
             _ => Some(pending),
         };

@@ -98,13 +98,13 @@ impl Forwarder {
     /// for the copies that were taken back. Returns the operation if `outcome` is final.
     pub(super) fn retry_or_await_copies(
         &mut self,
-        mut pending: PendingOperation,
+        pending: PendingOperation,
         outcome: &OperationOutcome,
+        has_less_doubt: bool,
         proposer: &mut Proposer,
         cx: &mut Context<'_>,
     ) -> Option<PendingOperation> {
         let OperationOutcome::Failed { failure, .. } = outcome else { return Some(pending) };
-        let has_less_doubt = self.taken_back.clear_doubts(&mut pending.retry);
         if has_less_doubt && failure.is_contended() && !failure.lacks_only_version() {
             self.route(pending, proposer, cx);
             return None;

@@ -57,27 +57,31 @@ impl Proposer {
         self.run_swap(id, swapping, cx);
     }
 
-    /// Returns a client's script that has unexpectedly built a large value, if it is alone in its round and has not written yet.
-    pub(super) fn return_large_script(
+    /// Returns the scripts that have unexpectedly built a large value to their senders, so that they wait like other large writes.
+    pub(super) fn return_large_scripts(
         &mut self,
         swapping: &RunningSwap,
+        attempt: &Attempt,
         evaluation: &Evaluation,
         cx: &mut Context<'_>,
     ) {
         let bytes = evaluation.record.as_ref().map_or(0, value_bytes);
-        if cx.memory.sizes.is_large(bytes)
-            && !cx.memory.is_small(Share::Writes, bytes)
-            && let Some(round) = swapping.round()
-            && let [id] = round.members[..]
-            && let Some(pending) = self.queues.get(id)
-            && pending.operation.redis().is_some_and(|it| it.has_script())
-            && pending
-                .client_request()
-                .is_some_and(|it| cx.memory.held_bytes((Share::Values, it)).is_none())
-            && !(round.has_written(id) || pending.is_in_doubt() || pending.retry.was_taken_back)
-            && evaluation.written_by(id).is_some()
-        {
-            self.give_back(id, Return::NeedsMemory { bytes }, cx);
+        let is_large = cx.memory.sizes.is_large(bytes) && !cx.memory.is_small(Share::Writes, bytes);
+        let Some(round) = swapping.round().filter(|_| is_large) else { return };
+        let has_grown = bytes > 2 * attempt.found.as_ref().map_or(0, value_bytes);
+        let writers = self.queues.open(&round.members).filter(|(id, it)| {
+            let may_have_effect = round.has_written(*id) || it.is_in_doubt();
+            it.operation.redis().is_some_and(|it| it.has_script())
+                && evaluation.written_by(*id).is_some()
+                && !may_have_effect
+        });
+        let returned = writers.filter_map(|(id, it)| match it.client_request() {
+            Some(request) => (cx.memory.held_bytes((Share::Values, request)).is_none())
+                .then_some((id, Return::NeedsMemory { bytes })),
+            None => has_grown.then_some((id, Return::Declined)),
+        });
+        for (id, why) in returned.collect::<Vec<_>>() {
+            self.give_back(id, why, cx);
         }
     }
 

@@ -166,7 +166,7 @@ impl Proposer {
         let (id, number) = attempt.id;
         let Some(mut swapping) = self.swaps.remove(&id) else { return };
         if matches!(&swapping.purpose, Purpose::Round(round) if round.attempt == Some(number)) {
-            self.return_large_script(&swapping, &evaluation, cx);
+            self.return_large_scripts(&swapping, &attempt, &evaluation, cx);
             // A member that has timed out meanwhile was reported to have no effect.
             let mut is_outdated = evaluation.results.iter().any(|(member, result)| {
                 result.as_ref().is_ok_and(|it| it.written().is_some())

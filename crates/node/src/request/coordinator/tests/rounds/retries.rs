@@ -116,6 +116,16 @@ fn a_late_copy_without_effect_allows_another_retry() {
 }
 
 #[test]
+fn an_operation_whose_copies_had_no_effect_is_rejected() {
+    let mut case = Case::distant();
+    let (first, overloaded) =
+        (case.add_and_take_back(), PeerResponse::Refused(Refusal::Overloaded));
+    case.respond_late(first, overloaded.clone());
+    case.respond("n3", Ok(overloaded));
+    assert_eq!(case.surroundings.replies()[0].1, Refusal::Overloaded.into());
+}
+
+#[test]
 fn a_late_copy_that_may_have_been_stored_keeps_the_outcome_unknown() {
     let mut case = Case::distant();
     let (first, unknown) = (case.add_and_take_back(), case.unknown());
