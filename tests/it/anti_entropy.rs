@@ -65,8 +65,8 @@ fn p2_two_values_with_the_same_version_converge_to_one() {
 #[test]
 fn p2_a_tombstone_and_a_value_with_the_same_version_converge() {
     let cluster = anti_entropy_only();
-    cluster.node("n1").plant("tie", None);
     cluster.node("n2").plant("tie", Some("x"));
+    cluster.node("n1").plant("tie", None);
     let held = |id: &str| cluster.node(id).held("tie").map(|record| record["deleted"].clone());
     eventually("all replicas are equal", PATIENCE, || {
         held("n1").is_some() && held("n1") == held("n2") && held("n2") == held("n3")
