@@ -29,6 +29,7 @@ class LocalCluster:
     def __init__(self, binary: Path, directory: Path, count: int, fields: dict[str, object]) -> None:
         """Write a nodes.json with these further fields. No node is started."""
         self.directory = directory
+        self.own_configs: dict[str, Path] = {}  # of the nodes that do not use nodes.json
         self._binary = str(binary.resolve())
         self._environment = os.environ | {
             "QUORATE_CONFIG": str(directory / "nodes.json"),
@@ -46,7 +47,9 @@ class LocalCluster:
     def start(self, *nodes: str, options: Sequence[str] = (), wrapper: Sequence[str] = ()) -> None:
         """Start nodes with these options for `quorate serve`, under a wrapper command such as valgrind."""
         for node in nodes:
-            self._call("launch", node, *wrapper, self._binary, "serve", *options)
+            config = {"QUORATE_CONFIG": str(self.own_configs[node])} if node in self.own_configs else {}
+            command = ["launch", node, *wrapper, self._binary, "serve", *options]
+            call_shell("nodes.sh", command, self._environment | config)
 
     def wait_until_ready(self, *nodes: str, seconds: int = READY_WITHIN_SECONDS) -> None:
         """Wait until these nodes are ready. Fails if one exits or takes too long."""

@@ -184,6 +184,16 @@ class Cache(Pattern):
         await self._call(*command)
 
 
+class Transfers(Pattern):
+    """A transaction that moves an amount between two of a group of accounts."""
+
+    name = "transfer"
+
+    async def _use(self, key: str) -> None:
+        source, target = (f"{key}:{index}" for index in rng.sample(range(GROUP_KEYS), 2))
+        await self._record("MULTI", self._pool.transaction(("DECR", source), ("INCR", target)))
+
+
 class SeveralKeys(Pattern):
     """A group of cache entries that are written, read, replaced and deleted together.
 

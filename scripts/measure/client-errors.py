@@ -1,8 +1,11 @@
-"""Count the errors that Redis clients of healthy nodes see, while other nodes restart, join, die or hang.
+"""Count the errors that Redis clients of healthy nodes see, during maintenance and faults.
 
-Clients run web sessions, locks, rate limiters, caches and counters on three nodes, and never retry. They leave a node
-just before it is stopped. A pause is the longest wait for a reply. The script fails if a counter is wrong. A full run
-also fails if a counter is not exact, or if there is an error in the phases healthy, restart or join.
+Clients run web sessions, locks, rate limiters, caches, transactions and counters on three nodes with the default
+timeout, and never retry. They leave a node just before it is stopped or its disk hangs (which needs strace). The phases
+cut, one-way and flapping affect the link between two nodes, and clients keep using both.
+
+A pause is the longest wait for a reply. The script fails if a counter is wrong. A full run also fails if a counter is
+not exact, or if there is an error in the phases healthy, restart or join.
 
 With --from, the only phase is a rolling upgrade and `upgrade finish`, under counters and requests on several keys:
 MSET, MGET, EXISTS, DEL, RENAME and MULTI. Any error fails a full run.
@@ -19,14 +22,19 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 from local_nodes import READY_WITHIN_SECONDS, LocalCluster
 from measurement import IS_SMALL, default_binary, size
-from redis_patterns import Cache, Counters, Lock, Pattern, Pool, RateLimiter, Session, SeveralKeys
+from node_faults import Relay, hung_disk
+from redis_patterns import Cache, Counters, Lock, Pattern, Pool, RateLimiter, Session, SeveralKeys, Transfers, rng
 
 PLANNED_PHASES = ["healthy", "restart", "join"]
-FAULT_PHASES = ["kill", "hang"]
+NODE_PHASES = ["kill", "hang", "disk"]
+LINK_PHASES = ["cut", "one-way", "flapping"]
+FAULT_PHASES = NODE_PHASES + LINK_PHASES
+FLAP_SECONDS = (0.05, 1.0)  # how long a flapping link stays up or down
 # The fault phases leave CPU time to spare, so that a pause is not the time in a queue.
 FAULT_USES_PER_SECOND = 80  # per pattern
 RECOVERY_SECONDS = 0.7
@@ -47,6 +55,7 @@ class RedisCluster(LocalCluster):
         """Write the configuration. No node is started."""
         super().__init__(binary, directory, 3, {})
         self.redis_ports: dict[str, int] = {}
+        self.relays: list[Relay] = []  # between the first two nodes
         for node in (*self.ids, NEW_NODE):
             self.redis_ports[node] = self.unused_port()
 
@@ -95,7 +104,8 @@ class Phase:
         self._name, self._cluster, self._pool, self._arguments = name, cluster, pool, arguments
         self._min_commands = -(-arguments.commands // len(PLANNED_PHASES))
         self._counters = Counters(pool)
-        others: list[type[Pattern]] = [SeveralKeys] if name == "upgrade" else [Session, Lock, RateLimiter, Cache]
+        usual: list[type[Pattern]] = [Session, Lock, RateLimiter, Cache, Transfers]
+        others = [SeveralKeys] if name == "upgrade" else usual
         self._patterns = [*(pattern(pool) for pattern in others), self._counters]
 
     async def run(self) -> bool:
@@ -105,7 +115,7 @@ class Phase:
         think_seconds = self._arguments.clients / FAULT_USES_PER_SECOND if self._name in FAULT_PHASES else 0
         clients = [it.run_client(think_seconds) for it in self._patterns for _ in range(self._arguments.clients)]
         await asyncio.gather(self._operate(), *clients)
-        if self._name not in FAULT_PHASES:
+        if self._name not in NODE_PHASES:
             say(f"  longest pause: {self._take_pause_ms():.0f} ms")
         for pattern in self._patterns:
             say(f"  {pattern.name:<12} {pattern.commands:>9,} commands {pattern.errors.total():>6,} errors")
@@ -120,8 +130,10 @@ class Phase:
 
     async def _operate(self) -> None:
         """Do the phase's work on the cluster, and then stop the clients."""
-        if self._name in FAULT_PHASES:
+        if self._name in NODE_PHASES:
             await self._inject_faults()
+        elif self._name in LINK_PHASES:
+            await self._cut_link()
         else:
             if self._name == "restart":
                 await self._restart_nodes()
@@ -157,8 +169,12 @@ class Phase:
             pid = await asyncio.to_thread(cluster.pid, node)
             await self._pool.drain(cluster.redis_ports[node])
             self._take_pause_ms()
-            os.kill(pid, signal.SIGKILL if self._name == "kill" else signal.SIGSTOP)
-            await asyncio.sleep(self._arguments.fault_seconds)
+            with ExitStack() as fault_ends:
+                if self._name == "disk":
+                    fault_ends.enter_context(hung_disk(pid))
+                else:
+                    os.kill(pid, signal.SIGKILL if self._name == "kill" else signal.SIGSTOP)
+                await asyncio.sleep(self._arguments.fault_seconds)
             failures.append(self._take_pause_ms())
             if self._name == "kill":
                 await asyncio.to_thread(cluster.serve, node)
@@ -171,6 +187,19 @@ class Phase:
         for period, pauses in ("fails", failures), ("returns", recoveries):
             figures = f"median {statistics.median(pauses):.0f} ms, maximum {max(pauses):.0f} ms"
             say(f"  longest pause when a node {period}, over {len(pauses)} faults: {figures}")
+
+    async def _cut_link(self) -> None:
+        relays = self._cluster.relays[:1] if self._name == "one-way" else self._cluster.relays
+        steady_seconds = RECOVERY_SECONDS, self._arguments.fault_seconds
+        end = time.monotonic() + self._arguments.faults * sum(steady_seconds)
+        while time.monotonic() < end:
+            flap_seconds = rng.uniform(*FLAP_SECONDS), rng.uniform(*FLAP_SECONDS)
+            up_seconds, down_seconds = flap_seconds if self._name == "flapping" else steady_seconds
+            await asyncio.sleep(up_seconds)
+            with ExitStack() as cuts:
+                for relay in relays:
+                    cuts.enter_context(relay.cut())
+                await asyncio.sleep(down_seconds)
 
     async def _wait_for_load(self) -> None:
         """Let the clients send a tenth of the phase's commands to the cluster in its present state."""
@@ -198,8 +227,11 @@ def measure(phases: list[str], binary: Path, arguments: argparse.Namespace) -> l
         pool = Pool([cluster.redis_ports[node] for node in cluster.ids])
         return [name for name in phases if not await Phase(name, cluster, pool, arguments).run()]
 
-    with tempfile.TemporaryDirectory() as directory:
+    with tempfile.TemporaryDirectory() as directory, ExitStack() as relays:
         cluster = RedisCluster(arguments.old_binary or binary, Path(directory))
+        if phases[0] in LINK_PHASES:
+            for caller, callee in ("n1", "n2"), ("n2", "n1"):
+                cluster.relays.append(relays.enter_context(closing(Relay(cluster, caller, callee))))
         try:
             cluster.serve(*cluster.ids)
             cluster.use_binary(binary)
@@ -210,7 +242,7 @@ def measure(phases: list[str], binary: Path, arguments: argparse.Namespace) -> l
 
 
 def main() -> None:
-    """Run the planned phases on one cluster, and the faults on another."""
+    """Run the planned phases, the faults of nodes and those of links, each on a cluster of their own."""
     phases = PLANNED_PHASES + FAULT_PHASES
     parser = argparse.ArgumentParser(description=__doc__)
     mode = parser.add_mutually_exclusive_group()
@@ -223,7 +255,7 @@ def main() -> None:
         help="healthy, restart, join and the upgrade each send at least a third of these",
     )
     parser.add_argument("--clients", type=int, default=size(32, 2), help="per pattern")
-    parser.add_argument("--faults", type=int, default=size(20, 1), help="the number of kills, and of hangs")
+    parser.add_argument("--faults", type=int, default=size(20, 1), help="the number of faults of each kind")
     parser.add_argument("--fault-seconds", type=float, default=2, help="the duration of each fault")
     arguments = parser.parse_args()
     if min(arguments.commands, arguments.clients, arguments.faults, arguments.fault_seconds) <= 0:
@@ -232,7 +264,8 @@ def main() -> None:
         parser.error(f"{arguments.old_binary} is not a file")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     binary = default_binary()
-    groups = [[name for name in group if name in arguments.phases] for group in (PLANNED_PHASES, FAULT_PHASES)]
+    kinds = PLANNED_PHASES, NODE_PHASES, LINK_PHASES
+    groups = [[name for name in kind if name in arguments.phases] for kind in kinds]
     if arguments.old_binary:
         groups = [["upgrade"]]
     if failed := [name for group in groups if group for name in measure(group, binary, arguments)]:
