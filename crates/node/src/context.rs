@@ -7,6 +7,7 @@ pub(crate) mod by_node;
 pub(crate) mod clock;
 pub(crate) mod distances;
 mod epoch;
+pub(crate) mod health;
 pub(crate) mod hedge;
 pub(crate) mod ids;
 mod load;
@@ -39,6 +40,7 @@ use crate::{
     context::{
         clock::{NodeClock, UnixTime},
         distances::Distances,
+        health::Health,
         hedge::HedgePolicy,
         memory::Ledger,
         recent_rounds::RecentRounds,
@@ -59,6 +61,7 @@ pub(crate) struct Environment {
     pub(crate) epoch: CurrentEpoch,
     pub(crate) peers: Membership<NodeId>,
     pub(crate) distances: Distances,
+    pub(crate) health: Health,
     pub(crate) hedge: HedgePolicy,
     pub(crate) clock: NodeClock,
     pub(crate) counters: Counters,
@@ -88,6 +91,7 @@ pub(crate) struct Context<'a> {
     /// Which peers are up.
     pub(crate) peers: &'a Membership<NodeId>,
     pub(crate) distances: &'a Distances,
+    pub(crate) health: &'a Health,
     /// Whether this node votes for all of its keys.
     pub(crate) is_voting: bool,
     /// The client load, to which background work yields.
@@ -125,6 +129,7 @@ impl Environment {
             epoch: &self.epoch,
             peers: &self.peers,
             distances: &self.distances,
+            health: &self.health,
             is_voting,
             load,
             has_promises: self.has_promises,
@@ -451,6 +456,11 @@ impl Context<'_> {
     /// Whether [`issue_version`](Self::issue_version) would succeed now.
     pub(crate) fn can_issue_version(&mut self) -> bool {
         self.clock.is_ready(self.now, self.routing)
+    }
+
+    /// Notes that requests have waited too long for a version.
+    pub(crate) const fn note_late_versions(&mut self) {
+        self.clock.note_late_versions();
     }
 
     /// Advances the clock, so that this node's later versions exceed one that another node has issued.

@@ -100,7 +100,7 @@ pub mod internal {
             founding::FOUNDER_REDIAL,
             shared_scripts::{ScriptChange, SharedScripts},
         },
-        context::memory::RecordSizes,
+        context::{health::HealthReport, memory::RecordSizes},
         node::ReadyFor,
         pubsub::TOO_MANY_SUBSCRIPTIONS,
         repair::purge::PurgeDelay,

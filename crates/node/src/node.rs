@@ -10,7 +10,7 @@
 //! | `serving` | messages of peers, and requests of the node to itself |
 //! | `responses` | responses of peers |
 //! | `completions` | results of the store |
-//! | `peers`, `processes` | connections |
+//! | `peers`, `processes`, `health` | connections, and the health of nodes |
 //! | `background`, `layouts`, `levels`, `promises`, `suspensions` | work that no client waits for |
 
 use std::{mem, sync::OnceLock, time::Instant};
@@ -38,6 +38,7 @@ use crate::{
         Context, CurrentEpoch, Environment, HintWaiter,
         clock::NodeClock,
         distances::Distances,
+        health::{DiskWatch, Health},
         hedge::HedgePolicy,
         memory::Ledger,
         recent_rounds::RecentRounds,
@@ -92,6 +93,7 @@ mod commands;
 mod completions;
 mod deltas;
 mod fast;
+mod health;
 mod history;
 mod layouts;
 mod levels;
@@ -258,6 +260,7 @@ impl Node {
                 hedge: HedgePolicy::new(limits.hedge_burst),
                 epoch: CurrentEpoch::default(),
                 distances: Distances::default(),
+                health: Health::new(id),
                 memory: Ledger::new(limits.request_bytes),
                 options,
                 requests,
@@ -342,8 +345,12 @@ impl Node {
         }
         match self.environment.routing.outputs.front() {
             Some(Output::Send { .. } | Output::Respond { .. }) => self.complete_envelope(),
-            Some(Output::Store { op, .. }) => {
-                self.environment.memory.sizes.note_stored(op.value_bytes())
+            Some(Output::Store { id, op }) => {
+                self.environment.memory.sizes.note_stored(op.value_bytes());
+                if self.environment.health.disk.started(*id, op) {
+                    let at = self.now.instant + DiskWatch::TICK;
+                    self.environment.routing.set_timer(at, Timer::Disk);
+                }
             }
             Some(_) => {}
             None => self.queue_instance_output(),
@@ -381,6 +388,7 @@ impl Node {
 
     /// Returns whether the result concerns one client request and nothing else.
     fn completed(&mut self, id: u64, result: StoreResult, now: Now) -> bool {
+        self.environment.health.disk.completed(id);
         let changed = self.environment.routing.end_change(id);
         if let (Some(key), StoreResult::Written(PutOutcome::Refused(Refusal::Damaged))) =
             (&changed, &result)
@@ -494,6 +502,8 @@ impl Node {
                 Timer::DeltaBases => self.delta_bases.sweep(context!(self, now)),
                 Timer::Watch(id) => self.waits.end(id, context!(self, now)),
                 Timer::QueuedList(id) => self.lists.waited_too_long(id, context!(self, now)),
+                Timer::Disk => self.check_disk(now),
+                Timer::LateVersions => self.coordinate(now, Coordinator::check_version_waits),
                 Timer::Clocks => self.coordinate(now, Coordinator::resume_writes),
                 Timer::Queued(id) => self.admission.waited_too_long(id, context!(self, now)),
                 Timer::Memory(id) => self.large_requests.timer_fired(id, context!(self, now)),

@@ -75,6 +75,7 @@ impl Surroundings {
         let routing = Routing::new(ids[0], &options);
         let (counters, has_promises) = (Counters::default(), false);
         let environment = Environment {
+            health: crate::context::health::Health::new(id("n1")),
             id: ids[0],
             options,
             requests: RequestSettings::new(Quorum::new(nodes, 1, 1, true).unwrap()),

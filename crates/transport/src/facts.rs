@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_node::{
     Claim, ClusterId, Facts, Fullness, Instance, Level, Levels, MAX_ITEMS, Process, Shortage,
-    TraceId,
+    TraceId, internal::HealthReport,
 };
 use quorate_record::NodeId;
 
@@ -34,6 +34,7 @@ mod tag {
     pub(super) const ADDRESSES: u8 = 11;
     pub(super) const SHORTAGE: u8 = 12;
     pub(super) const TO_MAJORITY: u8 = 13;
+    pub(super) const HEALTH: u8 = 14;
 }
 
 /// In the order of their codes.
@@ -88,6 +89,9 @@ pub(crate) fn encode_facts(facts: &Facts, out: &mut Vec<u8>) {
     }
     if let ms @ 1.. = u16::try_from(facts.to_majority.as_millis()).unwrap_or(u16::MAX) {
         entry(tag::TO_MAJORITY, &ms.to_le_bytes());
+    }
+    if facts.health != HealthReport::default() {
+        entry(tag::HEALTH, &encode_health(&facts.health));
     }
     if let Some(known) = facts.known {
         entry(tag::KNOWN, &known.to_le_bytes());
@@ -150,6 +154,7 @@ fn parse(input: &mut Cursor<'_>) -> Option<Facts> {
                 facts.to_majority =
                     Duration::from_millis(u16::from_le_bytes(content.array()?).into());
             }
+            [tag::HEALTH] => facts.health = read_health(&mut content)?,
             [tag::KNOWN] => facts.known = Some(content.u64()?),
             [tag::WALL_CLOCK] => facts.wall_ms = Some(content.u64()?),
             [tag::EPOCH] => facts.epoch = Some(content.u64()?),
@@ -164,6 +169,23 @@ fn parse(input: &mut Cursor<'_>) -> Option<Facts> {
         }
     }
     Some(facts)
+}
+
+fn encode_health(health: &HealthReport) -> Vec<u8> {
+    let stall_ms = u32::try_from(health.disk_stall.as_millis()).unwrap_or(u32::MAX);
+    let count = u32::try_from(health.unreachable.len()).expect("a cluster has few nodes");
+    let mut out = [stall_ms, count].map(u32::to_le_bytes).concat();
+    health.unreachable.iter().for_each(|node| put_text(node.as_str(), &mut out));
+    out.push(health.has_faulty_link.into());
+    out
+}
+
+fn read_health(input: &mut Cursor<'_>) -> Option<HealthReport> {
+    let disk_stall = Duration::from_millis(u32::from_le_bytes(input.array()?).into());
+    let count = input.length().filter(|count| *count <= MAX_ITEMS)?;
+    let unreachable = (0..count).map(|_| NodeId::new(read_text(input)?).ok());
+    let unreachable = unreachable.collect::<Option<_>>()?;
+    Some(HealthReport { disk_stall, unreachable, has_faulty_link: input.array()? != [0] })
 }
 
 fn put_process(process: &Process, out: &mut Vec<u8>) {
@@ -225,6 +247,15 @@ mod tests {
         let trace = Facts::of_trace(TraceId::new(7).unwrap());
         assert_eq!(decode_facts(&encoded(&trace).into()), Some(Ok(trace)));
         assert_eq!(decode_facts(&Bytes::from_static(b"\x81")), None, "a message");
+    }
+
+    #[test]
+    fn health_is_read_back() {
+        let (mut facts, unreachable) = (Facts::default(), vec![NodeId::new("n2").unwrap()]);
+        facts.health =
+            HealthReport { disk_stall: Duration::from_secs(1), has_faulty_link: true, unreachable };
+        assert!(encoded(&facts).ends_with(b"\x0e\x0c\0\0\0\xe8\x03\0\0\x01\0\0\0\x02n2\x01"));
+        assert_eq!(decode_facts(&encoded(&facts).into()), Some(Ok(facts)));
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub(crate) struct NodeClock {
     /// When the clocks were last compared.
     compared: Option<Instant>,
     is_reserving: bool,
-    /// Whether the store has rejected the last ceiling.
+    /// Whether the store has rejected the last ceiling, or is late with it.
     lacks_ceiling: bool,
     /// The ceiling that was persisted last, or is being persisted.
     ceiling: Timestamp,
@@ -250,7 +250,11 @@ impl NodeClock {
         }
     }
 
-    /// Whether the node is running out of versions because it cannot persist its ceiling, as when its disk is full.
+    pub(crate) const fn note_late_versions(&mut self) {
+        self.lacks_ceiling |= self.is_reserving;
+    }
+
+    /// Whether the node is running out of versions because it cannot persist its ceiling, as when its disk is full or hangs.
     pub(crate) const fn lacks_ceiling(&self) -> bool {
         self.lacks_ceiling
     }

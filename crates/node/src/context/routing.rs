@@ -307,6 +307,7 @@ pub(crate) enum Timer {
     ReadAgain(u64),
     WaitForOwners(u64),
     VersionWait(u64),
+    LateVersions,
     Swap(u64),
     Operation(u64),
     BlockedRead(u64),
@@ -329,6 +330,7 @@ pub(crate) enum Timer {
     Stream(u64),
     LogRead(u64),
     Call(u64),
+    Disk,
 }
 
 /// An event that the node sends to itself. It is handled after the current step, so that no state machine is re-entered.

@@ -40,6 +40,7 @@ impl Node {
     /// A peer was marked down. It may still be connected, so no other event ends the calls to it.
     fn peer_down(&mut self, peer: NodeId, now: Now) {
         self.handoff.target_down(peer);
+        self.environment.health.forget(peer);
         for id in self.environment.routing.calls_to(peer) {
             let call = self.environment.routing.call_with(id);
             if call.is_some_and(|call| call.waiter.fails_when_peer_is_down()) {
@@ -94,9 +95,7 @@ impl Node {
         let cx = context!(self, now);
         let Some(Changes { must_notify_peers, disputed }) = self.instances.run(cx) else { return };
         if must_notify_peers {
-            for (peer, _) in cx.peers.iter().filter(|(_, state)| *state == PeerState::Up) {
-                self.incarnations.request_status(peer, cx);
-            }
+            self.send_facts(now);
         }
         // The dispute may rest on an old report of a peer that is rarely pinged, and has stopped responding since.
         if !disputed.is_empty() {

@@ -129,11 +129,12 @@ impl Node {
             levels: self.level.levels(),
             shortage: self.shortage(id),
             to_majority: self.environment.distances.to_majority(id),
+            health: self.environment.health.report(&self.environment.peers),
             ..facts
         }
     }
 
-    pub(super) fn receive_facts(&mut self, from: NodeId, facts: Facts, now: Now) {
+    pub(super) fn receive_facts(&mut self, from: NodeId, mut facts: Facts, now: Now) {
         if let Some(wall_ms) = facts.wall_ms {
             self.environment.clock.wall_clock_announced(from, wall_ms);
         }
@@ -144,6 +145,9 @@ impl Node {
         if let Some(levels) = facts.levels.filter(|_| !is_foreign) {
             self.shortages.set(from, facts.shortage);
             self.environment.distances.reported(from, facts.to_majority);
+            if levels.newest >= Level::PENDING_WRITES {
+                self.health_reported(from, std::mem::take(&mut facts.health), now);
+            }
             self.level.told(from, levels, now.instant);
             self.note_level();
         }

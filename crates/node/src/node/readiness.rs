@@ -10,7 +10,7 @@ use quorate_ring::Ring;
 use super::Node;
 use crate::{
     Now, Process, RecoveryStatus,
-    context::{local_owners, zone_in},
+    context::{Environment, local_owners, zone_in},
 };
 
 /// The requests that a node must be able to serve to be ready.
@@ -53,6 +53,8 @@ pub enum NotReady {
     NotReachedBy(Vec<NodeId>),
     /// The node has started alone with an empty data directory, and is finding out whether its cluster exists already.
     Founding,
+    /// The node's disk hangs, and enough other nodes have working disks.
+    DiskHangs,
 }
 
 /// How much of the key space has a quorum.
@@ -143,6 +145,8 @@ impl Node {
             Err(NotReady::Founding)
         } else if let Some(recovery) = self.recovery() {
             Err(NotReady::Recovering(recovery))
+        } else if self.disk_hangs() && self.can_write_without_own_disk(w) {
+            Err(NotReady::DiskHangs)
         } else if self.share_accepting_versions(w, now) < required {
             Err(NotReady::ClockSkew)
         } else if self.share_with_voters(r) < required {
@@ -155,6 +159,13 @@ impl Node {
             let peers = self.reachability.awaited(&self.environment.peers, now.instant);
             if peers.is_empty() { Ok(()) } else { Err(NotReady::NotReachedBy(peers)) }
         }
+    }
+
+    /// Whether clients are better off at other nodes. If all disks are slow, taking nodes out of service only adds an outage.
+    fn can_write_without_own_disk(&self, w: usize) -> bool {
+        let Environment { id, ring, health, .. } = &self.environment;
+        let works = |node| node != *id && self.is_voter(node) && !health.has_stalled_recently(node);
+        KeyShares::default().share(ring, w, works) >= KeyShare::AtLeastHalf
     }
 
     /// The size of a local quorum, if more than half of the keys lack one.

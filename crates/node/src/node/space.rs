@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_membership::PeerState;
 use quorate_record::NodeId;
 
 use super::Node;
@@ -41,13 +40,10 @@ impl Node {
         if usage.shortage != Shortage::default() {
             self.handoff.evict_best_effort();
         }
-        let cx = context!(self, now);
-        if self.shortages.of(cx.id) != usage.shortage {
-            self.shortages.set(cx.id, usage.shortage);
-            // The facts of the request carry the news.
-            for (peer, _) in cx.peers.iter().filter(|(_, state)| *state == PeerState::Up) {
-                self.incarnations.request_status(peer, cx);
-            }
+        let id = self.environment.id;
+        if self.shortages.of(id) != usage.shortage {
+            self.shortages.set(id, usage.shortage);
+            self.send_facts(now);
         }
     }
 

@@ -184,7 +184,7 @@ impl Coordinator {
                 self.transactions.resolver.watch(key, lock, older_waits, cx);
             }
             proposer::Event::NeedsVersions { swap } => {
-                self.version_waits.push(VersionWait::Swap { swap, since: cx.now.instant });
+                self.version_waits.push(VersionWait::Swap { swap, since: cx.now.instant }, cx);
             }
         }
     }
@@ -222,10 +222,10 @@ impl Coordinator {
                 self.repeat_write(*write, is_in_doubt, cx)
             }
             direct::Event::NeedsFirstVersion(write, entry) => {
-                self.version_waits.push_first(write, entry, cx)
+                self.wait_for_first_version(write, entry, cx)
             }
             direct::Event::NeedsNextVersion { write } => {
-                self.version_waits.push(VersionWait::Next { write });
+                self.version_waits.push(VersionWait::Next { write }, cx);
             }
             direct::Event::StepEnded { id, outcome } => self.step_ended(id, *outcome, cx),
             direct::Event::Writes { key, version } => self.note_write(&key, version),

@@ -297,12 +297,14 @@ impl FastPath {
 
 /// Whether this node owns a key, and the two nearest other owners that respond promptly and are not [far](MAX_DISTANCE).
 fn nearest_owners(key: &Key, environment: &Environment) -> (bool, [Option<NodeId>; 2]) {
-    let Environment { id, ring, peers, distances, .. } = environment;
+    let Environment { id, ring, peers, distances, health, .. } = environment;
     let (mut is_owner, mut nearest, mut second) = (false, None, None);
     for owner in ring.owners_of_key(key.as_bytes()) {
         if owner == id {
             is_owner = true;
-        } else if let Some(distance) = peers.prompt_rtt(*owner) {
+        } else if let Some(distance) = peers.prompt_rtt(*owner)
+            && !health.is_stalled(*owner)
+        {
             if nearest.is_none_or(|(least, _)| distance < least) {
                 second = nearest.replace((distance, owner));
             } else if second.is_none_or(|(least, _)| distance < least) {

@@ -94,7 +94,7 @@ pub(super) enum Event {
 #[derive(Debug)]
 pub(crate) enum Earlier {
     Nothing,
-    /// It was [declined](Event::Declined), and has then met another round.
+    /// It must stay in a round: it was [declined](Event::Declined) and has then met another round, or this node has no version for it.
     Declined,
     /// It was sent as an atomic write with this version, which some owners may have stored.
     Sent(Version),
@@ -251,7 +251,7 @@ impl Forwarder {
         cx: &Context<'_>,
     ) -> bool {
         let key = &pending.key;
-        if !self.preference.is_fit(cx) {
+        if !self.preference.is_fit(cx) || cx.health.disk.is_stalled() {
             return false;
         }
         if !cx.stores_results {

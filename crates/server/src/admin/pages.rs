@@ -425,6 +425,7 @@ impl View<'_> {
                 self.dialed_at(self.node.writer().node).unwrap_or_default()
             ),
             NotReady::Founding => "checking whether this node belongs to an existing cluster".to_owned(),
+            NotReady::DiskHangs => "the disk hangs: an operation has taken more than 5 s".to_owned(),
             NotReady::ClockSkew => self.refused_versions(),
             NotReady::TooFewReplicas { needed } => self.too_few_replicas(needed),
             other => format!("{other:?}"),

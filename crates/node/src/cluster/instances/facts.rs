@@ -4,7 +4,7 @@ use std::{fmt, net::SocketAddr, time::Duration};
 
 use quorate_record::NodeId;
 
-use crate::{ClusterId, Levels, Shortage, TraceId};
+use crate::{ClusterId, Levels, Shortage, TraceId, internal::HealthReport};
 
 /// A random number that identifies a process. It does not change when the process restarts its node in a new incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,6 +50,9 @@ pub struct Facts {
     pub shortage: Shortage,
     /// The sender's round trip to a majority of the nodes. It is valid if `levels` is set.
     pub to_majority: Duration,
+    /// The state of the sender's disk and links. It is valid if `levels` shows support for level 7.
+    #[doc(hidden)]
+    pub health: HealthReport,
 }
 
 impl Facts {

@@ -1,4 +1,6 @@
 //! Writes and rounds that wait for a version, until the clock ceiling is persisted or enough peers have reported their clocks.
+//!
+//! If the disk is late with the ceiling, they continue at peers, which have versions of their own.
 
 use std::{collections::VecDeque, mem, time::Instant};
 
@@ -6,11 +8,21 @@ use super::Coordinator;
 use crate::{
     Refusal,
     context::{Context, quorums::Resize, routing::Timer},
-    request::{direct::Entry, forwarder::PATIENCE, header::ClientOperation},
+    request::{
+        direct::Entry,
+        forwarder::{Earlier, PATIENCE},
+        header::ClientOperation,
+    },
 };
 
+/// Requests wait for this fraction of the default timeout before they move to peers.
+const PATIENCE_DIVISOR: u32 = 8;
+
 #[derive(Debug, Default)]
-pub(super) struct VersionWaits(VecDeque<VersionWait>);
+pub(super) struct VersionWaits {
+    queue: VecDeque<VersionWait>,
+    check_at: Option<Instant>,
+}
 
 #[derive(Debug)]
 pub(super) enum VersionWait {
@@ -24,45 +36,52 @@ pub(super) enum VersionWait {
 
 impl VersionWaits {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.queue.len()
     }
 
-    pub(super) fn push(&mut self, wait: VersionWait) {
-        self.0.push_back(wait);
+    pub(super) fn push(&mut self, wait: VersionWait, cx: &mut Context<'_>) {
+        self.queue.push_back(wait);
+        if self.check_at.is_none() {
+            let at = cx.now.instant + cx.requests.timeout / PATIENCE_DIVISOR;
+            cx.replace_timer(&mut self.check_at, at, Timer::LateVersions);
+        }
     }
 
-    pub(super) fn push_first(
-        &mut self,
-        write: Box<ClientOperation>,
-        entry: Entry,
-        cx: &mut Context<'_>,
-    ) {
+    fn take_all(&mut self, cx: &mut Context<'_>) -> VecDeque<VersionWait> {
+        if let Some(at) = self.check_at.take() {
+            cx.clear_timer(at, Timer::LateVersions);
+        }
+        mem::take(&mut self.queue)
+    }
+
+    fn push_first(&mut self, write: Box<ClientOperation>, entry: Entry, cx: &mut Context<'_>) {
         let timer = cx.fresh_id();
         cx.set_timer(write.header.deadline, Timer::VersionWait(timer));
-        self.push(VersionWait::First { timer, write, entry });
+        self.push(VersionWait::First { timer, write, entry }, cx);
     }
 
     /// Removes the write whose timer has fired, and returns the id of its request with its entry.
     pub(super) fn remove_first(&mut self, fired: u64) -> Option<(u64, Entry)> {
-        let (place, request) = self.0.iter().enumerate().find_map(|(place, wait)| match wait {
-            VersionWait::First { timer, write, entry } if *timer == fired => {
-                Some((place, (write.header.request, *entry)))
-            }
-            _ => None,
-        })?;
-        self.0.remove(place);
+        let (place, request) =
+            self.queue.iter().enumerate().find_map(|(place, wait)| match wait {
+                VersionWait::First { timer, write, entry } if *timer == fired => {
+                    Some((place, (write.header.request, *entry)))
+                }
+                _ => None,
+            })?;
+        self.queue.remove(place);
         Some(request)
     }
 
     /// Whether a round has waited for its versions so long that peers should coordinate instead. The disk may have stalled.
     pub(super) fn is_overdue(&self, now: Instant) -> bool {
-        self.0
+        self.queue
             .iter()
             .any(|it| matches!(it, VersionWait::Swap { since, .. } if *since + PATIENCE <= now))
     }
 
     pub(super) fn resize(&mut self, resize: Resize) {
-        for wait in &mut self.0 {
+        for wait in &mut self.queue {
             if let VersionWait::First { write, .. } = wait {
                 write.header.quorum = resize.quorum(write.header.quorum);
             }
@@ -71,7 +90,7 @@ impl VersionWaits {
 
     /// The requests that have not begun.
     pub(super) fn requests(&self) -> impl Iterator<Item = u64> {
-        self.0.iter().filter_map(|wait| match wait {
+        self.queue.iter().filter_map(|wait| match wait {
             VersionWait::First { write, .. } => Some(write.header.request),
             _ => None,
         })
@@ -79,12 +98,46 @@ impl VersionWaits {
 }
 
 impl Coordinator {
+    /// Queues a write that has not begun, or sends it to a round at a peer if this node is unable to get versions.
+    pub(super) fn wait_for_first_version(
+        &mut self,
+        write: Box<ClientOperation>,
+        entry: Entry,
+        cx: &mut Context<'_>,
+    ) {
+        if entry.is_announced()
+            && cx.clock().lacks_ceiling()
+            && self.forwarder.preference().preferred(&write.header.key, cx) != cx.id
+        {
+            cx.counters.writes += u64::from(!entry.is_restart());
+            return self.forwarder.submit(*write, Earlier::Declined, &mut self.proposer, cx);
+        }
+        self.version_waits.push_first(write, entry, cx);
+    }
+
+    /// Moves the waiting requests to peers where that is possible, if they wait for the disk.
+    pub(crate) fn check_version_waits(&mut self, cx: &mut Context<'_>) {
+        cx.note_late_versions();
+        for wait in self.version_waits.take_all(cx) {
+            match wait {
+                VersionWait::First { timer, write, entry } => {
+                    cx.clear_timer(write.header.deadline, Timer::VersionWait(timer));
+                    self.wait_for_first_version(write, entry, cx);
+                }
+                VersionWait::Swap { swap, .. }
+                    if cx.clock().lacks_ceiling()
+                        && self.proposer.pass_round_on(swap, self.forwarder.preference(), cx) => {}
+                wait => self.version_waits.push(wait, cx),
+            }
+        }
+    }
+
     /// Resumes the writes that wait for a version, if the clock can issue versions now.
     pub(crate) fn resume_writes(&mut self, cx: &mut Context<'_>) {
-        if self.version_waits.0.is_empty() || !cx.can_issue_version() {
+        if self.version_waits.queue.is_empty() || !cx.can_issue_version() {
             return;
         }
-        for wait in mem::take(&mut self.version_waits.0) {
+        for wait in self.version_waits.take_all(cx) {
             match wait {
                 VersionWait::First { timer, write, entry } => {
                     cx.clear_timer(write.header.deadline, Timer::VersionWait(timer));
@@ -98,7 +151,7 @@ impl Coordinator {
 
     /// Fails the writes that wait for a version, because the clock ceiling cannot be persisted.
     pub(crate) fn refuse_waiting(&mut self, why: &Refusal, cx: &mut Context<'_>) {
-        for wait in mem::take(&mut self.version_waits.0) {
+        for wait in self.version_waits.take_all(cx) {
             match wait {
                 VersionWait::First { timer, write, entry } => {
                     cx.clear_timer(write.header.deadline, Timer::VersionWait(timer));

@@ -193,5 +193,8 @@ fn issuers(header: &Header, cx: &Context<'_>) -> Vec<NodeId> {
         let local = local_owners(cx.ring, cx.zone(), quorate_ring::token(header.key.as_bytes()));
         owners.retain(|owner| local.contains(owner));
     }
+    if !owners.iter().all(|owner| cx.health.is_stalled(*owner)) {
+        owners.retain(|owner| !cx.health.is_stalled(*owner));
+    }
     owners
 }

@@ -571,10 +571,10 @@ impl Read {
         cx: &Context<'_>,
     ) -> Self {
         let (time_left, atomic) = (header.time_left(began), header.mode.is_atomic());
-        // This node first, then prompt peers, then by distance; a stable sort keeps the ring order among equals.
+        // This node first, then prompt peers, then by distance, and stalled disks last. A stable sort keeps the ring order among equals.
         let owners = participants(&header.key, header.quorum, false, cx).sorted_by_key(|&node| {
             let distance = (!cx.peers.is_prompt(node), cx.peers.rtt(node));
-            (node != cx.id).then_some(distance)
+            (cx.health.is_stalled(node), (node != cx.id).then_some(distance))
         });
         let mut repair = if atomic { Repair::Blocking } else { cx.options.read_repair };
         planted!(

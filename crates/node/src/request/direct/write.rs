@@ -84,7 +84,7 @@ pub(crate) enum Entry {
 
 impl Entry {
     /// Whether the write has been counted before.
-    const fn is_restart(self) -> bool {
+    pub(crate) const fn is_restart(self) -> bool {
         matches!(
             self,
             Self::Declined | Self::AnnouncedAgain | Self::LeftRounds | Self::Repeated { .. }

@@ -127,7 +127,7 @@ impl Preference {
     }
 }
 
-/// The first owner of a key that `is_fit`, and is about as close to a majority as the other such owners.
+/// The first owner of a key that `is_fit`, and is about as close to a majority as the other such owners. Healthy owners go first.
 fn first_well_placed(
     key: &Key,
     is_fit: impl Fn(NodeId) -> bool,
@@ -135,6 +135,9 @@ fn first_well_placed(
 ) -> Option<NodeId> {
     let mut owners = cx.owners(quorate_ring::token(key.as_bytes()));
     owners.retain(|owner| is_fit(*owner));
+    if owners.iter().any(|owner| cx.health.is_healthy(*owner)) {
+        owners.retain(|owner| cx.health.is_healthy(*owner));
+    }
     let owners = || owners.iter().copied();
     owners().find(|it| cx.distances.is_well_placed(*it, owners()))
 }

@@ -18,6 +18,7 @@ use crate::{
     },
     replica::promises::found,
     request::{
+        forwarder::Preference,
         participants::{is_too_far_ahead, majorities, participants},
         report::Report,
     },
@@ -185,6 +186,26 @@ impl Proposer {
     /// Fails a swap that cannot get its versions.
     pub(crate) fn deny_versions(&mut self, id: u64, why: Refusal, cx: &mut Context<'_>) {
         self.step(id, cx, |swapping, cx| swapping.deny_versions(why, cx));
+    }
+
+    /// Gives up a round that waits for versions, if a peer can take its operations. Returns whether the swap has stopped waiting.
+    pub(crate) fn pass_round_on(
+        &mut self,
+        id: u64,
+        preference: &Preference,
+        cx: &mut Context<'_>,
+    ) -> bool {
+        let Some(swapping) = self.swaps.get(&id) else { return true };
+        let has_peer = swapping.stores_results
+            && swapping.round().is_some()
+            && preference.preferred(&swapping.key, cx) != cx.id;
+        if has_peer {
+            self.step(id, cx, |swapping, cx| {
+                swapping.yield_round();
+                swapping.handle(SwapEvent::NotIssued, cx);
+            });
+        }
+        has_peer
     }
 
     pub(crate) fn swap_timer_fired(&mut self, id: u64, cx: &mut Context<'_>) {

@@ -77,7 +77,8 @@ impl Journals {
         let now = cx.now.instant;
         let down = |key: &Key| {
             let owners = cx.ring.owners_of_key(key.as_bytes());
-            owners.filter(|it| **it != cx.id && !cx.peers.is_up(**it)).count()
+            let is_up = |owner| owner == cx.id || cx.peers.is_up(owner);
+            owners.filter(|it| !is_up(**it) || cx.health.is_stalled(**it)).count()
         };
         let idle = self.0.iter_mut().filter(|(_, it)| it.state == State::Idle);
         // The most recently used one still holds a promise.

@@ -1,0 +1,117 @@
+//! Whether this node and its peers do their work, which responding to pings does not show (decision 64).
+//!
+//! Health only decides which nodes are preferred, and whether this one is ready. Safety never depends on it.
+
+mod disk;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use quorate_membership::{Membership, PeerState};
+use quorate_record::NodeId;
+
+pub(crate) use self::disk::DiskWatch;
+
+/// Failure detectors that disagree for this long show a faulty link. Those of healthy links notice a failure within about a ping.
+const DISAGREEMENT: Duration = Duration::from_millis(1_200);
+/// A faulty link or a slow disk of a peer is remembered for this long, because such faults come and go.
+const REMEMBERED_FOR: Duration = Duration::from_secs(10);
+
+/// The health of a node, as it sends it with its pings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HealthReport {
+    /// The age of its oldest unfinished disk operation; zero unless the disk has stalled.
+    pub disk_stall: Duration,
+    /// Whether it has recently been cut off from a node that others reach.
+    pub has_faulty_link: bool,
+    /// The peers that are not up for it.
+    pub unreachable: Vec<NodeId>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Health {
+    id: NodeId,
+    pub(crate) disk: DiskWatch,
+    /// When a faulty link of this node was last evident, unless that is forgotten.
+    faulty_link_at: Option<Instant>,
+    /// Only the peers about which there is something to remember.
+    peers: BTreeMap<NodeId, PeerHealth>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct PeerHealth {
+    report: HealthReport,
+    stalled_at: Option<Instant>,
+    /// Since when it reaches a node that is down for this one, or does not reach this one.
+    disagrees_since: Option<Instant>,
+}
+
+impl Health {
+    pub(crate) fn new(id: NodeId) -> Self {
+        Self { id, disk: DiskWatch::default(), faulty_link_at: None, peers: BTreeMap::new() }
+    }
+
+    pub(crate) fn report(&self, peers: &Membership<NodeId>) -> HealthReport {
+        let unreachable = peers.iter().filter(|(_, state)| *state != PeerState::Up);
+        HealthReport {
+            disk_stall: if self.disk.is_stalled() { self.disk.wait() } else { Duration::ZERO },
+            has_faulty_link: self.faulty_link_at.is_some(),
+            unreachable: unreachable.map(|(peer, _)| peer).collect(),
+        }
+    }
+
+    /// Notes the report of a peer. Returns whether that has changed this node's opinion of its own links.
+    pub(crate) fn reported(
+        &mut self,
+        from: NodeId,
+        report: HealthReport,
+        peers: &Membership<NodeId>,
+        now: Instant,
+    ) -> bool {
+        let is_recent = |at: &Instant| now < *at + REMEMBERED_FOR;
+        let earlier = self.peers.remove(&from).unwrap_or_default();
+        let mut down = peers.iter().filter(|(_, state)| *state == PeerState::Down);
+        let disagrees = report.unreachable.contains(&self.id)
+            || down.any(|(peer, _)| !report.unreachable.contains(&peer));
+        let disagrees_since = disagrees.then(|| earlier.disagrees_since.unwrap_or(now));
+        let is_stalled = !report.disk_stall.is_zero();
+        let stalled_at = is_stalled.then_some(now).or(earlier.stalled_at.filter(is_recent));
+        let peer = PeerHealth { report, stalled_at, disagrees_since };
+        if peer != PeerHealth::default() {
+            self.peers.insert(from, peer);
+        }
+        let had_faulty_link = self.faulty_link_at.is_some();
+        let is_evident = disagrees_since.is_some_and(|since| since + DISAGREEMENT <= now);
+        self.faulty_link_at = is_evident.then_some(now).or(self.faulty_link_at.filter(is_recent));
+        self.faulty_link_at.is_some() != had_faulty_link
+    }
+
+    /// Forgets the report of a peer that is down.
+    pub(crate) fn forget(&mut self, peer: NodeId) {
+        self.peers.remove(&peer);
+    }
+
+    /// Whether the disk of this node or of a peer has stalled.
+    #[inline]
+    pub(crate) fn is_stalled(&self, node: NodeId) -> bool {
+        (self.disk.is_stalled() && node == self.id)
+            || self.peers.get(&node).is_some_and(|it| !it.report.disk_stall.is_zero())
+    }
+
+    pub(crate) fn has_stalled_recently(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|it| it.stalled_at.is_some())
+    }
+
+    /// Whether a node has a working disk and working links, so that all nodes can agree on it as a coordinator.
+    pub(crate) fn is_healthy(&self, node: NodeId) -> bool {
+        let has_faulty_link = match node == self.id {
+            true => self.faulty_link_at.is_some(),
+            false => self.peers.get(&node).is_some_and(|it| it.report.has_faulty_link),
+        };
+        !has_faulty_link && !self.is_stalled(node)
+    }
+}

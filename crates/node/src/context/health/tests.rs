@@ -1,0 +1,45 @@
+use quorate_record::Timestamp;
+
+use super::*;
+use crate::{
+    StoreOp,
+    testing::{MS, Surroundings, id},
+};
+
+/// Runs syncs that take these numbers of ticks. Returns whether the disk hangs, once for each change.
+fn hangs(syncs: &[u32]) -> Vec<bool> {
+    let (mut disk, mut states) = (DiskWatch::default(), Vec::new());
+    for (id, ticks) in (1..).zip(syncs) {
+        disk.started(id, &StoreOp::ReserveClock { ceiling: Timestamp::ZERO });
+        for _ in 0..*ticks {
+            assert!(disk.tick());
+            states.push(disk.hangs());
+        }
+        disk.completed(id);
+    }
+    states.dedup();
+    states
+}
+
+#[test]
+fn a_slow_disk_does_not_hang_and_a_hung_one_does_not_flap() {
+    assert_eq!(hangs(&[16; 10]), [false]);
+    assert_eq!(hangs(&[24, 8, 24, 24]), [false, true]);
+    assert_eq!(hangs(&[24, 1, 1, 1, 1, 1, 1]), [false, true, false]);
+}
+
+#[test]
+fn a_link_is_faulty_only_if_another_node_keeps_reaching_its_other_end() {
+    let mut surroundings = Surroundings::new(3);
+    surroundings.mark_down(id("n2"));
+    let (cx, mut health) = (surroundings.context(), Health::new(id("n1")));
+    let reports =
+        [(0, true), (500, false), (2_000, true), (3_500, true), (4_000, false), (14_000, false)];
+    let is_healthy = reports.map(|(ms, reaches_n2)| {
+        let unreachable = if reaches_n2 { vec![] } else { vec![id("n2")] };
+        let report = HealthReport { unreachable, ..HealthReport::default() };
+        health.reported(id("n3"), report, cx.peers, cx.now.instant + MS * ms);
+        health.is_healthy(id("n1"))
+    });
+    assert_eq!(is_healthy, [true, true, true, false, false, true]);
+}
