@@ -89,6 +89,14 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
           description: Raise the open file limit before connections are rejected.
 
+      - alert: QuorateDiskHangs
+        expr: quorate_disk_wait_seconds >= 5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has left an operation unfinished for {{ $value }} s"
+          description: See "A disk hangs" in docs/operations/troubleshooting.md.
+
       - alert: QuorateDamage
         expr: quorate_damaged_records > 0
         for: 1h

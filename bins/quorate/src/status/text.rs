@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use quorate_client::internal::{AuthStatus, MemberChange, Quorum};
 use quorate_server::size;
@@ -65,13 +65,18 @@ fn zones(report: &Report<'_>) -> String {
 
 /// The clause that names the releases of the members that have responded.
 fn versions(report: &Report<'_>) -> String {
-    let versions = report.members.iter().filter_map(|member| member.page.status.version.as_deref());
-    let versions: Vec<_> = versions.collect::<BTreeSet<_>>().into_iter().collect();
-    match versions[..] {
-        [] => String::new(),
-        [version] => format!(" (version {version})"),
-        _ => format!(" (versions {})", listed(&versions, "and")),
+    let mut nodes = BTreeMap::<&str, Vec<&str>>::new();
+    for member in &report.members {
+        if let Some(version) = &member.page.status.version {
+            nodes.entry(version).or_default().push(member.id);
+        }
     }
+    let clauses = nodes.iter().map(|(version, ids)| match nodes.len() {
+        1 => format!("version {version}"),
+        _ => format!("version {version} on {}", listed(ids, "and")),
+    });
+    let clauses: Vec<String> = clauses.collect();
+    if clauses.is_empty() { String::new() } else { format!(" ({})", clauses.join("; ")) }
 }
 
 /// Summarizes the cluster on one line.

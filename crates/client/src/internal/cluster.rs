@@ -146,8 +146,10 @@ pub struct Warning {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WarningKind {
+    DiskHung,
     DiskFull,
     MemoryFull,
+    DamagedRecords,
     StuckLock,
     UnprotectedWrites,
     OutdatedRelease,
@@ -173,10 +175,10 @@ pub enum WarningKind {
 }
 
 impl WarningKind {
-    /// Whether the node rejects writes.
+    /// Whether the node cannot store writes.
     #[must_use]
     pub const fn is_failure(self) -> bool {
-        matches!(self, Self::DiskFull | Self::MemoryFull)
+        matches!(self, Self::DiskHung | Self::DiskFull | Self::MemoryFull)
     }
 }
 

@@ -30,6 +30,12 @@ impl Node {
         self.environment.health.disk.hangs()
     }
 
+    /// The tokens of the damaged records that no other owner could supply. They may have been overwritten since.
+    #[doc(hidden)]
+    pub fn failed_repairs(&self) -> impl Iterator<Item = u64> {
+        self.repair.failed()
+    }
+
     pub(super) fn check_disk(&mut self, now: Now) {
         let Environment { health, routing, .. } = &mut self.environment;
         let was_stalled = health.disk.is_stalled();

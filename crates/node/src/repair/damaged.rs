@@ -81,6 +81,11 @@ impl Repair {
         self.waiting.len() + self.requested.len()
     }
 
+    /// The tokens whose last repair has failed. They may have been overwritten since.
+    pub(crate) fn failed(&self) -> impl Iterator<Item = u64> {
+        self.missed.keys().copied()
+    }
+
     /// Queues the repair of the records with these tokens.
     pub(crate) fn add(&mut self, tokens: impl IntoIterator<Item = u64>, cx: &mut Context<'_>) {
         for token in tokens {
@@ -200,6 +205,8 @@ impl Repair {
             self.requested.remove(&token);
             if is_missed {
                 self.miss(token, cx);
+            } else {
+                self.missed.remove(&token);
             }
         }
     }

@@ -210,6 +210,11 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
         "Memory reserved for requests in flight",
         view.node.reserved_bytes() as u64,
     );
+    add(
+        "disk_wait_seconds",
+        "Age of the oldest unfinished disk operation",
+        view.node.disk_wait().as_secs(),
+    );
     let stuck_locks = view.node.stuck_locks(view.now).count();
     add("stuck_locks", "Locks that this node cannot release", stuck_locks as u64);
     add("open_watches", "Prefix watches that this node serves", view.node.open_watches() as u64);

@@ -145,8 +145,9 @@ impl ServedNode {
     /// Samples the history that the web page shows.
     async fn keep_history(&self) {
         wire::Top::default().publish(&self.handle);
-        let mut contention = Contention::default();
+        let (mut contention, mut disk_hangs) = (Contention::default(), false);
         loop {
+            disk_hangs = self.log_disk_change(disk_hangs);
             let memory = self.memory();
             self.view(|view| view.setup_report(memory)).publish(&self.handle);
             self.report_activity();
@@ -163,6 +164,19 @@ impl ServedNode {
             top.contended_keys = contention.end_period(waits, &keys);
             top.publish(&self.handle);
         }
+    }
+
+    /// Returns whether the disk hangs now.
+    fn log_disk_change(&self, has_hung: bool) -> bool {
+        let hangs = self.handle.inspect(quorate_node::Node::disk_hangs);
+        match (has_hung, hangs) {
+            (false, true) => {
+                tracing::error!("the disk hangs: an operation has taken more than 5 s")
+            }
+            (true, false) => tracing::info!("the disk works again"),
+            _ => {}
+        }
+        hangs
     }
 
     /// Gives the node the statistics that its peers may request. This sends no message.

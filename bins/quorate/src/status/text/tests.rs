@@ -165,7 +165,7 @@ fn the_second_line_names_each_release_once() {
     for (id, version, expected) in [
         ("n1", "0.1.1", "W=2 (version 0.1.1)\n"),
         ("n2", "0.1.1", "W=2 (version 0.1.1)\n"),
-        ("n3", "0.1.0", "W=2 (versions 0.1.0 and 0.1.1)\n"),
+        ("n3", "0.1.0", "W=2 (version 0.1.0 on n3; version 0.1.1 on n1 and n2)\n"),
     ] {
         status["nodes"][id]["version"] = version.into();
         assert!(text(&status).contains(expected), "{}", text(&status));

@@ -68,6 +68,8 @@ impl View<'_> {
         let has_peers = self.node.ring().nodes().iter().any(|node| node.id != own);
         let empty_start = self.environment.empty_start.warning(own, reload.lists_peers);
         let texts = [
+            (WarningKind::DiskHung, self.hung_disk()),
+            (WarningKind::DamagedRecords, self.damaged_records()),
             (WarningKind::StuckLock, self.stuck_locks()),
             (WarningKind::UnprotectedWrites, self.unprotected_writes()),
             (WarningKind::OutdatedRelease, self.outdated_peers()),

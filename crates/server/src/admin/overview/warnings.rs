@@ -88,6 +88,27 @@ impl View<'_> {
         ]
     }
 
+    pub(super) fn hung_disk(&self) -> Option<String> {
+        let own = self.node.writer().node;
+        self.node.disk_hangs().then(|| {
+            format!(
+                "The disk of {own} hangs. Check the device and the kernel log, or replace the node."
+            )
+        })
+    }
+
+    /// The text of the warning about records that are still damaged after an attempt to repair them.
+    pub(super) fn damaged_records(&self) -> Option<String> {
+        let store = self.data_dir.store();
+        let is_damaged = |token: u64| store.damaged_tokens(token.checked_sub(1), 1) == [token];
+        let mut failed = self.node.failed_repairs().peekable();
+        failed.peek()?;
+        (store.stats().damaged > 0 && failed.any(is_damaged)).then(|| format!(
+            "{} has damaged records of which no reachable replica has a good copy. Start the nodes that are down, or write or restore the keys again.",
+            self.node.writer().node,
+        ))
+    }
+
     /// The text of the warning about locks that this node cannot release. It names no key, because monitoring tokens can read it.
     pub(super) fn stuck_locks(&self) -> Option<String> {
         let locks: Vec<_> = self.node.stuck_locks(self.now).collect();
