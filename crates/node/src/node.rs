@@ -489,6 +489,7 @@ impl Node {
                 | Timer::Operation(_)
                 | Timer::BlockedRead(_)
                 | Timer::Forwards
+                | Timer::Rounds
                 | Timer::Holds
                 | Timer::Transaction(_)
                 | Timer::Attempts

@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PutError {
     /// Too few replicas acknowledged the write before the deadline.
-    #[error("{acked} of {needed} replicas acknowledged in time")]
+    #[error("{}", timed_out(*needed, *acked))]
     TimedOut {
         /// The required number of acks.
         needed: usize,
@@ -14,7 +14,7 @@ pub enum PutError {
         outcome: Outcome,
     },
     /// So many nodes failed that the write quorum cannot be reached.
-    #[error("{acked} of {needed} replicas acknowledged, and too few others can be reached")]
+    #[error("{}", too_few_replicas(*needed, *acked))]
     TooFewReplicas {
         /// The required number of acks.
         needed: usize,
@@ -35,6 +35,24 @@ pub enum PutError {
         /// Whether the write may still take effect.
         outcome: Outcome,
     },
+}
+
+fn timed_out(needed: usize, acked: usize) -> String {
+    match acked < needed {
+        true => format!("{acked} of {needed} replicas acknowledged in time"),
+        false => {
+            "the replicas responded, but the coordinator was too busy to finish in time".into()
+        }
+    }
+}
+
+fn too_few_replicas(needed: usize, acked: usize) -> String {
+    match acked < needed {
+        true => {
+            format!("{acked} of {needed} replicas acknowledged, and too few others can be reached")
+        }
+        false => "the replicas responded, but the result was lost with an earlier attempt".into(),
+    }
 }
 
 impl PutError {

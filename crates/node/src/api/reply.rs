@@ -248,6 +248,11 @@ pub enum Rejection {
     /// The request has large values, and other requests held the memory for those until it was too late to start.
     #[error("overloaded: the node's memory for large values did not become free in time")]
     NoMemory,
+    /// The key has the lock of a transaction, which cannot be released until more nodes are up.
+    #[error(
+        "the key is locked by a transaction whose journal has no majority; start the nodes that are down"
+    )]
+    StuckLock,
 }
 
 /// A feature that older releases do not support.

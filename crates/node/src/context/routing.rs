@@ -312,6 +312,7 @@ pub(crate) enum Timer {
     Operation(u64),
     BlockedRead(u64),
     Forwards,
+    Rounds,
     Holds,
     DeltaBases,
     StoredReplies,

@@ -250,6 +250,9 @@ impl Coordinator {
                 self.forwarder.submit(*step, Earlier::Nothing, &mut self.proposer, cx);
             }
             transaction::Event::Unlocked { key, lock } => self.proposer.unblock(&key, lock),
+            transaction::Event::JournalUnreachable { key, lock } => {
+                self.proposer.journal_unreachable(&key, lock, cx)
+            }
             transaction::Event::Unresponsive(peer) => self.forwarder.avoid(peer, cx.now.instant),
         }
     }

@@ -10,7 +10,8 @@ use quorate_record::{Key, Timestamp, Version};
 
 use super::TimeoutScale;
 use crate::{
-    KeyOperation, OperationOutcome, OperationResult, PeerResponse, Refusal, RequestFailure,
+    KeyOperation, OperationOutcome, OperationResult, PeerResponse, Refusal, Rejection,
+    RequestFailure,
     context::{Context, routing::Origin},
 };
 
@@ -47,8 +48,8 @@ pub(super) struct RetryState {
     pub(super) was_taken_back: bool,
     /// Whether it has moved to the coordinator at which the others wait for a lock.
     pub(super) has_followed_lock: bool,
-    /// Whether it has timed out in a round that was waiting for memory.
-    pub(super) lacked_memory: bool,
+    /// What it was waiting for when it failed, if that is not among the causes that peers exchange.
+    pub(super) obstacle: Option<Obstacle>,
     /// Why a round has failed that the operation was in or waited for, if owners are overloaded or the clocks disagree. A later
     /// attempt may time out before it learns that.
     earlier_refusal: Option<Refusal>,
@@ -77,6 +78,21 @@ impl RetryState {
     pub(super) fn clear_doubt(&mut self, hop: u16) {
         if let Some(ticket) = &mut self.ticket {
             self.doubts.remove_copy(ticket, hop);
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Obstacle {
+    Memory,
+    StuckLock,
+}
+
+impl From<Obstacle> for Rejection {
+    fn from(obstacle: Obstacle) -> Self {
+        match obstacle {
+            Obstacle::Memory => Self::NoMemory,
+            Obstacle::StuckLock => Self::StuckLock,
         }
     }
 }
@@ -206,7 +222,11 @@ impl PendingOperation {
                 }
                 match result {
                     OperationResult::AppliedIn { .. } if !self.is_copy() => {
-                        unknown_outcome(self, cx)
+                        failed(PutError::TooFewReplicas {
+                            needed,
+                            acked: needed,
+                            outcome: Outcome::Indeterminate,
+                        })
                     }
                     result => OperationOutcome::Decided { result, acks, needed, n },
                 }
@@ -265,6 +285,21 @@ pub(super) fn indeterminate(refusal: Option<Refusal>, cx: &Context<'_>) -> Opera
     undecided(Outcome::Indeterminate, refusal, cx)
 }
 
+/// The outcome of an operation that has waited for a lock until its deadline.
+pub(super) fn contended(cx: &Context<'_>) -> OperationOutcome {
+    undecided(Outcome::Rejected, None, cx)
+}
+
+/// The outcome of an operation for which this node reaches too few owners. A peer that has forwarded it tries it itself.
+pub(super) fn cut_off(cx: &Context<'_>) -> OperationOutcome {
+    let needed = Quorum::majority(cx.ring.owners());
+    failed(PutError::TooFewReplicas { needed, acked: 0, outcome: Outcome::Rejected })
+}
+
+fn failed(error: PutError) -> OperationOutcome {
+    OperationOutcome::Failed { failure: RequestFailure::new(error, None, false), version: None }
+}
+
 fn undecided(outcome: Outcome, refusal: Option<Refusal>, cx: &Context<'_>) -> OperationOutcome {
     let (needed, is_contended) = (Quorum::majority(cx.ring.owners()), refusal.is_none());
     let error = PutError::TooFewReplicas { needed, acked: 0, outcome };
@@ -283,5 +318,5 @@ pub(super) fn unknown_outcome(pending: &PendingOperation, cx: &Context<'_>) -> O
         true => PutError::TimedOut { needed, acked, outcome },
         false => PutError::TooFewReplicas { needed, acked, outcome },
     };
-    OperationOutcome::Failed { failure: RequestFailure::new(error, None, false), version: None }
+    failed(error)
 }

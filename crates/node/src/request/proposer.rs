@@ -3,6 +3,7 @@
 //! The proposer never replies and never calls another part. An operation leaves it as an [`Event`], and a round starts only in
 //! [`Proposer::start_round`].
 
+mod cut_off;
 mod deltas;
 mod erasure;
 mod held_promises;
@@ -29,7 +30,7 @@ use self::{
 };
 pub(super) use self::{erasure::ERASURES_PER_TIMER, leave::may_leave_rounds};
 use super::{
-    pending::{PendingOperation, Sender},
+    pending::{Obstacle, PendingOperation, Sender},
     report::{Report, Reports},
 };
 use crate::{
@@ -54,6 +55,8 @@ pub(crate) struct Proposer {
     held_promises: HeldPromises,
     erasures: Erasures,
     delta_misses: Misses,
+    /// Whether the timer for [`check_rounds`](Self::check_rounds) is set.
+    is_checking_rounds: bool,
     counters: RoundCounters,
     events: VecDeque<Event>,
     reports: Reports,
@@ -129,6 +132,7 @@ impl Proposer {
                 self.ready.push_back(ReadyKey::new(pending.key.clone(), expects_more));
             }
             self.join_blocked(&pending);
+            self.watch_round_of(&pending, cx);
             return Some(self.queues.insert(pending, cx));
         };
         self.events.push_back(Event::Ended(pending, Err(refusal)));
@@ -160,13 +164,20 @@ impl Proposer {
                 let swapping = self.swaps.get(&swap).expect("a round ends all its members");
                 let failure = swapping.failure_of(id, swapping.swap.timeout_error());
                 if swapping.lacks_memory {
-                    self.note_lack_of_memory(id);
+                    self.note_obstacle(id, Obstacle::Memory);
                 }
                 Ok(failure)
             }
-            None => Err(Refusal::Overloaded),
+            None => self.outcome_behind_lock(id, cx).ok_or(Refusal::Overloaded),
         };
         self.end(id, outcome, cx);
+    }
+
+    /// Lets an operation that is about to fail name its cause.
+    fn note_obstacle(&mut self, id: u64, obstacle: Obstacle) {
+        if let Some(pending) = self.queues.get_mut(id) {
+            pending.retry.obstacle = Some(obstacle);
+        }
     }
 
     /// Declines the operations that were forwarded over a connection, unless their round has begun to apply them.

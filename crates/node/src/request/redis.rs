@@ -169,7 +169,9 @@ impl RedisCall {
                 }
                 Rejection::NotReady { .. } => RedisReply::error("LOADING", why),
                 Rejection::NoSpace(_) => RedisReply::error("OOM", why),
-                Rejection::NotAMember => RedisReply::error("CLUSTERDOWN", why),
+                Rejection::NotAMember | Rejection::StuckLock => {
+                    RedisReply::error("CLUSTERDOWN", why)
+                }
                 Rejection::NoMemory => RedisReply::NO_MEMORY,
                 Rejection::Refused(_) | Rejection::Stopping => RedisReply::error("TRYAGAIN", why),
                 _ => RedisReply::error("ERR", why),

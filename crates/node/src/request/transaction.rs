@@ -19,7 +19,7 @@ mod sweeper;
 mod values;
 mod waiting;
 
-use quorate_record::{Key, NodeId, Version};
+use quorate_record::{Key, NodeId, Version, internal::Lock};
 
 pub(super) use self::steps::{
     OpenStep, StepFailure, StepOutcome, Steps, failed_read, outcome_of_round, refused_step,
@@ -65,6 +65,8 @@ pub(super) enum Event {
     Reads(StepReads),
     /// A key no longer has this lock.
     Unlocked { key: Key, lock: Version },
+    /// A lock cannot be released, because too few owners of its journal respond.
+    JournalUnreachable { key: Key, lock: Lock },
     /// The holder of a lock has not responded, so it should coordinate no steps.
     Unresponsive(NodeId),
 }

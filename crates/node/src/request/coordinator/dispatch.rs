@@ -106,6 +106,7 @@ impl Coordinator {
                 }
             }
             Timer::Forwards => forwarder.check_forwards(proposer, cx),
+            Timer::Rounds => proposer.check_rounds(cx),
             Timer::Swap(id) => proposer.swap_timer_fired(id, cx),
             Timer::Operation(id) => proposer.operation_timed_out(id, cx),
             Timer::Holds => proposer.release_unused_promises(cx),

@@ -79,14 +79,14 @@ impl Forwarder {
             fallback => fallback,
         };
         self.report_latency(&pending, &outcome, cx);
-        let mut reply = match outcome {
-            Ok(OperationOutcome::Failed { failure, .. })
-                if pending.retry.lacked_memory && failure.error.outcome() == Outcome::Rejected =>
+        let mut reply = match (outcome, pending.retry.obstacle) {
+            (Ok(OperationOutcome::Failed { failure, .. }), Some(obstacle))
+                if failure.error.outcome() == Outcome::Rejected =>
             {
-                Rejection::NoMemory.into()
+                Rejection::from(obstacle).into()
             }
-            Ok(outcome) => reply_to(&pending, outcome, cx),
-            Err(why) => why.into(),
+            (Ok(outcome), _) => reply_to(&pending, outcome, cx),
+            (Err(why), _) => why.into(),
         };
         if let Some(fallback) = &fallback {
             self.complete_receipt(&mut reply, fallback, &pending.key, cx);

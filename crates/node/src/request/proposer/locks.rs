@@ -7,10 +7,14 @@ use quorate_record::{
 
 use super::{Event, Proposer, ReadyKey, Return};
 use crate::{
-    Refusal,
+    OperationOutcome, Refusal,
     api::step::Step,
     context::Context,
-    request::{forwarder::Preference, pending::PendingOperation},
+    request::{
+        forwarder::Preference,
+        participants::sees_majority,
+        pending::{Obstacle, PendingOperation, contended, cut_off},
+    },
 };
 
 /// The place of an operation in a round. An unlock comes first, so that the others need not wait for it. Requests for the lock come
@@ -97,6 +101,38 @@ impl Proposer {
         }
     }
 
+    /// Ends the operations that wait for a lock whose journal this node does not reach. Its own keep waiting until the journal's owners
+    /// are marked down. A peer may reach them, so forwarded ones return at once.
+    pub(in crate::request) fn journal_unreachable(
+        &mut self,
+        key: &Key,
+        lock: Lock,
+        cx: &mut Context<'_>,
+    ) {
+        if !self.is_blocked_by(key, lock.version) {
+            return;
+        }
+        let is_stuck = is_stuck(&lock, cx);
+        let ended = self.queues.waiting_for(key).filter(|(_, it)| is_stuck || it.is_from_peer());
+        for id in ended.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.note_obstacle(id, Obstacle::StuckLock);
+            self.end(id, Ok(cut_off(cx)), cx);
+        }
+    }
+
+    /// The outcome of an operation at its deadline; `None` unless it waits for a lock.
+    pub(super) fn outcome_behind_lock(
+        &mut self,
+        id: u64,
+        cx: &Context<'_>,
+    ) -> Option<OperationOutcome> {
+        if !is_stuck(self.blocked.get(&self.queues.get(id)?.key)?, cx) {
+            return Some(contended(cx));
+        }
+        self.note_obstacle(id, Obstacle::StuckLock);
+        Some(cut_off(cx))
+    }
+
     fn resume(&mut self, key: &Key) {
         self.blocked.remove(key);
         self.ready.push_back(ReadyKey::new(key.clone(), true));
@@ -122,6 +158,10 @@ impl Proposer {
             self.resume(key);
         }
     }
+}
+
+fn is_stuck(lock: &Lock, cx: &Context<'_>) -> bool {
+    !sees_majority(&lock.holder.journal.key(), cx)
 }
 
 fn is_older(pending: &PendingOperation, lock: &Lock) -> bool {

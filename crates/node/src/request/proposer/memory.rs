@@ -131,13 +131,6 @@ impl Proposer {
         is_late
     }
 
-    /// Lets an operation that is about to fail name memory as the cause.
-    pub(super) fn note_lack_of_memory(&mut self, id: u64) {
-        if let Some(pending) = self.queues.get_mut(id) {
-            pending.retry.lacked_memory = true;
-        }
-    }
-
     /// Whether this is the id of a round that has not ended.
     pub(in crate::request) fn is_running(&self, id: u64) -> bool {
         self.swaps.get(&id).and_then(|it| it.round()).is_some_and(|it| !it.has_ended)

@@ -22,7 +22,7 @@ use crate::{
     request::{
         evaluation::{Attempt, Evaluation},
         forwarder::Preference,
-        pending::{PendingOperation, indeterminate},
+        pending::{Obstacle, PendingOperation, indeterminate},
         redis,
         stored_results::results_of,
     },
@@ -270,7 +270,7 @@ impl Proposer {
             Err(error) => {
                 for id in members {
                     if swapping.lacks_memory {
-                        self.note_lack_of_memory(id);
+                        self.note_obstacle(id, Obstacle::Memory);
                     }
                     self.end(id, Ok(swapping.failure_of(id, error)), cx);
                 }

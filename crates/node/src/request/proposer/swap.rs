@@ -74,7 +74,7 @@ pub(super) struct RunningSwap {
     pub(super) began_at: UnixTime,
     end: Instant,
     timer: Option<Instant>,
-    calls: Vec<u64>,
+    pub(super) calls: Vec<u64>,
     pub(super) reason: Option<Refusal>,
     /// Whether it has asked the ledger for memory.
     pub(super) has_reserved: bool,

@@ -207,8 +207,7 @@ impl Resolver {
         let holder = check.lock.holder.journal.node;
         let is_cut_off =
             self.relocked.get(&holder).is_some_and(|it| check.since < *it + CUT_OFF_FOR);
-        let until = check.since + 2 * PATIENCE + ATTEMPT_ROUND_TRIPS * usual_rtt(holder, cx);
-        let until = until.min(check.since + cx.requests.timeout / 2);
+        let until = check.since + attempt_duration(holder, cx);
         (is_cut_off && !check.older_waits && cx.now.instant < until).then_some(until)
     }
 
@@ -358,12 +357,24 @@ impl Resolver {
         let Some(OpenStep { step, purpose, .. }) = self.steps.end(id) else { return };
         match purpose {
             Purpose::Check(check) => {
-                if let (Step::Close { lock, .. }, Err(_)) = (step, &outcome) {
+                if let (Step::Close { lock, .. }, Err(failure)) = (step, &outcome) {
                     self.decisions.close_failed(lock.holder);
+                    if failure.reason.is_none() {
+                        self.report_unreachable_journal(check, cx);
+                    }
                 }
                 self.check_step_ended(check, outcome, cx);
             }
             Purpose::Load(holder) => self.load_step_ended(holder, outcome, cx),
+        }
+    }
+
+    /// Has no effect while a holder that does reach the journal may be about to unlock the key.
+    fn report_unreachable_journal(&mut self, id: u64, cx: &Context<'_>) {
+        if let Some(Check { key, lock, since, .. }) = self.checks.get(&id)
+            && *since + attempt_duration(lock.holder.journal.node, cx) <= cx.now.instant
+        {
+            self.events.push_back(Event::JournalUnreachable { key: key.clone(), lock: *lock });
         }
     }
 
@@ -463,6 +474,11 @@ impl Resolver {
             StuckLock { key, holder: journal.node, journal: journal.key(), age }
         })
     }
+}
+
+/// How long a node usually holds a lock, if it waits for no other one.
+fn attempt_duration(node: NodeId, cx: &Context<'_>) -> Duration {
+    (2 * PATIENCE + ATTEMPT_ROUND_TRIPS * usual_rtt(node, cx)).min(cx.requests.timeout / 2)
 }
 
 fn is_same_transaction(one: LockHolder, other: LockHolder) -> bool {

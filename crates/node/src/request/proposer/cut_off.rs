@@ -1,0 +1,83 @@
+//! Notices that a round gets no responses from a majority, and returns the operations that other nodes may be able to finish.
+//!
+//! Their senders cannot tell: this node still responds to their pings, and the failure detector needs longer than a timeout.
+
+use quorate_record::NodeId;
+
+use super::{Proposer, swap::RunningSwap};
+use crate::{
+    api::step::Step,
+    context::{Context, ids::sorted, routing::Timer},
+    request::{
+        forwarder::{PATIENCE, usual_rtt},
+        participants::{majorities, participants},
+        pending::{PendingOperation, cut_off},
+    },
+};
+
+/// An owner is unresponsive after this fraction of the default timeout, unless it is far away.
+const PATIENCE_DIVISOR: u32 = 8;
+
+impl Proposer {
+    pub(super) fn watch_round_of(&mut self, pending: &PendingOperation, cx: &mut Context<'_>) {
+        if !self.is_checking_rounds && delays_peer(pending) {
+            self.schedule_round_check(cx);
+        }
+    }
+
+    fn schedule_round_check(&mut self, cx: &mut Context<'_>) {
+        self.is_checking_rounds = true;
+        cx.set_timer(cx.now.instant + PATIENCE, Timer::Rounds);
+    }
+
+    pub(in crate::request) fn check_rounds(&mut self, cx: &mut Context<'_>) {
+        let stuck = self.swaps.values().filter(|it| it.is_cut_off(cx));
+        let returned = stuck.flat_map(|swapping| {
+            let members = swapping.round().into_iter().flat_map(|it| self.queues.open(&it.members));
+            // Only this round knows whether the others have taken effect.
+            let repeatable = members.filter(|(_, it)| it.operation.is_repeatable());
+            repeatable.chain(self.queues.waiting_for(&swapping.key))
+        });
+        let returned: Vec<u64> =
+            returned.filter(|(_, it)| delays_peer(it)).map(|(id, _)| id).collect();
+        for id in sorted(returned.iter()) {
+            let Some(pending) = self.queues.get(id) else { continue };
+            match pending.operation.step().filter(|_| !pending.is_from_peer()).cloned() {
+                // No other node would take this step, so it keeps its chance.
+                Some(Step::Close { key, lock }) => self.journal_unreachable(&key, lock, cx),
+                _ => self.end(id, Ok(cut_off(cx)), cx),
+            }
+        }
+        self.is_checking_rounds = false;
+        if self.operations().any(delays_peer) {
+            self.schedule_round_check(cx);
+        }
+    }
+}
+
+impl RunningSwap {
+    fn is_cut_off(&self, cx: &Context<'_>) -> bool {
+        // A large value keeps the links busy.
+        if self.round().is_none_or(|it| it.has_ended) || self.has_reserved || !self.stores_results {
+            return false;
+        }
+        let works = |it: &NodeId| !cx.is_marked_down(*it) && !self.is_overdue(*it, cx);
+        !participants(&self.key, majorities(cx), true, cx).has_write_quorum(works)
+    }
+
+    /// Whether an owner is late with its response, and is not merely busy with other requests.
+    fn is_overdue(&self, owner: NodeId, cx: &Context<'_>) -> bool {
+        let patience =
+            (cx.requests.timeout / PATIENCE_DIVISOR).max(PATIENCE + 2 * usual_rtt(owner, cx));
+        let is_old = |at| at + patience <= cx.now.instant;
+        let mut open = self.calls.iter().filter_map(|call| cx.unanswered(*call));
+        let responded = || cx.peers.evidence(owner, cx.now.instant).and_then(|it| it.last_answered);
+        open.any(|(to, sent)| to == owner && is_old(sent))
+            && (cx.health.is_stalled(owner) || (owner != cx.id && responded().is_none_or(is_old)))
+    }
+}
+
+/// Whether a peer waits for this operation, or may wait for the lock that it is to release.
+fn delays_peer(pending: &PendingOperation) -> bool {
+    pending.is_from_peer() || matches!(pending.operation.step(), Some(Step::Close { .. }))
+}
