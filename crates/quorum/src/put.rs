@@ -416,7 +416,9 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         let replica = &mut self.replicas[at];
         let hint_for = (node != replica.id).then(|| replica.id.clone());
         replica.asked(node.clone());
-        let late_at = Some(now + self.patience);
+        // A fallback can be unresponsive too, and must leave time for the next one.
+        let share = hint_for.as_ref().map(|_| self.deadline.saturating_duration_since(now) / 4);
+        let late_at = Some(now + share.map_or(self.patience, |it| it.min(self.patience)));
         self.waiting.push(Waiting { node: node.clone(), replica: at, late_at });
         self.actions.push_back(PutAction::Send { to: node, hint_for, round: self.round });
     }
