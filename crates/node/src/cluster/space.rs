@@ -2,11 +2,14 @@
 //!
 //! A coordinator rejects such a write before it sends anything. Repair, hints and purging keep running in the space that is left.
 
-use std::{collections::BTreeMap, fmt, time::Instant};
+mod restriction;
+
+use std::{collections::BTreeMap, fmt};
 
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId};
 
+pub(crate) use self::restriction::{HeldWrite, Restriction};
 use crate::{
     ItemAction, TransactionItem, Update,
     context::{Context, ids::IdMap},
@@ -71,22 +74,6 @@ impl fmt::Display for NoSpace {
     }
 }
 
-/// Whether a write fits.
-#[derive(Debug)]
-pub(crate) enum Fit {
-    Yes,
-    IfKeyExists(NoSpace),
-    No(NoSpace),
-}
-
-/// A write that waits for a read of its key.
-#[derive(Debug)]
-pub(crate) struct HeldWrite {
-    pub(crate) body: KeyRequest,
-    pub(crate) deadline: Instant,
-    pub(crate) error: NoSpace,
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Shortages {
     /// Only the nodes that are short of something, which may include this one.
@@ -118,8 +105,13 @@ impl Shortages {
 
     /// One full disk does not stop a write, because its node can reject what it has no room for and still serve. One node without
     /// memory does: it frees memory only by purging, and for that it must first receive every key.
-    pub(crate) fn fit(&self, write: &KeyRequest, limit: Fullness, cx: &Context<'_>) -> Fit {
-        self.fit_effect(&write.key, (Effect::of(write), write.quorum), limit, cx)
+    pub(crate) fn restriction(
+        &self,
+        write: &KeyRequest,
+        limit: Fullness,
+        cx: &Context<'_>,
+    ) -> Option<Restriction> {
+        self.restriction_of_effect(&write.key, (Effect::of(write), write.quorum), limit, cx)
     }
 
     /// The shortage that may keep a new key from being written, whichever key that is.
@@ -135,14 +127,14 @@ impl Shortages {
         memory.or_else(|| disks.nth(quorum.n() - quorum.w()).map(|it| error(it, false)))
     }
 
-    /// Like [`fit`](Self::fit), for a write with this effect and quorum.
-    pub(crate) fn fit_effect(
+    /// Like [`restriction`](Self::restriction), for a write with this effect and quorum.
+    pub(crate) fn restriction_of_effect(
         &self,
         key: &Key,
         (effect, quorum): (Effect, Quorum),
         limit: Fullness,
         cx: &Context<'_>,
-    ) -> Fit {
+    ) -> Option<Restriction> {
         let mut owners = cx.owners(quorate_ring::token(key.as_bytes()));
         owners.retain(|owner| !cx.is_marked_down(*owner));
         let error = |node, is_memory| NoSpace { node, is_memory, purge_waits_for: None };
@@ -157,18 +149,20 @@ impl Shortages {
             }
             match effect {
                 _ if usable >= quorum.w() => {}
-                Effect::Creates | Effect::Replaces => return Fit::No(error(full, false)),
-                Effect::Script => return Fit::IfKeyExists(error(full, false)),
+                Effect::Creates | Effect::Replaces | Effect::Script => {
+                    let may_grow = matches!(effect, Effect::Script);
+                    return Some(Restriction { may_grow, error: error(full, false) });
+                }
                 Effect::Deletes | Effect::Edits => {}
             }
         }
         let limit = match effect {
             Effect::Creates | Effect::Script => limit,
             Effect::Deletes => Fullness::Exhausted,
-            Effect::Replaces | Effect::Edits => return Fit::Yes,
+            Effect::Replaces | Effect::Edits => return None,
         };
         let full = owners.into_iter().find(|owner| self.of(*owner).memory >= limit);
-        full.map_or(Fit::Yes, |node| Fit::IfKeyExists(error(node, true)))
+        full.map(|node| Restriction { may_grow: true, error: error(node, true) })
     }
 }
 

@@ -67,6 +67,6 @@ pub(crate) struct PromiseRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StepWaiter {
     Poll,
-    /// A write that may run only if its key has a value.
-    Existence,
+    /// A write that waits for a read of its key, because space is short.
+    HeldWrite,
 }

@@ -108,11 +108,11 @@ impl Node {
             Command::Write(write) => {
                 let limit = if write.is_move { Fullness::Exhausted } else { Fullness::Full };
                 let body = rules.write(write, || self.unix_ms(now))?;
-                return self.submit_write(request, body, limit, now);
+                return Ok(self.submit_write(request, body, limit, now));
             }
             Command::Update(update) => {
                 let body = rules.update(update, || self.unix_ms(now))?;
-                return self.submit_write(request, body, Fullness::Full, now);
+                return Ok(self.submit_write(request, body, Fullness::Full, now));
             }
             Command::Transaction(it) => return self.submit_transaction(request, it, now),
             Command::RedisTransaction(it) => {
@@ -201,9 +201,9 @@ impl Node {
     /// Continues a command after one of its steps. See [`Context::capture_replies`](crate::context::Context::capture_replies).
     pub(super) fn step_ended(&mut self, request: u64, waiter: StepWaiter, reply: Reply, now: Now) {
         match waiter {
-            StepWaiter::Existence => {
+            StepWaiter::HeldWrite => {
                 self.large_requests.release(request, context!(self, now));
-                self.existence_read(request, &reply, now);
+                self.judge_held_write(request, reply, now);
             }
             StepWaiter::Poll => {
                 let steps = self.polls.step_ended(request, reply, context!(self, now));

@@ -6,11 +6,14 @@ use quorate_record::NodeId;
 
 use super::Node;
 use crate::{
-    Fullness, NoSpace, Now, Refusal, Rejection, Reply, Shortage, Usage,
-    cluster::space::{Fit, HeldWrite},
+    Fullness, NoSpace, Now, Rejection, Reply, Shortage, Usage,
+    cluster::space::HeldWrite,
     context::StepWaiter,
     request::{Action, KeyRequest, header::Mode},
 };
+
+/// The read before a restricted write gets this fraction of its timeout.
+const READ_TIME_DIVISOR: u32 = 4;
 
 impl Node {
     /// How full this node or a peer is, by its latest report.
@@ -55,51 +58,47 @@ impl Node {
         body: KeyRequest,
         limit: Fullness,
         now: Now,
-    ) -> Result<bool, Rejection> {
+    ) -> bool {
         if self.shortages.is_empty() {
-            return Ok(self.submit(request, body, now));
+            return self.submit(request, body, now);
         }
         let cx = context!(self, now);
-        match self.shortages.fit(&body, limit, cx) {
-            Fit::Yes => Ok(self.submit(request, body, now)),
-            Fit::No(error) => Err(self.no_space(error)),
-            Fit::IfKeyExists(error) => {
-                cx.capture_replies(request, StepWaiter::Existence);
-                let read = KeyRequest {
-                    key: body.key.clone(),
-                    action: Action::Read,
-                    mode: Mode::Plain,
-                    wait_for_owners: false,
-                    extras: None,
-                    ..body
-                };
-                let deadline = now.instant + body.timeout;
-                self.shortages.held.insert(request, HeldWrite { body, deadline, error });
-                Ok(self.submit(request, read, now))
-            }
-        }
+        let Some(restriction) = self.shortages.restriction(&body, limit, cx) else {
+            return self.submit(request, body, now);
+        };
+        cx.capture_replies(request, StepWaiter::HeldWrite);
+        let timeout =
+            (body.timeout / READ_TIME_DIVISOR + cx.distances.to_majority(cx.id)).min(body.timeout);
+        let read = KeyRequest::new(
+            body.key.clone(),
+            Action::Read,
+            body.quorum,
+            Mode::Plain,
+            timeout,
+            body.scale,
+        );
+        let deadline = now.instant + body.timeout;
+        self.shortages.held.insert(request, HeldWrite { body, deadline, restriction });
+        self.submit(request, read, now)
     }
 
-    /// Continues a held write if its key has a value.
-    pub(super) fn existence_read(&mut self, request: u64, reply: &Reply, now: Now) {
-        let HeldWrite { mut body, deadline, error } =
-            self.shortages.held.remove(&request).expect("it waits for this read");
+    /// Continues or rejects a held write, after the read of its key.
+    pub(super) fn judge_held_write(&mut self, request: u64, read: Reply, now: Now) {
+        let mut held = self.shortages.held.remove(&request).expect("it waits for this read");
         self.environment.routing.delivery(request).waiter = None;
-        let rejection = match reply {
-            Reply::Read(read) if read.receipt.found.as_ref().is_some_and(|it| !it.is_absent()) => {
-                body.timeout = deadline.saturating_duration_since(now.instant);
-                self.submit(request, body, now);
+        let reply = match read {
+            Reply::Read(read) if !held.fits(read.receipt.found.as_ref(), context!(self, now)) => {
+                self.no_space(held.restriction.error).into()
+            }
+            Reply::Postponed | Reply::Rejected(_) => read,
+            // A write needs no read quorum, so without one the owners decide by their own limits.
+            _ => {
+                held.body.timeout = held.deadline.saturating_duration_since(now.instant);
+                self.submit(request, held.body, now);
                 return;
             }
-            Reply::Postponed => return self.environment.routing.reply(request, Reply::Postponed),
-            Reply::Rejected(rejection) => rejection.clone(),
-            // Nothing was written, and a retry may find the key.
-            Reply::ReadFailed(failure) => {
-                Rejection::Refused(failure.reason.clone().unwrap_or(Refusal::TooLate))
-            }
-            _ => self.no_space(error),
         };
-        self.environment.routing.reply(request, rejection.into());
+        self.environment.routing.reply(request, reply);
     }
 
     pub(super) fn no_space(&self, error: NoSpace) -> Rejection {

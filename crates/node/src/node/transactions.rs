@@ -9,7 +9,7 @@ use crate::{
     MAX_TRANSACTION_READ_BYTES, Now, RedisTransaction, Rejection, Reply, StuckLock,
     TransactionCommand, TransactionCounters,
     api::transaction::max_transaction_keys,
-    cluster::space::{Effect, Fit},
+    cluster::space::{Effect, Restriction},
     request::{
         Action, KeyRequest,
         transaction::program::{Body, redis},
@@ -125,18 +125,26 @@ impl Node {
                     false if operation.may_split_for_space() => Effect::Replaces,
                     false => Effect::Edits,
                 };
-                program.others_must_exist = self.shortages.of_any_key(body.quorum, cx);
+                let error = self.shortages.of_any_key(body.quorum, cx);
+                program.other_restriction =
+                    error.map(|error| Restriction { may_grow: true, error });
                 let keys = operation.keys().iter();
                 keys.map(|(key, it)| (key, if it.may_grow { Effect::Creates } else { other }))
                     .collect()
             }
         };
+        let needs_no_locks = matches!(&program.body, Body::Redis(it) if it.may_split_for_space());
         for (key, effect) in effects {
-            let must_exist = program.must_exist.entry(key.clone()).or_default();
-            match self.shortages.fit_effect(key, (effect, body.quorum), Fullness::Full, cx) {
-                Fit::Yes => {}
-                Fit::No(error) => return Err(self.no_space(error)),
-                Fit::IfKeyExists(error) => *must_exist = Some(error),
+            let known = program.restrictions.entry(key.clone()).or_default();
+            match self.shortages.restriction_of_effect(
+                key,
+                (effect, body.quorum),
+                Fullness::Full,
+                cx,
+            ) {
+                Some(it) if needs_no_locks => return Err(self.no_space(it.error)),
+                Some(it) if known.as_ref().is_none_or(|known| known.may_grow) => *known = Some(it),
+                _ => {}
             }
         }
         Ok(())

@@ -279,7 +279,7 @@ impl Attempt {
 }
 
 /// The environment of Redis commands, with the interpreter and the clocks of a `worker`.
-pub(super) fn redis_environment<'a>(
+pub(crate) fn redis_environment<'a>(
     worker: Option<&Environment<'a>>,
     time: UnixTime,
     max_value_bytes: usize,

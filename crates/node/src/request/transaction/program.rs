@@ -10,7 +10,8 @@ use quorate_redis::{Environment, internal::MultiOperation};
 
 use super::values::{Values, Writes};
 use crate::{
-    ItemError, NoSpace, Rejection, Reply, TransactionItem,
+    ItemError, Rejection, Reply, TransactionItem,
+    cluster::space::Restriction,
     context::memory::{DECODED_COPIES, READ_COPIES},
 };
 
@@ -18,10 +19,10 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Program {
     pub(crate) body: Body,
-    /// The declared keys that were checked while space is short. A write that creates one with a `NoSpace` is rejected with that error.
-    pub(crate) must_exist: BTreeMap<Key, Option<NoSpace>>,
-    /// The error for a write that creates any other key, such as one that a script finds.
-    pub(crate) others_must_exist: Option<NoSpace>,
+    /// The declared keys that were checked while space is short.
+    pub(crate) restrictions: BTreeMap<Key, Option<Restriction>>,
+    /// The restriction of any other key, such as one that a script finds.
+    pub(crate) other_restriction: Option<Restriction>,
     /// The first results of `TIME`, once its scripts keep finding new keys.
     pub(super) fixed_times_us: Vec<u64>,
 }
@@ -79,8 +80,8 @@ impl Program {
     pub(crate) const fn new(body: Body) -> Self {
         Self {
             body,
-            must_exist: BTreeMap::new(),
-            others_must_exist: None,
+            restrictions: BTreeMap::new(),
+            other_restriction: None,
             fixed_times_us: Vec::new(),
         }
     }
@@ -133,9 +134,12 @@ impl Program {
     /// The keys that the transaction declares.
     pub(super) fn keys(&self) -> BTreeMap<Key, KeyUse> {
         let mut keys = self.keys_of_body();
-        // The lock of an absent key would take the memory that its write is about to be denied, so such a key is read first.
-        for (key, _) in self.must_exist.iter().filter(|(_, why)| why.is_some()) {
-            keys.entry(key.clone()).and_modify(|it| it.writes = false);
+        // A lock would take the space that its write is about to be denied, so such a key is read first.
+        for (key, restriction) in &self.restrictions {
+            if let (Some(usage), Some(restriction)) = (keys.get_mut(key), restriction) {
+                usage.writes = false;
+                usage.reads_value |= !restriction.may_grow;
+            }
         }
         keys
     }
@@ -186,9 +190,9 @@ impl Program {
             Body::Redis(operation) => redis::run(operation, values, environment),
         };
         let lacks_space = |(key, record): (&Key, &Record)| {
-            let why = self.must_exist.get(key).unwrap_or(&self.others_must_exist).as_ref()?;
-            (!record.is_absent() && values.get(key).is_none_or(Record::is_absent))
-                .then(|| why.clone())
+            let restriction =
+                self.restrictions.get(key).unwrap_or(&self.other_restriction).as_ref()?;
+            (!restriction.allows(values.get(key), record)).then(|| restriction.error.clone())
         };
         match effect.writes.iter().find_map(lacks_space) {
             Some(why) => {

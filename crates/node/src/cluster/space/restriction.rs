@@ -1,0 +1,73 @@
+//! Judges a write by its effect on the size of its key.
+
+use std::time::Instant;
+
+use quorate_record::Record;
+
+use super::NoSpace;
+use crate::{
+    api::peer::value_bytes,
+    context::Context,
+    request::{KeyRequest, evaluation::redis_environment, redis},
+};
+
+/// A value may grow to the length of any integer, so that counters keep working.
+const MAX_INTEGER_BYTES: usize = 20;
+
+/// What a write must not do to its key while space is short. It never may create it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Restriction {
+    pub(crate) may_grow: bool,
+    pub(crate) error: NoSpace,
+}
+
+impl Restriction {
+    /// Whether a write may replace the `old` record of its key with a `new` one.
+    pub(crate) fn allows(&self, old: Option<&Record>, new: &Record) -> bool {
+        let bytes = |record: &Record| value_bytes(&record.clone().as_written());
+        let fits = |old| self.may_grow || bytes(new) <= bytes(old).max(MAX_INTEGER_BYTES);
+        new.is_absent() || old.filter(|it| !it.is_absent()).is_some_and(fits)
+    }
+}
+
+/// A write that waits for a read of its key.
+#[derive(Debug)]
+pub(crate) struct HeldWrite {
+    pub(crate) body: KeyRequest,
+    pub(crate) deadline: Instant,
+    pub(crate) restriction: Restriction,
+}
+
+impl HeldWrite {
+    /// Whether the write fits if its key has this record. A concurrent write can make that wrong, which the reserve absorbs.
+    pub(crate) fn fits(&self, old: Option<&Record>, cx: &Context<'_>) -> bool {
+        if self.restriction.may_grow {
+            return old.is_some_and(|it| !it.is_absent());
+        }
+        let mut new = old.cloned();
+        self.preview(&mut new, cx) && new.is_none_or(|new| self.restriction.allows(old, &new))
+    }
+
+    /// Applies the write to a copy of its record. Returns `false` if that would take too long, or if it may add a sibling.
+    fn preview(&self, record: &mut Option<Record>, cx: &Context<'_>) -> bool {
+        let mut body = self.body.clone();
+        if let Some(extras) = &mut body.extras {
+            extras.expiry = None; // it has no effect on the size
+            if extras.context.is_some() {
+                return false;
+            }
+        }
+        let operation = body.into_operation(0, cx.now.instant).operation;
+        let version = cx.clock().greatest_version();
+        match operation.redis() {
+            Some(commands) if !redis::is_quick([commands], record.as_ref()) => return false,
+            Some(commands) => {
+                let environment =
+                    redis_environment(None, cx.unix_time(1), cx.requests.max_value_bytes);
+                redis::apply(commands, record, (version, None), &environment);
+            }
+            None => _ = operation.apply(record, version),
+        }
+        true
+    }
+}
