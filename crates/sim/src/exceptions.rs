@@ -62,10 +62,6 @@ pub(crate) enum Exception {
     OutbidContext,
     /// An owner responds after a write with a context has arrived, gets that write, and then has a fault (P12).
     IssuerFailsAfterResponse,
-    /// A sloppy write waits for an unresponsive node, and then for another that stands in for it.
-    UnresponsiveFallback,
-    /// The steps that release or take a lock are forwarded, one after another, to an owner that responds but cannot finish them.
-    CutOffCoordinator,
     /// A peer that has not reached a restarted node yet still reports its previous process, so the node is disputed (decision 27).
     DisputedAfterRestart,
     /// A stream of published messages waits for the timeout of a batch that a fault has lost.
@@ -97,8 +93,6 @@ pub(crate) enum Exception {
     CrowdedPromiseTable,
     /// A fallback that the quorum needs has no room for hints (P9).
     NoHintRoom,
-    /// A write has no read quorum to check that its key exists, which is required while an owner's memory is full.
-    NoExistenceRead,
     /// A queue for requests is full (P8).
     FullQueue,
 
@@ -126,8 +120,6 @@ impl Exception {
             Self::PlainWrite => "exception: race with a plain write",
             Self::OutbidContext => "exception: a round outbids a write with a context",
             Self::IssuerFailsAfterResponse => "exception: issuer fails after it has responded",
-            Self::UnresponsiveFallback => "exception: unresponsive fallback",
-            Self::CutOffCoordinator => "exception: steps wait for a cut-off coordinator",
             Self::DisputedAfterRestart => "exception: previous process is still reported",
             Self::LostBatch => "exception: lost batch of published messages",
             Self::ChangingRole => "exception: not ready while saving an epoch",
@@ -142,7 +134,6 @@ impl Exception {
             Self::FullPromiseTable => "exception: full promise table",
             Self::CrowdedPromiseTable => "exception: crowded promise table of a cut-off owner",
             Self::NoHintRoom => "exception: no room for hints",
-            Self::NoExistenceRead => "exception: full memory and no read quorum",
             Self::FullQueue => "exception: full queue of requests",
 
             Self::InjectedTakeBack => "exception: injected race with the coordinator",
@@ -210,12 +201,8 @@ pub(crate) struct Faults {
     pub(crate) has_injected_take_back: bool,
     /// Whether a site has kept its node from forwarding, and an owner's clock is well ahead of that node's.
     pub(crate) competes_behind_clock: bool,
-    /// Whether it needs a fallback, and was sent to a faulty node after it had already waited.
-    pub(crate) has_late_faulty_fallback: bool,
     /// Whether its quorum needs a new owner that has never served the key, and reaches too few of the earlier owners.
     pub(crate) needs_cut_off_new_owner: bool,
-    /// Whether it can meet locks, and an owner has been connected to its node but not to a majority of the key's owners.
-    pub(crate) has_cut_off_coordinator: bool,
     /// Whether its own node, or one that its quorum needs, is disputed and has not been connected to all running nodes.
     pub(crate) needs_disputed_node: bool,
 }
@@ -248,8 +235,6 @@ pub(crate) struct ReachedLimits {
     pub(crate) has_crowded_table: bool,
     /// Whether its quorum needs a fallback that has rejected a hint.
     pub(crate) needs_full_fallback: bool,
-    /// Whether a write was rejected while an owner's memory was full and no read quorum was available.
-    pub(crate) lacks_existence_read: bool,
     pub(crate) has_full_queue: bool,
 
     /// Whether a site has rejected or queued a request at its node while it, or one that was open when it began, was open.
@@ -287,9 +272,6 @@ impl FailedRequest {
             (E::InjectedOverload, is_overloaded && limits.has_injected_overload),
             (E::FullQueue, (is_overloaded || has_timed_out) && limits.has_full_queue),
             (E::NoHintRoom, limits.needs_full_fallback),
-            (E::NoExistenceRead, *cause == Contended && limits.lacks_existence_read),
-            (E::UnresponsiveFallback, has_timed_out && faults.has_late_faulty_fallback),
-            (E::CutOffCoordinator, has_timed_out && faults.has_cut_off_coordinator),
             (E::DisputedAfterRestart, *cause == Cause::Unnamed && faults.needs_disputed_node),
             (E::NewOwnerCutOff, faults.needs_cut_off_new_owner),
             (E::IssuerFailsAfterResponse, faults.has_lost_issuer),

@@ -16,8 +16,8 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_node::{
-    Command, Consistency, Forward, Fullness, Input, Level, Node, NotReady, PeerRequest,
-    PeerResponse, Rejection, Reply, Scope, internal::HistoryResponse, internal::ReadyFor,
+    Command, Consistency, Input, Level, NoSpace, Node, NotReady, PeerRequest, PeerResponse,
+    Rejection, Reply, Scope, internal::HistoryResponse, internal::ReadyFor,
 };
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId, Version};
@@ -73,8 +73,6 @@ struct Request {
     /// Whether it is a transaction, or is atomic and has a key that transactions use.
     meets_locks: bool,
     has_context: bool,
-    /// Whether it is a write, and its node knew at the start that an owner's memory is full.
-    needs_existence_read: bool,
     has_short_timeout: bool,
     needs_ready_cluster: bool,
     is_below_level_5: bool,
@@ -82,10 +80,6 @@ struct Request {
     pinged: Vec<usize>,
     /// Those of them that have then been sent a write with a context for its key.
     issuers: Vec<usize>,
-    /// When its node last sent a record of its key to each peer.
-    sent_us: BTreeMap<usize, u64>,
-    /// If it is a transaction, the operations that its node has forwarded since it began, with their peers and times.
-    forwarded: Vec<(Forward, usize, u64)>,
     /// Whether an injection site has made one of its replicas look faulty.
     has_injected_fault: bool,
 }
@@ -109,8 +103,7 @@ impl Request {
 impl Availability {
     /// Notes that a response to a ping has reached a node.
     pub(super) fn note_pong(&mut self, from: usize, to: usize) {
-        let is_watched = |it: &Request| it.has_context || !it.forwarded.is_empty();
-        for request in self.open.values_mut().filter(|it| is_watched(it) && it.node == to) {
+        for request in self.open.values_mut().filter(|it| it.has_context && it.node == to) {
             request.pinged.push(from);
         }
     }
@@ -121,7 +114,6 @@ impl Availability {
         (from, to): (usize, usize),
         body: &PeerRequest,
         promised: &BTreeSet<Version>,
-        now_us: u64,
     ) {
         for request in self.open.values_mut().filter(|it| it.node == from) {
             match body {
@@ -133,10 +125,6 @@ impl Availability {
                 PeerRequest::Put { key, record, .. } if request.is_for(key) => {
                     request.has_plain_write |=
                         !record.version.is_atomic() && !promised.contains(&record.version);
-                    request.sent_us.insert(to, now_us);
-                }
-                PeerRequest::Forward(it) if request.meets_locks && request.key.is_none() => {
-                    request.forwarded.push(((**it).clone(), to, now_us));
                 }
                 _ => {}
             }
@@ -208,11 +196,6 @@ impl World {
         let is_atomic = is_update || options.consistency == Some(Consistency::Atomic);
         let is_write = matches!(command.scope(), Scope::WriteKey(_));
         let needed = if is_write { quorum.w() } else { quorum.r() };
-        let has_full_owner = key.is_some_and(|key| {
-            let layouts = self.owners_in(node.epoch(), key);
-            let mut owners = layouts.flat_map(|(_, owners)| owners);
-            owners.any(|it| node.shortage(name(it)).memory >= Fullness::Full)
-        });
         let request = Request {
             node: number,
             key: key.cloned(),
@@ -232,14 +215,11 @@ impl World {
             meets_locks: key
                 .map_or(is_update, |key| is_atomic && self.availability.has_transactions(key)),
             has_context,
-            needs_existence_read: is_write && has_full_owner,
             needs_ready_cluster: options.needs_ready_cluster,
             has_short_timeout: options.timeout.is_some_and(|it| it < self.config.requests.timeout),
             is_below_level_5: nodes.any(|it| it.level() < Level::STORED_RESULTS),
             pinged: Vec::new(),
             issuers: Vec::new(),
-            sent_us: BTreeMap::new(),
-            forwarded: Vec::new(),
             has_injected_fault: false,
         };
         if let Some(key) = key {
@@ -278,11 +258,9 @@ impl World {
     fn skip(&self, request: &Request, reached: Reached, reply: &Reply) -> Option<Skip> {
         let is_executed = match reply {
             Reply::Rejected(
-                Rejection::NeedsUpgrade(_)
-                | Rejection::NoSpace(_)
-                | Rejection::TooManySiblings(_)
-                | Rejection::Cancelled,
+                Rejection::NeedsUpgrade(_) | Rejection::TooManySiblings(_) | Rejection::Cancelled,
             ) => false,
+            Reply::Rejected(Rejection::NoSpace(why)) => !self.has_been_full(why, request),
             Reply::Rejected(Rejection::NotAMember) => {
                 !self.has_left_since(request.node, request.epoch)
             }
@@ -304,6 +282,18 @@ impl World {
         } else {
             (!is_executed).then_some(Skip::NotExecuted)
         }
+    }
+
+    /// Whether the node that a rejection names has lacked that space, or has been unable to report that it has some again.
+    fn has_been_full(&self, why: &NoSpace, request: &Request) -> bool {
+        self.number_of(why.node).is_some_and(|node| {
+            let is_informed = self.are_connected(request.node, node, request.since_us());
+            let since_us = if is_informed { request.since_us() } else { 0 };
+            match why.is_memory {
+                true => self.availability.has_had(node, |it| it.full_memory_us, since_us),
+                false => self.availability.has_had(node, |it| it.full_disk_us, since_us),
+            }
+        })
     }
 
     fn check_reply(&mut self, id: u64, request: &Request, reached: Reached, reply: &Reply) {

@@ -223,7 +223,7 @@ impl World {
             && let Some(connection) = self.network.connection(number)
         {
             let link = (connection.dialer, connection.acceptor);
-            self.availability.note_sent(link, body, &self.promised, self.now_us);
+            self.availability.note_sent(link, body, &self.promised);
         }
         self.note_passage(number, passages[0]);
         self.meter_message(&envelope.message);

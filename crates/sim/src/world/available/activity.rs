@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use quorate_node::{Capacity, Command, Node, RedisReply, Reply, StoreOp, Update};
+use quorate_node::{Capacity, Command, Fullness, Node, RedisReply, Reply, StoreOp, Update};
 use quorate_record::Key;
 
 use super::{Availability, LEAD_US, Request, clocks::ClockReadings};
@@ -62,7 +62,8 @@ pub(super) struct NodeActivity {
     /// Open promises have filled at least half of its promise table.
     pub(super) crowded_table_us: Option<u64>,
     pub(super) full_queue: Rises,
-
+    pub(super) full_disk_us: Option<u64>,
+    pub(super) full_memory_us: Option<u64>,
     pub(super) rejected_hints: Rises,
     /// A site has rejected or queued a client's request.
     pub(super) injected_overload_us: Option<u64>,
@@ -102,7 +103,10 @@ impl NodeActivity {
         {
             self.full_queue.last_us = Some(now_us);
         }
-
+        let shortage = node.shortage(node.writer().node);
+        let if_full = |fullness| (fullness >= Fullness::Full).then_some(now_us);
+        self.full_disk_us = if_full(shortage.disk).or(self.full_disk_us);
+        self.full_memory_us = if_full(shortage.memory).or(self.full_memory_us);
         self.rejected_hints.observe(node.hints().stats(0).refused, now_us);
     }
 }

@@ -34,9 +34,9 @@ impl World {
             has_context: request.has_context,
             is_below_level_5: request.is_below_level_5,
             races: self.races(request, key.unwrap_or(&idle)),
-            faults: self.faults(request, reached),
+            faults: self.faults(request),
             clocks: self.clocks_during(request),
-            limits: self.reached_limits(request, reached, key.unwrap_or(&idle), reply),
+            limits: self.reached_limits(request, reached, key.unwrap_or(&idle)),
         })
     }
 
@@ -66,15 +66,12 @@ impl World {
         }
     }
 
-    fn faults(&self, request: &Request, reached: Reached) -> Faults {
+    fn faults(&self, request: &Request) -> Faults {
         let Request { node, start_us, epoch, .. } = *request;
         let (nodes, since_us) = (self.nodes_of(request), request.since_us());
         let has_run =
             |it: &&usize| self.availability.has_had(**it, |it| Some(it.input_us), since_us);
         let running: Vec<usize> = nodes.iter().filter(has_run).copied().collect();
-        let is_late_and_faulty = |(to, sent_us): (&usize, &u64)| {
-            *sent_us >= start_us + self.timeout_us() / 4 && !self.are_connected(node, *to, since_us)
-        };
         let is_cut_off = |it| self.is_cut_off_new_owner(it, request);
         let is_disputed = |it| self.is_disputed_by_cut_off_peer(it, since_us);
         Faults {
@@ -89,34 +86,12 @@ impl World {
                 .issuers
                 .iter()
                 .any(|it| !self.are_connected(node, *it, start_us)),
-            has_late_faulty_fallback: reached == Reached::WithFallbacks
-                && request.sent_us.iter().any(is_late_and_faulty),
             needs_cut_off_new_owner: (request.is_write || request.is_atomic)
                 && self.healthy_quorum(request, &is_cut_off).is_none(),
-            has_cut_off_coordinator: request.meets_locks
-                && (self.has_cut_off_owner(request) || self.has_stuck_step(request)),
             needs_disputed_node: is_disputed(node)
                 || (nodes.iter().any(|it| is_disputed(*it))
                     && self.healthy_quorum(request, &is_disputed).is_none()),
         }
-    }
-
-    /// Whether a step had to be sent again after half of the timeout, because a peer that responds to pings has not finished it. That
-    /// peer has a fault, such as a stalled disk or a cut link to the journal of a lock.
-    fn has_stuck_step(&self, request: &Request) -> bool {
-        let has_fault = |peer: usize| {
-            self.members().into_iter().any(|it| {
-                !self.are_connected(peer, it, request.since_us())
-                    && (it == peer || self.is_healthy(it, request.since_us()))
-            })
-        };
-        request.forwarded.iter().any(|(first, peer, first_us)| {
-            let is_repeated = request.forwarded.iter().any(|(again, _, again_us)| {
-                (&again.key, &again.operation) == (&first.key, &first.operation)
-                    && *again_us >= first_us + self.timeout_us() / 2
-            });
-            is_repeated && request.pinged.contains(peer) && has_fault(*peer)
-        })
     }
 
     /// Whether a node is disputed, and some peer may not have learned of its restart because of a fault between them.
@@ -141,7 +116,6 @@ impl World {
         request: &Request,
         reached: Reached,
         key: &KeyActivity,
-        reply: &Reply,
     ) -> ReachedLimits {
         let Request { node, start_us, round_start_us, queue_start_us, .. } = *request;
         let (nodes, since_us, seen) =
@@ -192,11 +166,6 @@ impl World {
             // A fallback also stands in for an owner that rejects the version.
             needs_full_fallback: needs_full_fallback_without(&|_| false)
                 || needs_full_fallback_without(&self.rejects_versions_of(request)),
-            lacks_existence_read: matches!(reply, Reply::Rejected(_))
-                && request.needs_existence_read
-                && self
-                    .healthy_quorum(&Request { is_write: false, ..request.clone() }, &|_| false)
-                    .is_none(),
             has_full_queue: nodes
                 .iter()
                 .any(|it| seen.has_had(*it, |it| it.full_queue.last_us, waits_since_us)),

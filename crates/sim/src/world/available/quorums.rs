@@ -108,22 +108,6 @@ impl World {
         layouts.flat_map(|(_, owners)| owners).chain([request.node]).collect()
     }
 
-    /// Whether an owner of a request's key has been connected to the request's node, but not to a majority of the owners, while the
-    /// request or those ahead of it were open.
-    pub(super) fn has_cut_off_owner(&self, request: &Request) -> bool {
-        let Some(key) = &request.key else { return false };
-        let since_us = request.queue_start_us.max(request.since_us());
-        let mut layouts = self.epochs_from(request.epoch).flat_map(|it| self.owners_in(it, key));
-        layouts.any(|(layout, owners)| {
-            let owners: Vec<usize> = owners.collect();
-            owners.iter().any(|&owner| {
-                let reached = owners.iter().filter(|it| self.are_connected(owner, **it, since_us));
-                self.are_connected(request.node, owner, since_us)
-                    && reached.count() < Quorum::majority(layout.n())
-            })
-        })
-    }
-
     /// Whether a node delays the writes of a request's key because it is a new owner, and cannot get the promises of enough
     /// earlier ones (decision 34).
     pub(super) fn is_cut_off_new_owner(&self, node: usize, request: &Request) -> bool {
