@@ -325,6 +325,7 @@ paths:
                   next_base64: {type: string, contentEncoding: base64}
                   complete: {type: boolean, description: 'False if keys may be missing because nodes are down, being rebuilt or damaged. Overload gives 503 instead.'}
                   unreached: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
+                  unresolved_locks: {type: integer, description: 'The number of locked keys whose journals could not be read, if there are any. The page shows their state before the transaction.'}
         "400": {$ref: "#/components/responses/BadRequest"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}

@@ -91,7 +91,7 @@ impl Local {
                 let after = after.as_ref().map(|key| key.as_bytes());
                 let entry = |it: StoredKey| {
                     let mut entry = KeyListEntry::new(it.key, it.version, it.name, it.expiry_ms);
-                    entry.is_locked_absent = it.is_locked_absent;
+                    entry.is_locked = it.is_locked;
                     entry
                 };
                 StoreResult::Keys(match store.list_keys(&prefix, after, limit) {

@@ -502,7 +502,7 @@ impl Node {
                 }),
                 Timer::DeltaBases => self.delta_bases.sweep(context!(self, now)),
                 Timer::Watch(id) => self.waits.end(id, context!(self, now)),
-                Timer::QueuedList(id) => self.lists.waited_too_long(id, context!(self, now)),
+                Timer::List(id) => self.lists.waited_too_long(id, context!(self, now)),
                 Timer::Disk => self.check_disk(now),
                 Timer::LateVersions => self.coordinate(now, Coordinator::check_version_waits),
                 Timer::Clocks => self.coordinate(now, Coordinator::resume_writes),
@@ -544,6 +544,9 @@ impl Node {
                 Report::Overdue { peer, sent } => self.environment.peers.overdue(peer, sent),
                 Report::Settled { key, is_success } => {
                     self.promises.settled(&key, is_success, &self.environment.limits)
+                }
+                Report::CommittedKeys { list, entries } => {
+                    self.lists.locked_keys_read(list, entries, context!(self, now))
                 }
                 Report::Confirmed { key, record } => self.handoff.confirm(&key, record),
                 Report::Delivered { batch, is_complete } => {

@@ -331,6 +331,7 @@ mod tests {
         transactions::holder_restarts_between_unlocks,
         transactions::horizon_passes_a_lock,
         transactions::journal_is_lost_for_a_while,
+        transactions::list_meets_a_committed_write,
         transactions::read_meets_a_committed_write,
         transactions::reader_meets_a_stream_of_ordinary_writes,
         transactions::reader_meets_a_write_with_one_copy,

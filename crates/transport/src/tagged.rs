@@ -308,6 +308,9 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
             let count = u32::try_from(keys.len()).expect("a page is short");
             out.extend(count.to_le_bytes());
             keys.iter().for_each(|key| put_listed(key, out));
+            // The indexes of the locked values end the message, so earlier releases skip them.
+            let locked = (0_u32..).zip(keys).filter(|(_, it)| it.is_locked && it.name.is_some());
+            locked.for_each(|(index, _)| out.extend(index.to_le_bytes()));
         }
         PeerResponse::Log(changes) => {
             out.extend(response::LOG.to_le_bytes());
@@ -395,7 +398,7 @@ fn put_listed(listed: &KeyListEntry, out: &mut Vec<u8>) {
     put_key(&listed.key, out);
     put_version(&listed.version, out);
     match &listed.name {
-        None => out.push(if listed.is_locked_absent { 3 } else { 0 }),
+        None => out.push(if listed.is_locked { 3 } else { 0 }),
         Some(name) if *name == listed.version => out.push(1),
         Some(name) => {
             out.push(2);
@@ -637,6 +640,9 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
             for _ in 0..count {
                 keys.push(read_listed(input)?);
             }
+            while let Some(entry) = input.length().and_then(|index| keys.get_mut(index)) {
+                entry.is_locked = true;
+            }
             PeerResponse::Keys { keys, has_more, horizon }
         }
         response::LOG => PeerResponse::Log(Box::new(read_log_changes(input)?)),
@@ -682,7 +688,7 @@ fn read_listed(input: &mut Cursor<'_>) -> Option<KeyListEntry> {
         _ => return None,
     };
     let mut entry = KeyListEntry::new(key, version, name, input.option(Cursor::u64)?);
-    entry.is_locked_absent = state == 3;
+    entry.is_locked = state == 3;
     Some(entry)
 }
 

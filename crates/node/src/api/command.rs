@@ -234,9 +234,6 @@ pub struct ListCommand {
     /// The read quorum that a page needs in order to be complete, and the timeout. The default
     /// timeout is at least 20 s.
     pub options: RequestOptions,
-    /// Whether to include the keys that a committed transaction may be about to write: locked ones without a value, and expired ones.
-    #[doc(hidden)]
-    pub includes_locked: bool,
 }
 
 /// A request for the next changes of a prefix watch. The reply is [`Reply::Changes`](crate::Reply::Changes), which is empty if
@@ -386,12 +383,6 @@ impl ListCommand {
     /// The first page of the keys with this prefix.
     #[must_use]
     pub fn new(prefix: Bytes) -> Self {
-        Self {
-            prefix,
-            after: None,
-            limit: MAX_LISTED,
-            options: RequestOptions::default(),
-            includes_locked: false,
-        }
+        Self { prefix, after: None, limit: MAX_LISTED, options: RequestOptions::default() }
     }
 }

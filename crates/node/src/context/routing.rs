@@ -322,7 +322,7 @@ pub(crate) enum Timer {
     LockCheck(u64),
     Sweep,
     Watch(u64),
-    QueuedList(u64),
+    List(u64),
     Clocks,
     Queued(u64),
     Memory(u64),

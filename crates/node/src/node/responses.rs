@@ -82,6 +82,9 @@ impl Node {
                 let is_voting =
                     if to == cx.id { cx.is_voting } else { !self.incarnations.is_recovering(to) };
                 self.lists.answered(id, to, is_voting, outcome, cx);
+                while let Some((list, keys)) = self.lists.poll_locked_keys() {
+                    self.coordinate(now, |it, cx| it.read_committed(list, keys, cx));
+                }
             }
             Waiter::ListRead { id, key } => {
                 self.lists.key_read(id, key, to, outcome.ok(), context!(self, now));

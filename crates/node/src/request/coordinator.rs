@@ -129,6 +129,11 @@ impl Coordinator {
         self.deliveries.start(batch, writes, &self.direct.unconfirmed_versions(), cx);
     }
 
+    /// Reads the committed state of the locked keys of a list. Ends in [`Report::CommittedKeys`].
+    pub(crate) fn read_committed(&mut self, list: u64, keys: Vec<Key>, cx: &mut Context<'_>) {
+        self.transactions.committed_reads.start(list, keys, cx);
+    }
+
     /// Passes the outcome of a step to the part that has sent it.
     pub(crate) fn step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
         match self.deliveries.has_step(id) {
@@ -274,6 +279,7 @@ impl Coordinator {
             .or_else(|| self.forwarder.poll_report())
             .or_else(|| self.proposer.poll_report())
             .or_else(|| self.transactions.runner.poll_report())
+            .or_else(|| self.transactions.committed_reads.poll_report())
             .or_else(|| self.deliveries.poll_report())
     }
 

@@ -6,6 +6,7 @@
 //! The coordinator also hides internal keys, so peers of any release can serve its pages. If a page ends among them, it
 //! requests the rest from the end of their range. That bounds the cost at one more round for each hidden prefix.
 
+mod locks;
 mod siblings;
 
 use std::{
@@ -17,7 +18,7 @@ use std::{
 use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_quorum::Failure;
-use quorate_record::{Key, MAX_KEY_BYTES, NodeId, RESERVED_PREFIX, Timestamp, Version};
+use quorate_record::{Key, MAX_KEY_BYTES, NodeId, RESERVED_PREFIX, Record, Timestamp, Version};
 
 use self::siblings::DisputedKey;
 use crate::{
@@ -51,9 +52,6 @@ pub struct ListRequest {
     pub replicas: usize,
     /// The time that is left for the request.
     pub timeout: Duration,
-    /// See [`ListCommand::includes_locked`](crate::ListCommand::includes_locked).
-    #[doc(hidden)]
-    pub includes_locked: bool,
 }
 
 /// A page of keys.
@@ -71,6 +69,8 @@ pub struct KeyList {
     /// Whether the list is incomplete because nodes that are up were too busy or too slow. The client should retry it
     /// instead of using the page.
     pub is_overloaded: bool,
+    /// The number of locked keys whose journals could not be read. The page shows their state before the transaction.
+    pub unresolved_locks: usize,
 }
 
 /// A node's record of a key, without the value.
@@ -85,16 +85,16 @@ pub struct KeyListEntry {
     pub name: Option<Version>,
     /// When the value expires, in milliseconds since the Unix epoch.
     pub expiry_ms: Option<u64>,
-    /// Whether the key has no value, but a lock. Its transaction may have committed one.
+    /// Whether the key has a lock, whose transaction may have committed a write.
     #[doc(hidden)]
-    pub is_locked_absent: bool,
+    pub is_locked: bool,
 }
 
 impl ListRequest {
     /// A request for the first page of the keys that begin with `prefix`.
     #[must_use]
     pub fn new(prefix: Bytes, replicas: usize, timeout: Duration) -> Self {
-        Self { prefix, after: None, limit: MAX_LISTED, replicas, timeout, includes_locked: false }
+        Self { prefix, after: None, limit: MAX_LISTED, replicas, timeout }
     }
 
     /// The internal prefix that hides `key` from this list, if any.
@@ -127,7 +127,21 @@ impl KeyListEntry {
         name: Option<Version>,
         expiry_ms: Option<u64>,
     ) -> Self {
-        Self { key, version, name, expiry_ms, is_locked_absent: false }
+        Self { key, version, name, expiry_ms, is_locked: false }
+    }
+
+    pub(crate) fn of_record(key: Key, record: &Record) -> Self {
+        let name = (!record.is_absent()).then(|| record.name());
+        Self::new(key, record.version, name, record.visible_expiry_ms())
+    }
+
+    /// Replaces the entries that the pages have for this key.
+    fn replace_in(&self, pages: &mut BTreeMap<NodeId, Page>) {
+        for page in pages.values_mut() {
+            if let Ok(at) = page.keys.binary_search_by(|it| it.key.cmp(&self.key)) {
+                page.keys[at] = self.clone();
+            }
+        }
     }
 }
 
@@ -138,6 +152,8 @@ pub(crate) struct Lists {
     /// Lists that wait for their turn, in the order of arrival.
     queue: BTreeMap<u64, PendingList>,
     served: usize,
+    /// The locked keys that the node has yet to read, each with the id of their list.
+    locked_reads: Vec<(u64, Vec<Key>)>,
 }
 
 /// A list whose next round of requests has not started yet.
@@ -163,6 +179,9 @@ struct List {
     /// The keys that are read once all pages have arrived, and the number of pending reads.
     disputed: Vec<DisputedKey>,
     reads_due: usize,
+    /// The number of locked keys whose committed state is not known.
+    unresolved_locks: usize,
+    awaits_locked_keys: bool,
 }
 
 /// One node's response.
@@ -182,7 +201,7 @@ impl Lists {
             self.run(pending, cx);
         } else if !cx.is_full(Capacity::QueuedLists, self.queue.len()) {
             let id = cx.fresh_id();
-            cx.set_timer(deadline, Timer::QueuedList(id));
+            cx.set_timer(deadline, Timer::List(id));
             self.queue.insert(id, pending);
         } else {
             reject(request, cx);
@@ -213,6 +232,8 @@ impl Lists {
             has_busy_node,
             disputed: Vec::new(),
             reads_due: 0,
+            unresolved_locks: 0,
+            awaits_locked_keys: false,
         };
         match list.waiting.is_empty() {
             true => self.finish(list, cx),
@@ -225,7 +246,7 @@ impl Lists {
         while self.open.len() < cx.limits.running_lists
             && let Some((id, pending)) = self.queue.pop_first()
         {
-            cx.clear_timer(pending.deadline, Timer::QueuedList(id));
+            cx.clear_timer(pending.deadline, Timer::List(id));
             // A list that times out frees its place while the stores still work on its pages. If every list started that
             // late, none would finish.
             match pending.deadline > cx.now.instant + pending.query.timeout / 2 {
@@ -235,11 +256,12 @@ impl Lists {
         }
     }
 
-    /// Rejects a list that is still queued at its deadline.
+    /// Rejects a list that is still queued at its deadline, or finishes one that waits for its locked keys.
     pub(crate) fn waited_too_long(&mut self, id: u64, cx: &mut Context<'_>) {
         if let Some(pending) = self.queue.remove(&id) {
             reject(pending.request, cx);
         }
+        self.locked_keys_read(id, Vec::new(), cx);
     }
 
     /// Restarts the open lists after a layout change. Deadlines do not change.
@@ -277,6 +299,7 @@ impl Lists {
         }
         if list.waiting.is_empty() {
             list.read_disputed(id, cx);
+            self.read_locked_keys(id, cx);
             self.finish_if_complete(id, cx);
         }
     }
@@ -297,7 +320,7 @@ impl Lists {
     }
 
     fn finish_if_complete(&mut self, id: u64, cx: &mut Context<'_>) {
-        if self.open.get(&id).is_some_and(|list| list.reads_due == 0)
+        if self.open.get(&id).is_some_and(|list| list.reads_due == 0 && !list.awaits_locked_keys)
             && let Some(list) = self.open.remove(&id)
         {
             self.finish(list, cx);
@@ -376,6 +399,7 @@ impl KeyList {
         self.unreached.extend(later.unreached);
         self.unreached.sort_unstable();
         self.unreached.dedup();
+        self.unresolved_locks += later.unresolved_locks;
         let is_complete = self.is_complete && later.is_complete;
         Self { next: later.next, is_complete, is_overloaded: later.is_overloaded, ..self }
     }
@@ -433,7 +457,7 @@ impl List {
         let mut keys = Vec::with_capacity(held.len().min(query.limit));
         let mut next = end;
         for (key, by_node) in held {
-            let Some(version) = present(key, &by_node, pages, query.includes_locked, cx) else {
+            let Some(version) = present(key, &by_node, pages, cx) else {
                 continue;
             };
             if keys.len() == query.limit {
@@ -449,7 +473,14 @@ impl List {
             && (unreached.is_empty() || covers(|it| pages.contains_key(it), query.replicas, cx));
         planted!(ListNeedsAllNodes, is_complete &= unreached.is_empty());
         let is_overloaded = !has_read_all || (self.has_busy_node && !is_complete);
-        KeyList { keys, next, is_complete, unreached, is_overloaded }
+        KeyList {
+            keys,
+            next,
+            is_complete,
+            unreached,
+            is_overloaded,
+            unresolved_locks: self.unresolved_locks,
+        }
     }
 }
 
@@ -458,7 +489,6 @@ fn present(
     key: &Key,
     by_node: &BTreeMap<&NodeId, &KeyListEntry>,
     pages: &BTreeMap<NodeId, Page>,
-    includes_locked: bool,
     cx: &Context<'_>,
 ) -> Option<Version> {
     let owners = cx.owners(quorate_ring::token(key.as_bytes()));
@@ -467,13 +497,8 @@ fn present(
     let deleted = answered.filter(|(owner, _)| !by_node.contains_key(owner));
     let deleted = deleted.map(|(_, page)| Version::buried(page.horizon)).max();
     let held = owners.iter().filter_map(|owner| by_node.get(owner).copied());
-    let greatest = held.max_by_key(|it| (it.version, it.is_locked_absent))?;
-    if includes_locked && greatest.is_locked_absent {
-        return Some(greatest.version);
-    }
-    // An entry with a value does not show whether it is locked.
-    let has_expired =
-        !includes_locked && cx.unix_time(1).has_expired(greatest.expiry_ms) == Some(true);
+    let greatest = held.max_by_key(|it| it.version)?;
+    let has_expired = cx.unix_time(1).has_expired(greatest.expiry_ms) == Some(true);
     let is_gone = deleted > Some(greatest.version) || has_expired;
     greatest.name.filter(|_| !is_gone)
 }

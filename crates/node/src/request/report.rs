@@ -9,7 +9,7 @@ use quorate_record::{Hint, Key, NodeId, Record};
 
 use super::KeyRequest;
 use crate::{
-    Reply,
+    KeyListEntry, Reply,
     context::{Context, HintWaiter},
 };
 
@@ -32,6 +32,8 @@ pub(crate) enum Report {
     KeepHint { hint: Hint, waiter: HintWaiter },
     /// A majority has this write or a later one, so it is no longer pending.
     Confirmed { key: Key, record: Record },
+    /// The committed state of those locked keys of a list that could be read.
+    CommittedKeys { list: u64, entries: Vec<KeyListEntry> },
     /// The delivery of a batch of pending writes has ended. It `is_complete` if all of them were confirmed.
     Delivered { batch: u64, is_complete: bool },
 }

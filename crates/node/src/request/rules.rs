@@ -305,16 +305,9 @@ impl RequestRules {
     /// Like [`check`](Self::check) and [`time_left`](Self::time_left).
     pub fn list(&self, list: ListCommand) -> Result<ListRequest, Rejection> {
         let replicas = self.check_list(&list)?.r();
-        let ListCommand { prefix, after, limit, mut options, includes_locked } = list;
+        let ListCommand { prefix, after, limit, mut options } = list;
         options.timeout.get_or_insert(self.settings.timeout.max(LIST_TIMEOUT));
-        Ok(ListRequest {
-            prefix,
-            after,
-            limit,
-            replicas,
-            timeout: self.time_left(&options)?,
-            includes_locked,
-        })
+        Ok(ListRequest { prefix, after, limit, replicas, timeout: self.time_left(&options)? })
     }
 
     fn check_write(

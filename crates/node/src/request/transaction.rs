@@ -1,12 +1,14 @@
 //! Transactions over several keys (decision 59).
 //!
-//! Each step of a transaction is an ordinary operation on one key, so this part is a client of the others. It has three parts of
+//! Each step of a transaction is an ordinary operation on one key, so this part is a client of the others. It has four parts of
 //! its own:
 //!
 //! - The [`Runner`] locks, reads, commits and unlocks for the transactions of this node's clients.
 //! - The [`Resolver`] watches the locks for which operations wait, and releases those whose holder is gone.
 //! - The [`Sweeper`] finds the locks and journals in this node's store that nobody has finished.
+//! - [`CommittedReads`] gives lists the writes that have been committed, but have not reached their keys.
 
+mod committed_reads;
 mod decisions;
 mod journals;
 mod member;
@@ -24,12 +26,12 @@ use quorate_record::{Key, NodeId, Version, internal::Lock};
 pub(super) use self::steps::{
     OpenStep, StepFailure, StepOutcome, Steps, failed_read, outcome_of_round, refused_step,
 };
+use self::{committed_reads::CommittedReads, resolver::Resolver, runner::Runner, sweeper::Sweeper};
 pub(crate) use self::{
     pass::{Pass, Run},
     program::Program,
     steps::StepReply,
 };
-use self::{resolver::Resolver, runner::Runner, sweeper::Sweeper};
 use super::{
     forwarder::Preference,
     header::{ClientOperation, Header},
@@ -46,6 +48,7 @@ pub(crate) struct Transactions {
     pub(crate) runner: Runner,
     pub(crate) resolver: Resolver,
     pub(crate) sweeper: Sweeper,
+    pub(crate) committed_reads: CommittedReads,
 }
 
 /// Atomic reads that do not wait for locks. The request in each header is the id of a step.
@@ -74,6 +77,7 @@ pub(super) enum Event {
 impl Transactions {
     pub(super) fn poll_event(&mut self) -> Option<Event> {
         (self.runner.poll_step().or_else(|| self.sweeper.poll_step()).map(Event::Step))
+            .or_else(|| self.committed_reads.poll_step().map(Event::Step))
             .or_else(|| self.runner.poll_reads().map(Event::Reads))
             .or_else(|| self.resolver.poll_event())
     }
@@ -84,6 +88,8 @@ impl Transactions {
             self.runner.step_ended(id, outcome, cx);
         } else if self.resolver.has_step(id) {
             self.resolver.step_ended(id, outcome, cx);
+        } else if self.committed_reads.has_step(id) {
+            self.committed_reads.step_ended(id, outcome, cx);
         } else if let Some((key, lock)) = self.sweeper.step_ended(id, outcome, cx) {
             self.resolver.adopt(key, lock, cx);
         }

@@ -80,6 +80,8 @@ struct ShownPage<'a> {
     #[serde(flatten)]
     next: Map<String, Value>,
     unreached: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unresolved_locks: Option<usize>,
 }
 
 #[derive(Serialize)]
@@ -108,6 +110,7 @@ fn shown(list: &KeyList) -> ShownPage<'_> {
         keys: &list.keys,
         next: next.collect(),
         unreached: names(&list.unreached),
+        unresolved_locks: Some(list.unresolved_locks).filter(|count| *count > 0),
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use quorate_node::{
-    ListCommand, MAX_LISTED, WriteCommand,
+    MAX_LISTED, WriteCommand,
     internal::{Buffer, Sender},
 };
 use quorate_redis::{Database, Glob, KeyspaceCommand, Reply, Scan, ValueType};
@@ -174,10 +174,13 @@ pub(super) async fn delete_all(prefixes: Vec<Bytes>, store: &Store) -> Result<Re
         for prefix in prefixes {
             let mut after = None;
             loop {
-                // A transaction that was acknowledged may not have unlocked its new keys yet.
-                let mut list = ListCommand::new(prefix.clone());
-                (list.after, list.includes_locked) = (after, true);
-                let page = store.run_list(list).await?;
+                let page = store.list(&prefix, after, MAX_LISTED).await?;
+                if page.unresolved_locks > 0 {
+                    return Err(Reply::error(
+                        "TRYAGAIN",
+                        "keys are locked by a transaction whose journal cannot be read",
+                    ));
+                }
                 has_started |= !page.keys.is_empty();
                 let delete = |(key, _)| store.write(WriteCommand::new(key, None));
                 let deletes = stream::iter(page.keys).map(delete).buffer_unordered(AT_ONCE);

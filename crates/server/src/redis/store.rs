@@ -100,10 +100,6 @@ impl Store {
     ) -> Result<KeyList, Reply> {
         let mut list = ListCommand::new(prefix.clone());
         (list.after, list.limit) = (after, limit);
-        self.run_list(list).await
-    }
-
-    pub(super) async fn run_list(&self, mut list: ListCommand) -> Result<KeyList, Reply> {
         list.options = options(Consistency::Quorum);
         match self.handle.execute(&Principal::client(), Command::List(list)).await {
             Ok(NodeReply::Listed(page)) if page.is_complete => Ok(page),

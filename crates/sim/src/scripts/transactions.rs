@@ -66,6 +66,25 @@ pub(crate) fn read_meets_a_committed_write(cluster: &mut Scripted) {
     }
 }
 
+/// A list meets such a key, and leaves its lock alone.
+#[cfg(test)]
+pub(crate) fn list_meets_a_committed_write(cluster: &mut Scripted) {
+    let keys = begin(cluster);
+    commit_without_late_unlock(cluster, &keys);
+    assert_eq!(list_late_keys(cluster, &keys), (1, 0));
+    assert!(records(&cluster.world, &keys.late).flatten().all(|it| it.is_locked()));
+}
+
+/// Returns the number of listed keys, and that of unresolved locks.
+#[cfg(test)]
+fn list_late_keys(cluster: &mut Scripted, keys: &Keys) -> (usize, usize) {
+    let list = Command::List(quorate_node::ListCommand::new("late".into()));
+    match cluster.execute(keys.bystanders[0], list) {
+        Some(Reply::Listed(page)) => (page.keys.len(), page.unresolved_locks),
+        other => panic!("the list fails: {other:?}"),
+    }
+}
+
 /// The purge horizon passes the lock of an absent key whose value has been committed.
 pub(crate) fn horizon_passes_a_lock(cluster: &mut Scripted) {
     cluster.configure(&without_grace());
@@ -291,6 +310,16 @@ pub(crate) fn journal_is_lost_for_a_while(cluster: &mut Scripted) {
     };
     cluster
         .wait_until("the lock is reported", |it| stuck(it).contains(&(keys.late.clone(), name(0))));
+    assert_eq!(list_late_keys(cluster, &keys), (0, 1));
+    for &owner in &owners {
+        let (began, read) =
+            (cluster.world.now(), Command::Read(ReadCommand::new(keys.late.clone())));
+        assert_eq!(
+            cluster.execute(owner, atomic(read)),
+            Some(quorate_node::Rejection::StuckLock.into())
+        );
+        assert!(cluster.world.now() - began < cluster.world.config.requests.timeout / 2);
+    }
     cluster.world.start_all(down);
     cluster.wait_until("the lock is released", |world| stuck(world).is_empty());
     assert_eq!(

@@ -277,7 +277,7 @@ impl Core {
             version: head.version,
             name: head.name,
             expiry_ms: head.expiry_ms,
-            is_locked_absent: false,
+            is_locked: false,
         })
     }
 }

@@ -38,9 +38,9 @@ pub struct StoredKey {
     pub name: Option<Version>,
     /// When the value expires, in milliseconds since the Unix epoch, or `None` if it never expires.
     pub expiry_ms: Option<u64>,
-    /// Whether the key is locked by a transaction and has no value.
+    /// Whether the key is locked by a transaction, or is a journal with writes.
     #[doc(hidden)]
-    pub is_locked_absent: bool,
+    pub is_locked: bool,
 }
 
 /// The maximum size of the live records for which the key listing index is built ahead of time.
@@ -269,7 +269,7 @@ impl Core {
     fn head_at(&self, position: Position) -> Result<Option<StoredKey>, ReadError> {
         let most = len(frame_bytes(MAX_HEAD_BYTES as u64));
         // Checked first, so that a concurrent unlock shows either the lock or its value.
-        let was_locked = self.shards.is_unfinished(position);
+        let is_locked = self.shards.is_unfinished(position);
         self.read_by(position, |entry: &Entry| {
             let mut buf = Vec::new();
             let read = self.log.read_head(entry.place(), len(entry.bytes()), most, &mut buf);
@@ -284,8 +284,7 @@ impl Core {
             }
             let key = Key::new(head.key.to_vec()).map_err(|_| ReadError::Damaged)?;
             let (version, name, expiry_ms) = (head.version, head.name, head.expiry_ms);
-            let is_locked_absent = was_locked && name.is_none();
-            Ok(StoredKey { key, version, name, expiry_ms, is_locked_absent })
+            Ok(StoredKey { key, version, name, expiry_ms, is_locked })
         })
     }
 }

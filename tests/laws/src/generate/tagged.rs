@@ -119,7 +119,7 @@ fn key_list_entry(input: &mut Unstructured<'_>) -> Result<KeyListEntry> {
     let visible = if input.arbitrary()? { Some(stored) } else { option(input, version)? };
     let expiry_ms = input.arbitrary()?;
     let mut entry = KeyListEntry::new(key(input)?, stored, visible, expiry_ms);
-    entry.is_locked_absent = visible.is_none() && input.arbitrary()?;
+    entry.is_locked = visible.is_none() && input.arbitrary()?;
     Ok(entry)
 }
 

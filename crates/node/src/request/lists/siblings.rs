@@ -55,14 +55,7 @@ impl DisputedKey {
     /// Replaces the key's entries with that of the merged record. Returns whether any owner has responded.
     pub(super) fn correct(self, pages: &mut BTreeMap<NodeId, Page>) -> bool {
         if let Some(merged) = self.merged {
-            let name = (!merged.is_absent()).then(|| merged.name());
-            let entry =
-                KeyListEntry::new(self.key, merged.version, name, merged.visible_expiry_ms());
-            for page in pages.values_mut() {
-                if let Ok(at) = page.keys.binary_search_by(|it| it.key.cmp(&entry.key)) {
-                    page.keys[at] = entry.clone();
-                }
-            }
+            KeyListEntry::of_record(self.key, &merged).replace_in(pages);
         }
         self.failed.len() < self.owners.len()
     }

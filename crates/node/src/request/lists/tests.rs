@@ -16,14 +16,10 @@ fn page(keys: Vec<KeyListEntry>, has_more: bool) -> Result<PeerResponse, Failure
 
 /// What comes of a list of up to two keys when n1, n2 and n3 answer like this.
 fn list(answers: [Result<PeerResponse, Failure>; 3]) -> KeyList {
-    list_with(false, answers)
-}
-
-fn list_with(includes_locked: bool, answers: [Result<PeerResponse, Failure>; 3]) -> KeyList {
     let mut surroundings = Surroundings::new(3);
     let mut lists = Lists::default();
     let mut query = ListRequest::new(Bytes::new(), 2, Duration::from_secs(1));
-    (query.limit, query.includes_locked) = (2, includes_locked);
+    query.limit = 2;
     lists.start(7, query, &mut surroundings.context());
     let list = *lists.open.keys().next().unwrap();
     for (node, answer) in ["n1", "n2", "n3"].into_iter().zip(answers) {
@@ -93,14 +89,20 @@ fn a_key_whose_sibling_sets_differ_is_read_from_its_owners() {
 }
 
 #[test]
-fn keys_that_a_transaction_may_fill_are_listed_only_on_request() {
-    let locked = KeyListEntry { name: None, is_locked_absent: true, ..listed("a", 5) };
-    let deleted = KeyListEntry { name: None, ..listed("b", 5) };
-    let expired = KeyListEntry { expiry_ms: Some(START_MS), ..listed("c", 5) };
-    let entries = [locked, deleted, expired];
-    let answers = || [0; 3].map(|_| page(entries.to_vec(), false));
-    assert_eq!(names(&list(answers())), [""; 0]);
-    assert_eq!(names(&list_with(true, answers())), ["a", "c"]);
+fn locked_keys_are_listed_as_committed_or_else_counted() {
+    let (mut surroundings, mut lists) = (Surroundings::new(1), Lists::default());
+    let locked = |name| KeyListEntry { is_locked: true, ..listed(name, 5) };
+    let absent = |entry| KeyListEntry { name: None, ..entry };
+    let entries = vec![absent(locked("created")), locked("deleted"), locked("unknown")];
+    let cx = &mut surroundings.context();
+    lists.start(7, ListRequest::new(Bytes::new(), 1, Duration::from_secs(1)), cx);
+    let list = *lists.open.keys().next().unwrap();
+    lists.answered(list, id("n1"), true, page(entries, false), cx);
+    assert_eq!(lists.poll_locked_keys().map(|(_, keys)| keys.len()), Some(3));
+    lists.locked_keys_read(list, vec![listed("created", 6), absent(listed("deleted", 6))], cx);
+    let Some((7, Reply::Listed(found))) = surroundings.replies().pop() else { panic!() };
+    assert_eq!(names(&found), ["created", "unknown"]);
+    assert_eq!(found.unresolved_locks, 1);
 }
 
 #[test]

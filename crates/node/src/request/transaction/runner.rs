@@ -14,6 +14,7 @@ use quorate_quorum::Outcome;
 use quorate_record::{Key, Timestamp, internal::Lock};
 use quorate_redis::Completion;
 
+pub(super) use self::snapshot::never_written;
 use self::{attempt::Running, commit::Finishing, snapshot::Snapshot};
 use super::{
     StepReads,

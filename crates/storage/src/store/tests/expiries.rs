@@ -201,7 +201,7 @@ fn a_locked_record_is_listed_and_never_purged_until_it_is_unlocked() {
     assert_eq!((purge(&store, 50), store.unfinished().len()), (0, 2));
     assert!(store.is_unfinished(&key(1)) && !store.has_expired(u64::MAX));
     let (listed, _) = store.list_keys(b"", None, 2).unwrap();
-    assert_eq!(listed.iter().map(|it| it.is_locked_absent).collect::<Vec<_>>(), [false, true]);
+    assert_eq!(listed.iter().map(|it| it.is_locked).collect::<Vec<_>>(), [true, true]);
     for (number, record) in (1..).zip(locked) {
         write(&store, number, record.rewritten(version(ms(60)), None));
     }

@@ -157,6 +157,6 @@ impl Snapshot {
 }
 
 /// The record that stands for a key with neither a record nor a purge horizon.
-pub(super) fn never_written() -> Record {
+pub(crate) fn never_written() -> Record {
     Record::tombstone(Version::buried(Timestamp::ZERO))
 }
