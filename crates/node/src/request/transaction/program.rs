@@ -93,6 +93,10 @@ impl Program {
         }
     }
 
+    pub(super) fn has_script(&self) -> bool {
+        self.redis().is_some_and(MultiOperation::has_script)
+    }
+
     /// Whether it certainly writes nothing, and uses only its declared keys.
     pub(super) fn only_reads(&self) -> bool {
         match &self.body {

@@ -38,6 +38,8 @@ use crate::{
 
 /// The number of attempts with locks that run at once. Further transactions wait, and then share an attempt.
 const MAX_ATTEMPTS: usize = 16;
+/// The scripts of one token leave some attempts to others.
+const MAX_SCRIPT_ATTEMPTS: usize = MAX_ATTEMPTS * 3 / 4;
 /// The interval at which [`Runner::review`] runs while there is anything to review.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -148,8 +150,17 @@ impl Runner {
                 || committing.iter().any(|it| it.busy_keys().contains_key(key))
         };
         let room_bytes = room_beside(self.open_bytes());
-        let requests =
-            self.waiting.next_attempt(from, room_bytes, &self.members, is_in_large_attempt);
+        let may_start_script = |token| {
+            let tokens = self.locking.values().map(|id| self.running[id].script_token);
+            tokens.filter(|it| *it == Some(token)).count() < MAX_SCRIPT_ATTEMPTS
+        };
+        let requests = self.waiting.next_attempt(
+            from,
+            room_bytes,
+            &self.members,
+            is_in_large_attempt,
+            may_start_script,
+        );
         if requests.is_empty()
             || self.locking.len() + self.awaited().count() >= MAX_ATTEMPTS
             || !self.has_memory_for(&requests, cx)
@@ -160,6 +171,9 @@ impl Runner {
             Choice::Ready { number, attempt } => {
                 requests.iter().for_each(|it| self.waiting.remove(&self.members[it]));
                 self.begin(requests, Some((number, attempt)), cx);
+                if self.waiting.has_skipped {
+                    self.dispatch(cx);
+                }
             }
             Choice::Take { number, key } => {
                 self.steps.send(key, Step::Take, Purpose::Take(number), cx)

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_record::{Key, Timestamp};
 
 use super::member::Member;
-use crate::{MAX_TRANSACTION_BYTES, context::ids::IdMap};
+use crate::{MAX_TRANSACTION_BYTES, api::memory::Sender, context::ids::IdMap};
 
 /// The maximum number of transactions in an attempt.
 const MAX_MEMBERS: usize = 256;
@@ -44,6 +44,8 @@ pub(super) struct Waiting {
     pub(super) stuck: BTreeSet<Key>,
     /// Whether a transaction is waiting for the write budget. To keep it from starving, only exempt attempts may start before it.
     lacks_room: bool,
+    /// Whether the last attempt has left transactions out because of their tokens.
+    pub(super) has_skipped: bool,
 }
 
 impl Waiting {
@@ -72,19 +74,30 @@ impl Waiting {
 
     /// The transactions from the age `from` on that can form an attempt. They stay in the queue.
     ///
-    /// A transaction waits while it shares a key with a running attempt, or with an earlier transaction that waits.
+    /// A transaction waits while it shares a key with a running attempt, or with an earlier transaction that waits. Scripts share an
+    /// attempt only with transactions of their own token, because they can be slow, and use that token's share of the workers.
     pub(super) fn next_attempt(
         &mut self,
         from: Timestamp,
         room_bytes: usize,
         members: &IdMap<Member>,
         is_in_large_attempt: impl Fn(&Key) -> bool,
+        may_start_script: impl Fn(u32) -> bool,
     ) -> Vec<u64> {
         let (mut chosen, mut keys) = (Vec::new(), BTreeSet::new());
         let (mut write_bytes, mut is_full) = (0, false);
+        let (mut tokens, mut has_script) = (BTreeSet::new(), false);
+        self.has_skipped = false;
         for request in self.requests.range(from..).map(|(_, request)| *request) {
             let member = &members[&request];
             if !self.stuck.is_empty() && member.keys.keys().any(|key| self.stuck.contains(key)) {
+                continue;
+            }
+            let (token, is_script) = (Sender::of(request).token(), member.program.has_script());
+            if ((is_script || has_script) && tokens.iter().any(|it| *it != token))
+                || (is_script && !may_start_script(token))
+            {
+                self.has_skipped = true;
                 continue;
             }
             let bytes = member.write_bytes();
@@ -116,11 +129,68 @@ impl Waiting {
             }
             if is_ready && has_room {
                 chosen.push(request);
+                tokens.insert(token);
+                has_script |= is_script;
                 write_bytes += bytes;
                 is_full = runs_alone || chosen.len() == MAX_MEMBERS;
             }
         }
         self.busy.extend(keys.into_iter().cloned());
         chosen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::Arc, time::Duration};
+
+    use bytes::Bytes;
+    use quorate_redis::{
+        Command, Database,
+        internal::{MultiOperation, Rights},
+    };
+
+    use super::*;
+    use crate::{
+        request::{
+            TimeoutScale,
+            transaction::program::{Body, Program},
+        },
+        testing::origin,
+    };
+
+    /// The indexes of the commands that form the first attempt. Each has a token.
+    fn first_attempt(commands: &[(&str, &'static str)], may_start_script: bool) -> Vec<u64> {
+        let (mut waiting, mut members) = (Waiting::default(), IdMap::default());
+        for (index, (token, line)) in (0..).zip(commands) {
+            let command = Command::new(line.split(' ').map(Bytes::from).collect()).unwrap();
+            let scope = (Database::default(), Rights { prefix: Bytes::new(), may_write: true });
+            let body = Body::Redis(Arc::new(MultiOperation::new(scope, vec![command], Vec::new())));
+            let age = Timestamp::from_bits(index);
+            let member =
+                Member::new(Program::new(body), age, Duration::ZERO, TimeoutScale::FIXED, origin());
+            let request = Sender::with_token(token.as_bytes()).id(index);
+            waiting.insert(request, &member);
+            members.insert(request, member);
+        }
+        let chosen = waiting.next_attempt(
+            Timestamp::ZERO,
+            SMALL_BYTES,
+            &members,
+            |_| false,
+            |_| may_start_script,
+        );
+        chosen.iter().map(|request| members[request].age.bits()).collect()
+    }
+
+    #[test]
+    fn a_script_shares_its_attempt_only_with_its_own_token() {
+        let (script, set) = ("EVAL return 1 k", "SET k 1");
+        assert_eq!(
+            first_attempt(&[("a", script), ("b", set), ("b", script), ("a", set)], true),
+            [0, 3]
+        );
+        assert_eq!(first_attempt(&[("a", set), ("b", set), ("a", script)], true), [0, 1]);
+        assert_eq!(first_attempt(&[("a", script), ("b", set)], false), [1]);
     }
 }

@@ -26,6 +26,7 @@ use super::{
 use crate::{
     ItemError, MAX_TRANSACTION_READ_BYTES, Refusal, Reply,
     api::{
+        memory::Sender,
         peer::value_bytes,
         step::{Step, StepResult},
     },
@@ -49,6 +50,8 @@ pub(super) struct Running {
     pub(super) requests: Vec<u64>,
     /// `None` if it only reads.
     pub(super) holder: Option<LockHolder>,
+    /// The token whose scripts it runs, if it has any.
+    pub(super) script_token: Option<u32>,
     /// The expected size of its writes.
     pub(super) write_bytes: usize,
     /// The keys that its transactions use.
@@ -101,6 +104,9 @@ impl Runner {
             Attempt::resume(declared, holder.is_some(), |key| contended.contains(key), passes);
         let running = Running {
             holder,
+            script_token: members()
+                .any(|it| it.program.has_script())
+                .then(|| Sender::of(requests[0]).token()),
             write_bytes: members().map(Member::write_bytes).sum(),
             keys,
             machine,
@@ -449,7 +455,7 @@ fn is_recent(version: Version, cx: &Context<'_>) -> bool {
 }
 
 fn keys_of<'a>(mut members: impl Iterator<Item = &'a Member> + Clone) -> BTreeMap<Key, KeyUse> {
-    let has_script = members.clone().any(|it| it.program.redis().is_some_and(|it| it.has_script()));
+    let has_script = members.clone().any(|it| it.program.has_script());
     let mut keys = members.next().map(|it| it.keys.clone()).unwrap_or_default();
     for (key, usage) in members.flat_map(|it| &it.keys) {
         keys.entry(key.clone()).or_default().add(*usage);
