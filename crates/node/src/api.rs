@@ -21,6 +21,7 @@ macro_rules! name_variants {
 mod command;
 mod config;
 pub(crate) mod counters;
+pub(crate) mod delegation;
 pub(crate) mod fair_share;
 pub(crate) mod history;
 mod input;

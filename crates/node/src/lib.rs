@@ -78,6 +78,9 @@ pub use watch::{
 pub mod internal {
     pub use crate::{
         api::{
+            delegation::{
+                CommitProposal, Delegation, DelegationEnd, DelegationOutcome, TransactionResult,
+            },
             fair_share::FairShare,
             history::{
                 HistoryCursor, HistoryRecords, HistoryRequest, HistoryResponse, HistoryStart,
@@ -104,5 +107,6 @@ pub mod internal {
         node::ReadyFor,
         pubsub::TOO_MANY_SUBSCRIPTIONS,
         repair::purge::PurgeDelay,
+        request::transaction::program::Body as TransactionBody,
     };
 }

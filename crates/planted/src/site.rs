@@ -99,6 +99,8 @@ sites! {
         "A step of a transaction times out at once, and takes effect up to half a second later.";
     HolderSuspected, "holder of a lock suspected", 0.2,
         "A node takes the holder of a lock for down, so that it aborts attempts that are still running.";
+    LooksContended, "transaction delegated without contention", 0.5,
+        "A node sends a transaction to the delegate, although none of its keys is contended.";
 }
 
 impl fmt::Display for Site {

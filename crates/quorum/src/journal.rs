@@ -70,6 +70,17 @@ impl<T, W> Journal<T, W> {
         attempt == self.committed && !std::mem::take(&mut self.writes).is_empty()
     }
 
+    /// The outcome of an attempt that another node has proposed, after a [`close`](Self::close). Unless such an attempt commits, its node
+    /// [takes](Self::take) the journal again before the next one. So a later commit without a take implies this one (decision 65).
+    pub fn outcome_of_proposal(&self, attempt: u64) -> CommitOutcome {
+        match self.outcome(attempt) {
+            CommitOutcome::Unknown if self.committed - attempt < TAKE_STEP / 2 => {
+                CommitOutcome::Committed
+            }
+            outcome => outcome,
+        }
+    }
+
     /// The outcome of an attempt, after its [`commit`](Self::commit).
     pub fn outcome(&self, attempt: u64) -> CommitOutcome {
         match self.committed.cmp(&attempt) {
@@ -79,6 +90,9 @@ impl<T, W> Journal<T, W> {
         }
     }
 }
+
+#[cfg(test)]
+mod proposal_model;
 
 #[cfg(test)]
 mod tests {

@@ -13,7 +13,7 @@ use crate::{
     family::script::{self, ScriptKeys},
     operation::{ReplyLimit, run_commands},
     split::Cause,
-    workload::Workload,
+    workload::{TokenId, Workload},
 };
 
 /// The maximum number of keys of a [`MultiOperation`], including those that it watches and those that its scripts find.
@@ -110,6 +110,26 @@ impl MultiOperation {
             key == first
         });
         Self { scope, commands, watches, keys, may_split: false }
+    }
+
+    /// The operation that a peer has sent; `None` if this release cannot run one of its commands.
+    #[must_use]
+    pub fn from_peer(
+        scope: (Database, Rights),
+        mut commands: Vec<Command>,
+        watches: Vec<(Key, Watch)>,
+        token: Option<TokenId>,
+        may_split: bool,
+    ) -> Option<Self> {
+        commands.iter_mut().filter(|it| it.is_script()).for_each(|script| script.token = token);
+        let is_known = commands.iter().all(|it| it.spec().has_handler() || it.is_script());
+        is_known.then(|| Self { may_split, ..Self::new(scope, commands, watches) })
+    }
+
+    /// The database and the rights of its client.
+    #[must_use]
+    pub const fn scope(&self) -> (Database, &Rights) {
+        (self.scope.database, &self.scope.rights)
     }
 
     /// The `RENAME` of a [`KeyspaceCommand`](crate::KeyspaceCommand).

@@ -690,7 +690,9 @@ impl Profile {
         let has_sites = cfg!(feature = "buggify") && self.sites > 0.0;
         let is_reachable = |site: &Site| match site {
             Site::CoordinateLocally | Site::ForgetRounds | Site::SmallDeltas => self.atomic > 0.0,
-            Site::StepIsLate | Site::HolderSuspected => self.settings().has_transactions,
+            Site::StepIsLate | Site::HolderSuspected | Site::LooksContended => {
+                self.settings().has_transactions
+            }
             _ => true,
         };
         let armed =

@@ -6,6 +6,7 @@
 //! A receiver decodes an unknown tag as [`PeerRequest::Unknown`], and skips any bytes after the
 //! fields that it knows. Later releases can therefore add both messages and fields.
 
+mod delegation;
 mod delta;
 mod forward;
 mod read_batch;
@@ -75,6 +76,8 @@ mod request {
     pub(super) const PUT_DELTA: u16 = 27;
     pub(super) const CHECK_LOCK: u16 = 30;
     pub(super) const HISTORY: u16 = 31;
+    pub(super) const DELEGATE: u16 = 32;
+    pub(super) const PROPOSE_COMMIT: u16 = 33;
 }
 
 mod response {
@@ -107,6 +110,8 @@ mod response {
     pub(super) const BASE_MISSING: u16 = 27;
     pub(super) const LOCK_CHECKED: u16 = 30;
     pub(super) const HISTORY: u16 = 31;
+    pub(super) const DELEGATED: u16 = 32;
+    pub(super) const COMMIT_ALLOWED: u16 = 33;
     pub(super) const REFUSED: u16 = 0xffff;
 }
 
@@ -240,6 +245,14 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             lock.encode(out);
             out.push(u8::from(*older_waits));
         }
+        PeerRequest::Delegate(body) => {
+            out.extend(request::DELEGATE.to_le_bytes());
+            delegation::put_delegation(body, out);
+        }
+        PeerRequest::ProposeCommit(proposal) => {
+            out.extend(request::PROPOSE_COMMIT.to_le_bytes());
+            delegation::put_proposal(proposal, out);
+        }
         PeerRequest::History(body) => {
             out.extend(request::HISTORY.to_le_bytes());
             body.encode(out);
@@ -352,6 +365,11 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
             out.extend(response::LOCK_CHECKED.to_le_bytes());
             out.push(u8::from(*is_running));
         }
+        PeerResponse::Delegated(end) => {
+            out.extend(response::DELEGATED.to_le_bytes());
+            delegation::put_end(end, out);
+        }
+        PeerResponse::CommitAllowed => out.extend(response::COMMIT_ALLOWED.to_le_bytes()),
         PeerResponse::History(body) => {
             out.extend(response::HISTORY.to_le_bytes());
             body.encode(out);
@@ -562,6 +580,11 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
             lock: Box::new(Lock::decode(&mut input.rest)?),
             older_waits: input.array()? != [0],
         },
+        request::DELEGATE => delegation::read_delegation(input)
+            .map_or(PeerRequest::Unknown, |it| PeerRequest::Delegate(Box::new(it))),
+        request::PROPOSE_COMMIT => {
+            PeerRequest::ProposeCommit(Box::new(delegation::read_proposal(input)?))
+        }
         request::HISTORY => {
             PeerRequest::History(Box::new(HistoryRequest::decode(read_rest(input))?))
         }
@@ -624,6 +647,8 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
         response::STORED => PeerResponse::Changed,
         response::READ_BATCH => PeerResponse::ReadBatch(read_batch::read_results(input)?),
         response::LOCK_CHECKED => PeerResponse::LockChecked { is_running: input.array()? != [0] },
+        response::DELEGATED => PeerResponse::Delegated(Box::new(delegation::read_end(input)?)),
+        response::COMMIT_ALLOWED => PeerResponse::CommitAllowed,
         response::HISTORY => {
             PeerResponse::History(Box::new(HistoryResponse::decode(read_rest(input))?))
         }

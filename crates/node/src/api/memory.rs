@@ -41,6 +41,11 @@ impl Sender {
         (self.0 as u64) << 32 | (serial & u32::MAX as u64)
     }
 
+    /// Stands for the clients of peers that have the token with this number. No local sender is a pipeline without a connection.
+    pub(crate) const fn at_peer(token: u32) -> Self {
+        Self(token << TOKEN_SHIFT).pipelined()
+    }
+
     /// All ids of this sender.
     pub(crate) const fn ids(self) -> RangeInclusive<u64> {
         self.id(0)..=self.id(u64::MAX)

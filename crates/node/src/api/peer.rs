@@ -18,7 +18,7 @@ pub(crate) use self::standing::incarnations_digest;
 use crate::{
     Forward, KeyListEntry, Level, LogChanges, LogRead, OperationOutcome, PutOutcome, Refusal,
     SiblingOverflow, SiblingWrite, Usage,
-    internal::{Lookup, LookupResults, ScriptChange},
+    internal::{CommitProposal, Delegation, DelegationEnd, Lookup, LookupResults, ScriptChange},
 };
 
 /// The maximum size of the records in a [`PeerRequest::Merge`] or [`PeerResponse::Fetched`], unless there is only one.
@@ -281,6 +281,13 @@ pub enum PeerRequest {
     /// for others. The response is [`PeerResponse::LockChecked`].
     #[doc(hidden)]
     CheckLock { key: Key, lock: Box<Lock>, older_waits: bool },
+    /// Asks the node to run a transaction. The response is [`PeerResponse::Delegated`] or [`PeerResponse::Declined`].
+    #[doc(hidden)]
+    Delegate(Box<Delegation>),
+    /// Asks the sender of a transaction for permission to commit it. The response is [`PeerResponse::CommitAllowed`] or
+    /// [`PeerResponse::Declined`].
+    #[doc(hidden)]
+    ProposeCommit(Box<CommitProposal>),
     /// A request of a follower. The response is [`PeerResponse::History`].
     #[doc(hidden)]
     History(Box<crate::internal::HistoryRequest>),
@@ -432,6 +439,12 @@ pub enum PeerResponse {
     /// The node has received a [`PeerRequest::CheckLock`].
     #[doc(hidden)]
     LockChecked { is_running: bool },
+    /// The end of a [`PeerRequest::Delegate`].
+    #[doc(hidden)]
+    Delegated(Box<DelegationEnd>),
+    /// The node has accepted a [`PeerRequest::ProposeCommit`].
+    #[doc(hidden)]
+    CommitAllowed,
     /// The response to a [`PeerRequest::History`].
     #[doc(hidden)]
     History(Box<crate::internal::HistoryResponse>),

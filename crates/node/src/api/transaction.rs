@@ -151,6 +151,8 @@ pub struct TransactionCounters {
     pub lock_waits: u64,
     /// Locks that this node has released for an attempt that had ended or did not respond.
     pub resolved_locks: u64,
+    /// How often this node has sent a contended transaction to another node.
+    pub delegated: u64,
 }
 
 /// A lock that a node has been trying to release for a long time. Its key is unavailable until the lock's journal has a majority.

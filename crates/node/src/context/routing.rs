@@ -66,6 +66,8 @@ pub(crate) enum Waiter {
     Probe,
     Erasure { id: u64 },
     LockCheck { id: u64 },
+    Delegation { id: u64 },
+    CommitProposal { attempt: u64 },
     Promises,
     Layout,
     List { id: u64 },
@@ -103,6 +105,8 @@ impl Waiter {
             | Self::Promise { .. }
             | Self::SwapWrite { .. }
             | Self::OwnRecord { .. }
+            | Self::Delegation { .. }
+            | Self::CommitProposal { .. }
             | Self::Forward { .. } => Work::Phase,
             Self::PendingWrite { .. }
             | Self::Issue { .. }
@@ -152,6 +156,7 @@ impl Waiter {
                 | Self::ListRead { .. }
                 | Self::ReadRepair { .. }
                 | Self::Forward { .. }
+                | Self::Delegation { .. }
         ) || self.is_watch()
     }
 
@@ -567,6 +572,8 @@ impl Routing {
                     | Waiter::Issue { .. }
                     | Waiter::IssuerPing { .. }
                     | Waiter::Forward { .. }
+                    | Waiter::Delegation { .. }
+                    | Waiter::CommitProposal { .. }
                     | Waiter::Probe
                     | Waiter::Relay
                     | Waiter::OwnRecord { .. }
@@ -592,6 +599,8 @@ impl Routing {
                         | PeerResponse::TooManySiblings(_)
                         | PeerResponse::Forwarded(_)
                         | PeerResponse::Declined
+                        | PeerResponse::Delegated(_)
+                        | PeerResponse::CommitAllowed
                         | PeerResponse::Relayed(_)
                         | PeerResponse::Below(_)
                 ),

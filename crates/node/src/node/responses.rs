@@ -40,7 +40,10 @@ impl Node {
     pub(super) fn end_call(&mut self, id: u64, outcome: Result<PeerResponse, Failure>, now: Now) {
         let Some(call) = self.environment.routing.end_call(id) else { return };
         let Call { to, waiter, sent, .. } = call;
-        if outcome.is_ok() && !waiter.is_watch() && !matches!(waiter, Waiter::Forward { .. }) {
+        if outcome.is_ok()
+            && !waiter.is_watch()
+            && !matches!(waiter, Waiter::Forward { .. } | Waiter::Delegation { .. })
+        {
             let took = now.instant.saturating_duration_since(sent);
             self.environment.routing.add_call_time(to, took);
         }

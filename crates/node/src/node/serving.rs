@@ -115,6 +115,8 @@ impl Node {
                     | PeerRequest::ChangeScripts(_)
                     | PeerRequest::Issue(_)
                     | PeerRequest::CheckLock { .. }
+                    | PeerRequest::Delegate(_)
+                    | PeerRequest::ProposeCommit(_)
                     | PeerRequest::Forward(_)
                     | PeerRequest::ForwardWithTicket(..)
             ),
@@ -128,6 +130,8 @@ impl Node {
                         | Waiter::Scripts { .. }
                         | Waiter::Issue { .. }
                         | Waiter::LockCheck { .. }
+                        | Waiter::Delegation { .. }
+                        | Waiter::CommitProposal { .. }
                         | Waiter::Forward { .. }
                 )
             ),
@@ -303,6 +307,15 @@ impl Node {
             PeerRequest::CheckLock { key, lock, older_waits } => self.coordinate(now, |it, cx| {
                 it.check_lock(origin, (&key, &lock), older_waits, cx);
             }),
+            PeerRequest::Delegate(delegation) => {
+                let is_starting = self.is_starting(now);
+                self.coordinate(now, |it, cx| {
+                    it.serve_delegation(origin, *delegation, is_starting, cx)
+                });
+            }
+            PeerRequest::ProposeCommit(proposal) => {
+                self.coordinate(now, |it, cx| it.commit_proposed(origin, *proposal, cx));
+            }
             PeerRequest::Relay(batch) => self.pubsub.serve(origin, *batch, cx),
             PeerRequest::Report { kind } => cx.respond(origin, self.reports.response(kind)),
             PeerRequest::ChangeScripts(change) => {

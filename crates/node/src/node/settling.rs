@@ -92,6 +92,8 @@ pub(super) const fn concerns_one_request(body: &PeerRequest) -> bool {
             | PeerRequest::PutDelta(_)
             | PeerRequest::Announce { .. }
             | PeerRequest::LeaveRounds { .. }
+            | PeerRequest::Delegate(_)
+            | PeerRequest::ProposeCommit(_)
             | PeerRequest::Forward(_)
             | PeerRequest::ForwardWithTicket(..)
     )

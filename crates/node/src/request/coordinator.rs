@@ -60,7 +60,11 @@ pub(crate) struct Coordinator {
 impl Coordinator {
     /// `seed` must differ from that of every other start of any node.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { forwarder: Forwarder::new(seed), ..Self::default() }
+        Self {
+            forwarder: Forwarder::new(seed),
+            transactions: Transactions::new(seed),
+            ..Self::default()
+        }
     }
 
     /// Starts a request that was admitted.
@@ -427,7 +431,9 @@ impl Coordinator {
 
     /// Whether a peer may be waiting for the outcome of a forwarded operation.
     pub(crate) fn coordinates_for_peers(&self, now: Instant) -> bool {
-        self.forwarder.has_just_responded(now) || self.proposer.has_forwarded()
+        self.forwarder.has_just_responded(now)
+            || self.proposer.has_forwarded()
+            || self.transactions.runner.has_remote_members()
     }
 
     /// Whether this work is open, and may hold a reservation or wait for one.

@@ -9,6 +9,7 @@
 //! - [`CommittedReads`] gives lists the writes that have been committed, but have not reached their keys.
 
 mod committed_reads;
+mod contended_keys;
 mod decisions;
 mod journals;
 mod member;
@@ -75,6 +76,11 @@ pub(super) enum Event {
 }
 
 impl Transactions {
+    /// `seed` must differ from that of every other start of this node.
+    pub(super) fn new(seed: u64) -> Self {
+        Self { runner: Runner::new(seed), ..Self::default() }
+    }
+
     pub(super) fn poll_event(&mut self) -> Option<Event> {
         (self.runner.poll_step().or_else(|| self.sweeper.poll_step()).map(Event::Step))
             .or_else(|| self.committed_reads.poll_step().map(Event::Step))
@@ -108,7 +114,6 @@ impl Transactions {
     ) {
         match timer {
             Timer::Transaction(request) => self.runner.timed_out(request, &self.resolver, cx),
-            Timer::Attempts => self.runner.review(cx),
             Timer::Step(id) => self.runner.repeat_step(id, cx),
             Timer::LockCheck(id) => self.resolver.timer_fired(id, proposer, preference, cx),
             Timer::Sweep => {

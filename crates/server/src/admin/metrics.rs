@@ -112,6 +112,11 @@ fn counters(view: &View<'_>, registry: &mut Registry) {
         ("transactions_failed", "Transactions that ended in another error", transactions.failed),
         ("transaction_attempts", "Attempts, which transactions share", transactions.attempts),
         ("transaction_aborts", "Attempts that another node has ended", transactions.aborted),
+        (
+            "transactions_delegated",
+            "Contended transactions sent to another node",
+            transactions.delegated,
+        ),
         ("lock_yields", "Locks given up for an older attempt", transactions.yields),
         ("lock_waits", "Locks for which operations have waited", transactions.lock_waits),
         (

@@ -12,8 +12,7 @@ const FEATURES: Faults = &[(Fault::Condition, 0.05, 0.5), (Fault::Expiry, 0.05, 
 const WIPES: Faults = &[(Fault::Wipe, 0.0, 10.0)];
 /// The guarantee holds up to the difference between clocks, so a large one would hide faults.
 const OFFSETS: Faults = &[(Fault::Offset, 0.0, 100.0)];
-/// With longer delays, the nodes that wait in turn for the same few accounts need more than the default timeout.
-const DELAYS: Faults = &[(Fault::Delay, 1.0, 4.0)];
+const DELAYS: Faults = &[(Fault::Delay, 1.0, 20.0)];
 
 pub(super) fn profiles() -> Vec<Profile> {
     let with_transactions = |profile| Profile {

@@ -75,8 +75,7 @@ pub(super) fn profiles() -> Vec<Profile> {
             DEPLOYED,
         ),
         Profile {
-            // Each node that uses a hot key has it for about eight round trips, and the others wait in turn.
-            timeout: std::time::Duration::from_secs(40),
+            timeout: std::time::Duration::from_secs(20),
             operations: 60..=120,
             ..deployed(
                 "transaction-regions",

@@ -38,6 +38,7 @@ impl World {
             ("state: transaction failed by an item", transactions.item_failed),
             ("state: transaction ended in an error", transactions.failed),
             ("state: attempt aborted by another node", transactions.aborted),
+            ("state: transaction delegated", transactions.delegated),
             ("state: lock given up for an older attempt", transactions.yields),
             ("state: operation waited for a lock", transactions.lock_waits),
             ("state: lock released for its holder", transactions.resolved_locks),

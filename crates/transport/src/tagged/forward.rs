@@ -37,7 +37,7 @@ pub(super) fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
         KeyAction::Read => out.push(0),
         KeyAction::Put { value, media_type } => {
             out.push(1);
-            put_option(media_type.as_ref(), out, |it, out| put_text(it.as_str(), out));
+            put_media_type(media_type.as_ref(), out);
             put_sized(value, out);
         }
         KeyAction::Delete => out.push(2),
@@ -67,7 +67,7 @@ pub(super) fn read_forward(input: &mut Cursor<'_>) -> Option<Forward> {
     let mut operation = KeyOperation::new(match input.array()? {
         [0] => KeyAction::Read,
         [1] => {
-            let media_type = input.option(|input| read_text(input, MediaType::new))?;
+            let media_type = read_media_type(input)?;
             KeyAction::Put { value: read_value(input)?, media_type }
         }
         [2] => KeyAction::Delete,
@@ -144,10 +144,7 @@ fn put_result(result: &OperationResult, out: &mut Vec<u8>) {
             out.push(2);
             put_option(current.as_ref(), out, put_version);
         }
-        OperationResult::NotUpdated(error) => {
-            let code = (0..).zip(UPDATE_ERRORS).find(|(_, known)| known == error);
-            out.extend([3, code.expect("every error has a code").0]);
-        }
+        OperationResult::NotUpdated(error) => out.extend([3, update_error_code(*error)]),
         OperationResult::AppliedIn { hop, round } => {
             out.push(5);
             out.extend(hop.to_le_bytes());
@@ -175,10 +172,7 @@ fn read_result(input: &mut Cursor<'_>) -> Option<OperationResult> {
             OperationResult::Written { version, expires_ms, value: input.option(read_value)? }
         }
         [2] => OperationResult::ConditionFailed { current: input.option(read_version)? },
-        [3] => {
-            let [code] = input.array()?;
-            OperationResult::NotUpdated(*UPDATE_ERRORS.get(usize::from(code))?)
-        }
+        [3] => OperationResult::NotUpdated(read_update_error(input)?),
         [4] => {
             let completion = redis::read_completion(input)?;
             OperationResult::Redis { completion, written: input.option(read_version)? }
@@ -195,11 +189,28 @@ fn read_result(input: &mut Cursor<'_>) -> Option<OperationResult> {
     })
 }
 
-fn put_expiry(expires_ms: Option<u64>, out: &mut Vec<u8>) {
+pub(super) fn update_error_code(error: UpdateError) -> u8 {
+    (0..).zip(UPDATE_ERRORS).find(|(_, known)| *known == error).expect("every error has a code").0
+}
+
+pub(super) fn read_update_error(input: &mut Cursor<'_>) -> Option<UpdateError> {
+    let [code] = input.array()?;
+    UPDATE_ERRORS.get(usize::from(code)).copied()
+}
+
+pub(super) fn put_media_type(media_type: Option<&MediaType>, out: &mut Vec<u8>) {
+    put_option(media_type, out, |it, out| put_text(it.as_str(), out));
+}
+
+pub(super) fn read_media_type(input: &mut Cursor<'_>) -> Option<Option<MediaType>> {
+    input.option(|input| read_text(input, MediaType::new))
+}
+
+pub(super) fn put_expiry(expires_ms: Option<u64>, out: &mut Vec<u8>) {
     put_option(expires_ms.as_ref(), out, |at, out| out.extend(at.to_le_bytes()));
 }
 
-fn read_expiry(input: &mut Cursor<'_>) -> Option<Option<u64>> {
+pub(super) fn read_expiry(input: &mut Cursor<'_>) -> Option<Option<u64>> {
     input.option(|input| input.u64().filter(|ms| *ms <= MAX_EXPIRY_MS))
 }
 

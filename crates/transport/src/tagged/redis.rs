@@ -9,21 +9,11 @@ use crate::cursor::Cursor;
 
 pub(super) fn put_operation(operation: &Operation, out: &mut Vec<u8>) {
     put_sized(operation.key(), out);
-    put_list(operation.commands(), out, |command, out| {
-        put_list(command.args(), out, |arg, out| put_sized(arg, out));
-    });
+    put_commands(operation.commands(), out);
     out.push(operation.forbids_writes.into());
     match &operation.watch {
         None => out.push(0),
-        Some(Watch::Value(version)) => {
-            out.push(1);
-            put_version(version, out);
-        }
-        Some(Watch::Absent { tombstone, since_ms }) => {
-            out.push(2);
-            put_option(tombstone.as_ref(), out, put_version);
-            out.extend(since_ms.to_le_bytes());
-        }
+        Some(watch) => put_watch(watch, out),
     }
     // An operation ends its message, so earlier releases skip this field.
     if let token @ Some(_) = operation.token() {
@@ -38,10 +28,7 @@ pub(super) fn read_operation(input: &mut Cursor<'_>) -> Option<Option<Operation>
     let forbids_writes = input.array()? != [0];
     let watch = match input.array()? {
         [0] => None,
-        [1] => Some(Watch::Value(read_version(input)?)),
-        [2] => {
-            Some(Watch::Absent { tombstone: input.option(read_version)?, since_ms: input.u64()? })
-        }
+        [code @ (1 | 2)] => Some(read_watch(code, input)?),
         _ => return Some(None),
     };
     let commands: Result<_, _> = commands.into_iter().map(Command::new).collect();
@@ -51,6 +38,35 @@ pub(super) fn read_operation(input: &mut Cursor<'_>) -> Option<Option<Operation>
     (operation.forbids_writes, operation.watch) = (forbids_writes, watch);
     operation.set_token(input.option(|input| input.array().map(u32::from_le_bytes)).flatten());
     Some(Some(operation))
+}
+
+pub(super) fn put_commands(commands: &[Command], out: &mut Vec<u8>) {
+    put_list(commands, out, |command, out| {
+        put_list(command.args(), out, |arg, out| put_sized(arg, out))
+    });
+}
+
+pub(super) fn put_watch(watch: &Watch, out: &mut Vec<u8>) {
+    match watch {
+        Watch::Value(version) => {
+            out.push(1);
+            put_version(version, out);
+        }
+        Watch::Absent { tombstone, since_ms } => {
+            out.push(2);
+            put_option(tombstone.as_ref(), out, put_version);
+            out.extend(since_ms.to_le_bytes());
+        }
+    }
+}
+
+/// Reads the rest of a watch that begins with `code`.
+pub(super) fn read_watch(code: u8, input: &mut Cursor<'_>) -> Option<Watch> {
+    match code {
+        1 => read_version(input).map(Watch::Value),
+        2 => Some(Watch::Absent { tombstone: input.option(read_version)?, since_ms: input.u64()? }),
+        _ => None,
+    }
 }
 
 pub(super) fn read_completion(input: &mut Cursor<'_>) -> Option<Completion> {
@@ -85,7 +101,7 @@ pub(super) fn read_list<T>(
     (0..input.length()?).map(|_| read(input)).collect()
 }
 
-fn read_bytes(input: &mut Cursor<'_>) -> Option<Bytes> {
+pub(super) fn read_bytes(input: &mut Cursor<'_>) -> Option<Bytes> {
     input.sized().map(|bytes| input.share(bytes.rest))
 }
 

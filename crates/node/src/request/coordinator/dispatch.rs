@@ -8,9 +8,10 @@ use quorate_record::{Key, NodeId};
 use super::Coordinator;
 use crate::{
     PeerResponse, PutOutcome, Refusal,
+    api::delegation::{CommitProposal, Delegation},
     context::{
         Context,
-        routing::{Timer, Waiter},
+        routing::{Origin, Timer, Waiter},
     },
     request::{fast, proposer::ERASURES_PER_TIMER, transaction::StepReply},
 };
@@ -65,7 +66,40 @@ impl Coordinator {
             Waiter::LockCheck { id } => {
                 transactions.resolver.holder_responded(id, from, outcome.ok(), cx)
             }
+            Waiter::Delegation { id } => {
+                transactions.runner.delegate_responded(id, outcome.ok(), cx)
+            }
+            Waiter::CommitProposal { attempt } => {
+                let is_allowed = outcome == Ok(PeerResponse::CommitAllowed);
+                transactions.runner.proposal_answered(attempt, is_allowed, cx);
+            }
             other => unreachable!("{other:?} is not a call of the coordinator"),
+        }
+    }
+
+    /// Runs a transaction for a peer, unless this node is unfit for that.
+    pub(crate) fn serve_delegation(
+        &mut self,
+        origin: Origin,
+        delegation: Delegation,
+        is_starting: bool,
+        cx: &mut Context<'_>,
+    ) {
+        match !is_starting && self.forwarder.preference().is_fit(cx) {
+            true => self.transactions.runner.start_remote(origin, delegation, cx),
+            false => cx.respond(origin, PeerResponse::Declined),
+        }
+    }
+
+    pub(crate) fn commit_proposed(
+        &mut self,
+        origin: Origin,
+        proposal: CommitProposal,
+        cx: &mut Context<'_>,
+    ) {
+        match self.transactions.runner.allow_commit(proposal) {
+            true => cx.respond(origin, PeerResponse::CommitAllowed),
+            false => cx.respond(origin, PeerResponse::Declined),
         }
     }
 
@@ -106,6 +140,12 @@ impl Coordinator {
                 }
             }
             Timer::Forwards => forwarder.check_forwards(proposer, cx),
+            Timer::Attempts => {
+                for peer in transactions.runner.peers_to_probe(cx) {
+                    forwarder.probe(peer, cx);
+                }
+                transactions.runner.review(forwarder.preference(), cx);
+            }
             Timer::Rounds => proposer.check_rounds(cx),
             Timer::Swap(id) => proposer.swap_timer_fired(id, cx),
             Timer::Operation(id) => proposer.operation_timed_out(id, cx),

@@ -71,7 +71,7 @@ impl Preference {
     }
 
     /// Whether this node should coordinate operations that another owner can take.
-    pub(super) fn is_fit(&self, cx: &Context<'_>) -> bool {
+    pub(crate) fn is_fit(&self, cx: &Context<'_>) -> bool {
         !self.is_stopping && !cx.clock().lacks_ceiling()
     }
 

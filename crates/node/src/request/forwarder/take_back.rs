@@ -68,6 +68,11 @@ impl Forwarder {
         }
     }
 
+    /// Pings a peer on which transactions depend. Call it repeatedly until the peer responds or counts as unresponsive.
+    pub(crate) fn probe(&mut self, peer: NodeId, cx: &mut Context<'_>) {
+        self.preference.probe(peer, PATIENCE + 2 * usual_rtt(peer, cx), cx);
+    }
+
     pub(crate) fn probe_ended(&mut self, peer: NodeId) {
         self.preference.probe_ended(peer);
     }

@@ -47,6 +47,16 @@ enum State {
     },
     Idle,
     Busy,
+    /// It is left alone until this time, and must then be taken again.
+    Retired {
+        until: Instant,
+    },
+}
+
+impl State {
+    const fn is_active(self) -> bool {
+        matches!(self, Self::Taking { .. } | Self::Busy)
+    }
 }
 
 /// The journal for a new attempt.
@@ -75,6 +85,7 @@ pub(super) fn belongs_to(key: &Key, node: NodeId) -> bool {
 impl Journals {
     pub(super) fn choose(&mut self, cx: &Context<'_>) -> Choice {
         let now = cx.now.instant;
+        self.0.retain(|_, it| !matches!(it.state, State::Retired { until } if until <= now));
         let down = |key: &Key| {
             let owners = cx.ring.owners_of_key(key.as_bytes());
             let is_up = |owner| owner == cx.id || cx.peers.is_up(owner);
@@ -141,9 +152,12 @@ impl Journals {
 
     /// Whether this process is using the journal with this key, or is about to clear it.
     pub(super) fn is_in_use(&self, key: &Key) -> bool {
-        self.0
-            .values()
-            .any(|it| it.key == *key && (it.state != State::Idle || it.uncleared.is_some()))
+        self.0.values().any(|it| it.key == *key && (it.state.is_active() || it.uncleared.is_some()))
+    }
+
+    /// The keys of the journals that are being taken, or that an attempt is using.
+    pub(super) fn active_keys(&self) -> impl Iterator<Item = &Key> {
+        self.0.values().filter(|it| it.state.is_active()).map(|it| &it.key)
     }
 
     /// Counts a step that taking a journal needs. Returns whether the journal can now be used.
@@ -165,6 +179,14 @@ impl Journals {
         if let Some(journal) = self.0.get_mut(&number) {
             (journal.state, journal.since) = (State::Idle, now);
             journal.uncleared = committed.or(journal.uncleared);
+        }
+    }
+
+    /// Stops using a journal after a proposed attempt has failed, because peers [would take](JournalState::outcome_of_proposal) a later
+    /// commit for that of the attempt. They have `until` then to read it. Sweeps clear its earlier writes.
+    pub(super) fn retire(&mut self, number: u16, until: Instant) {
+        if let Some(journal) = self.0.get_mut(&number) {
+            (journal.state, journal.uncleared) = (State::Retired { until }, None);
         }
     }
 

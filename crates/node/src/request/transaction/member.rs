@@ -55,6 +55,8 @@ pub(super) struct Member {
     pub(super) failure: Option<StepFailure>,
     /// Whether a step of one of its attempts has met a concurrent lock or write.
     pub(super) has_conflict: bool,
+    /// How often it has been sent to a delegate.
+    pub(super) delegations: u8,
     /// The number of its runs that have found new keys.
     discoveries: u32,
 }
@@ -71,6 +73,10 @@ pub(super) enum Place {
     /// Its attempt is locking or reading.
     Running {
         attempt: u64,
+    },
+    /// Another node runs it, as the delegation with this id.
+    Delegated {
+        id: u64,
     },
     /// It has run, and this is its reply if the commit succeeds.
     Committing {
@@ -102,6 +108,7 @@ impl Member {
             run_bytes: 0,
             failure: None,
             has_conflict: false,
+            delegations: 0,
             discoveries: 0,
         }
     }
@@ -193,7 +200,7 @@ impl Member {
     /// The reply at the deadline.
     pub(super) fn into_late_reply(self, cx: &Context<'_>) -> Reply {
         // With enough replicas and no other cause, it has either met a conflict or had too much work.
-        let is_delayed = matches!(self.place, Place::Running { .. })
+        let is_delayed = matches!(self.place, Place::Running { .. } | Place::Delegated { .. })
             && self.failure.as_ref().is_none_or(RequestFailure::is_contended)
             && self.keys.keys().all(|key| sees_majority(key, cx));
         let mut outcome = match self.place {

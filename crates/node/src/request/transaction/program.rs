@@ -11,6 +11,7 @@ use quorate_redis::{Environment, internal::MultiOperation};
 use super::values::{Values, Writes};
 use crate::{
     ItemError, Rejection, Reply, TransactionItem,
+    api::delegation::MAX_DELEGATED_BYTES,
     cluster::space::Restriction,
     context::memory::{DECODED_COPIES, READ_COPIES},
 };
@@ -27,9 +28,12 @@ pub(crate) struct Program {
     pub(super) fixed_times_us: Vec<u64>,
 }
 
+/// What a transaction does.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Body {
+pub enum Body {
+    /// The items of a [`TransactionCommand`](crate::TransactionCommand).
     Items(Vec<TransactionItem>),
+    /// The commands of a Redis client.
     Redis(Arc<MultiOperation>),
 }
 
@@ -95,6 +99,17 @@ impl Program {
 
     pub(super) fn has_script(&self) -> bool {
         self.redis().is_some_and(MultiOperation::has_script)
+    }
+
+    /// Whether it is small, and its body alone says what it does.
+    pub(super) fn can_be_delegated(&self) -> bool {
+        let bytes = match &self.body {
+            Body::Items(items) => size_of_val(&items[..]) + items::write_bytes(items),
+            Body::Redis(operation) => operation.size_bytes(),
+        };
+        let is_restricted =
+            self.restrictions.values().chain([&self.other_restriction]).any(Option::is_some);
+        bytes <= MAX_DELEGATED_BYTES && !is_restricted && self.fixed_times_us.is_empty()
     }
 
     /// Whether it certainly writes nothing, and uses only its declared keys.

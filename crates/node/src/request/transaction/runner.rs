@@ -3,7 +3,9 @@
 mod attempt;
 mod commit;
 mod conflicts;
+mod delegation;
 mod memory;
+mod remote;
 mod run;
 mod snapshot;
 
@@ -11,13 +13,16 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_planted::{buggify, planted};
 use quorate_quorum::Outcome;
-use quorate_record::{Key, Timestamp, internal::Lock};
+use quorate_record::{Key, NodeId, Timestamp, internal::Lock};
 use quorate_redis::Completion;
 
 pub(super) use self::snapshot::never_written;
-use self::{attempt::Running, commit::Finishing, snapshot::Snapshot};
+use self::{
+    attempt::Running, commit::Finishing, delegation::Delegated, remote::Remote, snapshot::Snapshot,
+};
 use super::{
     StepReads,
+    contended_keys::ContendedKeys,
     journals::{Choice, Journals},
     member::{Member, Place, failure_reply},
     program::Program,
@@ -31,6 +36,7 @@ use crate::{
     context::{Context, ids::IdMap, memory::Share, routing::Timer},
     request::{
         TimeoutScale,
+        forwarder::Preference,
         header::ClientOperation,
         report::{Report, Reports},
     },
@@ -60,6 +66,14 @@ pub(crate) struct Runner {
     /// The attempts that are committing or unlocking.
     finishing: BTreeMap<u64, Finishing>,
     journals: Journals,
+    contended: ContendedKeys,
+    /// The peer that gets the transactions of contended keys, as of the last review.
+    delegate: Option<NodeId>,
+    /// The members that are at a delegate, by the id of their delegation. Those ids count from `seed`.
+    delegated: BTreeMap<u64, Delegated>,
+    seed: u64,
+    /// The members that peers have delegated to this node, by the id of the request.
+    remote: BTreeMap<u64, Remote>,
     steps: Steps<Purpose>,
     last_age: Timestamp,
     has_timer: bool,
@@ -76,11 +90,19 @@ enum Purpose {
     Finish(u64),
     /// It takes the journal with this number, or finishes a write that was found there.
     Take(u16),
+    /// It reads who has the lock for which the attempt with this id waits.
+    Inspect(u64),
+    /// It recovers the outcome of the delegation with this id.
+    Recover(u64),
     /// Nothing waits for it, and a sweep does its work if it fails.
     Cleanup,
 }
 
 impl Runner {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { seed, ..Self::default() }
+    }
+
     /// Starts a transaction that was admitted.
     pub(crate) fn start(
         &mut self,
@@ -90,19 +112,30 @@ impl Runner {
         scale: TimeoutScale,
         cx: &mut Context<'_>,
     ) {
-        let age = self.last_age.next().max(Timestamp::from_wall_ms(cx.clock().agreed_ms(cx.now)));
-        self.last_age = age;
-        let mut member = Member::new(program, age, timeout, scale, cx.now.instant);
-        cx.set_timer(member.deadline, Timer::Transaction(request));
-        let needs_locks = member.needs_locks();
-        member.place = Place::Queued;
-        self.members.insert(request, member);
-        if needs_locks {
+        let member = self.add_member(request, program, timeout, scale, cx);
+        if member.needs_locks() {
+            let age = member.age;
             self.wait(request, cx);
             self.start_attempt(age, cx);
         } else {
             self.start_reader(request, cx);
         }
+    }
+
+    fn add_member(
+        &mut self,
+        request: u64,
+        program: Program,
+        timeout: Duration,
+        scale: TimeoutScale,
+        cx: &mut Context<'_>,
+    ) -> &mut Member {
+        let age = self.last_age.next().max(Timestamp::from_wall_ms(cx.clock().agreed_ms(cx.now)));
+        self.last_age = age;
+        let mut member = Member::new(program, age, timeout, scale, cx.now.instant);
+        cx.set_timer(member.deadline, Timer::Transaction(request));
+        member.place = Place::Queued;
+        self.members.entry(request).insert_entry(member).into_mut()
     }
 
     /// Extends the default timeout of a transaction, and that of its attempt's further steps.
@@ -116,7 +149,7 @@ impl Runner {
         }
     }
 
-    /// Adds a transaction to the queue, at the place of its age.
+    /// Adds a transaction to the queue, at the place of its age, or sends it to the delegate.
     fn wait(&mut self, request: u64, cx: &mut Context<'_>) {
         if let Some(member) = self.members.get_mut(&request) {
             member.place = Place::Waiting;
@@ -126,6 +159,7 @@ impl Runner {
                 cx.memory.release((Share::Readers, request));
             }
             self.waiting.insert(request, member);
+            self.try_to_delegate(request, cx);
             self.schedule_review(cx);
         }
     }
@@ -208,7 +242,10 @@ impl Runner {
     }
 
     fn remove(&mut self, request: u64, cx: &mut Context<'_>) -> Option<Member> {
-        let member = self.members.remove(&request)?;
+        let mut member = self.members.remove(&request)?;
+        if let Place::Delegated { id } = member.place {
+            member.place = self.forget_delegation(id, cx);
+        }
         cx.clear_timer(member.deadline, Timer::Transaction(request));
         self.waiting.remove(&member);
         if matches!(member.place, Place::Queued | Place::Reading { .. } | Place::Running { .. }) {
@@ -219,6 +256,9 @@ impl Runner {
 
     /// Counts and sends a reply. The latency is not reported to the limiter, because waiting for a lock is not load.
     fn reply(&mut self, request: u64, reply: Reply, cx: &mut Context<'_>) {
+        if let Some(remote) = self.remote.remove(&request) {
+            return remote.reply(&reply, cx);
+        }
         *match reply {
             Reply::Committed(_)
             | Reply::Redis(RedisReply { completion: Completion::Applied(_), .. }) => {
@@ -255,6 +295,8 @@ impl Runner {
             Purpose::Prepare(attempt) => self.prepare_step_ended(attempt, step, outcome, cx),
             Purpose::Finish(attempt) => self.finish_step_ended(attempt, step, outcome, cx),
             Purpose::Take(number) => self.take_step_ended(number, step, outcome, cx),
+            Purpose::Inspect(attempt) => self.inspection_ended(attempt, &step.key, outcome, cx),
+            Purpose::Recover(id) => self.recovery_step_ended(id, step, outcome, cx),
             Purpose::Cleanup => {}
         }
     }
@@ -318,16 +360,25 @@ impl Runner {
     }
 
     /// Clears idle journals, and keeps keys and journals that do not respond from holding other transactions back.
-    pub(super) fn review(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn review(&mut self, preference: &Preference, cx: &mut Context<'_>) {
         self.has_timer = false;
         for (key, attempt) in self.journals.take_due(cx.now.instant) {
             self.steps.send(key, Step::Clear(attempt), Purpose::Cleanup, cx);
         }
+        self.review_delegations(preference, cx);
+        self.review_remote_members(preference, cx);
         for id in self.locking.values().copied().collect::<Vec<_>>() {
             self.leave_stuck_keys(id, cx);
+            self.look_for_competitor(id, cx);
         }
         self.dispatch(cx);
-        if !self.waiting.is_empty() || !self.locking.is_empty() || self.journals.has_uncleared() {
+        let is_shared =
+            !(self.contended.is_empty() && self.delegated.is_empty() && self.remote.is_empty());
+        if is_shared
+            || !self.waiting.is_empty()
+            || !self.locking.is_empty()
+            || self.journals.has_uncleared()
+        {
             self.schedule_review(cx);
         }
     }
@@ -369,6 +420,7 @@ impl Runner {
         let is_in_place = |(request, member): (&u64, &Member)| match member.place {
             Place::Waiting => self.waiting.requests().any(|it| it == *request),
             Place::Reading { first_step } => self.snapshots.contains_key(&first_step),
+            Place::Delegated { id } => self.delegated.contains_key(&id),
             Place::Queued => true, // the ledger has its place
             Place::Running { attempt } => self.running[&attempt].requests.contains(request),
             Place::Committing { .. } | Place::Committed(_) => {

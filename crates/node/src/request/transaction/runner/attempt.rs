@@ -65,7 +65,9 @@ pub(super) struct Running {
     pub(super) window: StepWindow,
     /// When its latest reads were sent. It takes effect at the start of a pass, so values that expire during the pass are alive.
     pub(super) read_time: Option<UnixTime>,
-    began: Instant,
+    pub(super) began: Instant,
+    /// Whether it has an open read that [looks for a competitor](Runner::look_for_competitor).
+    pub(super) is_inspecting: bool,
     /// When a lock or a read has last succeeded.
     progressed: Option<Instant>,
     /// The longest timeout of its transactions.
@@ -116,6 +118,7 @@ impl Runner {
             greatest: Timestamp::ZERO,
             read_time: None,
             began: cx.now.instant,
+            is_inspecting: false,
             progressed: None,
             timeout: members().map(|it| it.timeout).max().unwrap_or_default(),
             requests,

@@ -37,6 +37,10 @@ pub(super) struct Finishing {
     /// The number of all open unlocks.
     open_unlocks: usize,
     timeout: Duration,
+    /// Whether its commit has been proposed to peers.
+    is_proposed: bool,
+    /// The commit while it waits for their permission, and the number of open proposals.
+    unsent: Option<(JournalState, usize)>,
 }
 
 impl Finishing {
@@ -86,6 +90,8 @@ impl Runner {
             open_writes: 0,
             open_unlocks: 0,
             timeout,
+            is_proposed: false,
+            unsent: None,
         };
         self.finishing.insert(id, finishing);
         if writes.is_empty() {
@@ -93,7 +99,30 @@ impl Runner {
             return self.unlock(id, JournalState::default(), cx);
         }
         let commit = JournalState { closed: attempt, committed: attempt, greatest, writes };
-        self.send(timeout, journal.key(), Step::Commit(commit), Purpose::Finish(id), cx);
+        match self.propose_commit(id, cx) {
+            0 => self.send_commit(id, commit, cx),
+            open => {
+                let finishing = self.finishing.get_mut(&id).expect("it is finishing");
+                (finishing.is_proposed, finishing.unsent) = (true, Some((commit, open)));
+            }
+        }
+    }
+
+    /// Commits an attempt once all senders have allowed that, and aborts it if one does not.
+    pub(crate) fn proposal_answered(&mut self, id: u64, is_allowed: bool, cx: &mut Context<'_>) {
+        let Some(finishing) = self.finishing.get_mut(&id) else { return };
+        match finishing.unsent.take() {
+            Some((commit, _)) if !is_allowed => {
+                self.commit_ended(id, commit, &JournalState::default(), cx)
+            }
+            Some((commit, 1)) => self.send_commit(id, commit, cx),
+            unsent => finishing.unsent = unsent.map(|(commit, open)| (commit, open - 1)),
+        }
+    }
+
+    fn send_commit(&mut self, id: u64, commit: JournalState, cx: &mut Context<'_>) {
+        let Finishing { holder, timeout, .. } = self.finishing[&id];
+        self.send(timeout, holder.journal.key(), Step::Commit(commit), Purpose::Finish(id), cx);
     }
 
     pub(super) fn finish_step_ended(
@@ -163,17 +192,21 @@ impl Runner {
             return self.unlock(id, commit, cx);
         }
         self.counters.aborted += 1;
+        let retired_until = finishing
+            .is_proposed
+            .then(|| cx.now.instant + finishing.timeout.max(cx.requests.timeout));
         for request in mem::take(&mut finishing.requests) {
             if outcome == CommitOutcome::Aborted {
-                self.wait(request, cx);
+                self.retry_after_abort(request, cx);
             } else {
                 let failure = RequestFailure::new(without_majority(cx), None, true);
                 self.end(request, failure_reply(failure, Outcome::Indeterminate), cx);
             }
         }
-        match journal.closed > attempt {
-            true => self.journals.forget(number),
-            false => self.release_journal(number, None, cx),
+        match retired_until {
+            Some(until) => self.journals.retire(number, until),
+            None if journal.closed > attempt => self.journals.forget(number),
+            None => self.release_journal(number, None, cx),
         }
         self.unlock(id, JournalState::default(), cx);
     }

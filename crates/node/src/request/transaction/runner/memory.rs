@@ -162,6 +162,9 @@ impl Runner {
             return true;
         }
         let copies = member.program.read_copies();
+        if self.decline(request, cx) {
+            return false;
+        }
         let needed = |bytes: usize| copies * bytes.min(MAX_TRANSACTION_READ_BYTES);
         if cx.hold_values(request, needed(value_bytes)) {
             self.extend_timeout(request, TimeoutScale::for_bytes(value_bytes), cx);

@@ -66,6 +66,9 @@ impl Runner {
         if !self.running.contains_key(&id) {
             return;
         }
+        if self.decline_unproposable(&run, cx) {
+            return self.run(id, cx);
+        }
         let mut has_new_keys = false;
         for MemberResult { request, used, times_us, .. } in &run.results {
             let member = self.members.get_mut(request).expect("it is open");
