@@ -42,6 +42,8 @@ pub(crate) struct Machine {
     pub(crate) life: u64,
     /// The time until which the machine is paused.
     pub(crate) paused_until_us: u64,
+    /// No sync ends before this time.
+    pub(crate) disk_hung_until_us: u64,
     /// When the process was started; `u64::MAX` while there is none.
     pub(crate) started_us: u64,
     /// Whether the process has announced that it will stop.
@@ -98,6 +100,7 @@ impl Machine {
             has_new_cluster_flag: false,
             life: 0,
             paused_until_us: 0,
+            disk_hung_until_us: 0,
             started_us: u64::MAX,
             is_stopping: false,
             slowness: 1,

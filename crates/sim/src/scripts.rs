@@ -16,6 +16,8 @@ pub(crate) mod regions;
 pub(crate) mod retries;
 pub(crate) mod rounds;
 pub(crate) mod siblings;
+#[cfg(test)]
+mod sick_nodes;
 pub(crate) mod space;
 #[cfg(test)]
 mod subscribers;

@@ -85,6 +85,12 @@ impl World {
         self.postpone_deadlines(node, until_us);
     }
 
+    /// Keeps the syncs of a machine from ending for this long.
+    #[cfg(test)]
+    pub(crate) fn hang_disk(&mut self, node: usize, span: Duration) {
+        self.machines[node].disk_hung_until_us = self.now_us + micros(span);
+    }
+
     /// Slows a machine down by this factor; 1 is normal speed.
     pub fn slow_down(&mut self, node: usize, times: u32) {
         self.machines[node].slowness = times.max(1);

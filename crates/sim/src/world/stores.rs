@@ -327,7 +327,7 @@ impl World {
             takes += self.disk.span(Duration::from_secs(1)).min(Duration::from_secs(5));
         }
         let life = self.machines[node].life;
-        let at_us = self.now_us + 20 + micros(takes);
+        let at_us = self.now_us.max(self.machines[node].disk_hung_until_us) + 20 + micros(takes);
         if self.is_late(at_us) {
             self.note_node_fault(node, at_us);
         }

@@ -1,0 +1,158 @@
+//! Clients with default settings on nodes that are 20 ms apart, while keys are hot and other nodes or links are faulty.
+
+use std::time::Duration;
+
+use quorate_node::{
+    Command, ItemAction, NotReady, ReadCommand, Reply, TransactionCommand, TransactionItem,
+    UpdateCommand, WriteCommand, internal::ReadyFor,
+};
+use quorate_record::{Key, parse_integer};
+
+use crate::{Loss, World, WorldOptions};
+
+const SECOND: Duration = Duration::from_secs(1);
+const ACCOUNTS: usize = 4;
+
+fn cluster(nodes: usize, seed: u64) -> World {
+    let mut world = World::before_start(WorldOptions { seed, nodes, ..WorldOptions::default() });
+    world.config.requests.timeout = Duration::from_millis(800);
+    world.found_in_zones(nodes, 3, nodes, Duration::from_millis(10));
+    world.run_for(5 * SECOND);
+    world
+}
+
+fn account(number: usize) -> Key {
+    Key::new(format!("account{}", number % ACCOUNTS)).expect("a short key")
+}
+
+/// Adds 1 to two accounts.
+fn deposit(number: usize) -> Command {
+    let accounts = [number, number + 1 + number % (ACCOUNTS - 1)];
+    let items = accounts.map(|it| TransactionItem::new(account(it), ItemAction::Add(1)));
+    Command::Transaction(TransactionCommand::new(items.into()))
+}
+
+/// Runs a client at each of these nodes for six seconds, and `fault` after two. Returns the number of commands.
+///
+/// # Panics
+/// If a command fails.
+fn run_clients(
+    world: &mut World,
+    nodes: &[usize],
+    command: fn(usize) -> Command,
+    fault: impl FnOnce(&mut World),
+) -> usize {
+    let (start, mut fault, mut count) = (world.now(), Some(fault), nodes.len());
+    let fault_at = start + 2 * SECOND;
+    let mut open: Vec<_> =
+        nodes.iter().map(|&node| (node, world.submit(node, command(node)))).collect();
+    while !open.is_empty() {
+        world.step();
+        if let Some(fault) = fault.take_if(|_| world.now() >= fault_at) {
+            fault(world);
+        }
+        open.retain_mut(|(node, request)| {
+            let Some(result) = world.take_result(*request) else { return true };
+            let (reply, at) = (result.reply, world.now() - start);
+            let is_success =
+                matches!(reply, Ok(Reply::Committed(_) | Reply::Written(_) | Reply::Updated(_)));
+            assert!(is_success, "node {node}, after {at:?}: {reply:?}");
+            let continues = at < 6 * SECOND;
+            if continues {
+                count += 1;
+                *request = world.submit(*node, command(count));
+            }
+            continues
+        });
+    }
+    count
+}
+
+/// Checks that each deposit succeeds, and takes effect once.
+fn run_deposits(world: &mut World, nodes: &[usize], fault: impl FnOnce(&mut World)) {
+    let count = run_clients(world, nodes, deposit, fault);
+    let balances = (0..ACCOUNTS).map(|number| {
+        let request = world.submit(nodes[0], Command::Read(ReadCommand::new(account(number))));
+        world.run_for(SECOND);
+        let Ok(Reply::Read(read)) = world.take_result(request)?.reply else { return None };
+        usize::try_from(parse_integer(&read.receipt.found?.value?)?).ok()
+    });
+    assert_eq!(balances.sum::<Option<usize>>(), Some(2 * count));
+}
+
+fn delegate(world: &World) -> usize {
+    world.owners_of(&Key::new("delegate").expect("a short key"))[0]
+}
+
+fn readiness(world: &World, node: usize) -> Result<(), NotReady> {
+    world.node(node).expect("it runs").readiness_for(ReadyFor::Requests, world.now_at(node))
+}
+
+#[test]
+fn many_nodes_share_four_accounts() {
+    for (seed, nodes) in (0..).zip([6, 6, 6, 12, 12]) {
+        run_deposits(&mut cluster(nodes, seed), &Vec::from_iter(0..nodes), |_| {});
+    }
+}
+
+fn fail_delegate(fault: fn(&mut World, usize)) {
+    for seed in 0..8 {
+        let mut world = cluster(5, seed);
+        let delegate = delegate(&world);
+        let others = Vec::from_iter((0..5).filter(|it| *it != delegate));
+        run_deposits(&mut world, &others, |world| fault(world, delegate));
+    }
+}
+
+#[test]
+fn the_delegate_dies() {
+    fail_delegate(|world, node| world.end(node, Loss::Process));
+}
+
+#[test]
+fn the_delegate_hangs() {
+    fail_delegate(|world, node| world.pause(node, 2 * SECOND));
+}
+
+#[test]
+fn the_disk_of_the_delegate_hangs() {
+    fail_delegate(|world, node| world.hang_disk(node, 10 * SECOND));
+}
+
+#[test]
+fn a_link_is_cut() {
+    for (seed, one) in (0..6).zip((0..3).cycle()) {
+        run_deposits(&mut cluster(3, seed), &[0, 1, 2], |world| world.cut(one, (one + 1) % 3));
+    }
+}
+
+#[test]
+fn a_node_with_a_hung_disk_serves_through_its_peers_and_is_not_ready() {
+    let command = |number: usize| match number % 2 {
+        0 => Command::Update(UpdateCommand::add(account(number), 1)),
+        _ => Command::Write(WriteCommand::new(
+            Key::new(number.to_string()).expect("a short key"),
+            Some("v".into()),
+        )),
+    };
+    let mut world = cluster(3, 0);
+    run_clients(&mut world, &[0, 0, 1, 2], command, |world| world.hang_disk(0, 10 * SECOND));
+    world.run_for(2 * SECOND);
+    assert_eq!([0, 1].map(|node| readiness(&world, node)), [Err(NotReady::DiskHangs), Ok(())]);
+    world.run_for(7 * SECOND);
+    assert_eq!(readiness(&world, 0), Ok(()));
+}
+
+#[test]
+fn all_nodes_stay_ready_if_all_disks_hang() {
+    let mut world = cluster(3, 0);
+    for node in 0..3 {
+        world.hang_disk(node, 20 * SECOND);
+        world.submit(node, deposit(node));
+    }
+    world.run_for(10 * SECOND);
+    for node in 0..3 {
+        assert!(world.node(node).is_some_and(|it| it.disk_hangs()));
+        assert_eq!(readiness(&world, node), Ok(()));
+    }
+}
