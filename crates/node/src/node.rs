@@ -542,6 +542,7 @@ impl Node {
                 Report::Succeeded { took } => self.admission.succeeded(took),
                 Report::TimedOut => self.admission.timed_out(&self.environment.peers),
                 Report::Overdue { peer, sent } => self.environment.peers.overdue(peer, sent),
+                Report::Unresponsive { peer } => self.note_unresponsive(peer, now),
                 Report::Settled { key, is_success } => {
                     self.promises.settled(&key, is_success, &self.environment.limits)
                 }

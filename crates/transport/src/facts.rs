@@ -173,19 +173,28 @@ fn parse(input: &mut Cursor<'_>) -> Option<Facts> {
 
 fn encode_health(health: &HealthReport) -> Vec<u8> {
     let stall_ms = u32::try_from(health.disk_stall.as_millis()).unwrap_or(u32::MAX);
-    let count = u32::try_from(health.unreachable.len()).expect("a cluster has few nodes");
-    let mut out = [stall_ms, count].map(u32::to_le_bytes).concat();
-    health.unreachable.iter().for_each(|node| put_text(node.as_str(), &mut out));
+    let mut out = stall_ms.to_le_bytes().to_vec();
     out.push(health.has_faulty_link.into());
+    for nodes in [&health.unreachable, &health.unresponsive] {
+        out.extend(u16::try_from(nodes.len()).expect("a cluster has few nodes").to_le_bytes());
+        nodes.iter().for_each(|node| put_text(node.as_str(), &mut out));
+    }
     out
 }
 
 fn read_health(input: &mut Cursor<'_>) -> Option<HealthReport> {
-    let disk_stall = Duration::from_millis(u32::from_le_bytes(input.array()?).into());
-    let count = input.length().filter(|count| *count <= MAX_ITEMS)?;
-    let unreachable = (0..count).map(|_| NodeId::new(read_text(input)?).ok());
-    let unreachable = unreachable.collect::<Option<_>>()?;
-    Some(HealthReport { disk_stall, unreachable, has_faulty_link: input.array()? != [0] })
+    Some(HealthReport {
+        disk_stall: Duration::from_millis(u32::from_le_bytes(input.array()?).into()),
+        has_faulty_link: input.array()? != [0],
+        unreachable: read_nodes(input)?,
+        unresponsive: read_nodes(input)?,
+    })
+}
+
+fn read_nodes(input: &mut Cursor<'_>) -> Option<Vec<NodeId>> {
+    let count =
+        Some(u16::from_le_bytes(input.array()?)).filter(|it| usize::from(*it) <= MAX_ITEMS)?;
+    (0..count).map(|_| NodeId::new(read_text(input)?).ok()).collect()
 }
 
 fn put_process(process: &Process, out: &mut Vec<u8>) {
@@ -252,9 +261,13 @@ mod tests {
     #[test]
     fn health_is_read_back() {
         let (mut facts, unreachable) = (Facts::default(), vec![NodeId::new("n2").unwrap()]);
-        facts.health =
-            HealthReport { disk_stall: Duration::from_secs(1), has_faulty_link: true, unreachable };
-        assert!(encoded(&facts).ends_with(b"\x0e\x0c\0\0\0\xe8\x03\0\0\x01\0\0\0\x02n2\x01"));
+        facts.health = HealthReport {
+            disk_stall: Duration::from_secs(1),
+            has_faulty_link: true,
+            unreachable,
+            unresponsive: Vec::new(),
+        };
+        assert!(encoded(&facts).ends_with(b"\x0e\x0c\0\0\0\xe8\x03\0\0\x01\x01\0\x02n2\0\0"));
         assert_eq!(decode_facts(&encoded(&facts).into()), Some(Ok(facts)));
     }
 

@@ -30,6 +30,8 @@ pub struct HealthReport {
     pub has_faulty_link: bool,
     /// The peers that are not up for it.
     pub unreachable: Vec<NodeId>,
+    /// The peers that have recently failed to respond about a delegated transaction. That shows much sooner, but can be a mistake.
+    pub unresponsive: Vec<NodeId>,
 }
 
 #[derive(Debug)]
@@ -38,6 +40,8 @@ pub(crate) struct Health {
     pub(crate) disk: DiskWatch,
     /// When a faulty link of this node was last evident, unless that is forgotten.
     faulty_link_at: Option<Instant>,
+    /// When each peer was last found [unresponsive](HealthReport::unresponsive).
+    unresponsive: BTreeMap<NodeId, Instant>,
     /// Only the peers about which there is something to remember.
     peers: BTreeMap<NodeId, PeerHealth>,
 }
@@ -52,7 +56,13 @@ struct PeerHealth {
 
 impl Health {
     pub(crate) fn new(id: NodeId) -> Self {
-        Self { id, disk: DiskWatch::default(), faulty_link_at: None, peers: BTreeMap::new() }
+        Self {
+            id,
+            disk: DiskWatch::default(),
+            faulty_link_at: None,
+            unresponsive: BTreeMap::new(),
+            peers: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn report(&self, peers: &Membership<NodeId>) -> HealthReport {
@@ -61,6 +71,7 @@ impl Health {
             disk_stall: if self.disk.is_stalled() { self.disk.wait() } else { Duration::ZERO },
             has_faulty_link: self.faulty_link_at.is_some(),
             unreachable: unreachable.map(|(peer, _)| peer).collect(),
+            unresponsive: self.unresponsive.keys().copied().collect(),
         }
     }
 
@@ -87,7 +98,34 @@ impl Health {
         let had_faulty_link = self.faulty_link_at.is_some();
         let is_evident = disagrees_since.is_some_and(|since| since + DISAGREEMENT <= now);
         self.faulty_link_at = is_evident.then_some(now).or(self.faulty_link_at.filter(is_recent));
-        self.faulty_link_at.is_some() != had_faulty_link
+        let unresponsive = self.unresponsive.len();
+        self.unresponsive.retain(|_, at| is_recent(at));
+        self.faulty_link_at.is_some() != had_faulty_link || self.unresponsive.len() != unresponsive
+    }
+
+    /// Returns whether this changes the node's report.
+    pub(crate) fn note_unresponsive(&mut self, peer: NodeId, now: Instant) -> bool {
+        self.unresponsive.insert(peer, now).is_none()
+    }
+
+    /// Whether `node` is an end of a link that has recently failed. If several nodes have found the same peer unresponsive, that peer
+    /// is to blame, and not they. `responds` tells whether a node responds to this one now.
+    pub(crate) fn has_doubtful_link(
+        &self,
+        node: NodeId,
+        responds: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let own = self.unresponsive.keys().map(|to| (self.id, *to));
+        let reported = self
+            .peers
+            .iter()
+            .flat_map(|(from, it)| it.report.unresponsive.iter().map(|to| (*from, *to)));
+        let links = own.chain(reported);
+        let fails_others = |peer| {
+            (node != self.id && !responds(peer))
+                || links.clone().any(|(from, to)| to == peer && from != node)
+        };
+        links.clone().any(|(from, to)| to == node || (from == node && !fails_others(to)))
     }
 
     /// Forgets the report of a peer that is down.

@@ -54,6 +54,13 @@ impl Node {
         }
     }
 
+    pub(super) fn note_unresponsive(&mut self, peer: NodeId, now: Now) {
+        self.environment.peers.overdue(peer, now.instant);
+        if self.environment.health.note_unresponsive(peer, now.instant) {
+            self.send_facts(now);
+        }
+    }
+
     /// Pings the peers that are up, so that they get this node's changed facts at once.
     pub(super) fn send_facts(&mut self, now: Now) {
         let cx = context!(self, now);

@@ -26,6 +26,8 @@ pub(crate) enum Report {
     TimedOut,
     /// The response to a request that was sent to a peer at this time is overdue.
     Overdue { peer: NodeId, sent: Instant },
+    /// A peer has not responded about a delegated transaction.
+    Unresponsive { peer: NodeId },
     /// An attempt to settle a key has ended.
     Settled { key: Key, is_success: bool },
     /// A hint must be stored for a replica that did not respond.

@@ -70,8 +70,7 @@ impl Coordinator {
                 transactions.runner.delegate_responded(id, outcome.ok(), cx)
             }
             Waiter::CommitProposal { attempt } => {
-                let is_allowed = outcome == Ok(PeerResponse::CommitAllowed);
-                transactions.runner.proposal_answered(attempt, is_allowed, cx);
+                transactions.runner.proposal_answered(attempt, from, outcome.ok(), cx);
             }
             other => unreachable!("{other:?} is not a call of the coordinator"),
         }

@@ -57,16 +57,36 @@ impl Preference {
         self.first_except(|_| false, key, cx)
     }
 
+    /// Like [`first_responsive`](Self::first_responsive), but owners with a doubtful link come last.
+    pub(crate) fn best_connected(&self, key: &Key, cx: &Context<'_>) -> NodeId {
+        let mut owners = cx.owners(quorate_ring::token(key.as_bytes()));
+        owners.retain(|it| self.is_responsive(*it, cx));
+        let rank = |owner| {
+            (
+                !cx.health.is_healthy(owner),
+                cx.health.has_doubtful_link(owner, |it| self.is_responsive(it, cx)),
+            )
+        };
+        let best = owners.iter().copied().map(rank).min();
+        first_well_placed(key, |it| owners.contains(&it) && Some(rank(it)) == best, cx)
+            .unwrap_or(cx.id)
+    }
+
+    fn is_responsive(&self, node: NodeId, cx: &Context<'_>) -> bool {
+        match node == cx.id {
+            true => self.is_fit(cx),
+            false => cx.peers.is_up(node) && !self.is_unresponsive(node),
+        }
+    }
+
     fn first_except(
         &self,
         is_avoided: impl Fn(NodeId) -> bool,
         key: &Key,
         cx: &Context<'_>,
     ) -> NodeId {
-        let is_fit = |owner| match owner == cx.id {
-            true => self.is_fit(cx),
-            false => cx.peers.is_up(owner) && !is_avoided(owner) && !self.is_unresponsive(owner),
-        };
+        let is_fit =
+            |owner| self.is_responsive(owner, cx) && (owner == cx.id || !is_avoided(owner));
         first_well_placed(key, is_fit, cx).unwrap_or(cx.id)
     }
 

@@ -9,7 +9,10 @@ mod remote;
 mod run;
 mod snapshot;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use quorate_planted::{buggify, planted};
 use quorate_quorum::Outcome;
@@ -48,6 +51,8 @@ const MAX_ATTEMPTS: usize = 16;
 const MAX_SCRIPT_ATTEMPTS: usize = MAX_ATTEMPTS * 3 / 4;
 /// The interval at which [`Runner::review`] runs while there is anything to review.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
+/// The interval while transactions are at a delegate, whose failure must be noticed soon.
+const DELEGATE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The transactions of this node's clients.
 #[derive(Debug, Default)]
@@ -76,7 +81,7 @@ pub(crate) struct Runner {
     remote: BTreeMap<u64, Remote>,
     steps: Steps<Purpose>,
     last_age: Timestamp,
-    has_timer: bool,
+    review_at: Option<Instant>,
     counters: TransactionCounters,
     reports: Reports,
 }
@@ -354,14 +359,17 @@ impl Runner {
     }
 
     fn schedule_review(&mut self, cx: &mut Context<'_>) {
-        if !std::mem::replace(&mut self.has_timer, true) {
-            cx.set_timer(cx.now.instant + REVIEW_INTERVAL, Timer::Attempts);
+        let interval =
+            if self.delegated.is_empty() { REVIEW_INTERVAL } else { DELEGATE_CHECK_INTERVAL };
+        let at = cx.now.instant + interval;
+        if self.review_at.is_none_or(|planned| at < planned) {
+            cx.replace_timer(&mut self.review_at, at, Timer::Attempts);
         }
     }
 
     /// Clears idle journals, and keeps keys and journals that do not respond from holding other transactions back.
     pub(crate) fn review(&mut self, preference: &Preference, cx: &mut Context<'_>) {
-        self.has_timer = false;
+        self.review_at = None;
         for (key, attempt) in self.journals.take_due(cx.now.instant) {
             self.steps.send(key, Step::Clear(attempt), Purpose::Cleanup, cx);
         }

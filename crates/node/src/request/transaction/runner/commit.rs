@@ -4,18 +4,21 @@ use std::{collections::BTreeMap, mem, time::Duration};
 
 use quorate_planted::planted;
 use quorate_quorum::{Outcome, internal::CommitOutcome};
-use quorate_record::{Key, Record, Timestamp, Version, internal::LockHolder};
+use quorate_record::{Key, NodeId, Record, Timestamp, Version, internal::LockHolder};
 
 use super::{Purpose, Runner, memory::window_steps};
 use crate::{
-    RequestFailure,
+    PeerResponse, RequestFailure,
     api::step::{JournalState, LockedWrite, Step, StepResult},
     context::{Context, memory::Share},
-    request::transaction::{
-        member::{Place, failure_reply},
-        pass::{MemberResult, Run},
-        steps::{MAX_RECOVERY_UNLOCKS, OpenStep, StepOutcome, StepReply, without_majority},
-        waiting::is_large,
+    request::{
+        report::Report,
+        transaction::{
+            member::{Place, failure_reply},
+            pass::{MemberResult, Run},
+            steps::{MAX_RECOVERY_UNLOCKS, OpenStep, StepOutcome, StepReply, without_majority},
+            waiting::is_large,
+        },
     },
 };
 
@@ -109,7 +112,17 @@ impl Runner {
     }
 
     /// Commits an attempt once all senders have allowed that, and aborts it if one does not.
-    pub(crate) fn proposal_answered(&mut self, id: u64, is_allowed: bool, cx: &mut Context<'_>) {
+    pub(crate) fn proposal_answered(
+        &mut self,
+        id: u64,
+        peer: NodeId,
+        response: Option<PeerResponse>,
+        cx: &mut Context<'_>,
+    ) {
+        if response.is_none() {
+            self.reports.push(Report::Unresponsive { peer });
+        }
+        let is_allowed = response == Some(PeerResponse::CommitAllowed);
         let Some(finishing) = self.finishing.get_mut(&id) else { return };
         match finishing.unsent.take() {
             Some((commit, _)) if !is_allowed => {

@@ -23,6 +23,7 @@ use crate::{
     context::{Context, memory::Share, routing::Waiter},
     request::{
         forwarder::{PATIENCE, Preference},
+        report::Report,
         transaction::{
             member::{Place, failure_reply},
             steps::{OpenStep, StepOutcome, StepReply},
@@ -182,13 +183,14 @@ impl Runner {
         let key = Key::new(DELEGATE_KEY).expect("it is short");
         let is_supported = cx.has_pending_writes && cx.can_forward();
         self.delegate =
-            Some(preference.first_responsive(&key, cx)).filter(|it| is_supported && *it != cx.id);
+            Some(preference.best_connected(&key, cx)).filter(|it| is_supported && *it != cx.id);
         let lost = self
             .delegated
             .iter()
             .filter(|(_, it)| it.call.is_some() && preference.is_unresponsive(it.to));
-        for id in lost.map(|(id, _)| *id).collect::<Vec<_>>() {
+        for (id, peer) in lost.map(|(id, it)| (*id, it.to)).collect::<Vec<_>>() {
             self.take_back(id, cx);
+            self.reports.push(Report::Unresponsive { peer });
         }
     }
 
