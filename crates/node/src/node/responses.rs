@@ -13,7 +13,7 @@ use crate::{
         Environment,
         routing::{Call, Waiter},
     },
-    request::coordinator::Coordinator,
+    request::{coordinator::Coordinator, lists::LockedKeys},
 };
 
 impl Node {
@@ -85,8 +85,9 @@ impl Node {
                 let is_voting =
                     if to == cx.id { cx.is_voting } else { !self.incarnations.is_recovering(to) };
                 self.lists.answered(id, to, is_voting, outcome, cx);
-                while let Some((list, keys)) = self.lists.poll_locked_keys() {
-                    self.coordinate(now, |it, cx| it.read_committed(list, keys, cx));
+                while let Some(LockedKeys { list, keys, deadline }) = self.lists.poll_locked_keys()
+                {
+                    self.coordinate(now, |it, cx| it.read_committed(list, keys, deadline, cx));
                 }
             }
             Waiter::ListRead { id, key } => {

@@ -134,8 +134,14 @@ impl Coordinator {
     }
 
     /// Reads the committed state of the locked keys of a list. Ends in [`Report::CommittedKeys`].
-    pub(crate) fn read_committed(&mut self, list: u64, keys: Vec<Key>, cx: &mut Context<'_>) {
-        self.transactions.committed_reads.start(list, keys, cx);
+    pub(crate) fn read_committed(
+        &mut self,
+        list: u64,
+        keys: Vec<Key>,
+        deadline: Instant,
+        cx: &mut Context<'_>,
+    ) {
+        self.transactions.committed_reads.start(list, keys, deadline, cx);
     }
 
     /// Passes the outcome of a step to the part that has sent it.

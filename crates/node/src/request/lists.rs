@@ -20,6 +20,7 @@ use quorate_planted::planted;
 use quorate_quorum::Failure;
 use quorate_record::{Key, MAX_KEY_BYTES, NodeId, RESERVED_PREFIX, Record, Timestamp, Version};
 
+pub(crate) use self::locks::LockedKeys;
 use self::siblings::DisputedKey;
 use crate::{
     Capacity, PeerRequest, PeerResponse, Refusal, Reply, StoreOp,
@@ -152,8 +153,8 @@ pub(crate) struct Lists {
     /// Lists that wait for their turn, in the order of arrival.
     queue: BTreeMap<u64, PendingList>,
     served: usize,
-    /// The locked keys that the node has yet to read, each with the id of their list.
-    locked_reads: Vec<(u64, Vec<Key>)>,
+    /// The locked keys that the node has yet to read.
+    locked_reads: Vec<LockedKeys>,
 }
 
 /// A list whose next round of requests has not started yet.

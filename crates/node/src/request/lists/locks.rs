@@ -1,9 +1,19 @@
 //! Replaces the entries of locked keys with their committed state. A transaction may have been acknowledged before its unlocks.
 
+use std::time::Instant;
+
 use quorate_record::Key;
 
 use super::{KeyListEntry, Lists};
 use crate::context::{Context, routing::Timer};
+
+/// The keys whose committed state a list waits for.
+#[derive(Debug)]
+pub(crate) struct LockedKeys {
+    pub(crate) list: u64,
+    pub(crate) keys: Vec<Key>,
+    pub(crate) deadline: Instant,
+}
 
 impl Lists {
     /// Lets a list whose pages have all arrived wait for its locked keys, if it has any.
@@ -19,12 +29,12 @@ impl Lists {
         if !keys.is_empty() {
             (list.unresolved_locks, list.awaits_locked_keys) = (keys.len(), true);
             cx.set_timer(list.deadline, Timer::List(id));
-            self.locked_reads.push((id, keys));
+            self.locked_reads.push(LockedKeys { list: id, keys, deadline: list.deadline });
         }
     }
 
-    /// The keys for the next call of [`locked_keys_read`](Self::locked_keys_read), with the id of their list.
-    pub(crate) fn poll_locked_keys(&mut self) -> Option<(u64, Vec<Key>)> {
+    /// The keys for the next call of [`locked_keys_read`](Self::locked_keys_read).
+    pub(crate) fn poll_locked_keys(&mut self) -> Option<LockedKeys> {
         self.locked_reads.pop()
     }
 

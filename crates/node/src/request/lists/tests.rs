@@ -98,7 +98,7 @@ fn locked_keys_are_listed_as_committed_or_else_counted() {
     lists.start(7, ListRequest::new(Bytes::new(), 1, Duration::from_secs(1)), cx);
     let list = *lists.open.keys().next().unwrap();
     lists.answered(list, id("n1"), true, page(entries, false), cx);
-    assert_eq!(lists.poll_locked_keys().map(|(_, keys)| keys.len()), Some(3));
+    assert_eq!(lists.poll_locked_keys().map(|it| it.keys.len()), Some(3));
     lists.locked_keys_read(list, vec![listed("created", 6), absent(listed("deleted", 6))], cx);
     let Some((7, Reply::Listed(found))) = surroundings.replies().pop() else { panic!() };
     assert_eq!(names(&found), ["created", "unknown"]);

@@ -3,7 +3,7 @@
 //! A key's record names its lock, and the lock's journal has the write, if it was committed. A journal drops its writes only after they
 //! have reached their keys, so in that case the key is read again.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Instant};
 
 use quorate_record::{Key, Record, Version, internal::LockHolder};
 
@@ -12,7 +12,7 @@ use super::{
     steps::{OpenStep, StepOutcome, StepReply, Steps},
 };
 use crate::{
-    KeyListEntry,
+    KeyListEntry, Refusal,
     api::step::{Step, journal_of},
     context::{Context, ids::IdMap},
     request::{
@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// The number of reads that a list has open at once.
+/// The number of reads that a list has open at once. It reads large values one by one.
 const MAX_OPEN_READS: usize = 32;
 
 #[derive(Debug, Default)]
@@ -34,8 +34,11 @@ pub(crate) struct CommittedReads {
 }
 
 /// The locked keys of one list.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Batch {
+    deadline: Instant,
+    /// How many more reads may be repeated. One fails if it finds a value that was not known to be large.
+    retries: usize,
     unsent: Vec<(Key, Read)>,
     open: usize,
     /// The keys whose journals have yet to be read. That waits until all keys have been read, so that each is read once.
@@ -62,13 +65,21 @@ enum Read {
 
 impl CommittedReads {
     /// Ends in [`Report::CommittedKeys`].
-    pub(crate) fn start(&mut self, list: u64, keys: Vec<Key>, cx: &mut Context<'_>) {
+    pub(crate) fn start(
+        &mut self,
+        list: u64,
+        keys: Vec<Key>,
+        deadline: Instant,
+        cx: &mut Context<'_>,
+    ) {
+        let retries = 2 * keys.len();
         let unsent = keys.into_iter().map(|key| (key, Read::Key)).collect();
-        self.advance(list, Batch { unsent, ..Batch::default() }, cx);
+        let (locked, committed) = Default::default();
+        self.advance(list, Batch { deadline, retries, unsent, open: 0, locked, committed }, cx);
     }
 
     fn advance(&mut self, list: u64, mut batch: Batch, cx: &mut Context<'_>) {
-        while let Some((key, read)) = batch.next_read() {
+        while let Some((key, read)) = batch.next_read(cx) {
             if sees_majority(&key, cx) {
                 batch.open += 1;
                 self.steps.send(key, Step::Read, (list, read), cx);
@@ -84,8 +95,15 @@ impl CommittedReads {
         let Some(OpenStep { key, purpose: (list, read), .. }) = self.steps.end(id) else { return };
         let mut batch = self.batches.remove(&list).expect("it has an open read");
         batch.open -= 1;
-        if let Ok(StepReply::Found(found)) = outcome {
-            batch.note(key, read, &found.unwrap_or_else(never_written));
+        match outcome {
+            Ok(StepReply::Found(found)) => {
+                batch.note(key, read, &found.unwrap_or_else(never_written))
+            }
+            Err(failure) if failure.reason == Some(Refusal::Overloaded) && batch.retries > 0 => {
+                batch.retries -= 1;
+                batch.unsent.push((key, read));
+            }
+            _ => {}
         }
         self.advance(list, batch, cx);
     }
@@ -104,7 +122,7 @@ impl CommittedReads {
 }
 
 impl Batch {
-    fn next_read(&mut self) -> Option<(Key, Read)> {
+    fn next_read(&mut self, cx: &Context<'_>) -> Option<(Key, Read)> {
         if self.open == 0 && self.unsent.is_empty() {
             self.unsent.extend(std::mem::take(&mut self.locked).into_iter().map(
                 |(holder, keys)| {
@@ -112,7 +130,8 @@ impl Batch {
                 },
             ));
         }
-        self.unsent.pop_if(|_| self.open < MAX_OPEN_READS)
+        let max_open = |key: &Key| if cx.large_bytes(key) > 0 { 1 } else { MAX_OPEN_READS };
+        self.unsent.pop_if(|(key, _)| self.open < max_open(key) && cx.now.instant < self.deadline)
     }
 
     fn note(&mut self, key: Key, read: Read, record: &Record) {
