@@ -20,6 +20,8 @@ pub(crate) use self::disk::DiskWatch;
 const DISAGREEMENT: Duration = Duration::from_millis(1_200);
 /// A faulty link or a slow disk of a peer is remembered for this long, because such faults come and go.
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
+/// Once the delegate avoids a flapping link, little else shows that it still flaps.
+const UNRESPONSIVE_FOR: Duration = Duration::from_secs(60);
 
 /// The health of a node, as it sends it with its pings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +32,7 @@ pub struct HealthReport {
     pub has_faulty_link: bool,
     /// The peers that are not up for it.
     pub unreachable: Vec<NodeId>,
-    /// The peers that have recently failed to respond about a delegated transaction. That shows much sooner, but can be a mistake.
+    /// The peers that have recently failed to respond during its transactions. That shows much sooner, but can be a mistake.
     pub unresponsive: Vec<NodeId>,
 }
 
@@ -89,6 +91,9 @@ impl Health {
         let disagrees = report.unreachable.contains(&self.id)
             || down.any(|(peer, _)| !report.unreachable.contains(&peer));
         let disagrees_since = disagrees.then(|| earlier.disagrees_since.unwrap_or(now));
+        // Nothing would remove the report of a peer that is down already.
+        let is_down = peers.state(from) == Some(PeerState::Down);
+        let report = if is_down { HealthReport::default() } else { report };
         let is_stalled = !report.disk_stall.is_zero();
         let stalled_at = is_stalled.then_some(now).or(earlier.stalled_at.filter(is_recent));
         let peer = PeerHealth { report, stalled_at, disagrees_since };
@@ -99,7 +104,7 @@ impl Health {
         let is_evident = disagrees_since.is_some_and(|since| since + DISAGREEMENT <= now);
         self.faulty_link_at = is_evident.then_some(now).or(self.faulty_link_at.filter(is_recent));
         let unresponsive = self.unresponsive.len();
-        self.unresponsive.retain(|_, at| is_recent(at));
+        self.unresponsive.retain(|_, at| now < *at + UNRESPONSIVE_FOR);
         self.faulty_link_at.is_some() != had_faulty_link || self.unresponsive.len() != unresponsive
     }
 

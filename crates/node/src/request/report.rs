@@ -26,7 +26,7 @@ pub(crate) enum Report {
     TimedOut,
     /// The response to a request that was sent to a peer at this time is overdue.
     Overdue { peer: NodeId, sent: Instant },
-    /// A peer has not responded about a delegated transaction.
+    /// A peer has not responded while transactions were running.
     Unresponsive { peer: NodeId },
     /// An attempt to settle a key has ended.
     Settled { key: Key, is_success: bool },

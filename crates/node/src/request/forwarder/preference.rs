@@ -122,6 +122,10 @@ impl Preference {
         self.probes.get(&peer) == Some(&Probe::Overdue)
     }
 
+    pub(crate) fn unresponsive(&self) -> impl Iterator<Item = NodeId> {
+        self.probes.keys().copied().filter(|peer| self.is_unresponsive(*peer))
+    }
+
     /// Pings a peer unless a ping is pending, and notes if that is overdue.
     pub(super) fn probe(&mut self, peer: NodeId, patience: Duration, cx: &mut Context<'_>) {
         let now = cx.now.instant;

@@ -20,6 +20,8 @@ const NUMBERS: u16 = 256;
 const CLEAR_AFTER: Duration = Duration::from_millis(500);
 /// If taking a journal lasts longer, another one is taken too.
 const TAKE_PATIENCE: Duration = Duration::from_millis(100);
+/// Beyond this number of retired journals, the oldest is used again early.
+const MAX_RETIRED: usize = NUMBERS as usize / 2;
 /// The number of journals that are being taken at once.
 const MAX_TAKING: usize = 4;
 
@@ -100,6 +102,18 @@ impl Journals {
             journal.last_attempt += 1;
             return Choice::Ready { number, attempt: journal.last_attempt };
         }
+        self.take_another(cx)
+    }
+
+    /// Starts to take a journal if all are in use, so that the next attempt need not wait for that.
+    pub(super) fn take_spare(&mut self, cx: &Context<'_>) -> Choice {
+        let has_spare =
+            self.0.values().any(|it| matches!(it.state, State::Idle | State::Taking { .. }));
+        if has_spare { Choice::Wait } else { self.take_another(cx) }
+    }
+
+    fn take_another(&mut self, cx: &Context<'_>) -> Choice {
+        let now = cx.now.instant;
         let taking = || {
             let taking = self.0.values().filter(|it| matches!(it.state, State::Taking { .. }));
             taking.filter(|it| sees_majority(&it.key, cx))
@@ -187,6 +201,12 @@ impl Journals {
     pub(super) fn retire(&mut self, number: u16, until: Instant) {
         if let Some(journal) = self.0.get_mut(&number) {
             (journal.state, journal.uncleared) = (State::Retired { until }, None);
+        }
+        let retired = self.0.iter().filter(|(_, it)| matches!(it.state, State::Retired { .. }));
+        if retired.clone().count() > MAX_RETIRED
+            && let Some((&oldest, _)) = retired.min_by_key(|(_, it)| it.since)
+        {
+            self.forget(oldest);
         }
     }
 

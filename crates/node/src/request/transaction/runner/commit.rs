@@ -109,6 +109,10 @@ impl Runner {
                 (finishing.is_proposed, finishing.unsent) = (true, Some((commit, open)));
             }
         }
+        // Otherwise a new script would overtake those that wait for this token's share of the attempts.
+        if running.script_token.is_some() {
+            self.dispatch(cx);
+        }
     }
 
     /// Commits an attempt once all senders have allowed that, and aborts it if one does not.

@@ -22,7 +22,7 @@ use crate::{
     },
     context::{Context, memory::Share, routing::Waiter},
     request::{
-        forwarder::{PATIENCE, Preference},
+        forwarder::{PATIENCE, Preference, usual_rtt},
         report::Report,
         transaction::{
             member::{Place, failure_reply},
@@ -84,6 +84,9 @@ impl Runner {
         if record.lock().is_none_or(|it| it.holder.journal.node == cx.id) {
             return;
         }
+        if self.running.contains_key(&id) {
+            self.note_conflict(id);
+        }
         self.contended.insert(quorate_ring::token(key.as_bytes()), cx);
         self.schedule_review(cx);
         let running = self.running.get(&id).filter(|it| it.machine.lock(key).is_none());
@@ -122,7 +125,9 @@ impl Runner {
         member.delegations += 1;
         let time_left = member.deadline.saturating_duration_since(sent);
         let (token, body) = (Sender::of(request).token(), member.program.body.clone());
-        let delegation = Box::new(Delegation { id, token, timeout: time_left, body });
+        // A proposal that arrives after the deadline would abort the attempt for all its transactions.
+        let timeout = time_left.saturating_sub(usual_rtt(to, cx) + time_left / 64);
+        let delegation = Box::new(Delegation { id, token, timeout, body });
         let call = Some(cx.call(
             time_left,
             to,
@@ -188,8 +193,10 @@ impl Runner {
             .delegated
             .iter()
             .filter(|(_, it)| it.call.is_some() && preference.is_unresponsive(it.to));
-        for (id, peer) in lost.map(|(id, it)| (*id, it.to)).collect::<Vec<_>>() {
+        for id in lost.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.take_back(id, cx);
+        }
+        for peer in preference.unresponsive() {
             self.reports.push(Report::Unresponsive { peer });
         }
     }

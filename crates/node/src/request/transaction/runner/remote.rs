@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Instant};
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId, internal::LockHolder};
 
-use super::{Runner, delegation::slow_after};
+use super::{Purpose, Runner, delegation::slow_after};
 use crate::{
     PeerRequest, PeerResponse, Reply,
     api::{
@@ -16,6 +16,7 @@ use crate::{
             TransactionResult,
         },
         memory::Sender,
+        step::Step,
     },
     context::{
         Context,
@@ -24,7 +25,7 @@ use crate::{
     request::{
         TimeoutScale,
         forwarder::{PATIENCE, Preference, usual_rtt},
-        transaction::{member::Place, pass::Run, program::Program},
+        transaction::{journals::Choice, member::Place, pass::Run, program::Program},
     },
 };
 
@@ -91,6 +92,9 @@ impl Runner {
         let age = member.age;
         self.wait(request, cx);
         self.start_attempt(age, cx);
+        if let Choice::Take { number, key } = self.journals.take_spare(cx) {
+            self.steps.send(key, Step::Take, Purpose::Take(number), cx);
+        }
     }
 
     /// Whether a transaction of another node than `node` uses a key.
