@@ -64,7 +64,19 @@ fn p8_a_full_disk_can_be_emptied() {
     let cluster = Cluster::of(1).redis().folder(disk.path()).start();
     let (node, value) = (cluster.node("n1"), vec![7; 1 << 20]);
     node.put("lock", "owner").expect_status(204);
+    node.put("session", "a".repeat(100)).expect_status(204);
+    node.put("count", "99").expect_status(204);
     let acked = fill(node, &value);
+    node.put("session", "b".repeat(100)).expect_status(204);
+    node.put("session", "c".repeat(200)).expect_status(507);
+    for (command, reply) in [
+        ("INCR count", ":100"),
+        ("SETNX lock other", ":0"),
+        ("MSET session short count 7", "+OK"),
+        ("MSET count 8 new 1", "-OOM"),
+    ] {
+        node.redis().expect(command, reply);
+    }
     // The cluster has stored neither script.
     let (mut redis, release) = (node.redis(), "EVAL return(redis.call('DEL',KEYS[1])) 1 lock");
     [":1", ":0"].into_iter().for_each(|deleted| redis.expect(release, deleted));
