@@ -65,6 +65,21 @@ fn p7_a_damaged_record_is_not_served_and_is_repaired_after_a_read() {
 }
 
 #[test]
+fn a_damaged_record_without_a_good_copy_causes_a_warning_until_it_is_overwritten() {
+    let mut cluster = Cluster::of(1).start();
+    write(&cluster, 3);
+    cluster.stop("n1");
+    assert!(damage(cluster.node("n1"), &value(1)));
+    cluster.start("n1");
+    let node = cluster.node("n1");
+    let warns =
+        || node.json("/cluster")["summary"]["warnings"].to_string().contains("damaged_records");
+    eventually("the node warns", PATIENCE, warns);
+    node.put("key-1", "new").expect_status(204);
+    assert!(!warns());
+}
+
+#[test]
 fn p7_a_record_found_damaged_at_the_start_is_repaired_without_a_read() {
     let mut cluster = without_background_repair();
     write(&cluster, 3);

@@ -43,7 +43,7 @@ impl View<'_> {
             && share_with_fewer(self.node.ring(), self.sizes().w, |it| with_disk.contains(it)) > 0.0
         {
             return Some(
-                "The disks are full: writes are rejected, while reads and deletes continue.",
+                "The disks are full: new data is rejected, while reads, overwrites and deletes continue.",
             );
         }
         let is_full = self.reachable().any(|it| self.node.shortage(it).memory >= Fullness::Full);
