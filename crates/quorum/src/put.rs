@@ -471,7 +471,8 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         self.awaits_version = false;
         self.version = version;
         self.round = next;
-        self.waiting.clear();
+        let overdue: Vec<I> =
+            self.waiting.drain(..).filter(|it| it.late_at.is_none()).map(|it| it.node).collect();
         self.relax_at = self.relax_at.map(|_| self.next_relax_at(now));
         for replica in 0..self.replicas.len() {
             let members = self.replicas[replica].restart();
@@ -486,6 +487,8 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
                 self.send(node, replica, now);
             }
         }
+        // Waiting for these again would leave no time to replace their fallbacks.
+        self.replace_late(|waiting| overdue.contains(&waiting.node), now);
     }
 
     fn hint_ended(&mut self, id: &I, round: Round, kept: bool) {

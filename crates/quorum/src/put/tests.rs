@@ -244,6 +244,18 @@ fn a_fallback_replaces_a_late_replica_whose_ack_still_counts() {
 }
 
 #[test]
+fn a_late_replica_does_not_delay_the_next_fallback_in_the_second_phase() {
+    let mut case = Case::sent(&["a", "b", "c", "d", "e"], &[], 3, true);
+    case.on(stored("a"));
+    case.on(PutEvent::Superseded { from: "b", round: First, by: VERSION + 1 });
+    case.fire_at(PATIENCE);
+    case.on(stored("d"));
+    case.on(PutEvent::Restamped { version: VERSION + 2 });
+    let actions = case.on(PutEvent::Failed { from: "d", round: Second, failure: Failure::Refused });
+    assert_eq!(actions, [send_hint("e", "c", Second)]);
+}
+
+#[test]
 fn a_late_replica_that_then_fails_gets_no_second_fallback() {
     let mut case = Case::sent(&["a", "b", "c", "f", "g"], &[], 2, false);
     case.on(stored("a"));
