@@ -66,7 +66,13 @@ fn p8_a_full_disk_can_be_emptied() {
     node.put("lock", "owner").expect_status(204);
     node.put("session", "a".repeat(100)).expect_status(204);
     node.put("count", "99").expect_status(204);
+    node.put("cart", "pear").expect_status(204);
     let acked = fill(node, &value);
+    let context = crate::siblings::context(node, "cart");
+    // The second use of the context would add a sibling.
+    for (item, status) in [("apple", 507), ("plum", 204), ("fig", 507)] {
+        crate::siblings::write(node, "PUT", "cart", &context, item).expect_status(status);
+    }
     node.put("session", "b".repeat(100)).expect_status(204);
     node.put("session", "c".repeat(200)).expect_status(507);
     for (command, reply) in [

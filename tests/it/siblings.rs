@@ -31,7 +31,7 @@ pub(crate) fn wait_for_siblings(cluster: &Cluster) {
 }
 
 /// Sends a write with a context. `key` may be followed by a query.
-fn write(node: &Node, method: &str, key: &str, context: &str, value: &str) -> Reply {
+pub(crate) fn write(node: &Node, method: &str, key: &str, context: &str, value: &str) -> Reply {
     send(node, method, key, &[&format!("Quorate-Context: {context}")], value)
 }
 
@@ -51,7 +51,7 @@ fn read(node: &Node, key: &str) -> Reply {
     send(node, "GET", &format!("{key}?siblings=true"), &[], "")
 }
 
-fn context(node: &Node, key: &str) -> String {
+pub(crate) fn context(node: &Node, key: &str) -> String {
     read(node, key).header("quorate-context").to_owned()
 }
 

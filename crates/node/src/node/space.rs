@@ -86,8 +86,9 @@ impl Node {
     pub(super) fn judge_held_write(&mut self, request: u64, read: Reply, now: Now) {
         let mut held = self.shortages.held.remove(&request).expect("it waits for this read");
         self.environment.routing.delivery(request).waiter = None;
+        let cx = context!(self, now);
         let reply = match read {
-            Reply::Read(read) if !held.fits(read.receipt.found.as_ref(), context!(self, now)) => {
+            Reply::Read(read) if !held.fits(read.receipt.found.as_ref(), cx) => {
                 self.no_space(held.restriction.error).into()
             }
             Reply::Postponed | Reply::Rejected(_) => read,

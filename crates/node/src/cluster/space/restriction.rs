@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use quorate_record::Record;
+use quorate_record::{CausalContext, Record, SiblingSet};
 
 use super::NoSpace;
 use crate::{
@@ -44,18 +44,33 @@ impl HeldWrite {
         if self.restriction.may_grow {
             return old.is_some_and(|it| !it.is_absent());
         }
+        if let Some(context) = self.body.extras.as_ref().and_then(|it| it.context.as_ref()) {
+            return old.is_some_and(|old| self.replaces_enough(old, context, cx));
+        }
         let mut new = old.cloned();
         self.preview(&mut new, cx) && new.is_none_or(|new| self.restriction.allows(old, &new))
     }
 
-    /// Applies the write to a copy of its record. Returns `false` if that would take too long, or if it may add a sibling.
+    /// Whether a write with a context replaces siblings that are together as large as its value.
+    fn replaces_enough(&self, old: &Record, context: &CausalContext, cx: &Context<'_>) -> bool {
+        let bytes = |set: &SiblingSet| set.siblings().map(|it| it.value.len()).sum::<usize>();
+        let before = SiblingSet::from(old);
+        let (mut kept, mut dot) = (before.clone(), cx.clock().greatest_version());
+        let latest = before.version().max(context.version()).timestamp;
+        dot.timestamp = latest.next();
+        if dot.timestamp <= latest {
+            return false; // no version is above this context
+        }
+        kept.write(context, Record::tombstone(dot.to_dot()));
+        let write = self.body.clone().into_operation(0, cx.now.instant).operation;
+        kept.len() < before.len() && bytes(&kept) + write.value_bytes() <= bytes(&before)
+    }
+
+    /// Applies the write to a copy of its record. Returns `false` if that would take too long.
     fn preview(&self, record: &mut Option<Record>, cx: &Context<'_>) -> bool {
         let mut body = self.body.clone();
         if let Some(extras) = &mut body.extras {
             extras.expiry = None; // it has no effect on the size
-            if extras.context.is_some() {
-                return false;
-            }
         }
         let operation = body.into_operation(0, cx.now.instant).operation;
         let version = cx.clock().greatest_version();
