@@ -246,14 +246,16 @@ fn a_restore_after_a_crash_waits_for_unfinished_transactions() {
 }
 
 #[test]
-fn a_delete_by_prefix_after_a_crash_waits_for_unfinished_transactions() {
+fn a_delete_by_prefix_after_a_crash_deletes_locked_keys() {
     let cluster = crash_during_transactions();
-    let addr = cluster.node("n1").addr().to_string();
-    eventually("a delete ends without a warning", PATIENCE, || {
-        let done = run(&["delete", "--yes", "--prefix", "other", "--node", &addr]);
-        done.code == Some(0) && !done.stderr.contains("unfinished")
+    let (node, addr) = (cluster.node("n1"), cluster.node("n1").addr().to_string());
+    eventually("a delete succeeds", PATIENCE, || {
+        run(&["delete", "--yes", "--prefix", "n", "--node", &addr]).code == Some(0)
     });
-    assert!(cluster.nodes().iter().all(|node| unfinished(node) == Some(0)));
+    eventually("all transactions have ended", PATIENCE, || {
+        cluster.nodes().iter().all(|node| unfinished(node) == Some(0))
+    });
+    assert_eq!(node.json("/keys?prefix=n")["keys"], json!([]));
 }
 
 #[test]

@@ -20,7 +20,6 @@ use crate::{
     escape,
     nodes::{Nodes, block_on},
     terminal::{note, reads_yes, write},
-    unfinished,
 };
 
 /// The maximum number of items in a batch request.
@@ -134,11 +133,6 @@ pub(crate) fn delete(prefix: &OsStr, args: &DeleteArgs) -> Result<ExitCode> {
     block_on(async {
         // The first address selects the zone of local quorums, so it must stay first.
         let mut nodes = if quorums.local { nodes } else { nodes.of_one_cluster(None).await? };
-        if !quorums.local && !unfinished::wait(&nodes.client, nodes.first_alive().await?).await {
-            note(
-                "warning: transactions are running or unfinished, so their keys may appear after the delete\n",
-            );
-        }
         nodes.client = nodes.client.with_quorums(quorums);
         let mut listed = nodes.client.list(prefix.as_bytes());
         let mut keys = Vec::new();
@@ -206,6 +200,11 @@ fn ensure_complete(keys: &KeyStream<'_>) -> Result<()> {
     if !keys.is_complete() {
         let silent: Vec<&str> = keys.unreached().collect();
         bail!("the list may be incomplete: no response from {}", silent.join(", "));
+    }
+    if keys.unresolved_locks() > 0 {
+        bail!(
+            "the list may be incomplete: keys are locked by transactions whose journals cannot be read"
+        );
     }
     Ok(())
 }

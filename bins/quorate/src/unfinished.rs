@@ -1,6 +1,7 @@
 //! Waits for unfinished transactions, of whose writes a command on many keys would otherwise see only a part.
 //!
-//! After a crash, the nodes need about two seconds to find and finish them, even if no client writes.
+//! After a crash, the nodes need about two seconds to find and finish them, even if no client writes. Reading the
+//! journals, as a list does, is not enough: a commit that only one replica has can take effect between the reads of two keys.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -46,6 +46,7 @@ pub struct KeyStream<'a, S: PageSource = Client> {
     fetching: Option<Fetching<'a, S::Error>>,
     is_over: bool,
     is_complete: bool,
+    unresolved_locks: u64,
     unreached: BTreeSet<String>,
 }
 
@@ -71,6 +72,7 @@ pub struct KeyPage {
     /// The key after which the next page starts, or `None` if this is the last page.
     pub next: Option<Key>,
     pub is_complete: bool,
+    pub unresolved_locks: u64,
     pub unreached: Vec<String>,
 }
 
@@ -128,6 +130,7 @@ impl<'a, S: PageSource> KeyStream<'a, S> {
             fetching: None,
             is_over: false,
             is_complete: true,
+            unresolved_locks: 0,
             unreached: BTreeSet::new(),
         }
     }
@@ -148,6 +151,13 @@ impl<'a, S: PageSource> KeyStream<'a, S> {
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.is_complete
+    }
+
+    /// The number of locked keys so far whose journals could not be read. They are listed as they were before their transactions.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn unresolved_locks(&self) -> u64 {
+        self.unresolved_locks
     }
 
     /// The ids of the nodes that have failed to respond to at least one page request so far.
@@ -177,6 +187,7 @@ impl<S: PageSource> Stream for KeyStream<'_, S> {
                     self.is_over = page.next.is_none();
                     self.after = page.next;
                     self.is_complete &= page.is_complete;
+                    self.unresolved_locks += page.unresolved_locks;
                     self.unreached.extend(page.unreached);
                     self.page = page.keys.into_iter();
                 }
@@ -202,6 +213,7 @@ fn read(body: &[u8]) -> Option<KeyPage> {
         keys: keys.collect::<Option<_>>()?,
         next: key(&page, "next")?,
         is_complete: page.get("complete")?.as_bool()?,
+        unresolved_locks: page.get("unresolved_locks").map_or(Some(0), |it| it.as_u64())?,
         unreached: names.map(str::to_owned).collect(),
     })
 }

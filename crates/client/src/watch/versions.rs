@@ -158,7 +158,13 @@ mod tests {
 
     fn page(keys: &[(&str, u64)], next: Option<&str>) -> KeyPage {
         let keys = keys.iter().map(|&(name, ms)| (key(name), version(ms))).collect();
-        KeyPage { keys, next: next.map(key), is_complete: true, unreached: Vec::new() }
+        KeyPage {
+            keys,
+            next: next.map(key),
+            is_complete: true,
+            unresolved_locks: 0,
+            unreached: Vec::new(),
+        }
     }
 
     /// Changes one generation's worth of other keys.

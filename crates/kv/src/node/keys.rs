@@ -32,6 +32,12 @@ impl PageSource for Node {
             unreachable!("a successful list has a page");
         };
         let unreached = page.unreached.iter().map(|node| node.as_str().to_owned()).collect();
-        Ok(KeyPage { keys: page.keys, next: page.next, is_complete: page.is_complete, unreached })
+        Ok(KeyPage {
+            keys: page.keys,
+            next: page.next,
+            is_complete: page.is_complete,
+            unresolved_locks: page.unresolved_locks as u64,
+            unreached,
+        })
     }
 }
