@@ -90,8 +90,8 @@ pub(crate) fn encode_facts(facts: &Facts, out: &mut Vec<u8>) {
     if let ms @ 1.. = u16::try_from(facts.to_majority.as_millis()).unwrap_or(u16::MAX) {
         entry(tag::TO_MAJORITY, &ms.to_le_bytes());
     }
-    if facts.health != HealthReport::default() {
-        entry(tag::HEALTH, &encode_health(&facts.health));
+    if let Some(health) = &facts.health {
+        entry(tag::HEALTH, &encode_health(health));
     }
     if let Some(known) = facts.known {
         entry(tag::KNOWN, &known.to_le_bytes());
@@ -154,7 +154,7 @@ fn parse(input: &mut Cursor<'_>) -> Option<Facts> {
                 facts.to_majority =
                     Duration::from_millis(u16::from_le_bytes(content.array()?).into());
             }
-            [tag::HEALTH] => facts.health = read_health(&mut content)?,
+            [tag::HEALTH] => facts.health = Some(Box::new(read_health(&mut content)?)),
             [tag::KNOWN] => facts.known = Some(content.u64()?),
             [tag::WALL_CLOCK] => facts.wall_ms = Some(content.u64()?),
             [tag::EPOCH] => facts.epoch = Some(content.u64()?),
@@ -261,12 +261,12 @@ mod tests {
     #[test]
     fn health_is_read_back() {
         let (mut facts, unreachable) = (Facts::default(), vec![NodeId::new("n2").unwrap()]);
-        facts.health = HealthReport {
+        facts.health = Some(Box::new(HealthReport {
             disk_stall: Duration::from_secs(1),
             has_faulty_link: true,
             unreachable,
             unresponsive: Vec::new(),
-        };
+        }));
         assert!(encoded(&facts).ends_with(b"\x0e\x0c\0\0\0\xe8\x03\0\0\x01\x01\0\x02n2\0\0"));
         assert_eq!(decode_facts(&encoded(&facts).into()), Some(Ok(facts)));
     }

@@ -129,7 +129,9 @@ impl Node {
             levels: self.level.levels(),
             shortage: self.shortage(id),
             to_majority: self.environment.distances.to_majority(id),
-            health: self.environment.health.report(&self.environment.peers),
+            health: Some(self.environment.health.report(&self.environment.peers))
+                .filter(|it| *it != Default::default())
+                .map(Box::new),
             ..facts
         }
     }
@@ -146,7 +148,11 @@ impl Node {
             self.shortages.set(from, facts.shortage);
             self.environment.distances.reported(from, facts.to_majority);
             if levels.newest >= Level::PENDING_WRITES {
-                self.health_reported(from, std::mem::take(&mut facts.health), now);
+                self.health_reported(
+                    from,
+                    facts.health.take().map(|it| *it).unwrap_or_default(),
+                    now,
+                );
             }
             self.level.told(from, levels, now.instant);
             self.note_level();

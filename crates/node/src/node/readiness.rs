@@ -9,7 +9,7 @@ use quorate_ring::Ring;
 
 use super::Node;
 use crate::{
-    Now, Process, RecoveryStatus,
+    Fullness, Now, Process, RecoveryStatus,
     context::{Environment, local_owners, zone_in},
 };
 
@@ -164,7 +164,12 @@ impl Node {
     /// Whether clients are better off at other nodes. If all disks are slow, taking nodes out of service only adds an outage.
     fn can_write_without_own_disk(&self, w: usize) -> bool {
         let Environment { id, ring, health, .. } = &self.environment;
-        let works = |node| node != *id && self.is_voter(node) && !health.has_stalled_recently(node);
+        let works = |node| {
+            node != *id
+                && self.is_voter(node)
+                && !health.has_stalled_recently(node)
+                && self.shortage(node).disk < Fullness::Full
+        };
         KeyShares::default().share(ring, w, works) >= KeyShare::AtLeastHalf
     }
 

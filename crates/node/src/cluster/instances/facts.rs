@@ -50,9 +50,9 @@ pub struct Facts {
     pub shortage: Shortage,
     /// The sender's round trip to a majority of the nodes. It is valid if `levels` is set.
     pub to_majority: Duration,
-    /// The state of the sender's disk and links. It is valid if `levels` shows support for level 7.
+    /// The state of the sender's disk and links, unless all is well. It is valid if `levels` shows support for level 7.
     #[doc(hidden)]
-    pub health: HealthReport,
+    pub health: Option<Box<HealthReport>>,
 }
 
 impl Facts {

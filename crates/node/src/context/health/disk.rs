@@ -12,6 +12,8 @@ const STALLED_AFTER: Duration = Duration::from_millis(500);
 const HUNG_AFTER: Duration = Duration::from_secs(5);
 /// A disk counts as hung until it has not stalled for this long, so that readiness does not flap with each slow sync.
 const RECOVERY: Duration = Duration::from_millis(1_500);
+/// The time for a disk that has hung twice without a prompt write in between. It is probably only idle between its slow syncs.
+const IDLE_RECOVERY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(crate) struct DiskWatch {
@@ -21,6 +23,8 @@ pub(crate) struct DiskWatch {
     wait: Duration,
     /// The time that a hung disk still has to work without a stall; zero if it does not hang.
     recovery_left: Duration,
+    /// How often it has begun to hang since its last prompt write.
+    hangs_in_a_row: u8,
     is_ticking: bool,
 }
 
@@ -64,6 +68,10 @@ impl DiskWatch {
 
     #[inline]
     pub(crate) fn completed(&mut self, id: u64) {
+        let write = self.samples[Queue::Records as usize];
+        if self.hangs_in_a_row > 0 && write.id == id && write.ticks <= 1 {
+            (self.hangs_in_a_row, self.recovery_left) = (0, self.recovery_left.min(RECOVERY));
+        }
         self.samples.iter_mut().filter(|it| it.id == id).for_each(|it| it.id = 0);
     }
 
@@ -73,7 +81,10 @@ impl DiskWatch {
         let oldest = open.map(|it| it.ticks).max();
         self.samples.iter_mut().for_each(|it| it.ticks = it.ticks.saturating_add(1));
         self.wait = Self::TICK * oldest.unwrap_or(0);
+        let begins_to_hang = self.wait >= HUNG_AFTER && !self.hangs();
+        self.hangs_in_a_row = self.hangs_in_a_row.saturating_add(begins_to_hang.into());
         self.recovery_left = match self.wait >= HUNG_AFTER || (self.hangs() && self.is_stalled()) {
+            true if self.hangs_in_a_row > 1 => IDLE_RECOVERY,
             true => RECOVERY,
             false => self.recovery_left.saturating_sub(Self::TICK),
         };

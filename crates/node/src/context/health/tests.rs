@@ -6,8 +6,8 @@ use crate::{
     testing::{MS, Surroundings, id},
 };
 
-/// Runs syncs that take these numbers of ticks. Returns whether the disk hangs, once for each change.
-fn hangs(syncs: &[u32]) -> Vec<bool> {
+/// Runs syncs that take these numbers of ticks, each followed by `idle` ticks. Returns whether the disk hangs, once for each change.
+fn hangs(syncs: &[u32], idle: u32) -> Vec<bool> {
     let (mut disk, mut states) = (DiskWatch::default(), Vec::new());
     for (id, ticks) in (1..).zip(syncs) {
         disk.started(id, &StoreOp::ReserveClock { ceiling: Timestamp::ZERO });
@@ -16,6 +16,10 @@ fn hangs(syncs: &[u32]) -> Vec<bool> {
             states.push(disk.hangs());
         }
         disk.completed(id);
+        for _ in 0..idle {
+            disk.tick();
+            states.push(disk.hangs());
+        }
     }
     states.dedup();
     states
@@ -23,9 +27,15 @@ fn hangs(syncs: &[u32]) -> Vec<bool> {
 
 #[test]
 fn a_slow_disk_does_not_hang_and_a_hung_one_does_not_flap() {
-    assert_eq!(hangs(&[16; 10]), [false]);
-    assert_eq!(hangs(&[24, 8, 24, 24]), [false, true]);
-    assert_eq!(hangs(&[24, 1, 1, 1, 1, 1, 1]), [false, true, false]);
+    assert_eq!(hangs(&[16; 10], 0), [false]);
+    assert_eq!(hangs(&[24, 8, 24, 24], 0), [false, true]);
+    assert_eq!(hangs(&[24, 1, 1, 1, 1, 1, 1], 0), [false, true, false]);
+}
+
+#[test]
+fn idle_time_between_slow_syncs_counts_as_a_recovery_only_once() {
+    assert_eq!(hangs(&[24; 8], 12), [false, true, false, true]);
+    assert_eq!(hangs(&[24, 24, 1], 12), [false, true, false, true, false]);
 }
 
 #[test]
