@@ -379,9 +379,10 @@ impl Context<'_> {
         to: NodeId,
         body: PeerRequest,
         waiter: Waiter,
-    ) {
+    ) -> u64 {
         let id = self.call(within, to, body, waiter);
         self.limit_call(id, if buggify!(CallTimesOut) { Duration::from_millis(1) } else { within });
+        id
     }
 
     /// Whether a request to this node with a value of this size would be sent at once.

@@ -49,7 +49,11 @@ pub(super) struct Link {
 enum Sending {
     NotBefore(Instant),
     InFlight {
+        call: u64,
+        sent: Instant,
+        /// The start and the end of the stream at that time.
         start: u64,
+        end: u64,
         bytes: usize,
     },
     /// The peer runs a release without pub/sub.
@@ -170,20 +174,31 @@ impl Link {
         {
             self.restart(own, now);
         }
+        if let Sending::InFlight { call, sent, .. } = self.sending
+            && self.was_overtaken(sent, cx)
+        {
+            cx.drop_call(call);
+            self.sending = Sending::NotBefore(now);
+        }
         if self.next_send(cx).is_some_and(|at| at <= now) {
             let batch = self.outbound.batch(process, now);
             let bytes = batch.events.iter().map(RelayEvent::size_bytes).sum();
-            self.sending = Sending::InFlight { start: batch.start, bytes };
+            let (start, end) = (batch.start, self.outbound.end());
             let body = PeerRequest::Relay(Box::new(batch));
             // A batch that is slow to transmit must not time out on every attempt.
             let waited = self.outbound.waiting_since.map_or(Duration::ZERO, |since| now - since);
-            cx.call_within(
-                CALL_TIMEOUT + waited.min(2 * CALL_TIMEOUT),
-                self.peer,
-                body,
-                Waiter::Relay,
-            );
+            let within = CALL_TIMEOUT + waited.min(2 * CALL_TIMEOUT);
+            let call = cx.call_within(within, self.peer, body, Waiter::Relay);
+            self.sending = Sending::InFlight { call, sent: now, start, end, bytes };
         }
+    }
+
+    /// Whether the peer has responded to a later request, so that the batch or its response is lost.
+    fn was_overtaken(&self, sent: Instant, cx: &Context<'_>) -> bool {
+        let now = cx.now.instant;
+        let Some(due) = self.deadline(Some(sent), cx).filter(|it| *it < now) else { return false };
+        let queued = 2 * cx.peers.rtt(self.peer).unwrap_or_default();
+        cx.peers.evidence(self.peer, now).and_then(|it| it.last_answered) > Some(due + queued)
     }
 
     pub(super) fn next_wake(&self, cx: &Context<'_>) -> Option<Instant> {
@@ -200,7 +215,11 @@ impl Link {
         own: &mut Subscribers,
         cx: &mut Context<'_>,
     ) {
-        let (Sending::InFlight { start, .. }, now) = (self.sending, cx.now.instant) else { return };
+        let (Sending::InFlight { sent, start, end: sent_end, .. }, now) =
+            (self.sending, cx.now.instant)
+        else {
+            return;
+        };
         self.sending = match response {
             Some(PeerResponse::Relayed(_)) => Sending::NotBefore(now),
             Some(PeerResponse::Unsupported) => {
@@ -222,7 +241,10 @@ impl Link {
                 // A subscriber that was confirmed after that message has missed nothing.
                 own.disconnect(|it| *it.end() >= since && age <= now - *it.start(), cx);
             }
-            self.unannounced.take_if(|_| end <= self.outbound.first);
+            // The peer now knows the subscriptions from before the batch.
+            let has_caught_up = start == self.outbound.start && sent_end <= self.outbound.first;
+            let since = if has_caught_up { since.max(sent) } else { since };
+            self.unannounced = (self.outbound.first < end).then_some(Unannounced { since, end });
         }
     }
 

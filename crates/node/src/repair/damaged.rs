@@ -164,7 +164,8 @@ impl Repair {
                 }
                 if !records.is_empty() {
                     let (body, waiter) = (PeerRequest::Merge { records }, Waiter::Repair { token });
-                    return cx.call_within(RESPONSE_TIMEOUT, cx.id, body, waiter);
+                    cx.call_within(RESPONSE_TIMEOUT, cx.id, body, waiter);
+                    return;
                 }
             }
             Ok(PeerResponse::Merged(outcomes)) => {

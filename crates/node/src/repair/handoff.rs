@@ -314,7 +314,8 @@ impl Handoff {
         let goes_to: Vec<_> = hints.iter().map(|(key, _)| cx.hint_goes_to(target, key)).collect();
         if goes_to.iter().all(Option::is_none) {
             let body = PeerRequest::Merge { records: hints };
-            return cx.call_within(BATCH_TIMEOUT, target, body, Waiter::Handoff { batch });
+            cx.call_within(BATCH_TIMEOUT, target, body, Waiter::Handoff { batch });
+            return;
         }
         let outcomes = vec![None; hints.len()];
         let mut parts: BTreeMap<NodeId, (Vec<usize>, Vec<_>)> = BTreeMap::new();
