@@ -229,7 +229,11 @@ impl Issuer {
         for waiting in mem::take(&mut queue.waiting) {
             // Each write gets its own copy of the set.
             let has_room = batch_bytes < MAX_BATCH_BYTES;
-            let version = match if has_room { next_version(&waiting, &set, cx) } else { Ok(None) } {
+            let version = match if has_room {
+                next_version(&waiting, &set, settings, cx)
+            } else {
+                Ok(None)
+            } {
                 Ok(Some(version)) => with_writer(version, &mut self.writer),
                 Ok(None) => {
                     queue.waiting.push(waiting);
@@ -325,7 +329,7 @@ fn starting_set(
         _ => return Err(Refusal::Malformed),
     };
     let least = set.version().timestamp.max(status.write_floor).max(status.purge_horizon);
-    if cx.observe_version(least).is_err() || is_too_far_ahead(key, settings.quorum, cx) {
+    if cx.observe_version(least).is_err() {
         return Err(Refusal::ClockAhead);
     }
     // Readers get no context for an expired value, so no write would replace it.
@@ -341,11 +345,17 @@ fn starting_set(
 fn next_version(
     waiting: &Waiting,
     set: &SiblingSet,
+    settings: &RequestSettings,
     cx: &mut Context<'_>,
 ) -> Result<Option<Version>, Refusal> {
     let context = &waiting.write.context;
     if waiting.until <= cx.now.instant {
         return Err(Refusal::TooLate);
+    }
+    // This node's own coordinator has checked that with the quorum of the request.
+    let is_own = matches!(waiting.origin, Origin::Own { .. });
+    if !is_own && is_too_far_ahead(&waiting.write.key, settings.quorum, cx) {
+        return Err(Refusal::ClockAhead);
     }
     if set.writers() > MAX_WRITERS && !set.covers(context) {
         return Err(Refusal::Malformed);

@@ -21,6 +21,7 @@ use crate::{
     context::{Context, local_owners, quorums::Resize, routing::Waiter},
     request::{
         header::{ClientOperation, Header},
+        participants::is_too_far_ahead,
         report::Report,
     },
 };
@@ -45,6 +46,10 @@ impl Issue {
     fn list_owners(&mut self, cx: &Context<'_>) {
         let (mut own, mut peers): (Vec<_>, Vec<_>) =
             issuers(&self.write.header, cx).into_iter().partition(|it| *it == cx.id);
+        let Header { key, quorum, .. } = &self.write.header;
+        if is_too_far_ahead(key, *quorum, cx) && own.pop().is_some() {
+            self.reason = Some(Refusal::ClockAhead);
+        }
         planted!(IssuerNotPinged, own.append(&mut peers));
         (self.responsive, self.to_ping) = (own.into(), peers);
     }
