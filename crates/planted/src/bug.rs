@@ -534,6 +534,10 @@ bugs! {
         "The tombstone that a round stores for an expired value looks like a new delete.";
     CommitExpiryRenames, "commit-expiry-renames",
         "The tombstone that a transaction commits for an expired value looks like a new delete.";
+    CommitWithoutPermission, "commit-without-permission",
+        "The delegate commits a transaction although its sender has not allowed that.";
+    AllowedCommitRepeated, "allowed-commit-repeated",
+        "A node runs a transaction again after its delegate has failed, although it has allowed the commit.";
 }
 
 impl Bug {

@@ -40,9 +40,7 @@ pub enum PutError {
 fn timed_out(needed: usize, acked: usize) -> String {
     match acked < needed {
         true => format!("{acked} of {needed} replicas acknowledged in time"),
-        false => {
-            "the replicas responded, but the coordinator was too busy to finish in time".into()
-        }
+        false => "enough replicas are up, but the request did not finish in time".into(),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_record::{Key, Version, internal::LockHolder};
+use quorate_record::{Key, Timestamp, Version, internal::LockHolder};
 use quorate_redis::Completion;
 
 use crate::{ItemError, ItemResult, RedisReply, Reply, request::transaction::program::Body};
@@ -19,8 +19,10 @@ pub struct Delegation {
     pub id: u64,
     /// The number of its client's token.
     pub token: u32,
-    /// The time that the delegate has for it.
+    /// The time that the delegate has for it. Zero withdraws an earlier request with this id.
     pub timeout: Duration,
+    /// Its priority for locks, which it keeps when it moves.
+    pub age: Timestamp,
     /// Its items or commands.
     pub body: Body,
 }

@@ -14,6 +14,8 @@ const UPDATE_EVERY: Duration = Duration::from_millis(500);
 const MIN_DISTANCE: Duration = Duration::from_millis(4);
 /// A coordinator may be twice as far from a majority as the best owner, plus this.
 const TOLERANCE: Duration = Duration::from_millis(5);
+/// The tolerance for choices that must not change with the jitter of a slow network.
+const REGION_TOLERANCE: Duration = Duration::from_millis(30);
 /// Background transfers get one more batch size for each such part of a round trip. It equals their longest pause.
 const TIME_PER_BATCH: Duration = Duration::from_millis(30);
 
@@ -96,6 +98,12 @@ impl Distances {
     ) -> bool {
         let Some(own) = self.to_majority.get(&node) else { return true };
         owners.map(|it| self.to_majority(it)).min().is_none_or(|best| *own <= 2 * best + TOLERANCE)
+    }
+
+    /// Like [`is_well_placed`](Self::is_well_placed), but only the distances between regions count.
+    pub(crate) fn is_in_best_region(&self, node: NodeId, owners: &[NodeId]) -> bool {
+        let best = owners.iter().map(|it| self.to_majority(*it)).min().unwrap_or_default();
+        self.to_majority(node) <= 2 * best + REGION_TOLERANCE
     }
 
     /// The part of a request's latency that this many round trips to its replicas do not explain.

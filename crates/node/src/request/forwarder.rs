@@ -307,7 +307,7 @@ impl Forwarder {
         cx: &mut Context<'_>,
     ) {
         if pending.deadline <= cx.now.instant {
-            return self.finish(pending, Err(Refusal::Overloaded), proposer, cx);
+            return self.finish(pending, Ok(super::pending::timed_out(cx)), proposer, cx);
         }
         pending.retry.route = Route::Local;
         self.enqueue(pending, proposer, cx);

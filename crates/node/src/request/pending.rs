@@ -296,6 +296,12 @@ pub(super) fn cut_off(cx: &Context<'_>) -> OperationOutcome {
     failed(PutError::TooFewReplicas { needed, acked: 0, outcome: Outcome::Rejected })
 }
 
+/// The outcome of an operation whose time has run out between its attempts.
+pub(super) fn timed_out(cx: &Context<'_>) -> OperationOutcome {
+    let needed = Quorum::majority(cx.ring.owners());
+    failed(PutError::TimedOut { needed, acked: 0, outcome: Outcome::Rejected })
+}
+
 fn failed(error: PutError) -> OperationOutcome {
     OperationOutcome::Failed { failure: RequestFailure::new(error, None, false), version: None }
 }

@@ -168,9 +168,20 @@ impl Proposer {
                 }
                 Ok(failure)
             }
-            None => self.outcome_behind_lock(id, cx).ok_or(Refusal::Overloaded),
+            None => {
+                self.outcome_behind_lock(id, cx).map_or_else(|| self.outcome_in_queue(id, cx), Ok)
+            }
         };
         self.end(id, outcome, cx);
+    }
+
+    /// The outcome of an operation that has waited for a round until its deadline. A short queue means slow rounds, and not overload.
+    fn outcome_in_queue(&self, id: u64, cx: &Context<'_>) -> Result<OperationOutcome, Refusal> {
+        let waiting = self.queues.get(id).map_or(0, |it| self.queues.waiting_count(&it.key));
+        match waiting > cx.limits.round_operations {
+            true => Err(Refusal::Overloaded),
+            false => Ok(super::pending::timed_out(cx)),
+        }
     }
 
     /// Lets an operation that is about to fail name its cause.

@@ -9,7 +9,7 @@ use quorate_node::{
         TransactionResult,
     },
 };
-use quorate_record::{MAX_EXPIRY_MS, internal::LockHolder};
+use quorate_record::{MAX_EXPIRY_MS, Timestamp, internal::LockHolder};
 use quorate_redis::{
     Command, Database,
     internal::{MultiOperation, Rights, encode_completion},
@@ -32,6 +32,7 @@ pub(super) fn put_delegation(delegation: &Delegation, out: &mut Vec<u8>) {
     out.extend(delegation.id.to_le_bytes());
     out.extend(delegation.token.to_le_bytes());
     out.extend(u32::try_from(delegation.timeout.as_micros()).unwrap_or(u32::MAX).to_le_bytes());
+    out.extend(delegation.age.bits().to_le_bytes());
     out.push(matches!(delegation.body, TransactionBody::Redis(_)).into());
     match &delegation.body {
         TransactionBody::Items(items) => put_list(items, out, put_item),
@@ -43,12 +44,13 @@ pub(super) fn put_delegation(delegation: &Delegation, out: &mut Vec<u8>) {
 pub(super) fn read_delegation(input: &mut Cursor<'_>) -> Option<Delegation> {
     let (id, token) = (input.u64()?, u32::from_le_bytes(input.array()?));
     let timeout = Duration::from_micros(u32::from_le_bytes(input.array()?).into());
+    let age = Timestamp::from_bits(input.u64()?);
     let body = match input.array()? {
         [0] => TransactionBody::Items(read_list(input, read_item)?),
         [1] => TransactionBody::Redis(read_operation(input)?.into()),
         _ => return None,
     };
-    Some(Delegation { id, token, timeout, body })
+    Some(Delegation { id, token, timeout, age, body })
 }
 
 pub(super) fn put_proposal(proposal: &CommitProposal, out: &mut Vec<u8>) {

@@ -48,7 +48,8 @@ impl SentOperation {
             can_be_direct: operation.is_blind_write()
                 && cx.now.instant < *deadline
                 && (!cx.stores_results || (may_leave_rounds(cx) && is_first)),
-            has_waited: cx.now.instant >= *began + slow_round_at(self.to, cx),
+            blames_coordinator: !super::take_back::reports_cut_off(self.to, cx)
+                && cx.now.instant >= *began + slow_round_at(self.to, cx),
             has_time_left: deadline.saturating_duration_since(cx.now.instant)
                 > deadline.saturating_duration_since(*began) / 4,
             stores_results: cx.stores_results,

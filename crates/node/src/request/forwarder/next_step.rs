@@ -33,8 +33,8 @@ pub(super) struct Attempt {
     pub(super) is_retryable: bool,
     /// Whether it can run as an atomic write outside a round.
     pub(super) can_be_direct: bool,
-    /// Whether it has waited long enough that a timeout says something about the coordinator.
-    pub(super) has_waited: bool,
+    /// Whether a timeout says something about the coordinator: it has had enough time, and would not report that it is cut off.
+    pub(super) blames_coordinator: bool,
     /// Whether more time is left than a timeout at the coordinator should leave. A jump of its clock shortens that timeout.
     pub(super) has_time_left: bool,
     /// Whether the cluster has reached level 5.
@@ -128,7 +128,10 @@ pub(super) fn next_step(
             // While this node passes the peer over and others do not, two coordinators compete. With tickets, trying it again is safe.
             let time =
                 if attempt.stores_results { AVOID_AFTER_REJECTION } else { AVOID_AFTER_TIMEOUT };
-            (Next::Reply(Ok(outcome)), (has_timed_out && attempt.has_waited).then_some(time))
+            (
+                Next::Reply(Ok(outcome)),
+                (has_timed_out && attempt.blames_coordinator).then_some(time),
+            )
         }
     };
     Decision { next, is_copy_lost, avoid }
@@ -155,7 +158,7 @@ mod tests {
     const WITH_TICKET: Attempt = Attempt {
         is_retryable: true,
         can_be_direct: false,
-        has_waited: true,
+        blames_coordinator: true,
         has_time_left: false,
         stores_results: true,
     };
@@ -205,7 +208,7 @@ mod tests {
         for (attempt, avoid) in [
             (WITH_TICKET, BRIEFLY),
             (AT_LEVEL_4, Some(AVOID_AFTER_TIMEOUT)),
-            (Attempt { has_waited: false, ..WITH_TICKET }, None),
+            (Attempt { blames_coordinator: false, ..WITH_TICKET }, None),
         ] {
             let reply = Next::Reply(Ok(outcome.clone()));
             assert_eq!(step(reported(&outcome), attempt), (reply, true, avoid));

@@ -68,8 +68,9 @@ impl Preference {
             )
         };
         let best = owners.iter().copied().map(rank).min();
-        first_well_placed(key, |it| owners.contains(&it) && Some(rank(it)) == best, cx)
-            .unwrap_or(cx.id)
+        owners.retain(|it| Some(rank(*it)) == best);
+        let first = owners.iter().find(|it| cx.distances.is_in_best_region(**it, &owners));
+        first.copied().unwrap_or(cx.id)
     }
 
     fn is_responsive(&self, node: NodeId, cx: &Context<'_>) -> bool {

@@ -23,6 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) const PATIENCE: Duration = Duration::from_millis(35);
 /// A round whose first attempt fails takes this many round trips, including the forwarding.
 pub(super) const SLOW_ROUND_TRIPS: u32 = 5;
+/// The average round trip of a healthy peer is at most this many times its baseline.
+const MAX_JITTER: u32 = 3;
 
 impl Forwarder {
     pub(super) fn schedule_check(&mut self, cx: &mut Context<'_>) {
@@ -56,10 +58,19 @@ impl Forwarder {
             }
             // It may be cut off from the other owners.
             let is_stuck = waited >= time_left.max(slow_round_at(to, cx));
+            let has_failed = is_hasty || self.preference.is_unresponsive(to);
+            // A step can wait long for a lock. It is only sent again, in case it was lost: a second coordinator would delay the unlock.
+            let may_stay = pending.operation.step().is_some() && reports_cut_off(to, cx);
+            if is_stuck && may_stay && !has_failed {
+                if let Some(pending) = self.abandon_copy(id) {
+                    self.retry_elsewhere(pending, proposer, cx);
+                }
+                continue;
+            }
             if is_stuck {
                 self.preference.avoid(to, waited.min(AVOID_AFTER_TIMEOUT), now);
             }
-            if is_stuck || is_hasty || self.preference.is_unresponsive(to) {
+            if is_stuck || has_failed {
                 self.take_back(id, is_stuck, proposer, cx);
             }
         }
@@ -77,6 +88,15 @@ impl Forwarder {
         self.preference.probe_ended(peer);
     }
 
+    /// Stops waiting for a copy, which may still take effect.
+    fn abandon_copy(&mut self, copy: u64) -> Option<PendingOperation> {
+        let sent = self.sent.remove(&copy)?;
+        if let Some(ticket) = sent.ticket {
+            self.taken_back.insert(ticket.id, copy, ticket.hop);
+        }
+        Some(sent.into_lost())
+    }
+
     fn take_back(
         &mut self,
         copy: u64,
@@ -84,11 +104,7 @@ impl Forwarder {
         proposer: &mut Proposer,
         cx: &mut Context<'_>,
     ) {
-        let Some(sent) = self.sent.remove(&copy) else { return };
-        if let Some(ticket) = sent.ticket {
-            self.taken_back.insert(ticket.id, copy, ticket.hop);
-        }
-        let mut pending = sent.into_lost();
+        let Some(mut pending) = self.abandon_copy(copy) else { return };
         let is_second_time = std::mem::replace(&mut pending.retry.was_taken_back, true);
         // The owners may be cut off from each other, but not from this node, which therefore needs time for the last attempt.
         let time_left = pending.deadline.saturating_duration_since(cx.now.instant);
@@ -146,16 +162,22 @@ impl Forwarder {
     }
 }
 
+/// Whether a coordinator would return its operations if it were cut off from the other owners, as it does from level 7 on.
+pub(super) fn reports_cut_off(coordinator: NodeId, cx: &Context<'_>) -> bool {
+    cx.has_pending_writes && cx.health.is_healthy(coordinator)
+}
+
 /// How long a healthy coordinator may need for a forwarded operation.
 pub(super) fn slow_round_at(coordinator: NodeId, cx: &Context<'_>) -> Duration {
     let rtt = usual_rtt(coordinator, cx).max(cx.distances.to_majority(coordinator));
     cx.options.target_latency.max(SLOW_ROUND_TRIPS * rtt)
 }
 
-/// The round trip to a peer while it is healthy. The recent average would give a peer that has just hung more time to hang again.
+/// The round trip to a peer while it is healthy. The baseline alone is too low under jitter, and the recent average alone would give
+/// a peer that has just hung much more time to hang again.
 pub(crate) fn usual_rtt(peer: NodeId, cx: &Context<'_>) -> Duration {
     let usual = cx.peers.evidence(peer, cx.now.instant).and_then(|it| it.usual_rtt);
-    usual.min(cx.peers.rtt(peer)).unwrap_or_default()
+    usual.map(|it| MAX_JITTER * it).min(cx.peers.rtt(peer)).unwrap_or_default()
 }
 
 fn has_written(outcome: &OperationOutcome) -> bool {

@@ -72,6 +72,10 @@ impl KeyQueues {
         self.waiting.get(key).into_iter().flatten().map(|id| (*id, &self.operations[id].pending))
     }
 
+    pub(super) fn waiting_count(&self, key: &Key) -> usize {
+        self.waiting.get(key).map_or(0, BTreeSet::len)
+    }
+
     /// The operations among `ids` that have no outcome yet.
     pub(super) fn open<'a>(
         &'a self,

@@ -301,7 +301,7 @@ impl Proposer {
     fn requeue(&mut self, members: Vec<u64>, cx: &mut Context<'_>) {
         for id in members {
             if !self.queues.put_back(id, cx.now.instant) {
-                self.end(id, Err(Refusal::Overloaded), cx);
+                self.end(id, self.outcome_in_queue(id, cx), cx);
             }
         }
     }

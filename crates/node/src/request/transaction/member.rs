@@ -198,33 +198,31 @@ impl Member {
     }
 
     /// The reply at the deadline.
-    pub(super) fn into_late_reply(self, cx: &Context<'_>) -> Reply {
+    pub(super) fn into_late_reply(self, is_overloaded: bool, cx: &Context<'_>) -> Reply {
         // With enough replicas and no other cause, it has either met a conflict or had too much work.
-        let is_delayed = matches!(self.place, Place::Running { .. } | Place::Delegated { .. })
-            && self.failure.as_ref().is_none_or(RequestFailure::is_contended)
-            && self.keys.keys().all(|key| sees_majority(key, cx));
+        let is_delayed =
+            matches!(self.place, Place::Waiting | Place::Running { .. } | Place::Delegated { .. })
+                && self.failure.as_ref().is_none_or(RequestFailure::is_contended)
+                && self.keys.keys().all(|key| sees_majority(key, cx));
+        let lacks_memory =
+            cx.memory.used_bytes(Share::Attempts) >= cx.memory.capacity_bytes(Share::Attempts);
         let mut outcome = match self.place {
             Place::Committed(reply) => return reply,
             Place::Queued => return Rejection::NoMemory.into(),
-            Place::Waiting if self.failure.is_none() => {
-                return match cx.memory.used_bytes(Share::Attempts)
-                    < cx.memory.capacity_bytes(Share::Attempts)
-                {
-                    true => Refusal::Overloaded.into(),
-                    false => Rejection::NoMemory.into(),
-                };
+            Place::Waiting if self.failure.is_none() && lacks_memory => {
+                return Rejection::NoMemory.into();
+            }
+            Place::Waiting if self.failure.is_none() && is_overloaded => {
+                return Refusal::Overloaded.into();
             }
             Place::Committing { has_written: true, .. } => Outcome::Indeterminate,
             _ => Outcome::Rejected,
         };
         planted!(LateCommitRejected, outcome = Outcome::Rejected);
         let needed = Quorum::majority(cx.ring.owners());
-        let error = PutError::TimedOut { needed, acked: 0, outcome };
-        let reason = if is_delayed {
-            Some(Refusal::Overloaded)
-        } else {
-            self.failure.and_then(|it| it.reason)
-        };
+        let error =
+            PutError::TimedOut { needed, acked: if is_delayed { needed } else { 0 }, outcome };
+        let reason = self.failure.and_then(|it| it.reason);
         failure_reply(RequestFailure::new(error, reason, is_delayed && self.has_conflict), outcome)
     }
 }

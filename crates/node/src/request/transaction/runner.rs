@@ -8,6 +8,7 @@ mod memory;
 mod remote;
 mod run;
 mod snapshot;
+mod stuck_locks;
 
 use std::{
     collections::BTreeMap,
@@ -208,7 +209,7 @@ impl Runner {
         }
         match self.journals.choose(cx) {
             Choice::Ready { number, attempt } => {
-                requests.iter().for_each(|it| self.waiting.remove(&self.members[it]));
+                requests.iter().for_each(|it| self.waiting.remove(*it, &self.members[it]));
                 self.begin(requests, Some((number, attempt)), cx);
                 if self.waiting.has_skipped {
                     self.dispatch(cx);
@@ -252,7 +253,7 @@ impl Runner {
             member.place = self.forget_delegation(id, cx);
         }
         cx.clear_timer(member.deadline, Timer::Transaction(request));
-        self.waiting.remove(&member);
+        self.waiting.remove(request, &member);
         if matches!(member.place, Place::Queued | Place::Reading { .. } | Place::Running { .. }) {
             cx.memory.release((Share::Readers, request));
         }
@@ -282,7 +283,9 @@ impl Runner {
             member.has_conflict |= self.is_blocked(attempt, &member, resolver, cx);
         }
         self.leave_place(&member.place, cx);
-        self.reply(request, member.into_late_reply(cx), cx);
+        let is_overloaded = self.waiting.is_backlogged()
+            || self.locking.len() + self.awaited().count() >= MAX_SCRIPT_ATTEMPTS;
+        self.reply(request, member.into_late_reply(is_overloaded, cx), cx);
     }
 
     /// Ends the reads of a transaction that was removed.
@@ -375,6 +378,7 @@ impl Runner {
         }
         self.review_delegations(preference, cx);
         self.review_remote_members(preference, cx);
+        self.reject_behind_commits(cx);
         for id in self.locking.values().copied().collect::<Vec<_>>() {
             self.leave_stuck_keys(id, cx);
             self.look_for_competitor(id, cx);

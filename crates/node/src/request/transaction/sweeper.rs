@@ -10,7 +10,7 @@ use std::{
 
 use quorate_planted::planted;
 use quorate_record::{
-    Key, Record, Stamp, Version,
+    Key, NodeId, Record, Stamp, Version,
     internal::{Lock, LockHolder},
 };
 
@@ -44,6 +44,10 @@ pub(crate) struct Sweeper {
     /// The tokens and stamps that the last sweep has listed, sorted.
     listed: Vec<(u64, Stamp)>,
     last_token: u64,
+    /// The peers that were down at the last sweep.
+    down: BTreeSet<NodeId>,
+    /// The tokens of the new records that the last sweep has read, because a peer had just gone down. Only its locks are due.
+    early: BTreeSet<u64>,
     /// The tokens of the journals that the last sweep's locks name. The next sweep reads them however many locks come before them.
     journal_tokens: BTreeSet<u64>,
     large_journals: BTreeMap<Key, LargeJournal>,
@@ -106,7 +110,10 @@ impl Sweeper {
             // This replica's record may never take effect, so only an atomic read counts.
             PeerResponse::Fetched(records) => {
                 for (key, record) in records.into_iter().filter(|(_, it)| it.is_unfinished()) {
+                    let is_orphan =
+                        record.lock().is_some_and(|it| self.down.contains(&it.holder.journal.node));
                     let is_due = match record.lock() {
+                        _ if !is_orphan && self.early.contains(&token_of(&key)) => false,
                         Some(Lock { holder, .. }) => {
                             self.journal_tokens.insert(token_of(&holder.journal.key()));
                             let open_reads =
@@ -148,8 +155,14 @@ impl Sweeper {
 
     fn fetch_unchanged(&mut self, mut listed: Vec<(u64, Stamp)>, cx: &mut Context<'_>) {
         listed.sort_unstable();
-        let unchanged = listed.iter().filter(|it| self.listed.binary_search(it).is_ok());
-        let mut tokens: Vec<u64> = unchanged.map(|(token, _)| *token).collect();
+        let peers = cx.peers.iter().map(|(peer, _)| peer);
+        let earlier =
+            mem::replace(&mut self.down, peers.filter(|it| cx.is_marked_down(*it)).collect());
+        let has_lost_peer = !self.down.is_subset(&earlier);
+        let is_unchanged = |it: &&(u64, Stamp)| self.listed.binary_search(it).is_ok();
+        let due = listed.iter().filter(|it| has_lost_peer || is_unchanged(it));
+        self.early = due.clone().filter(|it| !is_unchanged(it)).map(|(token, _)| *token).collect();
+        let mut tokens: Vec<u64> = due.map(|(token, _)| *token).collect();
         let next = tokens.partition_point(|token| *token <= self.last_token);
         tokens.rotate_left(next);
         let (first, later) = tokens.split_at(tokens.len().min(MAX_RECORDS));

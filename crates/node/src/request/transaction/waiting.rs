@@ -2,7 +2,7 @@
 //!
 //! A key passes from attempt to attempt only once in several round trips, so its throughput depends on the size of the attempts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use quorate_record::{Key, Timestamp};
 
@@ -35,7 +35,7 @@ pub(super) const fn counted_bytes(write_bytes: usize) -> usize {
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     /// The ids of the requests, by age.
-    requests: BTreeMap<Timestamp, u64>,
+    requests: BTreeSet<(Timestamp, u64)>,
     /// The keys of the running attempts and of the waiting transactions. It can also have keys that have become free.
     busy: BTreeSet<Key>,
     /// The large transactions whose keys are busy too. Copying their keys would slow down every other transaction.
@@ -50,20 +50,25 @@ pub(super) struct Waiting {
 
 impl Waiting {
     pub(super) fn insert(&mut self, request: u64, member: &Member) {
-        self.requests.insert(member.age, request);
+        self.requests.insert((member.age, request));
     }
 
-    pub(super) fn remove(&mut self, member: &Member) {
-        self.requests.remove(&member.age);
+    pub(super) fn remove(&mut self, request: u64, member: &Member) {
+        self.requests.remove(&(member.age, request));
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
+    /// Whether more is waiting than the next attempt can take.
+    pub(super) fn is_backlogged(&self) -> bool {
+        self.lacks_room || self.requests.len() >= MAX_MEMBERS
+    }
+
     /// The ids of the requests, oldest first.
     pub(super) fn requests(&self) -> impl Iterator<Item = u64> {
-        self.requests.values().copied()
+        self.requests.iter().map(|(_, request)| *request)
     }
 
     /// Forgets the keys that have become free, given those of the running attempts that are not [large](is_large).
@@ -88,7 +93,7 @@ impl Waiting {
         let (mut write_bytes, mut is_full) = (0, false);
         let (mut tokens, mut has_script) = (BTreeSet::new(), false);
         self.has_skipped = false;
-        for request in self.requests.range(from..).map(|(_, request)| *request) {
+        for request in self.requests.range((from, 0)..).map(|(_, request)| *request) {
             let member = &members[&request];
             if !self.stuck.is_empty() && member.keys.keys().any(|key| self.stuck.contains(key)) {
                 continue;

@@ -48,7 +48,13 @@ fn transactions_are_read_back() {
     let watches = vec![(key(), Watch::Value(version()))];
     let operation = MultiOperation::from_peer(scope, vec![script], watches, Some(4), true).unwrap();
     for body in [TransactionBody::Items(items.into()), TransactionBody::Redis(operation.into())] {
-        let delegation = Delegation { id: 1, token: 2, timeout: Duration::from_secs(3), body };
+        let delegation = Delegation {
+            id: 1,
+            token: 2,
+            timeout: Duration::from_secs(3),
+            age: Timestamp::from_bits(4),
+            body,
+        };
         check(delegation, put_delegation, read_delegation);
     }
 }

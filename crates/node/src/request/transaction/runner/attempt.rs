@@ -354,7 +354,7 @@ impl Runner {
     }
 
     /// Ends the transactions of an attempt that use a key. The others continue.
-    fn fail_transactions_using(
+    pub(super) fn fail_transactions_using(
         &mut self,
         id: u64,
         key: &Key,
@@ -384,8 +384,8 @@ impl Runner {
         self.carry_out_actions(id, cx);
     }
 
-    /// Returns the transactions that wait for a slow key to the queue, so that they do not hold the other keys back. With all
-    /// peers up, a key can only be contended, and waiting is the fastest way to get it.
+    /// Returns the transactions that wait for a slow key to the queue, so that they do not hold the other keys back. While all
+    /// keys and journals have a majority, a key can only be contended, and waiting is the fastest way to get it.
     pub(super) fn leave_stuck_keys(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(running) = self.running.get(&id) else { return };
         let members = || running.requests.iter().map(|it| (*it, &self.members[it]));
@@ -393,9 +393,7 @@ impl Runner {
         // A large attempt has open steps for a long time, although none of them is slow.
         let since =
             running.progressed.filter(|_| is_large(running.keys.len())).unwrap_or(running.began);
-        if cx.now.instant < since + patience
-            || cx.peers.iter().all(|(peer, _)| cx.peers.is_up(peer) || cx.is_suspended(peer))
-        {
+        if cx.now.instant < since + patience || !may_lack_majority(cx) {
             return;
         }
         let unsent: BTreeSet<&Key> = running.window.waiting_keys().collect();
@@ -410,6 +408,13 @@ impl Runner {
         }
         self.members_left(id, cx);
     }
+}
+
+/// Whether so many peers are down that some key may have no majority.
+fn may_lack_majority(cx: &Context<'_>) -> bool {
+    let down = || cx.peers.iter().map(|(peer, _)| peer).filter(|it| !cx.peers.is_up(*it));
+    down().any(|it| !cx.is_suspended(it))
+        && down().count() + Quorum::majority(cx.ring.owners()) > cx.ring.owners()
 }
 
 impl Running {

@@ -6,7 +6,7 @@ use quorate_planted::planted;
 use quorate_quorum::{Outcome, internal::CommitOutcome};
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, internal::LockHolder};
 
-use super::{Purpose, Runner, memory::window_steps};
+use super::{Purpose, Runner, memory::window_steps, stuck_locks::is_stuck};
 use crate::{
     PeerResponse, RequestFailure,
     api::step::{JournalState, LockedWrite, Step, StepResult},
@@ -47,6 +47,11 @@ pub(super) struct Finishing {
 }
 
 impl Finishing {
+    /// Whether its commit has been sent, and has no outcome yet.
+    pub(super) const fn is_committing(&self) -> bool {
+        self.unsent.is_none() && self.open_unlocks == 0
+    }
+
     /// The next attempt may ask for a key once its unlock is on the way. The two then often share a round.
     pub(super) fn busy_keys(&self) -> &BTreeMap<Key, Version> {
         &self.locks
@@ -126,7 +131,8 @@ impl Runner {
         if response.is_none() {
             self.reports.push(Report::Unresponsive { peer });
         }
-        let is_allowed = response == Some(PeerResponse::CommitAllowed);
+        let mut is_allowed = response == Some(PeerResponse::CommitAllowed);
+        planted!(CommitWithoutPermission, is_allowed = true);
         let Some(finishing) = self.finishing.get_mut(&id) else { return };
         match finishing.unsent.take() {
             Some((commit, _)) if !is_allowed => {
@@ -139,6 +145,10 @@ impl Runner {
 
     fn send_commit(&mut self, id: u64, commit: JournalState, cx: &mut Context<'_>) {
         let Finishing { holder, timeout, .. } = self.finishing[&id];
+        // Once a commit is sent, only the journal can release the locks. Until then, the transactions can move to another one.
+        if is_stuck(holder, cx) {
+            return self.commit_ended(id, commit, &JournalState::default(), cx);
+        }
         self.send(timeout, holder.journal.key(), Step::Commit(commit), Purpose::Finish(id), cx);
     }
 

@@ -8,11 +8,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_planted::buggify;
+use quorate_planted::{buggify, planted};
 use quorate_quorum::{Outcome, PutError, Quorum, internal::CommitOutcome};
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, internal::Lock};
 
-use super::{Purpose, Runner};
+use super::{Purpose, Runner, stuck_locks::is_stuck};
 use crate::{
     PeerRequest, PeerResponse, Reply, RequestFailure,
     api::{
@@ -26,6 +26,7 @@ use crate::{
         report::Report,
         transaction::{
             member::{Place, failure_reply},
+            program::Body,
             steps::{OpenStep, StepOutcome, StepReply},
         },
     },
@@ -62,7 +63,8 @@ impl Runner {
         let Some(running) = self.running.get(&id) else { return };
         if !running.is_inspecting
             && running.began + slow_after(cx) <= cx.now.instant
-            && running.requests.iter().any(|it| self.may_delegate(*it, cx))
+            && (running.requests.iter().any(|it| self.may_delegate(*it, cx))
+                || self.has_lacked_replicas(id))
             && let Some(key) = running.keys.keys().find(|it| running.machine.waits_for(it))
         {
             self.steps.send(key.clone(), Step::Read, Purpose::Inspect(id), cx);
@@ -81,7 +83,11 @@ impl Runner {
             running.is_inspecting = false;
         }
         let Ok(StepReply::Found(Some(record))) = outcome else { return };
-        if record.lock().is_none_or(|it| it.holder.journal.node == cx.id) {
+        let Some(Lock { holder, .. }) = record.lock() else { return };
+        if is_stuck(holder, cx) {
+            return self.reject_behind_lock(id, key, holder, cx);
+        }
+        if holder.journal.node == cx.id {
             return;
         }
         if self.running.contains_key(&id) {
@@ -90,6 +96,10 @@ impl Runner {
         self.contended.insert(quorate_ring::token(key.as_bytes()), cx);
         self.schedule_review(cx);
         let running = self.running.get(&id).filter(|it| it.machine.lock(key).is_none());
+        // The transactions that wait for its other keys would stay here, and compete with the delegate.
+        for key in running.iter().flat_map(|it| it.keys.keys()).take(MAX_DELEGATED_KEYS) {
+            self.contended.insert(quorate_ring::token(key.as_bytes()), cx);
+        }
         let requests = running.iter().flat_map(|it| it.requests.iter().copied());
         for request in requests.chain(self.waiting.requests()).collect::<Vec<_>>() {
             self.try_to_delegate(request, cx);
@@ -120,14 +130,14 @@ impl Runner {
         };
         let member = self.members.get_mut(&request).expect("it is open");
         let (id, sent) = (self.seed.wrapping_add(cx.fresh_id()), cx.now.instant);
-        self.waiting.remove(member);
+        self.waiting.remove(request, member);
         (member.place, member.has_conflict) = (Place::Delegated { id }, true);
         member.delegations += 1;
         let time_left = member.deadline.saturating_duration_since(sent);
         let (token, body) = (Sender::of(request).token(), member.program.body.clone());
         // A proposal that arrives after the deadline would abort the attempt for all its transactions.
         let timeout = time_left.saturating_sub(usual_rtt(to, cx) + time_left / 64);
-        let delegation = Box::new(Delegation { id, token, timeout, body });
+        let delegation = Box::new(Delegation { id, token, timeout, age: member.age, body });
         let call = Some(cx.call(
             time_left,
             to,
@@ -194,6 +204,7 @@ impl Runner {
             .iter()
             .filter(|(_, it)| it.call.is_some() && preference.is_unresponsive(it.to));
         for id in lost.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.withdraw(id, cx);
             self.take_back(id, cx);
         }
         for peer in preference.unresponsive() {
@@ -201,11 +212,21 @@ impl Runner {
         }
     }
 
+    /// Asks the delegate to drop a transaction. If it is only slow, the rejected proposal would abort the attempt for all others.
+    fn withdraw(&self, id: u64, cx: &mut Context<'_>) {
+        let Some(it) = self.delegated.get(&id).filter(|it| it.allowed.is_none()) else { return };
+        let (timeout, body) = (Duration::ZERO, Body::Items(Vec::new()));
+        let withdrawal = Box::new(Delegation { id, token: 0, timeout, age: Timestamp::ZERO, body });
+        let (request, waiter) = (PeerRequest::Delegate(withdrawal), Waiter::Delegation { id });
+        cx.call_within(cx.requests.timeout, it.to, request, waiter);
+    }
+
     fn take_back(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(delegated) = self.delegated.get_mut(&id) else { return };
         let Some(CommitProposal { holder, .. }) = delegated.allowed else {
             return self.restart(id, cx);
         };
+        planted!(AllowedCommitRepeated, return self.restart(id, cx));
         delegated.call.take().into_iter().for_each(|call| cx.drop_call(call));
         // This names no real lock, so it returns no write.
         let (key, lock) =

@@ -67,7 +67,11 @@ impl Runner {
         delegation: Delegation,
         cx: &mut Context<'_>,
     ) {
-        let Delegation { id, token, timeout, body } = delegation;
+        let Delegation { id, token, timeout, age, body } = delegation;
+        if timeout.is_zero() {
+            self.drop_withdrawn(origin, id, cx);
+            return cx.respond(origin, PeerResponse::Declined);
+        }
         let program = Program::new(body);
         let can_run = cx.has_pending_writes
             && cx.epoch.is_member
@@ -89,11 +93,20 @@ impl Runner {
         if !member.needs_locks() {
             member.contended = member.keys.keys().cloned().collect();
         }
-        let age = member.age;
+        member.age = age;
         self.wait(request, cx);
         self.start_attempt(age, cx);
         if let Choice::Take { number, key } = self.journals.take_spare(cx) {
             self.steps.send(key, Step::Take, Purpose::Take(number), cx);
+        }
+    }
+
+    fn drop_withdrawn(&mut self, origin: Origin, id: u64, cx: &mut Context<'_>) {
+        let Origin::Peer { node, .. } = origin else { return };
+        if let Some((&request, _)) =
+            self.remote.iter().find(|(_, it)| (it.node, it.id) == (node, id))
+        {
+            self.decline(request, cx);
         }
     }
 

@@ -138,7 +138,7 @@ impl Runner {
         {
             let member = self.remove(request, cx).expect("it is open");
             self.members_left(id, cx);
-            return self.reply(request, member.into_late_reply(cx), cx);
+            return self.reply(request, member.into_late_reply(false, cx), cx);
         }
         self.finish(id, run, cx);
     }
