@@ -286,6 +286,8 @@ fn setting(bug: Bug) -> Setting {
         | Bug::UnlockBelowVersion
         | Bug::CommitNotRepeated
         | Bug::YieldAfterPass
+        | Bug::CommitWithoutPermission
+        | Bug::AllowedCommitRepeated
         | Bug::LocksNotSwept
         | Bug::TransactionIgnoresWatch
         | Bug::FoundKeyNotRead

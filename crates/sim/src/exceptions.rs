@@ -1,13 +1,15 @@
 //! Everything that the invariant `available` lets pass although the nodes were healthy.
 //!
 //! A run counts each case in its coverage instead of failing, and [`Tally`] limits the sums. "Availability" in docs/guarantees.md
-//! states the same cases for users. Remove a known fault together with its cause, and do not widen an exception to silence a seed.
+//! states the same cases for users, and docs/simulator-exceptions.md says why the design needs each. Do not widen one to silence a seed.
 
 mod tally;
+#[cfg(test)]
+mod tests;
 
 pub(crate) mod streams;
 
-use quorate_node::Refusal;
+use quorate_node::{NotReady, Refusal};
 
 pub use self::tally::Tally;
 
@@ -17,8 +19,6 @@ pub(crate) const CHECKED: &str = "available: requests checked";
 /// Why a request with a healthy quorum is not checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Skip {
-    /// The run has several processes of one node, which shut each other out.
-    ExtraProcesses,
     /// Its timeout is below the default, by which messages and syncs are judged.
     ShortTimeout,
     /// An injection site has made one of its replicas look faulty.
@@ -34,7 +34,6 @@ impl Skip {
     /// The name under which [`Coverage`](crate::Coverage) counts it.
     pub(crate) const fn name(self) -> &'static str {
         match self {
-            Self::ExtraProcesses => "skipped: run with extra processes",
             Self::ShortTimeout => "skipped: short timeout",
             Self::InjectedFault => "skipped: a site has touched the request",
             Self::NotExecuted => "skipped: request cancelled or not allowed",
@@ -45,7 +44,7 @@ impl Skip {
 /// Why a checked request may fail, or a healthy node may not be ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exception {
-    // Known faults of the product.
+    // Races and failures.
     /// Below level 5, an atomic request races on a key with rounds, or depends on a faulty owner.
     BelowLevel5,
     /// A node fails during an operation, while an atomic write overwrites a key that has had no recent update (P13).
@@ -64,8 +63,6 @@ pub(crate) enum Exception {
     IssuerFailsAfterResponse,
     /// A peer that has not reached a restarted node yet still reports its previous process, so the node is disputed (decision 27).
     DisputedAfterRestart,
-    /// A stream of published messages waits for the timeout of a batch that a fault has lost.
-    LostBatch,
     /// A node is saving an epoch that changes its role.
     ChangingRole,
     /// A node waits for the first call of a faulty peer.
@@ -121,7 +118,6 @@ impl Exception {
             Self::OutbidContext => "exception: a round outbids a write with a context",
             Self::IssuerFailsAfterResponse => "exception: issuer fails after it has responded",
             Self::DisputedAfterRestart => "exception: previous process is still reported",
-            Self::LostBatch => "exception: lost batch of published messages",
             Self::ChangingRole => "exception: not ready while saving an epoch",
             Self::NotReachedByFaultyPeer => "exception: not ready before a faulty peer has called",
             Self::VersionAhead => "exception: versions too far ahead",
@@ -154,6 +150,8 @@ pub(crate) enum Cause {
     ResultErased,
     /// It has been applied, but its version is unknown.
     VersionErased,
+    /// It names a shortage that no node has had, or a journal that has had a majority.
+    Impossible,
     /// The reply names no cause.
     Unnamed,
 }
@@ -241,13 +239,24 @@ pub(crate) struct ReachedLimits {
     pub(crate) has_injected_overload: bool,
 }
 
+impl ReachedLimits {
+    pub(crate) const fn is_overloaded(&self) -> bool {
+        self.has_waited_for_scripts
+            || self.has_full_table
+            || self.has_crowded_table
+            || self.has_full_queue
+            || self.has_injected_overload
+    }
+}
+
 impl FailedRequest {
     pub(crate) fn exception(&self) -> Option<Exception> {
         use Cause::{Contended, Refused, ResultErased, VersionErased};
         use Exception as E;
         use Refusal::{ClockAhead, Overloaded, TooFarAhead};
 
-        let &Self { ref cause, has_timed_out, is_atomic, is_below_level_5, .. } = self;
+        let &Self { ref cause, is_atomic, is_below_level_5, .. } = self;
+        let has_timed_out = self.has_timed_out && *cause != Cause::Impossible;
         let Self { races, faults, clocks, limits, .. } = self;
         let is_outbid = matches!(cause, Contended | ResultErased | VersionErased);
         // Only its issuer could give such a write another version, so it waits for the remaining owner.
@@ -258,11 +267,10 @@ impl FailedRequest {
         let needs_other_owner =
             is_overloaded || (*cause == Refused(TooFarAhead) && clocks.is_any_node_behind);
         let lacks_time = *cause == Refused(ClockAhead) && clocks.needs_unix_time;
+        let is_about_clocks = matches!(cause, Refused(ClockAhead | TooFarAhead));
+        let lacks_replicas = matches!(cause, Cause::Unnamed | Refused(_)) && !is_about_clocks;
         let cases = [
-            (
-                E::VersionAhead,
-                matches!(cause, Refused(ClockAhead | TooFarAhead)) && clocks.are_versions_ahead,
-            ),
+            (E::VersionAhead, is_about_clocks && clocks.are_versions_ahead),
             (E::UnknownTime, lacks_time && clocks.is_time_disputed),
             (E::NoPeerClock, lacks_time && clocks.awaits_clock),
             (E::WriteFloor, (is_outbid || is_left_to_faulty_owner) && limits.is_below_floor),
@@ -271,13 +279,17 @@ impl FailedRequest {
             (E::CrowdedPromiseTable, is_overloaded && is_atomic && limits.has_crowded_table),
             (E::InjectedOverload, is_overloaded && limits.has_injected_overload),
             (E::FullQueue, (is_overloaded || has_timed_out) && limits.has_full_queue),
-            (E::NoHintRoom, limits.needs_full_fallback),
+            (E::NoHintRoom, (lacks_replicas || needs_other_owner) && limits.needs_full_fallback),
             (E::DisputedAfterRestart, *cause == Cause::Unnamed && faults.needs_disputed_node),
-            (E::NewOwnerCutOff, faults.needs_cut_off_new_owner),
-            (E::IssuerFailsAfterResponse, faults.has_lost_issuer),
+            (
+                E::NewOwnerCutOff,
+                (lacks_replicas || *cause == Contended) && faults.needs_cut_off_new_owner,
+            ),
+            (E::IssuerFailsAfterResponse, lacks_replicas && faults.has_lost_issuer),
             (
                 E::BelowLevel5,
                 is_below_level_5
+                    && (lacks_replicas || is_outbid || needs_other_owner)
                     && (races.has_raced_with_rounds || (is_atomic && faults.has_faulty_node)),
             ),
             (
@@ -316,48 +328,27 @@ impl FailedRequest {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The circumstances of a healthy node that is not ready.
+#[derive(Debug, Default)]
+pub(crate) struct UnreadyNode {
+    /// Whether its recent versions are too far ahead for some node.
+    pub(crate) has_rejected_versions: bool,
+    /// Whether it waits for the first call of a peer to which it is connected.
+    pub(crate) awaits_healthy_peer: bool,
+    pub(crate) is_saving_epoch: bool,
+}
 
-    fn failed(cause: Cause) -> FailedRequest {
-        FailedRequest {
-            cause,
-            has_timed_out: false,
-            has_context: false,
-            is_atomic: true,
-            is_below_level_5: false,
-            races: Races::default(),
-            faults: Faults::default(),
-            clocks: Clocks::default(),
-            limits: ReachedLimits::default(),
-        }
-    }
-
-    #[test]
-    fn a_failure_beside_a_write_excuses_only_an_erased_result_of_an_idle_key() {
-        let beside_write = |cause, is_idle, has_failing_node| FailedRequest {
-            races: Races {
-                is_beside_write: true,
-                is_beside_write_of_idle_key: is_idle,
-                ..Races::default()
-            },
-            faults: Faults { has_faulty_node: true, has_failing_node, ..Faults::default() },
-            ..failed(cause)
-        };
-        let excused = beside_write(Cause::ResultErased, true, true);
-        assert_eq!(excused.exception(), Some(Exception::FailureBesideWrite));
-        assert_eq!(beside_write(Cause::ResultErased, false, true).exception(), None);
-        assert_eq!(beside_write(Cause::ResultErased, true, false).exception(), None);
-        assert_eq!(beside_write(Cause::Contended, true, true).exception(), None);
-    }
-
-    #[test]
-    fn disputed_clocks_excuse_only_a_request_that_needs_the_time() {
-        for (needs_unix_time, expected) in [(true, Some(Exception::UnknownTime)), (false, None)] {
-            let clocks = Clocks { needs_unix_time, is_time_disputed: true, ..Clocks::default() };
-            let request = FailedRequest { clocks, ..failed(Cause::Refused(Refusal::ClockAhead)) };
-            assert_eq!(request.exception(), expected);
+impl UnreadyNode {
+    pub(crate) const fn exception(&self, why: &NotReady) -> Option<Exception> {
+        match why {
+            NotReady::ClockSkew if self.has_rejected_versions => Some(Exception::VersionAhead),
+            NotReady::NotReachedBy(_) if !self.awaits_healthy_peer => {
+                Some(Exception::NotReachedByFaultyPeer)
+            }
+            NotReady::NotAMember | NotReady::Recovering(_) if self.is_saving_epoch => {
+                Some(Exception::ChangingRole)
+            }
+            _ => None,
         }
     }
 }

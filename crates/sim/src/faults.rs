@@ -4,6 +4,7 @@ mod clocks;
 mod partitions;
 mod processes;
 mod rot;
+mod sick_disks;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,6 +56,10 @@ pub(crate) enum Plan {
     CrashAgain { node: usize, times: u32 },
     /// A full disk has space again.
     Empty { node: usize },
+    /// Some disk hangs or becomes short of space.
+    SickDisk,
+    /// A disk is no longer short of space.
+    FreeSpace { node: usize },
     /// The extra process (a duplicate of a node, or a node of another cluster) ends.
     EndExtra,
     /// Maintenance of a node: a snapshot is written, or the node is restarted if its log has failed.
@@ -91,6 +96,7 @@ pub(crate) struct Nemesis {
     corrects_clocks: bool,
     /// Whether the layout changes. A change waits for every node, so faults are shorter then.
     changes_layouts: bool,
+    has_sick_disks: bool,
 }
 
 const HOUR_US: i64 = 3_600_000_000;
@@ -137,6 +143,7 @@ impl Nemesis {
             max_ahead_us: 0,
             corrects_clocks: scenario.corrects_clocks(),
             changes_layouts: settings.layout_changes.is_some(),
+            has_sick_disks: settings.has_sick_disks,
         };
         for node in 0..world.nodes() {
             nemesis.set_up_clock(node, world);
@@ -156,6 +163,9 @@ impl Nemesis {
             let node = nemesis.random.index(scenario.nodes);
             let wait = nemesis.random.between(ms(2_000), ms(5_000));
             nemesis.plan_in(wait, Plan::LongOutage { node }, world);
+        }
+        if settings.has_sick_disks {
+            nemesis.plan_sick_disk(world);
         }
         for &fault in Fault::ALL {
             if nemesis.of(fault) > 0.0 && strikes(fault) {
@@ -220,6 +230,9 @@ impl Nemesis {
         world.join_all();
         world.clear_distances();
         world.mend_machines();
+        for node in (0..world.nodes()).filter(|_| self.has_sick_disks) {
+            sick_disks::free_space(node, world);
+        }
         // After a restart a node may issue versions a few seconds ahead of its clock, and repeated restarts add up.
         const MARGIN_US: i64 = 60_000_000;
         let ahead_us = match self.corrects_clocks {
@@ -335,6 +348,8 @@ impl Nemesis {
                 world.files(node).set_capacity(None);
                 self.full.remove(&node);
             }
+            Plan::SickDisk => self.make_disk_sick(world),
+            Plan::FreeSpace { node } => sick_disks::free_space(node, world),
             Plan::EndExtra => world.end_extra(),
             Plan::KeepHouse { node } => self.keep_house(node, world),
         }

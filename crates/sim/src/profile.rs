@@ -643,6 +643,11 @@ impl Profile {
                 nodes: &[3, 3, 5],
                 ..Self::of_deployment("failover", "the requests of the profile sessions while nodes often hang or are killed", &[FAILOVER, SESSIONS])
             },
+            Self {
+                nodes: &[3, 3, 5],
+                operations: 400..=800,
+                ..Self::of_deployment("sick-disks", "the requests of the profile sessions while disks hang or are short of space", &[SESSIONS])
+            },
         ];
         [with_fixed_layout, layouts::profiles(), transactions::profiles(), history::profiles()]
             .concat()
@@ -667,6 +672,7 @@ impl Profile {
             "queues" | "tables" | "counters" => Settings { has_small_limits: true, ..default },
             "memory" => Settings { has_little_memory: true, has_small_limits: true, ..default },
             "watches" => Settings { has_watchers: true, has_small_limits: true, ..default },
+            "sick-disks" => Settings { has_sick_disks: true, ..default },
             "pubsub" => Settings { has_pubsub: true, ..default },
             "positions" => Settings { has_watchers: true, ..default },
             "siblings" => Settings { has_siblings: true, ..default },

@@ -139,6 +139,10 @@ impl Scenario {
             // These profiles resemble deployments, so they have the grace period of a server.
             scenario.node.write_grace = 2 * profile.timeout + Duration::from_secs(1);
         }
+        if profile.name == "pubsub" {
+            // Nodes keep messages for twice this time. Without it, any fault would explain a disconnect.
+            scenario.node.write_grace = scenario.node.write_grace.max(Duration::from_secs(1));
+        }
         if profile.forgets {
             scenario.deletes = *Random::stream(seed, "deletes").pick(&[0.1, 0.3, 0.5]);
         }

@@ -40,6 +40,8 @@ pub struct Settings {
     pub has_pubsub: bool,
     /// Whether the nodes have memory for only some of the keys, until the faults end.
     pub has_little_memory: bool,
+    /// Whether disks hang, and become short of space.
+    pub has_sick_disks: bool,
     /// Whether the clients send transactions, among atomic requests for the same keys.
     pub has_transactions: bool,
     /// Whether those requests also use the default mode and the plain ones.
@@ -83,6 +85,7 @@ impl Default for Settings {
             has_local_quorums: false,
             has_pubsub: false,
             has_little_memory: false,
+            has_sick_disks: false,
             has_transactions: false,
             mixes_modes: false,
             is_plain_by_default: false,

@@ -24,7 +24,7 @@ use self::{
     world::{Change, Inode, World, is_root},
 };
 use crate::{
-    fs::{File, Fs},
+    fs::{DiskSpace, File, Fs},
     log::{
         frame::{ALIGN_BYTES, FrameHeader},
         segment::{DATA_OFFSET, epoch, index},
@@ -160,6 +160,12 @@ impl FaultFs {
         self.world().capacity_bytes = bytes;
     }
 
+    /// Reports this much free space on a disk of 1 GiB, whatever the capacity is. With `None`, the size is unknown.
+    #[doc(hidden)]
+    pub fn report_free_bytes(&self, bytes: Option<u64>) {
+        self.world().reported_free_bytes = bytes;
+    }
+
     /// Sets the allocation behavior for subsequent operations.
     pub fn set_allocation(&self, allocation: Allocation) {
         self.world().allocation = allocation;
@@ -255,6 +261,11 @@ impl FaultFs {
 }
 
 impl Fs for FaultFs {
+    fn space(&self, _dir: &Path) -> Option<DiskSpace> {
+        let total_bytes = 1 << 30;
+        self.world().reported_free_bytes.map(|free_bytes| DiskSpace { total_bytes, free_bytes })
+    }
+
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let mut world = self.world();
         world.begin_opening()?;

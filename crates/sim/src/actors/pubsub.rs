@@ -144,9 +144,17 @@ impl PubSubClients {
                 let first = self.calls.iter().find(|it| {
                     !it.is_subscription && (it.node, it.process) == (link.peer, link.process)
                 })?;
-                let faulty_for = age(Duration::from_micros(link.since_us));
-                Some(FaultyPublisher { faulty_for, publishing_for: age(first.began) })
-                    .filter(|it| !it.publishing_for.is_zero())
+                let [faulty_for, unannounced_for, undelivered_for] =
+                    [link.since_us, link.announced_us, link.delivered_us]
+                        .map(|us| age(Duration::from_micros(us)));
+                let publishing_for = age(first.began);
+                Some(FaultyPublisher {
+                    faulty_for,
+                    publishing_for,
+                    unannounced_for,
+                    undelivered_for,
+                })
+                .filter(|it| !it.publishing_for.is_zero())
             };
             let circumstances = DisconnectedSubscriber {
                 is_at_member: disconnect.is_at_member,

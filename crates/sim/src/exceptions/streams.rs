@@ -47,13 +47,19 @@ pub(crate) struct DisconnectedSubscriber {
 pub(crate) struct FaultyPublisher {
     pub(crate) faulty_for: Duration,
     pub(crate) publishing_for: Duration,
+    /// The peer has acknowledged all older subscriptions.
+    pub(crate) unannounced_for: Duration,
+    /// The subscriber's node has acknowledged all older messages of the peer.
+    pub(crate) undelivered_for: Duration,
 }
 
 impl DisconnectedSubscriber {
     pub(crate) fn exception(&self) -> Option<StreamException> {
-        let missed_subscription = |it: &FaultyPublisher| it.faulty_for >= self.confirmed_for;
+        let missed_subscription =
+            |it: &FaultyPublisher| it.faulty_for.min(it.unannounced_for) >= self.confirmed_for;
         let dropped_queue = |it: &FaultyPublisher| {
-            it.publishing_for.min(it.faulty_for + IN_FLIGHT) >= self.retention
+            it.publishing_for.min(it.undelivered_for).min(it.faulty_for + IN_FLIGHT)
+                >= self.retention
         };
         if !self.is_at_member {
             Some(StreamException::NodeLeft)
@@ -91,22 +97,45 @@ impl LostPosition {
 mod tests {
     use super::*;
 
+    fn disconnected(confirmed_s: u64, faulty_s: u64, stalled_s: u64) -> DisconnectedSubscriber {
+        DisconnectedSubscriber {
+            is_at_member: true,
+            confirmed_for: Duration::from_secs(confirmed_s),
+            retention: Duration::from_secs(5),
+            publishers: vec![FaultyPublisher {
+                faulty_for: Duration::from_secs(faulty_s),
+                publishing_for: Duration::from_secs(60),
+                unannounced_for: Duration::from_secs(stalled_s),
+                undelivered_for: Duration::from_secs(stalled_s),
+            }],
+        }
+    }
+
     #[test]
     fn a_short_fault_explains_only_the_disconnect_of_a_new_subscriber() {
-        let exception = |confirmed_s, faulty_s| {
-            let subscriber = DisconnectedSubscriber {
-                is_at_member: true,
-                confirmed_for: Duration::from_secs(confirmed_s),
-                retention: Duration::from_secs(5),
-                publishers: vec![FaultyPublisher {
-                    faulty_for: Duration::from_secs(faulty_s),
-                    publishing_for: Duration::from_secs(60),
-                }],
-            };
-            subscriber.exception()
+        assert_eq!(disconnected(30, 2, 60).exception(), None);
+        assert_eq!(
+            disconnected(1, 2, 2).exception(),
+            Some(StreamException::UnannouncedSubscription)
+        );
+        assert_eq!(disconnected(30, 6, 6).exception(), Some(StreamException::DroppedQueue));
+    }
+
+    #[test]
+    fn a_faulty_link_whose_streams_advance_explains_no_disconnect_at_a_member() {
+        assert_eq!(disconnected(2, 60, 1).exception(), None);
+        let left = DisconnectedSubscriber { is_at_member: false, ..disconnected(2, 60, 1) };
+        assert_eq!(left.exception(), Some(StreamException::NodeLeft));
+    }
+
+    #[test]
+    fn a_retained_position_may_only_be_lost_with_all_owners() {
+        let exception = |has_lost_all_owners, is_below_horizon, is_retained| {
+            LostPosition { has_lost_all_owners, is_below_horizon, is_retained }.exception()
         };
-        assert_eq!(exception(30, 2), None);
-        assert_eq!(exception(1, 2), Some(StreamException::UnannouncedSubscription));
-        assert_eq!(exception(30, 6), Some(StreamException::DroppedQueue));
+        assert_eq!(exception(true, false, true), Some(StreamException::LostLogs));
+        assert_eq!(exception(false, true, false), Some(StreamException::PurgedPosition));
+        assert_eq!(exception(false, true, true), None);
+        assert_eq!(exception(false, false, false), None);
     }
 }

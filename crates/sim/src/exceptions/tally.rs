@@ -33,15 +33,6 @@ impl Limits {
             "queues" | "tables" | "watches" | "carts" | "counters" | "pipelines-limits" => {
                 Self { max_excused_percent: 15, ..usual }
             }
-            // A site on any node can touch a request that meets locks.
-            "transactions"
-            | "transaction-purges"
-            | "transaction-limits"
-            | "transaction-upgrade"
-            | "mixed"
-            | "mixed-upgrade" => Self { min_checked_percent: 40, ..usual },
-            // Nearly all of its runs have extra processes.
-            "processes" => Self { min_checked: 0, min_checked_percent: 0, ..usual },
             _ => usual,
         }
     }

@@ -69,6 +69,15 @@ pub(super) fn profiles() -> Vec<Profile> {
                 FAILOVER,
             )
         },
+        Profile {
+            nodes: &[3, 3, 5],
+            keys: 40..=150,
+            ..deployed(
+                "transaction-shortages",
+                "transactions while disks hang, and disks and memory are short of space",
+                &[],
+            )
+        },
         deployed(
             "transaction-outages",
             "transactions on 3 to 12 nodes, of which up to two stay down",
@@ -160,6 +169,7 @@ pub(super) fn settings(name: &str) -> Option<Settings> {
     let with_layouts = Settings { layout_changes: Some(ElasticMix::Conditions), ..usual };
     Some(match mixed.or(pipelines).or_else(|| name.strip_prefix("transaction"))? {
         "-limits" => Settings { has_small_limits: true, ..usual },
+        "-shortages" => Settings { has_sick_disks: true, has_little_memory: true, ..usual },
         "-upgrade" => {
             let level = if mixes_modes { Level::TRANSACTIONS } else { Level::STORED_RESULTS };
             Settings { level, finishes_upgrade: true, ..usual }

@@ -25,7 +25,7 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
     if scenario.of(Fault::Distance) > 0.0 {
         world.set_zones(&zone_delays(scenario));
     }
-    world.check_availability(&scenario.sites, scenario.has_extra_processes());
+    world.check_availability(&scenario.sites);
     world.set_defaults(options::default_quorum(scenario), scenario.timeout);
     world.set_level(settings.level);
     world.config.requests.is_plain_by_default = settings.is_plain_by_default

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use quorate_node::{
-    Command, ItemAction, NotReady, ReadCommand, Reply, TransactionCommand, TransactionItem,
-    UpdateCommand, WriteCommand, internal::ReadyFor,
+    Command, ItemAction, NotReady, ReadCommand, Rejection, Reply, TransactionCommand,
+    TransactionItem, UpdateCommand, WriteCommand, internal::ReadyFor,
 };
-use quorate_record::{Key, parse_integer};
+use quorate_record::{Key, Record, internal::JournalId, parse_integer};
 
-use crate::{Loss, World, WorldOptions};
+use crate::{Loss, World, WorldOptions, name};
 
 const SECOND: Duration = Duration::from_secs(1);
 const ACCOUNTS: usize = 4;
@@ -155,4 +155,39 @@ fn all_nodes_stay_ready_if_all_disks_hang() {
         assert!(world.node(node).is_some_and(|it| it.disk_hangs()));
         assert_eq!(readiness(&world, node), Ok(()));
     }
+}
+
+/// Starts a transaction on two keys, and kills two owners of its journal when a replica `is_due`. Those nodes own neither key. Returns
+/// the reply to the same transaction a second later.
+fn lose_journal(is_due: fn(&Record) -> bool) -> Option<Reply> {
+    let mut world = cluster(7, 0);
+    let mut journals = (0..).map(|number| JournalId { node: name(0), number }.key());
+    let journal = journals.find(|it| world.owners_of(it).contains(&0))?;
+    let lost = Vec::from_iter(world.owners_of(&journal).into_iter().filter(|it| *it != 0));
+    let keys = (0..).filter_map(|number: u32| Key::new(number.to_string()).ok());
+    let keys = keys.filter(|key| world.owners_of(key).iter().all(|it| !lost.contains(it)));
+    let items = keys.take(2).map(|key| TransactionItem::new(key, ItemAction::Add(1)));
+    let command = Command::Transaction(TransactionCommand::new(items.collect()));
+    world.submit(0, command.clone());
+    while !(0..7).any(|node| world.records(node).iter().any(|(_, it)| is_due(it))) {
+        assert!(world.now() < 7 * SECOND, "the transaction does not get that far");
+        world.step();
+    }
+    lost.into_iter().for_each(|node| world.end(node, Loss::Process));
+    world.run_for(SECOND);
+    let request = world.submit(0, command);
+    world.run_for(SECOND / 2);
+    world.take_result(request)?.reply.ok()
+}
+
+#[test]
+fn an_attempt_leaves_a_journal_that_loses_its_majority_before_the_commit() {
+    let reply = lose_journal(Record::is_locked);
+    assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+}
+
+#[test]
+fn a_transaction_behind_a_stuck_commit_names_the_lock() {
+    let reply = lose_journal(|it| it.is_journal() && it.is_unfinished());
+    assert_eq!(reply, Some(Rejection::StuckLock.into()));
 }

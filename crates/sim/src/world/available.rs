@@ -5,6 +5,7 @@
 //! [`exceptions`](crate::exceptions) lists everything that is accepted instead.
 
 mod activity;
+mod causes;
 mod clocks;
 mod failures;
 mod fallbacks;
@@ -30,7 +31,7 @@ use super::{World, name};
 use crate::{
     Site,
     describe::describe_reply,
-    exceptions::{CHECKED, Exception, Skip},
+    exceptions::{CHECKED, Exception, Skip, UnreadyNode},
 };
 
 /// How long before a request the faults must have ended. The failure detector needs a few pings to notice that.
@@ -40,7 +41,6 @@ const LEAD_US: u64 = 2_000_000;
 pub(super) struct Availability {
     /// Scripts do not use the invariant: they state which of their requests must succeed.
     is_checked: bool,
-    has_extra_processes: bool,
     watches_sites: bool,
     open: BTreeMap<u64, Request>,
     keys: BTreeMap<Key, KeyActivity>,
@@ -64,6 +64,8 @@ struct Request {
     queue_start_us: u64,
     is_write: bool,
     is_atomic: bool,
+    /// Whether it may need disk space. Reads and deletes never do.
+    may_grow: bool,
     /// Whether it is atomic unless it falls back.
     is_default: bool,
     /// Whether its node has sent a plain write of its key since it began.
@@ -72,6 +74,8 @@ struct Request {
     is_update: bool,
     /// Whether it is a transaction, or is atomic and has a key that transactions use.
     meets_locks: bool,
+    /// Its keys, and those of the concurrent transactions that may share an attempt with it or hold its locks.
+    related_keys: BTreeSet<Key>,
     has_context: bool,
     has_short_timeout: bool,
     needs_ready_cluster: bool,
@@ -82,6 +86,8 @@ struct Request {
     issuers: Vec<usize>,
     /// Whether an injection site has made one of its replicas look faulty.
     has_injected_fault: bool,
+    /// How often a site may have delayed a step that it waits for.
+    delayed_steps: u32,
 }
 
 impl Request {
@@ -93,6 +99,11 @@ impl Request {
     /// Whether it is a write that has not been atomic, or has given that up.
     const fn is_plain_write(&self) -> bool {
         self.is_write && !self.is_atomic && (self.has_plain_write || self.has_context)
+    }
+
+    /// Whether it can need the space that a rejection names. The tombstone of a missing key takes memory.
+    const fn may_need(&self, why: &NoSpace) -> bool {
+        self.may_grow || (self.is_write && why.is_memory)
     }
 
     fn is_for(&self, key: &Key) -> bool {
@@ -140,15 +151,17 @@ impl World {
             && self.availability.keys.get(key).is_none_or(|it| it.served_by.is_empty())
     }
 
-    pub(crate) fn check_availability(&mut self, sites: &BTreeSet<Site>, has_extra_processes: bool) {
+    pub(crate) fn check_availability(&mut self, sites: &BTreeSet<Site>) {
         self.availability.watches_sites = sites::WATCHED.iter().any(|it| sites.contains(it));
-        self.availability.has_extra_processes = has_extra_processes;
         self.availability.is_checked = true;
     }
 
     /// Passes an input to a node, and notes the sites that fire and the limits that it reaches.
     pub(super) fn handle_observed(&mut self, number: usize, node: &mut Node, input: Input) {
         let now = self.now_at(number);
+        if activity::shows_busy_store(&input) {
+            self.availability.nodes.entry(number).or_default().busy_store_us = Some(self.now_us);
+        }
         if self.availability.watches_sites {
             let (subject, epoch) = (self.availability.subject_of(&input), node.epoch());
             let fired = crate::sites::fired_during(|| node.handle_input(input, now));
@@ -206,6 +219,10 @@ impl World {
             queue_start_us: at_node.map(|it| it.start_us).fold(self.now_us, u64::min),
             is_write,
             is_atomic,
+            may_grow: match command {
+                Command::Write(write) => write.value.is_some(),
+                _ => is_update,
+            },
             is_update,
             is_default: !is_atomic
                 && !has_context
@@ -214,6 +231,7 @@ impl World {
             has_plain_write: false,
             meets_locks: key
                 .map_or(is_update, |key| is_atomic && self.availability.has_transactions(key)),
+            related_keys: key.into_iter().cloned().collect(),
             has_context,
             needs_ready_cluster: options.needs_ready_cluster,
             has_short_timeout: options.timeout.is_some_and(|it| it < self.config.requests.timeout),
@@ -221,12 +239,13 @@ impl World {
             pinged: Vec::new(),
             issuers: Vec::new(),
             has_injected_fault: false,
+            delayed_steps: 0,
         };
         if let Some(key) = key {
             self.availability.key_mut(key).note_command(command);
         }
-        self.availability.note_transaction(command);
         self.availability.open.insert(id, request);
+        self.availability.note_transaction(id, command);
     }
 
     /// Checks the end of a command.
@@ -250,6 +269,9 @@ impl World {
                 None => self.check_reply(id, &request, reached, reply),
             }
         }
+        if let Some(reply) = reply {
+            self.check_cause(id, &request, reply);
+        }
         if let Some(key) = &request.key {
             self.availability.key_mut(key).note_end(&request, reply, self.now_us);
         }
@@ -260,7 +282,9 @@ impl World {
             Reply::Rejected(
                 Rejection::NeedsUpgrade(_) | Rejection::TooManySiblings(_) | Rejection::Cancelled,
             ) => false,
-            Reply::Rejected(Rejection::NoSpace(why)) => !self.has_been_full(why, request),
+            Reply::Rejected(Rejection::NoSpace(why)) => {
+                !(request.may_need(why) && self.has_been_full(why, request))
+            }
             Reply::Rejected(Rejection::NotAMember) => {
                 !self.has_left_since(request.node, request.epoch)
             }
@@ -273,9 +297,7 @@ impl World {
         // Without patience, a write spends its fallbacks on healthy owners.
         let has_wasted_fallbacks =
             reached == Reached::WithFallbacks && self.availability.was_hasty(request);
-        if self.availability.has_extra_processes {
-            Some(Skip::ExtraProcesses)
-        } else if request.has_short_timeout {
+        if request.has_short_timeout {
             Some(Skip::ShortTimeout)
         } else if request.has_injected_fault || has_wasted_fallbacks {
             Some(Skip::InjectedFault)
@@ -327,9 +349,6 @@ impl World {
         let since_us = self.now_us.saturating_sub(LEAD_US);
         let is_checked = self.availability.is_checked && self.is_healthy(number, since_us);
         let Some(node) = self.node(number).filter(|_| is_checked) else { return };
-        if self.availability.has_extra_processes {
-            return self.coverage.count(Skip::ExtraProcesses.name());
-        }
         let Err(why) = node.readiness_for(ReadyFor::Requests, self.now_at(number)) else {
             return self.coverage.count("available: nodes found ready");
         };
@@ -343,18 +362,12 @@ impl World {
         if served.sum::<u64>() <= u64::MAX / 2 {
             return;
         }
-        let exception = match &why {
-            NotReady::ClockSkew if self.has_rejected_versions(number) => {
-                Some(Exception::VersionAhead)
-            }
-            NotReady::NotReachedBy(peers) if !peers.iter().any(reaches) => {
-                Some(Exception::NotReachedByFaultyPeer)
-            }
-            _ if node.layout().is_some_and(|it| it.epoch.number > node.epoch()) => {
-                Some(Exception::ChangingRole)
-            }
-            _ => None,
+        let circumstances = UnreadyNode {
+            has_rejected_versions: self.has_rejected_versions(number),
+            awaits_healthy_peer: matches!(&why, NotReady::NotReachedBy(it) if it.iter().any(reaches)),
+            is_saving_epoch: node.layout().is_some_and(|it| it.epoch.number > node.epoch()),
         };
+        let exception = circumstances.exception(&why);
         self.excuse_or_break(exception, || {
             format!("{} can serve most keys, and is not ready: {why:?}", name(number))
         });

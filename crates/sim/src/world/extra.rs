@@ -47,6 +47,11 @@ impl World {
         self.machines.get(self.nodes()).is_some_and(|machine| machine.process.is_some())
     }
 
+    /// Whether an extra process with the id of this node is running.
+    pub(super) fn has_extra_of(&self, node: usize) -> bool {
+        self.has_extra() && self.machines[self.nodes()].id == name(node)
+    }
+
     /// Whether a duplicate process of this node is running that no peer has rejected yet. If the original ended now,
     /// the duplicate would look like a restart, although its files may be older.
     pub(crate) fn has_unnoticed_copy(&self, node: usize) -> bool {
@@ -58,8 +63,7 @@ impl World {
 
     /// The machine that receives a command for this node.
     pub(super) fn entrance(&self, node: usize, request: u64) -> usize {
-        let is_extra = self.has_extra() && self.machines[self.nodes()].id == name(node);
-        if is_extra && request.is_multiple_of(2) { self.nodes() } else { node }
+        if self.has_extra_of(node) && request.is_multiple_of(2) { self.nodes() } else { node }
     }
 
     /// Whether a machine dials another one. No node knows the address of the extra process.

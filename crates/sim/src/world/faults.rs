@@ -32,6 +32,7 @@ impl World {
             machine.ends_after_actions = None;
             machine.power_fails_after_operations = None;
             machine.slowness = 1;
+            machine.disk_hung_until_us = 0;
             // A node that is not running is not paused.
             if machine.process.is_none() {
                 machine.paused_until_us = 0;
@@ -86,9 +87,16 @@ impl World {
     }
 
     /// Keeps the syncs of a machine from ending for this long.
-    #[cfg(test)]
     pub(crate) fn hang_disk(&mut self, node: usize, span: Duration) {
+        self.remark(|| format!("the disk of {} hangs for {span:?}", name(node)));
         self.machines[node].disk_hung_until_us = self.now_us + micros(span);
+        self.note_node_fault(node, self.now_us + micros(span));
+    }
+
+    /// Lets the disk of a machine report this much free space.
+    pub(crate) fn report_free_bytes(&mut self, node: usize, bytes: u64) {
+        self.remark(|| format!("the disk of {} has {bytes} bytes free", name(node)));
+        self.files(node).report_free_bytes(Some(bytes));
     }
 
     /// Slows a machine down by this factor; 1 is normal speed.

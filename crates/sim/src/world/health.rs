@@ -52,6 +52,8 @@ impl World {
         let machine = &self.machines[node];
         if machine.slowness > 1
             || machine.damaged
+            || node >= self.nodes()
+            || self.has_extra_of(node)
             || machine.is_stopping
             || self.is_suspended(node)
             || !self.counts(node)

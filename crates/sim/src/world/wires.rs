@@ -224,6 +224,9 @@ impl World {
         {
             let link = (connection.dialer, connection.acceptor);
             self.availability.note_sent(link, body, &self.promised);
+            if let PeerRequest::Relay(batch) = body {
+                self.subscribers.note_batch(link, batch, self.now_us);
+            }
         }
         self.note_passage(number, passages[0]);
         self.meter_message(&envelope.message);

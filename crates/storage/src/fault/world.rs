@@ -28,6 +28,7 @@ pub(super) struct World {
     pub(super) syncs: u64,
     pub(super) fault: Option<Fault>,
     pub(super) capacity_bytes: Option<u64>,
+    pub(super) reported_free_bytes: Option<u64>,
     pub(super) allocation: Allocation,
 }
 

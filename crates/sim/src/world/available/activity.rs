@@ -2,7 +2,10 @@
 
 use std::ops::Range;
 
-use quorate_node::{Capacity, Command, Fullness, Node, RedisReply, Reply, StoreOp, Update};
+use quorate_node::{
+    Capacity, Command, Fullness, Input, Node, PeerResponse, PutOutcome, RedisReply, Refusal, Reply,
+    StoreOp, StoreResult, Update,
+};
 use quorate_record::Key;
 
 use super::{Availability, LEAD_US, Request, clocks::ClockReadings};
@@ -48,6 +51,10 @@ pub(super) struct KeyActivity {
     pub(super) below_floor_us: Option<u64>,
     pub(super) needs_unix_time: bool,
     pub(super) has_transactions: bool,
+    /// An owner has been sent a record or a promise.
+    pub(super) served_us: Option<u64>,
+    /// The journal of the latest lock that an owner has received.
+    pub(super) journal: Option<Key>,
     /// The times during which its scripts were running, by their start.
     scripts_us: Vec<Range<u64>>,
     /// The owners that have served writes or promises, with the epoch and the time of the first.
@@ -62,6 +69,8 @@ pub(super) struct NodeActivity {
     /// Open promises have filled at least half of its promise table.
     pub(super) crowded_table_us: Option<u64>,
     pub(super) full_queue: Rises,
+    /// Its store has rejected an operation as overloaded.
+    pub(super) busy_store_us: Option<u64>,
     pub(super) full_disk_us: Option<u64>,
     pub(super) full_memory_us: Option<u64>,
     pub(super) rejected_hints: Rises,
@@ -109,6 +118,19 @@ impl NodeActivity {
         self.full_memory_us = if_full(shortage.memory).or(self.full_memory_us);
         self.rejected_hints.observe(node.hints().stats(0).refused, now_us);
     }
+}
+
+/// Whether an input reports that the store was too busy for an operation.
+pub(super) const fn shows_busy_store(input: &Input) -> bool {
+    use Refusal::Overloaded;
+    let Input::Stored { result, .. } = input else { return false };
+    matches!(
+        result,
+        StoreResult::Written(PutOutcome::Refused(Overloaded))
+            | StoreResult::Read(PeerResponse::Refused(Overloaded))
+            | StoreResult::Hint(Err(Overloaded))
+            | StoreResult::Hints(Err(Overloaded))
+    )
 }
 
 impl KeyActivity {
@@ -178,6 +200,12 @@ impl Availability {
             _ => return,
         };
         let activity = self.key_mut(key);
+        activity.served_us = Some(now_us);
+        if let StoreOp::Write { record, .. } = op
+            && let Some(lock) = record.lock()
+        {
+            activity.journal = Some(lock.holder.journal.key());
+        }
         if version.timestamp < *floor {
             activity.below_floor_us = Some(now_us);
         }

@@ -101,7 +101,7 @@ impl World {
             && running().any(|(peer, _)| !self.are_connected(node, peer, since_us))
     }
 
-    fn are_all_connected<'a>(
+    pub(super) fn are_all_connected<'a>(
         &self,
         nodes: impl Iterator<Item = &'a usize> + Clone,
         since_us: u64,
@@ -198,6 +198,7 @@ fn cause(request: &Request, reply: &Reply) -> Option<Cause> {
         }
         Reply::Listed(list) if list.is_overloaded => Cause::Refused(Refusal::Overloaded),
         Reply::Listed(list) if !list.is_complete => Cause::Unnamed,
+        Reply::Rejected(Rejection::NoSpace(_) | Rejection::StuckLock) => Cause::Impossible,
         Reply::Rejected(_) => Cause::Unnamed,
         _ => return None,
     })

@@ -66,7 +66,7 @@ impl World {
         });
     }
 
-    fn is_half_over(&self, request: &Request) -> bool {
+    pub(super) fn is_half_over(&self, request: &Request) -> bool {
         self.now_us - request.start_us >= self.timeout_us() / 2
     }
 }

@@ -14,9 +14,6 @@ use quorate_redis::{
 use super::{LEAD_US, World, name};
 use crate::exceptions::{CHECKED, Exception, Skip};
 
-/// How long a node may wait for the response to a batch of messages.
-const BATCH_TIMEOUT_US: u64 = 6_000_000;
-
 #[derive(Debug, Default)]
 pub(super) struct Clients {
     open: BTreeMap<u64, Call>,
@@ -96,15 +93,8 @@ impl World {
     fn delay_of_batches(&self, call: &Call, peers: &[usize]) -> Option<Exception> {
         let since_us = call.start_us.saturating_sub(LEAD_US);
         let is_touched = |it| self.availability.has_had(it, |it| it.failed_batch_us, since_us);
-        let is_untouched = |it: &&usize| !is_touched(**it) && !is_touched(call.node);
-        let mut untouched = peers.iter().filter(is_untouched).peekable();
-        if untouched.peek().is_none() {
-            return Some(Exception::InjectedBatchFailure);
-        }
-        let since_us = since_us.saturating_sub(BATCH_TIMEOUT_US);
-        untouched
-            .all(|it| !self.are_connected(call.node, *it, since_us))
-            .then_some(Exception::LostBatch)
+        (is_touched(call.node) || peers.iter().all(|it| is_touched(*it)))
+            .then_some(Exception::InjectedBatchFailure)
     }
 
     /// The healthy and connected nodes with a subscriber that lacks a message, and has not been disconnected.

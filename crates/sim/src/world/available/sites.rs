@@ -20,6 +20,14 @@ pub(super) const WATCHED: [Site; 10] = [
     Site::HolderSuspected,
 ];
 
+const DELAYS_STEPS: [Site; 5] = [
+    Site::RefusePeer,
+    Site::LooksDown,
+    Site::CallTimesOut,
+    Site::StepIsLate,
+    Site::HolderSuspected,
+];
+
 /// What an input is about.
 #[derive(Debug, PartialEq)]
 pub(super) enum Subject {
@@ -85,17 +93,11 @@ impl Availability {
                 // A request that a site has queued can start during any input.
                 let may_be_queued = activity.injected_overload_us >= Some(request.queue_start_us);
                 let is_here = request.node == node && (may_be_queued || is_subject != Some(false));
+                // It may wait for the steps of any node. Those are repeated, so it must survive a few such faults.
+                request.delayed_steps +=
+                    u32::from(request.meets_locks && DELAYS_STEPS.contains(site));
                 request.has_injected_fault |= match site {
-                    // It may wait for the steps of any node.
-                    Site::RefusePeer
-                    | Site::LooksDown
-                    | Site::CallTimesOut
-                    | Site::StepIsLate
-                    | Site::HolderSuspected
-                        if request.meets_locks =>
-                    {
-                        true
-                    }
+                    _ if request.delayed_steps > 3 => true,
                     // A write with a context begins with pings, which have no key.
                     Site::RefusePeer => has_new_epoch || is_subject.unwrap_or(request.has_context),
                     Site::LooksDown => is_here,

@@ -2,6 +2,8 @@
 //!
 //! Such a request depends on the journal of any lock that it meets, and on the other keys of that lock's attempt.
 
+use std::collections::BTreeSet;
+
 use quorate_node::{
     Command, ItemAction, RedisTransaction, Refusal, Reply, TransactionCommand, TransactionItem,
 };
@@ -18,8 +20,8 @@ impl Availability {
         self.keys.get(key).is_some_and(|it| it.has_transactions)
     }
 
-    /// Does nothing unless the command is a transaction.
-    pub(super) fn note_transaction(&mut self, command: &Command) {
+    /// Notes the keys of a new request if it is a transaction, and relates it to the open ones.
+    pub(super) fn note_transaction(&mut self, id: u64, command: &Command) {
         let keys: Vec<(Key, bool)> = match command {
             Command::Transaction(TransactionCommand { items, .. }) => {
                 let uses_time =
@@ -33,7 +35,8 @@ impl Availability {
                 let uses_time = operation.uses_time() || activities.any(|it| it.needs_unix_time);
                 keys.into_iter().map(|key| (key, uses_time)).collect()
             }
-            _ => return,
+            Command::List(_) => return,
+            _ => Vec::new(),
         };
         for (key, uses_time) in &keys {
             let activity = self.key_mut(key);
@@ -43,11 +46,25 @@ impl Availability {
         for request in self.open.values_mut().filter(|it| it.is_atomic) {
             request.meets_locks |= keys.iter().any(|(key, _)| request.is_for(key));
         }
+        let new = &self.open[&id];
+        let (node, is_transaction) = (new.node, !keys.is_empty());
+        if !is_transaction && !new.related_keys.iter().any(|it| self.has_transactions(it)) {
+            return;
+        }
+        let own: BTreeSet<Key> = keys.into_iter().map(|it| it.0).chain(new.key.clone()).collect();
+        let is_related = |it: &&mut Request| {
+            (is_transaction && it.key.is_none() && it.meets_locks && it.node == node)
+                || !it.related_keys.is_disjoint(&own)
+        };
+        let related: Vec<&mut Request> = self.open.values_mut().filter(is_related).collect();
+        let all: BTreeSet<Key> =
+            related.iter().flat_map(|it| &it.related_keys).chain(&own).cloned().collect();
+        related.into_iter().for_each(|it| it.related_keys.clone_from(&all));
     }
 }
 
 impl Request {
-    fn with_key(&self, key: Option<Key>) -> Self {
+    pub(super) fn with_key(&self, key: Option<Key>) -> Self {
         Self { key, ..self.clone() }
     }
 }
@@ -58,17 +75,28 @@ impl World {
         !request.meets_locks || self.healthy_quorum(&request.with_key(None), &|_| false).is_some()
     }
 
+    /// The circumstances of a failed request for each of its related keys, and for the journals that were in use meanwhile.
+    pub(super) fn failures_behind(&self, request: &Request, reply: &Reply) -> Vec<FailedRequest> {
+        let activities = &self.availability.keys;
+        let of_locks =
+            request.related_keys.iter().filter_map(|it| activities.get(it)?.journal.as_ref());
+        let in_use = activities.iter().filter(|(key, it)| {
+            request.meets_locks && JournalId::is_key(key) && it.served_us >= Some(request.start_us)
+        });
+        let keys = request.related_keys.iter().chain(of_locks).chain(in_use.map(|it| it.0));
+        let keys = keys.cloned().map(Some).chain([request.key.clone()]);
+        keys.filter_map(|key| self.failure(&request.with_key(key), Reached::Owners, reply))
+            .collect()
+    }
+
     /// The exception for a key or a journal that a failed request may have needed.
     pub(super) fn exception_behind_locks(
         &self,
         request: &Request,
         reply: &Reply,
     ) -> Option<Exception> {
-        let keys = self.availability.keys.iter().filter(|_| request.meets_locks);
-        let mut keys = keys.filter(|(key, it)| it.has_transactions || JournalId::is_key(key));
-        keys.find_map(|(key, _)| {
-            let mut failure =
-                self.failure(&request.with_key(Some(key.clone())), Reached::Owners, reply)?;
+        let failures = request.meets_locks.then(|| self.failures_behind(request, reply))?;
+        failures.into_iter().find_map(|mut failure| {
             // Steps are repeated, so neither races nor the rules of level 4 make them fail.
             failure =
                 FailedRequest { races: Default::default(), is_below_level_5: false, ..failure };
