@@ -23,6 +23,7 @@ pub fn plant(bug: Option<Bug>) -> Planted {
 }
 
 /// Whether this bug is planted on this thread.
+#[inline]
 #[must_use]
 pub fn is_planted(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)

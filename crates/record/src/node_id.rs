@@ -54,21 +54,22 @@ impl NodeId {
         &self.0
     }
 
-    /// The id as two big-endian integers, which have the same order as the bytes and are faster to
-    /// compare.
-    fn words(&self) -> [u128; 2] {
-        let (words, _) = self.0.as_chunks();
-        [u128::from_be_bytes(words[0]), u128::from_be_bytes(words[1])]
+    /// The id as big-endian integers, which have the same order as the bytes and are faster to compare.
+    #[inline]
+    fn words(&self) -> impl Iterator<Item = u64> {
+        self.0.as_chunks().0.iter().map(|word| u64::from_be_bytes(*word))
     }
 }
 
 impl Ord for NodeId {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        self.words().cmp(&other.words())
+        self.words().cmp(other.words())
     }
 }
 
 impl PartialOrd for NodeId {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
