@@ -14,7 +14,11 @@ const MAX_HOLDS: usize = 32;
 const KEEPS_UP_MS: u64 = 5_000;
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct LogHolds(Vec<Hold>);
+pub(crate) struct LogHolds {
+    holds: Vec<Hold>,
+    /// Whether there has ever been a hold. A follower can continue its chain after its hold has expired.
+    pub(crate) was_followed: bool,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Hold {
@@ -43,25 +47,26 @@ impl LogHolds {
         LogHold { follower, saved_seq, until_ms }: LogHold,
         read_seq: u64,
     ) {
-        let earlier = self.0.iter().position(|it| it.follower == follower);
-        let earlier = earlier.map(|place| self.0.remove(place));
+        let earlier = self.holds.iter().position(|it| it.follower == follower);
+        let earlier = earlier.map(|place| self.holds.remove(place));
         let seq = saved_seq.unwrap_or_else(|| earlier.map_or(read_seq, |it| it.seq.min(read_seq)));
-        self.0.push(Hold { follower, seq, until_ms, end: earlier.and_then(|it| it.end) });
-        self.0.sort_by_key(|it| std::cmp::Reverse(it.until_ms));
-        self.0.truncate(MAX_HOLDS);
+        self.holds.push(Hold { follower, seq, until_ms, end: earlier.and_then(|it| it.end) });
+        self.holds.sort_by_key(|it| std::cmp::Reverse(it.until_ms));
+        self.holds.truncate(MAX_HOLDS);
+        self.was_followed = true;
     }
 
     /// Notes that a follower has read the log to its end, at `seq`.
     pub(crate) fn note_end(&mut self, follower: u64, seq: u64) {
-        self.0
+        self.holds
             .iter_mut()
             .filter(|it| it.follower == follower)
             .for_each(|it| it.end = Some(ReachedEnd { seq, noticed_ms: None }));
     }
 
     pub(crate) fn expire(&mut self, wall_ms: u64) {
-        self.0.retain(|it| wall_ms < it.until_ms);
-        for hold in &mut self.0 {
+        self.holds.retain(|it| wall_ms < it.until_ms);
+        for hold in &mut self.holds {
             // The clock may have been ahead when the hold was renewed.
             hold.until_ms =
                 hold.until_ms.min(wall_ms.saturating_add(1_000 * MAX_LOG_HOLD.as_secs()));
@@ -73,18 +78,20 @@ impl LogHolds {
 
     /// The last frame read by all followers that keep up. They will read the later ones soon, so those are kept even if the disk is full.
     pub(crate) fn always_spared_after(&self) -> Option<u64> {
-        self.0.iter().filter_map(|it| Some(it.end?.seq)).min()
+        self.holds.iter().filter_map(|it| Some(it.end?.seq)).min()
     }
 
     /// The last frame that no follower needs.
     pub(crate) fn spared_after(&self) -> Option<u64> {
-        self.0.iter().map(|it| it.seq).min()
+        self.holds.iter().map(|it| it.seq).min()
     }
 
-    /// The bytes that precede the other notes. There are none without holds.
+    /// The bytes that precede the other notes. There are none if the log was never followed.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let Ok(count @ 1..) = u8::try_from(self.0.len()) else { return Vec::new() };
-        let fields = self.0.iter().flat_map(|it| [it.follower, it.seq, it.until_ms]);
+        let Some(count) = u8::try_from(self.holds.len()).ok().filter(|_| self.was_followed) else {
+            return Vec::new();
+        };
+        let fields = self.holds.iter().flat_map(|it| [it.follower, it.seq, it.until_ms]);
         [FORMAT, count].into_iter().chain(fields.flat_map(u64::to_le_bytes)).collect()
     }
 
@@ -97,7 +104,7 @@ impl LogHolds {
             let [follower, seq, until_ms] = fields.map(u64::from_le_bytes);
             Hold { follower, seq, until_ms, end: None }
         });
-        Ok((Self(holds.collect()), rest))
+        Ok((Self { holds: holds.collect(), was_followed: true }, rest))
     }
 }
 
@@ -139,6 +146,16 @@ mod tests {
         }
         holds.expire(100 + 1_000 * MAX_LOG_HOLD.as_secs());
         assert_eq!(holds.spared_after(), None);
+    }
+
+    #[test]
+    fn the_notes_show_an_earlier_follower_after_its_hold_has_expired() {
+        let mut holds = LogHolds::default();
+        holds.renew(hold(1, Some(2), 3), 0);
+        holds.expire(3);
+        assert_eq!(holds.encode(), [3, 0]);
+        let (holds, rest) = LogHolds::decode(&[3, 0, 9]).unwrap();
+        assert_eq!((holds.was_followed, holds.spared_after(), rest), (true, None, &[9][..]));
     }
 
     #[test]

@@ -72,7 +72,7 @@ pub struct StartConfig {
     pub suspend_after: Option<Duration>,
     /// The memory for the index of keys and hints, in bytes. Beyond it, new keys are rejected. `None` for no limit.
     pub max_key_memory_bytes: Option<u64>,
-    /// Blocks the thread. With it, a node that has a follower starts only when its versions are no longer ahead of its clock.
+    /// Blocks the thread. With it, a node that may have a follower starts only when its versions are no longer ahead of its clock.
     #[doc(hidden)]
     pub sleep: Option<fn(Duration)>,
 }
@@ -235,6 +235,8 @@ pub fn start(
         return Err(StartError::RestoredAlone);
     }
 
+    let is_alone = layout.epoch.members() == [id].into();
+
     let mut node = NodeConfig::new(opened.writer, ring);
     node.supports_stored_results = true;
     node.ceiling = opened.ceiling();
@@ -250,8 +252,9 @@ pub fn start(
     let saved = LogHolds::decode(store_found.notes.as_deref().unwrap_or_default());
     let (holds, saved) = saved.map_err(OpenError::from)?;
     // Versions continue at the ceiling. After a quick restart, writes would be dated later than their acknowledgements.
+    // A node with peers cannot know whether they have a follower: it may be new, or may have been down while that ran.
     let ahead = Duration::from_millis((node.ceiling.wall_ms() + 1).saturating_sub(clock().wall_ms));
-    if let Some(sleep) = config.sleep.filter(|_| holds.spared_after().is_some()) {
+    if let Some(sleep) = config.sleep.filter(|_| holds.was_followed || !is_alone) {
         sleep(ahead.min(MAX_CEILING_WAIT));
     }
     // Recovery may have taken seconds, which must not count against the time that the node gives its peers to connect.

@@ -38,8 +38,8 @@ impl World {
         self.origin + self.now()
     }
 
-    /// The earliest of the nodes' clocks, and the latest time that a clock or a version has reached. A server with a follower waits
-    /// after a restart until its versions are no longer ahead. Simulated nodes start at once.
+    /// The earliest of the nodes' clocks, and the latest time that a clock or a version has reached. A server that may have a follower
+    /// waits after a restart until its versions are no longer ahead. Simulated nodes start at once.
     pub(crate) fn clock_range_ms(&self) -> (u64, u64) {
         let nodes = || 0..self.nodes();
         let versions_ms =
