@@ -592,6 +592,14 @@ paths:
           in: query
           description: The Unix time in seconds up to which the archive is complete, at most 60 s in the future, or `none` if its follower has been retired.
           schema: {type: string, pattern: "^(0*[1-9][0-9]*|none)$"}
+        - name: base
+          in: query
+          description: The state of the follower's base. It requires `complete_s`.
+          schema: {type: string, enum: [ok, missing, failing]}
+        - name: follower
+          in: query
+          description: Identifies the follower. It requires `complete_s`.
+          schema: {type: integer, minimum: 0}
       responses:
         "200":
           description: An empty object.

@@ -109,3 +109,40 @@ fn a_saved_time_in_the_future_causes_a_warning_until_a_follower_reports() {
     eventually("the archive advances", PATIENCE, || metric(node, "archive_complete") > first_s);
     assert_eq!(metric(node, "last_backup"), 0.0);
 }
+
+#[test]
+fn a_follower_without_a_base_causes_a_warning_at_once() {
+    // With this timeout, the base waits for more than a minute.
+    let cluster = Cluster::of(1).field("timeout_ms", 40_000).start();
+    let node = cluster.node("n1");
+    let mut command = Command::new(program());
+    command.args(["backup", "--follow", "archive", "--node", &node.addr().to_string()]);
+    let start = |command: &mut Command| {
+        Follower(command.current_dir(cluster.folder()).stdin(Stdio::null()).spawn().unwrap())
+    };
+    let follower = start(&mut command);
+    await_warning(node, "archive_stalled", "has not completed its first base");
+    drop(follower);
+
+    assert_eq!(report(node, LONG_AGO_S), 200);
+    let _follower = start(&mut command);
+    await_warning(node, "archive_stalled", "The archive has a gap");
+    assert_eq!(archive(node)["complete_s"], LONG_AGO_S);
+}
+
+#[test]
+fn a_failing_base_fails_the_check_on_all_nodes_until_its_follower_has_a_new_one() {
+    let cluster = Cluster::of(2).start();
+    let (n1, n2) = (cluster.node("n1"), cluster.node("n2"));
+    let report_base =
+        |base, follower| report(n1, format!("{LONG_AGO_S}&base={base}&follower={follower}"));
+    assert_eq!([report_base("broken", "7"), report_base("ok", "x")], [400, 400]);
+    assert_eq!([report_base("failing", "7"), report_base("ok", "8")], [200, 200]);
+    await_warning(n2, "archive_base_failing", "cannot export a new base");
+    let checked = run_at(n2, &["status", "--check"]);
+    assert!(checked.code == Some(1) && checked.stderr.contains("a new base"), "{checked:?}");
+
+    assert_eq!(report_base("ok", "7"), 200);
+    await_no_warning(n2, "archive_base_failing");
+    assert_eq!(run_at(n2, &["status", "--check"]).code, Some(0));
+}

@@ -10,7 +10,7 @@ mod repair;
 mod status;
 mod top;
 
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 pub use self::{cluster::*, layout::*, repair::*, status::*, top::*};
@@ -53,18 +53,60 @@ pub async fn report_backup(client: &Client, addr: &str) -> Result<(), ClientErro
         .map(drop)
 }
 
-/// The second that a follower reports while it is failing before its first base. Any real one is later, and takes precedence.
+/// The second that a follower reports while it has no base. Any real one is later, and takes precedence.
 pub const NO_BASE_S: u64 = 1;
 
-/// Reports to the node at `addr` the second up to which the archive is complete, or `None` if its follower has been retired.
+/// The state of a follower's bases, as it reports it to the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BaseState {
+    /// Its chain has no base yet, so the archive cannot restore the changes that it is adding.
+    Missing,
+    /// Its last export has failed, or a base is long overdue.
+    Failing,
+    /// Neither.
+    #[default]
+    #[serde(other)]
+    Ok,
+}
+
+/// A follower's report to the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FollowerReport {
+    /// Distinguishes the followers of a cluster.
+    pub follower: u64,
+    /// The second up to which its archive is complete, or [`NO_BASE_S`].
+    pub complete_s: u64,
+    /// The state of its bases.
+    pub base: BaseState,
+}
+
+/// Sends a follower's report to the node at `addr`, or `None` if the follower has been retired.
 pub async fn report_archive(
     client: &Client,
     addr: &str,
-    complete_s: Option<u64>,
+    report: Option<FollowerReport>,
 ) -> Result<(), ClientError> {
-    let value = complete_s.map_or("none".to_owned(), |second| second.to_string());
-    let path = format!("/admin/last-backup?complete_s={value}");
-    client.page(addr, hyper::Method::POST, &path, std::time::Duration::from_secs(5)).await.map(drop)
+    let post = |query: String| async move {
+        let (path, timeout) =
+            (format!("/admin/last-backup?{query}"), std::time::Duration::from_secs(5));
+        client.page(addr, hyper::Method::POST, &path, timeout).await.map(drop)
+    };
+    let Some(FollowerReport { follower, complete_s, base }) = report else {
+        return post("complete_s=none".into()).await;
+    };
+    let base = match base {
+        BaseState::Missing => "missing",
+        BaseState::Failing => "failing",
+        BaseState::Ok => "ok",
+    };
+    match post(format!("complete_s={complete_s}&base={base}&follower={follower}")).await {
+        // Release 0.1.3 rejects the other parameters.
+        Err(ClientError::BadRequest { status: 400, .. }) => {
+            post(format!("complete_s={complete_s}")).await
+        }
+        outcome => outcome,
+    }
 }
 
 /// Sends the encoded request of a follower to `node` through the node at `addr`, without retries. Returns the encoded response.

@@ -301,6 +301,20 @@ mod tests {
     }
 
     #[test]
+    fn a_resumed_follower_knows_whether_its_base_is_missing_or_overdue() {
+        #[expect(clippy::disallowed_methods, reason = "any instant will do")]
+        let now = std::time::Instant::now();
+        let state = |base_end, hours| {
+            let chain = Chain { newest: Timestamp::from_wall_ms(hours * HOUR_MS), ..chain(3) };
+            let follower = Follower::new(FollowerOptions::new(1), Some(chain), base_end, now);
+            (follower.has_base(), follower.is_base_failing())
+        };
+        assert_eq!(state(None, 99), (false, false));
+        assert_eq!(state(Some(Timestamp::ZERO), 47), (true, false));
+        assert_eq!(state(Some(Timestamp::ZERO), 48), (true, true));
+    }
+
+    #[test]
     fn a_larger_write_quorum_applies_only_once_the_earlier_writes_are_complete() {
         let mut chain = Chain::new(&members(0, 1, &[MemberRole::Active; 3]));
         chain.adopt(&members(1, 2, &[MemberRole::Active; 3])).unwrap();

@@ -135,6 +135,10 @@ pub struct Follower {
     pending: BTreeMap<u64, PendingRequest>,
     last_id: u64,
     base: NextBase,
+    /// The [`end`](BaseBounds::end) of the chain's latest base.
+    base_end: Option<Timestamp>,
+    /// Whether an export has failed since the last base.
+    has_failed_export: bool,
     next_pass: Instant,
     next_file: Instant,
     actions: VecDeque<Action>,
@@ -167,6 +171,8 @@ impl Follower {
             pending: BTreeMap::new(),
             last_id: 0,
             base: NextBase::Due(due),
+            base_end,
+            has_failed_export: false,
             next_pass: now,
             next_file: now,
             actions: VecDeque::new(),
@@ -177,6 +183,20 @@ impl Follower {
     #[must_use]
     pub fn chain(&self) -> Option<&Chain> {
         self.chain.as_ref().filter(|chain| chain.has_begun())
+    }
+
+    /// Whether the chain has a base. Without one, its changes cannot be restored.
+    #[must_use]
+    pub const fn has_base(&self) -> bool {
+        self.base_end.is_some()
+    }
+
+    /// Whether an export has failed since the last base, or a whole interval has passed without the base that was due. The
+    /// latter also covers an export that never ends, and a follower that crashes during each one.
+    #[must_use]
+    pub fn is_base_failing(&self) -> bool {
+        let overdue = self.base_end.map(|end| after(end, 2 * self.options.base_interval));
+        self.has_failed_export || self.chain().zip(overdue).is_some_and(|(it, at)| it.newest >= at)
     }
 
     /// The next thing to do; `None` until another event has been handled.
@@ -245,6 +265,7 @@ impl Follower {
             return;
         };
         if id == running {
+            self.has_failed_export |= !is_complete;
             self.base = match is_complete {
                 true => NextBase::Exported { after_pass: self.passes, since, start },
                 false => NextBase::Due(after(chain.newest, self.options.export_retry)),
@@ -442,6 +463,7 @@ impl Follower {
                 self.base = NextBase::Due(after(newest, self.options.base_interval));
                 let mut end = newest.max(start);
                 planted!(BaseServesItsStart, end = start);
+                (self.base_end, self.has_failed_export) = (Some(end), false);
                 Some(BaseBounds { since, end })
             }
             _ => None,
@@ -462,6 +484,7 @@ impl Follower {
         }
         (self.chain, self.saved, self.pass, self.needs_members) = (None, None, None, true);
         (self.collector, self.base) = (Collector::default(), NextBase::Due(Timestamp::ZERO));
+        self.base_end = None;
         self.previous.clear();
         self.pending.clear();
     }

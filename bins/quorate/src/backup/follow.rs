@@ -3,11 +3,13 @@
 use std::{process::ExitCode, time::Duration};
 
 use anyhow::Result;
-use quorate_client::internal::NO_BASE_S;
 use quorate_transfer::internal::{FollowEvent, follow};
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
-use super::{logs::ClusterLogs, report::keep_reporting};
+use super::{
+    logs::ClusterLogs,
+    report::{Reporter, keep_reporting},
+};
 use crate::{
     Usage,
     args::BackupArgs,
@@ -18,8 +20,6 @@ use crate::{
 
 /// A stall is logged again after this long.
 const WARN_EVERY: Duration = Duration::from_secs(60);
-/// After this long, a follower without a first base reports its failures to the cluster.
-const FIRST_BASE_PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
     if args.name.as_os_str() == "-" {
@@ -30,13 +30,9 @@ pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
     block_on(async {
         let stop = async { drop(interrupted().await) };
         tracing::info!("archiving the cluster's changes in {}", args.name.display());
-        let (complete_s, to_report) = watch::channel(0);
-        let started = Instant::now();
+        let (mut reporter, to_report) = Reporter::new(args.name.as_os_str());
         let notify = |event: FollowEvent| {
-            let reported_s = *complete_s.borrow();
-            if let Some(second) = second_to_report(&event, reported_s, started.elapsed()) {
-                complete_s.send_replace(second);
-            }
+            reporter.note(&event);
             log.note(event);
         };
         tokio::select! {
@@ -48,17 +44,6 @@ pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
         tracing::info!("stopped; the archive is complete up to {}", times::show(second));
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// The second that the cluster should learn after `event`. `reported_s` is 0 before the first report.
-fn second_to_report(event: &FollowEvent, reported_s: u64, uptime: Duration) -> Option<u64> {
-    match event {
-        FollowEvent::Restorable(second) => (*second != reported_s).then_some(*second),
-        FollowEvent::Stalled(_) | FollowEvent::Warning(_) => {
-            (reported_s <= NO_BASE_S && uptime >= FIRST_BASE_PATIENCE).then_some(NO_BASE_S)
-        }
-        FollowEvent::BaseBegun | FollowEvent::BaseExported(_) => None,
-    }
 }
 
 #[derive(Default)]
@@ -81,7 +66,7 @@ impl Log {
                 }
                 *self = Self { restorable_s: Some(second), is_advancing: true, warned_at: None };
             }
-            FollowEvent::Restorable(_) => {}
+            FollowEvent::Restorable(_) | FollowEvent::Bases { .. } => {}
             FollowEvent::BaseBegun => tracing::info!("exporting a base"),
             FollowEvent::BaseExported(values) => {
                 tracing::info!("exported a base with {values} values")
@@ -99,20 +84,5 @@ impl Log {
                 self.is_advancing = false;
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_follower_without_a_first_base_reports_lasting_failures() {
-        let stalled = FollowEvent::Stalled("the disk is full".into());
-        assert_eq!(second_to_report(&stalled, 0, Duration::ZERO), None);
-        assert_eq!(second_to_report(&stalled, 0, FIRST_BASE_PATIENCE), Some(NO_BASE_S));
-        assert_eq!(second_to_report(&stalled, 7, FIRST_BASE_PATIENCE), None);
-        assert_eq!(second_to_report(&FollowEvent::BaseBegun, 0, FIRST_BASE_PATIENCE), None);
-        assert_eq!(second_to_report(&FollowEvent::Restorable(7), 0, Duration::ZERO), Some(7));
     }
 }

@@ -5,7 +5,9 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use quorate_client::internal::{Liveness, NodeStatus, PeerView, Readiness, Voting, Warning};
+use quorate_client::internal::{
+    Liveness, NodeStatus, PeerView, Readiness, Voting, Warning, WarningKind,
+};
 
 use super::entry::{Entries, Entry};
 
@@ -130,7 +132,15 @@ impl<'a> Report<'a> {
         let own = self.members.iter().flat_map(|member| {
             member.page.status.summary.warnings.iter().filter(|it| it.node == member.id)
         });
-        let mut warnings: Vec<_> = own.chain(&self.best.summary.warnings).collect();
+        // During an upgrade, the healthiest node may be of a release that lacks some warnings about the archive.
+        let is_newer = |it: &&Member<'_>| {
+            it.state == State::Ready && it.page.status.newest_level > self.best.newest_level
+        };
+        let newer = self.members.iter().find(is_newer).map(|it| &it.page.status.summary.warnings);
+        let archive = newer.into_iter().flatten().filter(|it| {
+            matches!(it.kind, WarningKind::ArchiveStalled | WarningKind::ArchiveBaseFailing)
+        });
+        let mut warnings: Vec<_> = own.chain(archive).chain(&self.best.summary.warnings).collect();
         warnings.sort_by_key(|it| (it.kind, &it.text));
         warnings.dedup_by_key(|it| &it.text);
         warnings

@@ -168,6 +168,7 @@ pub enum WarningKind {
     NewCluster,
     TlsOptional,
     ArchiveStalled,
+    ArchiveBaseFailing,
     BackupOld,
     #[default]
     #[serde(other)]
@@ -175,10 +176,13 @@ pub enum WarningKind {
 }
 
 impl WarningKind {
-    /// Whether the node cannot store writes.
+    /// Whether it makes `status --check` fail: a node cannot store writes, or a follower cannot store its bases.
     #[must_use]
     pub const fn is_failure(self) -> bool {
-        matches!(self, Self::DiskHung | Self::DiskFull | Self::MemoryFull)
+        matches!(
+            self,
+            Self::DiskHung | Self::DiskFull | Self::MemoryFull | Self::ArchiveBaseFailing
+        )
     }
 }
 

@@ -339,12 +339,12 @@ impl NodeApi for ServedNode {
         self.environment.last_backup.raise(now_ms / 1000, now_ms);
     }
 
-    fn note_archive(&self, complete_s: Option<u64>) -> Result<(), String> {
+    fn note_archive(&self, report: Option<wire::FollowerReport>) -> Result<(), String> {
         let now_ms = self.unix_ms();
-        if complete_s.is_some_and(|it| is_in_future(it, now_ms)) {
+        if report.is_some_and(|it| is_in_future(it.complete_s, now_ms)) {
             return Err(format!("is in the future; the time here is {}", now_ms / 1000));
         }
-        self.environment.last_backup.note_archive(complete_s, now_ms);
+        self.environment.last_backup.note_archive(report, now_ms);
         Ok(())
     }
 

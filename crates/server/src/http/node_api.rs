@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode, body::Incoming};
+use quorate_client::internal::FollowerReport;
 use quorate_node::{Command, Refusal, Rejection, RequestRules, internal::ReadyFor};
 use quorate_record::{Key, NodeId, Record};
 use quorate_runtime::{Access, Handle, PendingReply, Principal};
@@ -62,8 +63,8 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
 
     fn note_cluster_backup(&self) {}
 
-    /// Notes the second up to which the archive is complete, or `None` if its follower has been retired.
-    fn note_archive(&self, _complete_s: Option<u64>) -> Result<(), String> {
+    /// Notes the report of a follower, or `None` if the follower has been retired.
+    fn note_archive(&self, _report: Option<FollowerReport>) -> Result<(), String> {
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 use bytes::Bytes;
 use hyper::{Method, StatusCode, http::request::Parts};
+use quorate_client::internal::{BaseState, FollowerReport};
 use quorate_node::{Command, Reply, internal::ReadyFor};
 use quorate_record::{Key, NodeId};
 use quorate_runtime::Principal;
@@ -128,9 +129,20 @@ pub(super) async fn backup(service: &Service, query: &str) -> Result<Answer, Pro
 }
 
 /// `POST /admin/last-backup`: notes that a backup of the whole cluster has just been completed. With `?complete_s=`, it notes
-/// the second up to which the archive is complete instead, or `none` if its follower has been retired.
+/// the report of a follower instead, or with `none` that the follower has been retired.
 pub(super) fn last_backup(service: &Service, query: &str) -> Result<Answer, Problem> {
-    let [complete_s] = params::named(query, ["complete_s"])?;
+    let [complete_s, base, follower] = params::named(query, ["complete_s", "base", "follower"])?;
+    if complete_s.is_none() && (base.is_some() || follower.is_some()) {
+        return Err(Problem::bad("complete_s", "is required in the report of a follower"));
+    }
+    let base = match base.as_deref() {
+        None | Some(b"ok") => BaseState::Ok,
+        Some(b"missing") => BaseState::Missing,
+        Some(b"failing") => BaseState::Failing,
+        Some(_) => return Err(Problem::bad("base", "must be `ok`, `missing` or `failing`")),
+    };
+    let follower = follower.as_deref().map_or(Some(0), params::number);
+    let follower = follower.ok_or_else(|| Problem::bad("follower", "must be a number"))?;
     let noted = match complete_s.as_deref() {
         None => {
             service.node().note_cluster_backup();
@@ -138,7 +150,9 @@ pub(super) fn last_backup(service: &Service, query: &str) -> Result<Answer, Prob
         }
         Some(b"none") => service.node().note_archive(None),
         Some(text) => match params::number(text) {
-            Some(second @ 1..) => service.node().note_archive(Some(second)),
+            Some(complete_s @ 1..) => {
+                service.node().note_archive(Some(FollowerReport { follower, complete_s, base }))
+            }
             _ => Err("must be a time in seconds since the Unix epoch, or `none`".to_owned()),
         },
     };

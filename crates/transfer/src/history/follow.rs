@@ -27,6 +27,13 @@ const START_PATIENCE: Duration = Duration::from_secs(3);
 pub enum FollowEvent {
     /// The archive can restore the seconds up to this Unix time.
     Restorable(u64),
+    /// The state of the bases at the start, and after each change.
+    Bases {
+        /// Whether the chain has no base, so that its changes cannot be restored.
+        is_missing: bool,
+        /// Whether the last export has failed, or a base is long overdue.
+        is_failing: bool,
+    },
     /// The export of a base has begun.
     BaseBegun,
     /// A base with this many values is durable.
@@ -74,7 +81,13 @@ async fn run(
     let directory = &writer.archive.directory.clone();
     writer.archive.damages().iter().for_each(|it| notify(FollowEvent::Warning(it.to_string())));
     let (mut session, started) = (Session::new(source, writer.follower()), now());
+    let mut known_bases = None;
     loop {
+        let (has_base, is_failing) =
+            (session.follower.has_base(), session.follower.is_base_failing());
+        if known_bases.replace((has_base, is_failing)) != Some((has_base, is_failing)) {
+            notify(FollowEvent::Bases { is_missing: !has_base, is_failing });
+        }
         let event = tokio::select! {
             biased;
             () = &mut stop => break,

@@ -1,8 +1,8 @@
-//! How far the archive of `quorate backup --follow` is behind, and the warning if it has stalled.
+//! How far the archive of `quorate backup --follow` is behind, and the warnings about it.
 
 use std::time::Duration;
 
-use quorate_client::internal::{ArchiveView, NO_BASE_S};
+use quorate_client::internal::{ArchiveView, BaseState, NO_BASE_S};
 
 use crate::admin::{last_backup::is_in_future, pages::View};
 
@@ -21,8 +21,17 @@ impl View<'_> {
         if self.environment.last_backup.archive_complete_s() == Some(NO_BASE_S) {
             return Some("The follower has not completed its first base, so nothing can be restored. See the log of `quorate backup --follow`. If it was retired on purpose, run `quorate backup --unfollow`.".to_owned());
         }
+        if self.environment.last_backup.archive_base()? == BaseState::Missing {
+            return Some("The archive has a gap: recent changes cannot be restored until its follower has completed a new base. See the log of `quorate backup --follow`, or start it. If it was retired on purpose, run `quorate backup --unfollow`.".to_owned());
+        }
         self.archive()?.is_stalled.then(|| {
             "The archive has stalled, so recent changes cannot be restored. Start `quorate backup --follow`, or see its log. If it was retired on purpose, run `quorate backup --unfollow`.".to_owned()
+        })
+    }
+
+    pub(super) fn failing_base(&self) -> Option<String> {
+        (self.environment.last_backup.archive_base()? == BaseState::Failing).then(|| {
+            "The follower cannot export a new base. Until it does, the archive keeps growing, and a gap in it does not end. See the log of `quorate backup --follow`, and check its free space.".to_owned()
         })
     }
 }

@@ -111,6 +111,7 @@ impl View<'_> {
             (WarningKind::FewCopies, self.few_copies()),
             (WarningKind::SharedHost, self.shared_host()),
             (WarningKind::ArchiveStalled, self.stalled_archive()),
+            (WarningKind::ArchiveBaseFailing, self.failing_base()),
             (WarningKind::BackupOld, self.old_backup()),
         ] {
             warnings.extend(text.map(|text| Warning { kind, node: String::new(), text }));
