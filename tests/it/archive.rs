@@ -1,6 +1,7 @@
 //! `quorate backup --follow`, and the commands that read its archive.
 
 mod damage;
+mod transactions;
 
 use std::{
     collections::BTreeMap,
@@ -308,6 +309,16 @@ fn a_node_with_a_follower_issues_no_version_ahead_of_its_clock_after_a_quick_res
     let mut cluster = Cluster::of(1).brief_write_grace().start();
     let _follower = Follower::start(&cluster);
     wait_for_archive(&cluster, 0);
+    check_versions_after_restarts(&mut cluster);
+}
+
+/// Its peers may have a follower that has never read its log, as after it was added or got a new disk.
+#[test]
+fn a_node_with_peers_issues_no_version_ahead_of_its_clock_after_a_quick_restart() {
+    check_versions_after_restarts(&mut Cluster::of(3).start());
+}
+
+fn check_versions_after_restarts(cluster: &mut Cluster) {
     for _ in 0..4 {
         let written = cluster.node("n1").put("k", "v").expect_status(204);
         let version_ms =

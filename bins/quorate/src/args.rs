@@ -106,6 +106,7 @@ pub(crate) enum Command {
     /// Take back the changes between two times, and keep all later ones.
     ///
     /// A key that was changed again afterwards is a conflict. It is listed and left as it is, and the command exits with 1.
+    /// Keys that transactions have written together are undone together, or not at all.
     Undo(UndoArgs),
     /// Verify a node's backup and create a data directory from it.
     Restore(RestoreArgs),

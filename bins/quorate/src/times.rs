@@ -1,5 +1,7 @@
 //! Times as operators type and read them.
 
+mod printed;
+
 use jiff::{
     Span, Timestamp, ZonedDateTime,
     civil::{Date, DateTime, Time},
@@ -11,41 +13,109 @@ use crate::Usage;
 const FORMS: &str = "use a form such as 2027-01-05T14:04:00Z, '2027-01-05 14:04', 14:04, 'yesterday 14:04', '10m ago', Unix \
                      seconds, or latest";
 
+/// The names of UTC, which must work on a system without time zone data.
+const UTC_NAMES: [&str; 7] = ["UTC", "UCT", "GMT", "GMT0", "Universal", "Zulu", "Greenwich"];
+
+/// What an option uses its time for, which decides about fractions of a second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bound {
+    /// A whole second. The time is rounded down.
+    Second,
+    /// The start of a window. A fraction counts if it was typed.
+    Start,
+    /// The end of a window. A time with a fraction includes its millisecond, so that it can be the time of the last write.
+    End,
+}
+
 /// A time that an option names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum When {
     /// The last second that the archive can restore.
     Latest,
-    /// A second of Unix time.
-    At(u64),
+    At(Moment),
+}
+
+/// The start or the end of a millisecond of Unix time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Moment {
+    unix_ms: u64,
+    is_end: bool,
 }
 
 impl When {
-    pub(crate) const fn second(self) -> Option<u64> {
+    pub(crate) const fn moment(self) -> Option<Moment> {
         match self {
             Self::Latest => None,
-            Self::At(second) => Some(second),
+            Self::At(moment) => Some(moment),
+        }
+    }
+
+    /// The second that an archive must have reached.
+    pub(crate) fn needed_s(self) -> Option<u64> {
+        self.moment().map(|it| it.cut_ms().div_ceil(1_000))
+    }
+}
+
+impl Moment {
+    pub(crate) const fn of_second(unix_s: u64) -> Self {
+        Self { unix_ms: unix_s.saturating_mul(1_000), is_end: false }
+    }
+
+    /// The writes below this Unix time precede the moment.
+    pub(crate) fn cut_ms(self) -> u64 {
+        self.unix_ms + u64::from(self.is_end)
+    }
+
+    /// Like [`describe`], with any milliseconds.
+    pub(crate) fn describe(self, now: &ZonedDateTime) -> String {
+        let text = describe(self.unix_ms / 1_000, now);
+        if self.is_end || !self.unix_ms.is_multiple_of(1_000) {
+            with_ms(text, self.unix_ms)
+        } else {
+            text
         }
     }
 }
 
 /// The current time in the local zone. That is unknown if `TZ` names none, and UTC on a system without any.
 pub(crate) fn now() -> ZonedDateTime {
-    let now = ZonedDateTime::now();
-    match now.time_zone().is_unknown() && std::env::var_os("TZ").is_none() {
+    let (now, name) = (ZonedDateTime::now(), std::env::var_os("TZ"));
+    match now.time_zone().is_unknown() && name.is_none_or(|it| it.to_str().is_some_and(is_utc)) {
         true => now.with_time_zone(TimeZone::UTC),
         false => now,
     }
 }
 
-/// Parses the value of `option`, and rounds it down to a second. A time without a zone is in that of `now`.
-pub(crate) fn parse(option: &str, text: &str, now: &ZonedDateTime) -> Result<When, Usage> {
+fn is_utc(zone: &str) -> bool {
+    let zone = zone.trim_start_matches(':');
+    let zone = zone.strip_prefix("Etc/").unwrap_or(zone);
+    UTC_NAMES.iter().any(|it| it.eq_ignore_ascii_case(zone))
+}
+
+/// Parses the value of `option`. A time without a zone is in that of `now`.
+pub(crate) fn parse(
+    option: &str,
+    text: &str,
+    bound: Bound,
+    now: &ZonedDateTime,
+) -> Result<When, Usage> {
     if text.trim().eq_ignore_ascii_case("latest") {
         return Ok(When::Latest);
     }
-    let seconds = timestamp(text.trim(), now)
-        .and_then(|it| u64::try_from(it.as_second()).map_err(|_| "is before 1970".into()));
-    seconds.map(When::At).map_err(|reason| Usage(format!("{option}: {text:?} {reason}")))
+    let unix_ms = timestamp(text.trim(), now)
+        .and_then(|it| u64::try_from(it.as_millisecond()).map_err(|_| "is before 1970".into()))
+        .map_err(|reason| Usage(format!("{option}: {text:?} {reason}")))?;
+    let has_typed_fraction = text
+        .as_bytes()
+        .windows(3)
+        .any(|it| it[0].is_ascii_digit() && matches!(it[1], b'.' | b',') && it[2].is_ascii_digit());
+    Ok(When::At(match bound {
+        Bound::Start if has_typed_fraction => Moment { unix_ms, is_end: false },
+        Bound::End if has_typed_fraction || !unix_ms.is_multiple_of(1_000) => {
+            Moment { unix_ms, is_end: true }
+        }
+        _ => Moment::of_second(unix_ms / 1_000),
+    }))
 }
 
 fn timestamp(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
@@ -59,31 +129,46 @@ fn timestamp(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     if let Some(past) = before_now(text, now) {
         return past;
     }
+    if is_range(&lower) {
+        return Err("looks like a range; give one time, and write any offset like -0500".into());
+    }
+    if let Some(printed) = printed::parse(&lower, now) {
+        return printed;
+    }
     if let Some((time, zone)) = text.strip_suffix(']').and_then(|it| it.split_once('[')) {
         let invalid = |error| format!("is not a time: {error}");
         return match time.parse::<Timestamp>() {
             Ok(_) => text.parse::<ZonedDateTime>().map(|it| it.timestamp()).map_err(invalid),
-            Err(_) => local(
-                &time.to_ascii_lowercase(),
-                &now.with_time_zone(TimeZone::get(zone).map_err(invalid)?),
-            ),
+            Err(_) => {
+                let zone = if is_utc(zone) { Ok(TimeZone::UTC) } else { TimeZone::get(zone) };
+                local(&time.to_ascii_lowercase(), &now.with_time_zone(zone.map_err(invalid)?))
+            }
         };
     }
-    // The journal of systemd prints the day of the week.
-    let days = ["mon ", "tue ", "wed ", "thu ", "fri ", "sat ", "sun "];
-    let dated =
-        days.iter().find_map(|day| lower.strip_prefix(day)).filter(|rest| rest.contains('-'));
-    let lower = dated.unwrap_or(&lower);
-    // This is the form that `show` prints.
-    let exact = lower.split_once(" (").map_or(lower, |(time, _)| time);
+    // This is the form that `describe` prints.
+    let exact = lower.split_once(" (").map_or(&*lower, |(time, _)| time);
     let exact = exact.replacen(" +", "+", 1).replacen(" -", "-", 1);
     if let Ok(timestamp) = exact.parse::<Timestamp>() {
         return Ok(timestamp);
     }
     match ["utc", "gmt", "z"].iter().find_map(|zone| lower.strip_suffix(zone)) {
         Some(rest) => local(rest.trim_end(), &now.with_time_zone(TimeZone::UTC)),
-        None => local(lower, now),
+        None => local(&lower, now),
     }
+}
+
+/// Whether the text ends with two times of day, such as `14:04-15:04`. A parser would take the second one for an offset.
+fn is_range(text: &str) -> bool {
+    let Some((start, end)) = text.rsplit_once('-') else { return false };
+    let (start, end) = (start.trim_end(), end.split_whitespace().next().unwrap_or_default());
+    let (clock, end) =
+        (start.rsplit([' ', 't']).next().unwrap_or(start), end.trim_end_matches('z'));
+    let (Some(from), Some(to)) = (time_of_day(clock), time_of_day(end)) else { return false };
+    let is_offset = end.len() == "05:00".len() && to.hour() <= 12 && to.minute() % 15 == 0;
+    // Programs print an offset after seconds, or in a time that has a `T`.
+    let is_printed =
+        clock.len() > "14:04".len() || start[..start.len() - clock.len()].ends_with('t');
+    !is_offset || (!is_printed && from < to)
 }
 
 /// Returns `None` unless the text is a duration. `14:04:00` would be one too, without a sign or `ago`.
@@ -116,13 +201,16 @@ fn unix_seconds(text: &str) -> Option<Result<Timestamp, String>> {
     {
         return None;
     }
-    Some(match whole.parse().ok().and_then(|it| Timestamp::from_second(it).ok()) {
+    let nanoseconds = format!("{fraction:0<9}")[..9].parse().ok()?;
+    Some(match whole.parse().ok().and_then(|it| Timestamp::new(it, nanoseconds).ok()) {
         Some(timestamp) if (9..=10).contains(&whole.len()) || text.starts_with('@') => {
             Ok(timestamp)
         }
-        _ if whole.len() == 13 => {
-            Err(format!("looks like milliseconds; as Unix seconds, it is {}", &whole[..10]))
-        }
+        _ if [13, 16, 19].contains(&whole.len()) => Err(format!(
+            "looks like milliseconds or a smaller unit; as Unix seconds, it is {}.{}",
+            &whole[..10],
+            &whole[10..]
+        )),
         _ => Err(format!("is ambiguous; {FORMS}")),
     })
 }
@@ -158,6 +246,10 @@ fn local(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
             text.parse::<DateTime>().ok().filter(|_| !text.contains('[')).ok_or_else(invalid)?
         }
     };
+    in_local_zone(civil, now)
+}
+
+fn in_local_zone(civil: DateTime, now: &ZonedDateTime) -> Result<Timestamp, String> {
     if now.time_zone().is_unknown() {
         return Err(
             "has no zone, and TZ names none that this system knows; add Z or an offset".into()
@@ -165,7 +257,9 @@ fn local(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     }
     let ambiguous = now.time_zone().to_ambiguous_timestamp(civil);
     match ambiguous.offset() {
-        AmbiguousOffset::Unambiguous { .. } => ambiguous.unambiguous().map_err(|_| invalid()),
+        AmbiguousOffset::Unambiguous { .. } => {
+            ambiguous.unambiguous().map_err(|error| format!("is not a time: {error}"))
+        }
         AmbiguousOffset::Fold { before, after } => Err(format!(
             "is ambiguous, because the clocks were set back then; write {} or {}",
             with_offset(civil, before),
@@ -185,8 +279,9 @@ fn with_offset(civil: DateTime, offset: jiff::tz::Offset) -> String {
 }
 
 fn time_of_day(text: &str) -> Option<Time> {
-    let (text, formats) =
-        (text.replace(' ', ""), ["%H:%M", "%H:%M:%S%.f", "%I:%M%p", "%I:%M:%S%p", "%I%p"]);
+    // Python's logging puts a comma before the milliseconds.
+    let text = text.replace(' ', "").replace(',', ".");
+    let formats = ["%H:%M", "%H:%M:%S%.f", "%I:%M%p", "%I:%M:%S%.f%p", "%I%p"];
     formats.iter().find_map(|format| Time::strptime(format, &text).ok())
 }
 
@@ -218,7 +313,10 @@ pub(crate) fn describe(unix_s: u64, now: &ZonedDateTime) -> String {
 
 /// Like [`show`], with milliseconds.
 pub(crate) fn show_ms(unix_ms: u64) -> String {
-    let mut text = show(unix_ms / 1_000);
+    with_ms(show(unix_ms / 1_000), unix_ms)
+}
+
+fn with_ms(mut text: String, unix_ms: u64) -> String {
     text.insert_str("2027-01-05T14:04:00".len(), &format!(".{:03}", unix_ms % 1_000));
     text
 }
@@ -231,89 +329,4 @@ fn from_ms(unix_ms: u64) -> Timestamp {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// 15:30 in Berlin, which is 14:30 UTC.
-    fn now() -> ZonedDateTime {
-        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        "2027-01-05T14:30:00Z".parse::<Timestamp>().unwrap().to_zoned_datetime(zone)
-    }
-
-    #[test]
-    fn times_are_accepted_as_people_type_them() {
-        let expected =
-            "2027-01-05T14:04:00Z".parse::<Timestamp>().unwrap().as_second().cast_unsigned();
-        for text in [
-            "2027-01-05T14:04:00Z",
-            "2027-01-05t14:04:00.999z",
-            "2027-01-05 15:04:00+01:00",
-            "2027-01-05 09:04:00 -0500",
-            "2027-01-05 14:04 UTC",
-            "2027-01-05T15:04",
-            " 2027-01-05 15:04:00 ",
-            "2027-01-05 3:04pm",
-            "15:04",
-            "15:04:00",
-            "Tue 2027-01-05 14:04:00 UTC",
-            "2027-01-05T14:04[UTC]",
-            "14:04Z",
-            "3:04 PM",
-            "today 15:04:00",
-            "26m ago",
-            "26 minutes ago",
-            "25 minutes, 60 seconds ago",
-            "now-26m",
-            "1799157840",
-            "@1799157840.5",
-            &describe(expected, &now()),
-        ] {
-            assert_eq!(
-                parse("--to", text, &now()).map_err(|it| it.0),
-                Ok(When::At(expected)),
-                "{text}"
-            );
-        }
-        assert_eq!(parse("--to", "yesterday 15:04", &now()).unwrap(), When::At(expected - 86_400));
-        assert_eq!(
-            parse("--to", "1 day ago", &now()).unwrap(),
-            When::At(expected + 26 * 60 - 86_400)
-        );
-        assert_eq!(
-            parse("--to", "00:00:00", &now()).unwrap(),
-            When::At(expected - 15 * 3_600 - 240)
-        );
-        let unknown = now().with_time_zone(TimeZone::unknown());
-        assert!(parse("--to", "14:04", &unknown).unwrap_err().0.contains("TZ names none"));
-        assert_eq!(parse("--to", "Latest", &now()).unwrap(), When::Latest);
-        assert_eq!(describe(expected, &now()), "2027-01-05T15:04:00+01:00 (CET, 26 min ago)");
-    }
-
-    #[test]
-    fn a_time_that_could_mean_several_things_is_rejected_with_the_reason() {
-        for (text, reason) in [
-            ("2026-10-25 02:30", "write 2026-10-25T02:30:00+02:00 or 2026-10-25T02:30:00+01:00"),
-            ("2026-03-29 02:30", "does not exist"),
-            ("23:55", "write 'yesterday 23:55'"),
-            ("01/05/2027 14:04", "ambiguous"),
-            ("now-1M", "ambiguous"),
-            ("2027-01-05T14:04+01:00[UTC]", "is not a time"),
-            ("2027-01-05T14:04:00+01:00 UTC", "both an offset and a zone"),
-            ("2027-01-05T14:04-0500Z", "both an offset and a zone"),
-            ("2027-01-05 14:04:00+01:00 GMT", "is not a time"),
-            ("1,000s ago", "without a comma"),
-            ("now-1,500h", "without a comma"),
-            ("1404", "ambiguous"),
-            ("20270105", "ambiguous"),
-            ("1799157840000", "it is 1799157840"),
-            ("10m", "write '10m ago'"),
-            ("2027-01-05 14:04 PST", "is not a time"),
-            ("2027-01-05T14:04[No/Where]", "is not a time"),
-            ("1969-12-31T00:00:00Z", "before 1970"),
-            ("", "is not a time"),
-        ] {
-            let error = parse("--to", text, &now()).unwrap_err().0;
-            assert!(error.contains(reason), "{error}");
-        }
-    }
-}
+mod tests;

@@ -13,6 +13,7 @@
 //! | bound | the timestamp below which all of one node's writes have been archived |
 //! | gap | a part of a node's log that the follower has missed |
 //! | cut | the timestamp to restore: the state includes the records below it |
+//! | group | the keys that the transactions within the window of an undo connect |
 //! | version time | the wall-clock part of versions; it is ahead of Unix time after the clocks have been set back |
 //!
 //! | module | job |
@@ -21,14 +22,18 @@
 //! | `chain` | the follower's saved state: its cursors and gaps, and the timestamp below which it has every write |
 //! | `catalog` | indexes the headers of an archive: which seconds can be restored, from which files, and what may be deleted |
 //! | `cut` | computes the values that a key had at a cut |
+//! | `commit` | reads from a journal which keys were written together |
+//! | `undo` | decides which keys and groups an undo takes back, and which are conflicts |
 //!
 //! This crate has no stable API. `quorate-transfer` drives it with files and HTTP, and `quorate-simulator` with simulated nodes.
 
 mod catalog;
 mod chain;
+mod commit;
 mod cut;
 mod follower;
 mod text;
+mod undo;
 
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
@@ -40,7 +45,9 @@ pub mod internal {
     pub use crate::{
         catalog::{Base, Catalog, FileSummary, Header, NotRestorable, Plan, Retention, Span},
         chain::{Chain, ChainEnd},
+        commit::{Commit, CommitId, is_expiry},
         cut::{KeyState, OpenLocks, merge},
         follower::{Action, BaseBounds, Batch, Follower, FollowerOptions, Notice},
+        undo::{Conflict, GroupMember, GroupVerdict, KeyChange, Links, UndoOutcome},
     };
 }

@@ -27,7 +27,7 @@ mod undo;
 mod versions;
 mod writer;
 
-pub use quorate_history::internal::{NotRestorable, Span};
+pub use quorate_history::internal::{Conflict, NotRestorable, Span, UndoOutcome};
 
 pub use self::{
     archive::{Archive, ArchiveError, Damage, ReadProgress},
@@ -37,6 +37,6 @@ pub use self::{
     restore::Restore,
     snapshot::{Snapshot, SnapshotError},
     source::{Source, SourceError},
-    undo::{Undo, UndoOutcome},
+    undo::{Undo, UndoScope, UndoneKey},
     versions::{KeyVersion, each_version},
 };

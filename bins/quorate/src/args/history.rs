@@ -19,7 +19,7 @@ pub(crate) struct HistoryArgs {
     /// Print only the versions from this time on.
     #[arg(long, env = "QUORATE_HISTORY_FROM", value_name = "TIME", allow_hyphen_values = true)]
     pub(crate) from: Option<String>,
-    /// Print only the versions before this time.
+    /// Print only the versions before this time. A time with milliseconds includes that millisecond.
     #[arg(long, env = "QUORATE_HISTORY_TO", value_name = "TIME", allow_hyphen_values = true)]
     pub(crate) to: Option<String>,
     /// Check the contents of every file, even if the archive is large.
@@ -43,7 +43,7 @@ pub(crate) struct UndoArgs {
     /// A time before the mistake, such as 14:05, '10m ago' or 2027-01-05T14:05:00Z.
     #[arg(long, env = "QUORATE_UNDO_FROM", value_name = "TIME", allow_hyphen_values = true)]
     pub(crate) from: String,
-    /// A time after the mistake, or latest.
+    /// A time after the mistake, the time of its last write as `history` prints it, or latest.
     #[arg(long, env = "QUORATE_UNDO_TO", value_name = "TIME", allow_hyphen_values = true)]
     pub(crate) to: String,
     /// Undo only the changes of keys with this prefix.
@@ -55,6 +55,9 @@ pub(crate) struct UndoArgs {
         value_name = "TEXT"
     )]
     pub(crate) prefix: OsString,
+    /// Undo each key by itself. This can take back a part of a transaction.
+    #[arg(long, env = "QUORATE_UNDO_KEY_BY_KEY", value_parser = FalseyValueParser::new())]
+    pub(crate) key_by_key: bool,
     /// List the keys and what would happen to them, without changing anything.
     #[arg(long, env = "QUORATE_UNDO_DRY_RUN", value_parser = FalseyValueParser::new())]
     pub(crate) dry_run: bool,

@@ -5,7 +5,12 @@ use std::{collections::BTreeMap, path::Path, thread::sleep, time::Duration};
 use anyhow::{Result, anyhow, bail};
 use quorate_transfer::internal::{Archive, ArchiveError, NotRestorable, ReadProgress};
 
-use crate::{Usage, terminal::note, times, transfer::Progress};
+use crate::{
+    Usage,
+    terminal::note,
+    times::{self, Bound, Moment},
+    transfer::Progress,
+};
 
 /// An archive lags by some seconds. A command waits this long for a time that has only just passed.
 const MAX_WAIT_S: u64 = 60;
@@ -34,23 +39,25 @@ impl OpenArchive {
     /// Opens an archive for the times that these options name, and prints how it has understood them.
     pub(crate) fn for_times<const N: usize>(
         directory: &Path,
-        options: [(&str, &str); N],
-    ) -> Result<(Self, [u64; N])> {
+        options: [(&str, &str, Bound); N],
+    ) -> Result<(Self, [Moment; N])> {
         let now = times::now();
-        let whens = options.iter().map(|(option, text)| times::parse(option, text, &now));
+        let whens =
+            options.iter().map(|(option, text, bound)| times::parse(option, text, *bound, &now));
         let whens = whens.collect::<Result<Vec<_>, Usage>>()?;
         let mut this = Self::open(directory)?;
         let now_s = now.timestamp().as_second().cast_unsigned();
-        let is_recent = |at_s: &u64| (now_s.saturating_sub(MAX_WAIT_S)..=now_s).contains(at_s);
-        if let Some(at_s) = whens.iter().filter_map(|it| it.second()).filter(is_recent).max() {
+        let is_recent = |at_s: &u64| (now_s.saturating_sub(MAX_WAIT_S)..=now_s + 1).contains(at_s);
+        if let Some(at_s) = whens.iter().filter_map(|it| it.needed_s()).filter(is_recent).max() {
             this.wait_for(directory, at_s)?;
         }
-        let mut seconds = [0; N];
-        for ((second, when), (option, _)) in seconds.iter_mut().zip(whens).zip(options) {
-            *second = when.second().map_or_else(|| this.certain_latest_s(now_s), Ok)?;
-            note(&format!("{option} is {}\n", times::describe(*second, &now)));
+        let mut moments = [Moment::of_second(0); N];
+        for ((moment, when), (option, ..)) in moments.iter_mut().zip(whens).zip(options) {
+            let latest = || this.certain_latest_s(now_s).map(Moment::of_second);
+            *moment = when.moment().map_or_else(latest, Ok)?;
+            note(&format!("{option} is {}\n", moment.describe(&now)));
         }
-        Ok((this, seconds))
+        Ok((this, moments))
     }
 
     pub(super) fn latest_s(&self) -> Option<u64> {

@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, IsTerminal},
-    ops::RangeInclusive,
+    ops::Range,
     process::ExitCode,
 };
 
@@ -22,7 +22,7 @@ use crate::{
     database::Database,
     escape,
     terminal::{note, print, write},
-    times,
+    times::{self, Bound, Moment},
 };
 
 pub(crate) fn show(args: &HistoryArgs) -> Result<ExitCode> {
@@ -41,7 +41,7 @@ pub(crate) fn show(args: &HistoryArgs) -> Result<ExitCode> {
         (None, None) => None,
     };
     let mut archive = OpenArchive::open(&args.dir)?;
-    let times_s = seconds(args, archive.latest_s())?;
+    let window_ms = window_ms(args, archive.latest_s())?;
     if args.verify || (selection.is_none() && archive.archive.is_small()) {
         archive.archive.verify(&mut read_progress())?;
     } else if selection.is_none() {
@@ -50,29 +50,29 @@ pub(crate) fn show(args: &HistoryArgs) -> Result<ExitCode> {
         );
     }
     match selection {
-        Some(selection) => show_versions(&mut archive, &selection, &times_s, args)?,
+        Some(selection) => show_versions(&mut archive, &selection, &window_ms, args)?,
         None if args.json => print(escape::json(&format!("{}\n", spans_json(&archive))))?,
         None => print(spans_text(&archive.archive.spans()))?,
     }
     Ok(if archive.report_damage() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// The seconds that `--from` and `--to` select.
-fn seconds(args: &HistoryArgs, latest_s: Option<u64>) -> Result<RangeInclusive<u64>, Usage> {
+/// The milliseconds that `--from` and `--to` select.
+fn window_ms(args: &HistoryArgs, latest_s: Option<u64>) -> Result<Range<u64>, Usage> {
     let now = times::now();
-    let second = |option, text: &Option<String>| {
-        let when = text.as_deref().map(|text| times::parse(option, text, &now)).transpose()?;
-        let second = when.and_then(|it| it.second().or(latest_s));
-        second
-            .into_iter()
-            .for_each(|it| note(&format!("{option} is {}\n", times::describe(it, &now))));
-        Ok(second)
+    let cut_ms = |option, text: &Option<String>, bound| {
+        let when = text.as_deref().map(|text| times::parse(option, text, bound, &now));
+        let moment =
+            when.transpose()?.and_then(|it| it.moment().or(latest_s.map(Moment::of_second)));
+        moment.into_iter().for_each(|it| note(&format!("{option} is {}\n", it.describe(&now))));
+        Ok(moment.map(Moment::cut_ms))
     };
-    let (from_s, to_s) = (second("--from", &args.from)?, second("--to", &args.to)?);
-    if from_s.zip(to_s).is_some_and(|(from_s, to_s)| from_s >= to_s) {
+    let from_ms = cut_ms("--from", &args.from, Bound::Start)?;
+    let to_ms = cut_ms("--to", &args.to, Bound::End)?;
+    if from_ms.zip(to_ms).is_some_and(|(from_ms, to_ms)| from_ms >= to_ms) {
         return Err(Usage("--from must be earlier than --to".into()));
     }
-    Ok(from_s.unwrap_or(0)..=to_s.map_or(u64::MAX, |it| it.saturating_sub(1)))
+    Ok(from_ms.unwrap_or(0)..to_ms.unwrap_or(u64::MAX))
 }
 
 fn spans_text(spans: &[Span]) -> String {
@@ -114,14 +114,18 @@ fn spans_json(archive: &OpenArchive) -> Value {
 fn show_versions(
     archive: &mut OpenArchive,
     selection: &Selection,
-    times_s: &RangeInclusive<u64>,
+    window_ms: &Range<u64>,
     args: &HistoryArgs,
 ) -> Result<()> {
     let (mut count, mut outcome) = (0_u64, Ok(true));
     // The progress line would get in between the versions.
     let (mut progress, shows_progress) = (read_progress(), !io::stdout().is_terminal());
     let mut progress = move |done| _ = shows_progress.then(|| progress(done));
-    each_version(&mut archive.archive, selection, times_s, &mut progress, |version| {
+    let times_s = window_ms.start / 1_000..=window_ms.end.saturating_sub(1) / 1_000;
+    each_version(&mut archive.archive, selection, &times_s, &mut progress, |version| {
+        if !window_ms.contains(&version.at_ms) {
+            return true;
+        }
         let key = args.db.unwrap_or_default().name_of(version.key.as_bytes());
         let text = if args.json {
             version_json(key, version)
@@ -138,17 +142,23 @@ fn show_versions(
     outcome.map(drop)
 }
 
-/// One line for each value: the time, `put` or `delete`, the key unless there is only one, the value, and any expiry.
+/// One line for each value: the time, `put` or `delete`, the key unless there is only one, the value, any expiry,
+/// and any transaction.
 fn version_text(key: &[u8], version: &KeyVersion, selection: &Selection) -> String {
     let time = times::show_ms(version.at_ms);
     let key = if selection.is_exact { String::new() } else { format!("\t{}", escape::bytes(key)) };
     let verb = if version.values.len() > 1 { "sibling" } else { "put" };
+    let commit = version.commit.map(|id| format!("\ttransaction {id}")).unwrap_or_default();
     let line = |it: &Sibling| {
         let expiry = it.expires_ms.map(|ms| format!("\texpires {}", times::show_ms(ms)));
-        format!("{time}\t{verb}{key}\t{}{}\n", escape::bytes(&it.value), expiry.unwrap_or_default())
+        format!(
+            "{time}\t{verb}{key}\t{}{}{commit}\n",
+            escape::bytes(&it.value),
+            expiry.unwrap_or_default()
+        )
     };
     match &version.values[..] {
-        [] => format!("{time}\tdelete{key}\n"),
+        [] => format!("{time}\tdelete{key}{commit}\n"),
         values => values.iter().map(line).collect(),
     }
 }
@@ -164,6 +174,7 @@ fn version_json(key: &[u8], version: &KeyVersion) -> String {
     let (field, key) = key_field(key);
     line[field] = key.into();
     line["version"] = version.version.to_string().into();
+    version.commit.into_iter().for_each(|id| line["transaction"] = id.to_string().into());
     (line["time"], line["unix_ms"]) = (times::show_ms(version.at_ms).into(), version.at_ms.into());
     escape::json(&format!("{line}\n"))
 }

@@ -8,8 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use quorate_client::internal::{ClusterView, get_json};
-use quorate_record::Key;
-use quorate_transfer::internal::{Undo, UndoOutcome};
+use quorate_transfer::internal::{Conflict, Undo, UndoOutcome, UndoScope, UndoneKey};
 use serde::Serialize;
 use serde_json::json;
 
@@ -21,6 +20,7 @@ use crate::{
     escape,
     nodes::{Nodes, block_on},
     terminal::{note, print, reads_yes},
+    times::Bound,
     transfer::Progress,
 };
 
@@ -30,28 +30,35 @@ struct Totals {
     deleted: u64,
     unchanged: u64,
     conflicts: u64,
+    #[serde(skip)]
+    has_left_group: bool,
 }
 
 pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
-    let options = [("--from", &*args.from), ("--to", &*args.to)];
-    let (mut archive, [from_s, to_s]) = OpenArchive::for_times(&args.dir, options)?;
-    if from_s >= to_s {
+    let options = [("--from", &*args.from, Bound::Start), ("--to", &*args.to, Bound::End)];
+    let (mut archive, [from, to]) = OpenArchive::for_times(&args.dir, options)?;
+    let scope = UndoScope {
+        window_ms: from.cut_ms()..to.cut_ms(),
+        selection: Database::selection(args.db, &args.prefix),
+        is_key_by_key: args.key_by_key,
+    };
+    if scope.window_ms.is_empty() {
         return Err(Usage("--from must be earlier than --to".into()).into());
     }
     let nodes = Nodes::for_clients(&args.client)?;
-    let selection = Database::selection(args.db, &args.prefix);
     block_on(async {
         let nodes = nodes.of_one_cluster(None).await?;
-        let loaded = Undo::load(
-            &mut archive.archive,
-            &nodes.client,
-            (from_s, to_s),
-            &selection,
-            &mut read_progress(),
-        )
-        .await;
+        let loaded =
+            Undo::load(&mut archive.archive, &nodes.client, &scope, &mut read_progress()).await;
         let mut undo = archive.explain(loaded)?;
         check_cluster(&nodes, undo.cluster).await?;
+        if undo.doubtful_writes > 0 {
+            note(&format!(
+                "warning: {} writes earlier in the second of --from are kept, but a write can be dated up to a second early; take \
+                 the time from `quorate history`, or omit the fraction\n",
+                undo.doubtful_writes
+            ));
+        }
         if undo.keys > 0 && !args.dry_run && !args.yes && io::stdin().is_terminal() {
             note(&format!("undo the changes of {} keys? [y/N] ", undo.keys));
             if !reads_yes()? {
@@ -70,14 +77,18 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
                 "the undo is incomplete; run it again"
             })?;
             progress.clear();
-            print(
-                outcomes.iter().filter_map(|(key, it)| line(key, *it, args)).collect::<String>(),
-            )?;
-            outcomes.iter().for_each(|(_, outcome)| totals.count(*outcome));
+            print(outcomes.iter().filter_map(|it| line(it, args)).collect::<String>())?;
+            outcomes.iter().for_each(|it| totals.count(it));
             done += outcomes.len() as u64;
             progress.show_or_log(|| format!("{done} of {} keys", undo.keys));
         }
         drop(progress);
+        if totals.has_left_group {
+            note(
+                "keys that transactions have written together are undone together or not at all; `quorate history` shows \
+                 those transactions, and --key-by-key splits them\n",
+            );
+        }
         print(summary(totals, args))?;
         Ok(if totals.conflicts > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     })
@@ -96,29 +107,52 @@ async fn check_cluster(nodes: &Nodes, expected: u64) -> Result<()> {
 }
 
 /// A key is listed if it is a conflict, in a dry run, and in JSON.
-fn line(key: &Key, outcome: UndoOutcome, args: &UndoArgs) -> Option<String> {
-    let key = args.db.unwrap_or_default().name_of(key.as_bytes());
+fn line(UndoneKey { key, group, outcome }: &UndoneKey, args: &UndoArgs) -> Option<String> {
+    let database = args.db.unwrap_or_default();
     let (action, reason) = match outcome {
         UndoOutcome::Restored => ("restore", None),
         UndoOutcome::Deleted => ("delete", None),
         UndoOutcome::Unchanged => ("unchanged", None),
-        UndoOutcome::ChangedAgain => ("conflict", Some("changed again")),
-        UndoOutcome::Siblings => ("conflict", Some("siblings")),
-        UndoOutcome::TooLarge => ("conflict", Some("too large")),
+        UndoOutcome::Conflict(conflict) => ("conflict", Some(reason_of(*conflict))),
+        UndoOutcome::Blocked(..) => ("conflict", Some("transaction")),
     };
+    let cause = match outcome {
+        UndoOutcome::Blocked(key, it) => Some((database.name_of(key.as_bytes()), reason_of(*it))),
+        _ => None,
+    };
+    let key = database.name_of(key.as_bytes());
     if args.json {
         let (field, key) = key_field(key);
         let mut line = json!({ field: key, "action": action });
         reason.into_iter().for_each(|reason| line["reason"] = reason.into());
+        group.iter().for_each(|group| line["group"] = (*group).into());
+        if let Some((key, reason)) = cause {
+            let (field, key) = key_field(key);
+            line["blocked_by"] = json!({ field: key, "reason": reason });
+        }
         return Some(escape::json(&format!("{line}\n")));
     }
-    let is_listed = reason.is_some() || (args.dry_run && outcome != UndoOutcome::Unchanged);
-    let reason = reason.map(|reason| format!("\t{reason}")).unwrap_or_default();
+    let is_listed = reason.is_some() || (args.dry_run && *outcome != UndoOutcome::Unchanged);
+    let reason = match cause {
+        Some((key, reason)) => format!("\ttransaction with {}: {reason}", escape::bytes(key)),
+        None => reason.map(|reason| format!("\t{reason}")).unwrap_or_default(),
+    };
     is_listed.then(|| format!("{action}\t{}{reason}\n", escape::bytes(key)))
 }
 
+const fn reason_of(conflict: Conflict) -> &'static str {
+    match conflict {
+        Conflict::ChangedAgain => "changed again",
+        Conflict::Siblings => "siblings",
+        Conflict::TooLarge => "too large",
+        Conflict::NotSelected => "outside the prefix or database",
+        Conflict::GroupTooLarge => "group too large for one transaction",
+        Conflict::UnknownOutcome => "changed again, perhaps after it was undone",
+    }
+}
+
 fn summary(totals: Totals, args: &UndoArgs) -> String {
-    let Totals { restored, deleted, unchanged, conflicts } = totals;
+    let Totals { restored, deleted, unchanged, conflicts, .. } = totals;
     let rest = format!("{unchanged} already undone, {conflicts} conflicts");
     match args.dry_run {
         _ if args.json => format!("{}\n", json!({ "dry_run": args.dry_run, "totals": totals })),
@@ -128,12 +162,13 @@ fn summary(totals: Totals, args: &UndoArgs) -> String {
 }
 
 impl Totals {
-    const fn count(&mut self, outcome: UndoOutcome) {
-        *match outcome {
+    const fn count(&mut self, undone: &UndoneKey) {
+        *match undone.outcome {
             UndoOutcome::Restored => &mut self.restored,
             UndoOutcome::Deleted => &mut self.deleted,
             UndoOutcome::Unchanged => &mut self.unchanged,
-            UndoOutcome::ChangedAgain | UndoOutcome::Siblings | UndoOutcome::TooLarge => {
+            UndoOutcome::Conflict(_) | UndoOutcome::Blocked(..) => {
+                self.has_left_group |= undone.group.is_some();
                 &mut self.conflicts
             }
         } += 1;

@@ -143,8 +143,9 @@ fn open_archive(time: &str, args: &ImportArgs) -> Result<(OpenArchive, u64)> {
         )
         .into());
     };
-    let (archive, [at_s]) = OpenArchive::for_times(directory, [("--as-of", time)])?;
-    Ok((archive, at_s))
+    let (archive, [at]) =
+        OpenArchive::for_times(directory, [("--as-of", time, crate::times::Bound::Second)])?;
+    Ok((archive, at.cut_ms() / 1_000))
 }
 
 /// Checks `--follow` and `--verify`. Clap would also see a conflict in a variable that is set to `false`.

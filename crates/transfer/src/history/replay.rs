@@ -69,7 +69,7 @@ pub(super) struct States {
     directory: PathBuf,
     sorted: Sorted,
     /// The journal records; `None` once they have been added to `locks`.
-    journals: Option<Recording>,
+    pub(super) journals: Option<Recording>,
     /// The locks at each cut.
     locks: Vec<OpenLocks>,
     /// The keys that were locked at a cut.
@@ -89,16 +89,16 @@ impl Replay {
         }
     }
 
-    /// Reads the base and the changes for these seconds. If a file turns out to be damaged, plans again without it, for
+    /// Reads the base and the changes for these Unix times. If a file turns out to be damaged, plans again without it, for
     /// example with an earlier base.
     pub(super) fn load(
         archive: &mut Archive,
-        times_s: &[u64],
+        times_ms: &[u64],
         selection: &Selection,
         progress: &mut dyn FnMut(ReadProgress),
     ) -> Result<(Self, Plan), ArchiveError> {
         loop {
-            let plan = archive.catalog.plan(times_s)?;
+            let plan = archive.catalog.plan_ms(times_ms)?;
             let mut replay = Self::new(&std::env::temp_dir());
             match replay.read(archive, &plan, selection, progress) {
                 Err(ArchiveError::Damaged(_)) => {}

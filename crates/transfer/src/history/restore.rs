@@ -40,7 +40,7 @@ impl Restore {
         replaces: bool,
         progress: &mut dyn FnMut(ReadProgress),
     ) -> Result<Self, ArchiveError> {
-        let (mut replay, plan) = Replay::load(archive, &[at_s], selection, progress)?;
+        let (mut replay, plan) = Replay::load(archive, &[at_s * 1_000], selection, progress)?;
         let mut pages = KeyPages::new(&selection.prefix);
         // Without `replaces`, the cluster's keys are only counted, so a listing that fails is no error.
         while let Some(Listed { keys, unreached, is_complete }) = pages

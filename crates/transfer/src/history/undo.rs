@@ -1,112 +1,150 @@
-//! Reverts the changes between two seconds, and keeps all later ones. Each write is conditional on the version that the
-//! key had at the later second.
+//! Reverts the changes between two times, and keeps all later ones. Each write is conditional on the version that the
+//! key had at the later time.
 
-use std::{io, sync::Arc};
+mod group;
+mod spill;
 
-use quorate_client::{
-    BatchResult, Client, ClientError, Conditional, Consistency, internal::split_database,
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+    ops::Range,
+    sync::Arc,
 };
-use quorate_record::{Key, Record, Sibling, Timestamp, Version, encode_record};
 
+use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate_client::{
+    BatchResult, Client, ClientError, Conditional, Consistency, Content, internal::split_database,
+};
+use quorate_history::internal::{Commit, Conflict, KeyChange, Links, UndoOutcome};
+use quorate_record::Key;
+
+use self::group::Group;
 use super::{
     Archive, ArchiveError, ReadProgress, Selection,
-    replay::{KeyValues, Replay, is_live, scratch, to_record, to_sibling},
+    replay::{KeyValues, Replay, States, scratch},
     sorter::decode,
     tape::{Items, Tape},
     versions::each_version,
 };
 use crate::{
     TransferError,
-    entry::{content, sibling_digest},
+    entry::content,
     error::failed,
     expiry_clock::ExpiryClock,
     patience::{at_once, batch_read, patiently, read_values, write_options},
 };
 
-/// The keys are read and written in steps of at most this many, or this size.
+/// The keys are read and written in steps of at most this many, or this size. A larger group has a step of its own.
 const STEP_KEYS: usize = 128;
-const STEP_BYTES: usize = 8 << 20;
-/// The mark of a key that got a value after the period. One that was only deleted is marked with the time of that.
-const WRITTEN: u64 = 0;
+const STEP_BYTES: u64 = 8 << 20;
+/// The number of groups that are undone concurrently.
+const GROUPS_AT_ONCE: usize = 16;
 
-/// What an undo does, or would do, to a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UndoOutcome {
-    /// It gets its earlier value.
-    Restored,
-    /// It is deleted, because it had no value before, or that has expired.
-    Deleted,
-    /// It already has its earlier state.
-    Unchanged,
-    /// A conflict: it was changed again after the period that is undone.
-    ChangedAgain,
-    /// A conflict: it has or had siblings, which no condition can compare.
-    Siblings,
-    /// A conflict: the cluster no longer accepts a value of its earlier size.
-    TooLarge,
+/// The changes that an undo takes back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UndoScope {
+    /// The window, in milliseconds of Unix time.
+    pub window_ms: Range<u64>,
+    /// The keys.
+    pub selection: Selection,
+    /// Whether each key is undone by itself, even if a transaction has written it together with others.
+    pub is_key_by_key: bool,
 }
 
-/// The keys that differ between two seconds.
+/// What an undo has done, or would do, to a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UndoneKey {
+    /// The key.
+    pub key: Key,
+    /// The number of its group, from 1, if it is undone together with other keys.
+    pub group: Option<u64>,
+    /// The outcome.
+    pub outcome: UndoOutcome,
+}
+
+/// The keys that differ between two times.
 pub struct Undo {
     /// The id of the cluster whose changes these are.
     pub cluster: u64,
     /// The number of keys.
     pub keys: u64,
-    /// The keys that are left, in the format of [`Change::write`].
-    items: Items,
+    /// The number of writes that are dated just before the window, but may have been made within it.
+    pub doubtful_writes: u64,
+    /// The remaining keys that are undone by themselves.
+    singles: Items,
+    /// The remaining groups.
+    groups: VecDeque<Group>,
     clock: ExpiryClock,
 }
 
-/// A key with its values before and after the period that is undone.
-struct Change {
-    key: Key,
-    before: Vec<Sibling>,
-    after: Vec<Sibling>,
-    /// Whether the archive has a client's write or delete of the key after that period. If the key is absent now, only
-    /// this shows that its value has not simply expired.
-    was_rewritten: bool,
+/// The keys of a group so far.
+#[derive(Default)]
+struct PartialGroup {
+    /// Their positions in the tape.
+    ranges: Vec<Range<u64>>,
+    differs: bool,
 }
 
 impl Undo {
-    /// Finds the selected keys that have other values at `to_s` than at `from_s`.
+    /// Finds the selected keys that have other values at the end of the window than at its start.
     ///
     /// # Errors
     /// [`ArchiveError`].
     pub async fn load(
         archive: &mut Archive,
         client: &Client,
-        (from_s, to_s): (u64, u64),
-        selection: &Selection,
+        scope: &UndoScope,
         progress: &mut dyn FnMut(ReadProgress),
     ) -> Result<Self, ArchiveError> {
+        let UndoScope { window_ms, selection, is_key_by_key } = scope;
         let clock = ExpiryClock::read(client).await;
-        let (mut replay, plan) = Replay::load(archive, &[from_s, to_s], selection, progress)?;
+        let times_ms = [window_ms.start, window_ms.end];
+        let (mut replay, plan) = Replay::load(archive, &times_ms, selection, progress)?;
         let (directory, mut listed) = (replay.directory.clone(), Ok(()));
-        each_version(archive, selection, &(to_s..=u64::MAX), progress, |later| {
+        each_version(archive, selection, &(window_ms.end / 1_000..=u64::MAX), progress, |later| {
             if later.version.timestamp >= plan.cuts[1] {
-                let at_ms = if later.values.is_empty() { later.at_ms } else { WRITTEN };
+                let at_ms = if later.values.is_empty() { later.at_ms } else { KeyChange::WRITTEN };
                 listed = replay.mark(&later.key, at_ms);
             }
             listed.is_ok()
         })?;
         listed.map_err(scratch(&directory))?;
-        let (mut states, mut tape, mut keys) = (replay.finish()?, Tape::new(&directory), 0);
+        let (mut states, mut links) = (replay.finish()?, Links::new(plan.cuts[0]..plan.cuts[1]));
+        if !is_key_by_key {
+            add_commits(&states, selection, &mut links).map_err(scratch(&directory))?;
+        }
+
+        let (mut singles, mut grouped) = (Tape::new(&directory), Tape::new(&directory));
+        let (mut groups, mut keys) = (BTreeMap::<usize, PartialGroup>::new(), 0);
         while let Some(KeyValues { key, mut at, marked_ms }) = states.next()? {
             let (after, before) = (at.remove(1), at.remove(0));
-            // Values that have expired since count too, because a client may have renewed them.
-            let differs_at = |at_ms| digests(&before, at_ms) != digests(&after, at_ms);
-            if split_database(key.as_bytes()).is_some()
-                && differs_at(clock.now_ms().min(to_s * 1_000))
-            {
-                let was_rewritten = marked_ms.is_some_and(|it| is_client_change(it, &after));
-                Change { key, before, after, was_rewritten }
-                    .write(&mut tape)
-                    .map_err(scratch(&directory))?;
+            let end_ms = clock.now_ms().min(window_ms.end);
+            let change = KeyChange::new(key, [before, after], end_ms, marked_ms);
+            if let Some(number) = links.group_of(&change.key) {
+                let (group, start) = (groups.entry(number).or_default(), grouped.len_bytes());
+                group.differs |= change.differs;
+                keys += u64::from(change.differs);
+                spill::write(change, &mut grouped).map_err(scratch(&directory))?;
+                group.ranges.push(start..grouped.len_bytes());
+            } else if change.differs && is_data(&change.key) {
                 keys += 1;
+                spill::write(change, &mut singles).map_err(scratch(&directory))?;
             }
         }
-        let items = tape.finish().map_err(scratch(&directory))?.items();
-        Ok(Self { cluster: plan.cluster, keys, items, clock })
+        let changes = grouped.finish().map_err(scratch(&directory))?;
+        let groups = groups.into_iter().filter(|(_, it)| it.differs).zip(1..);
+        let groups = groups.map(|((link, PartialGroup { ranges, .. }), number)| {
+            let unselected = links.unselected(link).cloned();
+            Group { number, changes: changes.clone(), ranges, unselected, clock }
+        });
+        Ok(Self {
+            cluster: plan.cluster,
+            keys,
+            doubtful_writes: count_doubtful_writes(archive, scope)?,
+            singles: singles.finish().map_err(scratch(&directory))?.items(),
+            groups: groups.collect(),
+            clock,
+        })
     }
 
     /// Undoes the next keys, or only reads them in a dry run. The result is empty once all are done. After a failure, it
@@ -118,175 +156,127 @@ impl Undo {
         &mut self,
         client: &Arc<Client>,
         is_dry_run: bool,
-    ) -> Result<Vec<(Key, UndoOutcome)>, ArchiveError> {
+    ) -> Result<Vec<UndoneKey>, ArchiveError> {
+        let mut undone = self.undo_singles(client, is_dry_run).await?;
+        if undone.is_empty() {
+            undone = self.undo_groups(client, is_dry_run).await?;
+        }
+        undone.sort_by(|one, other| (one.group, &one.key).cmp(&(other.group, &other.key)));
+        Ok(undone)
+    }
+
+    async fn undo_singles(
+        &mut self,
+        client: &Arc<Client>,
+        is_dry_run: bool,
+    ) -> Result<Vec<UndoneKey>, ArchiveError> {
         let (mut changes, mut bytes) = (Vec::new(), 0);
         while changes.len() < STEP_KEYS
             && bytes < STEP_BYTES
-            && let Some(change) =
-                Change::read(&mut self.items).map_err(scratch(&std::env::temp_dir()))?
+            && let Some(change) = spill::read(&mut self.singles)?
         {
-            bytes += change.before.iter().map(|it| it.value.len()).sum::<usize>();
+            bytes += change.before.iter().map(|it| it.value.len() as u64).sum::<u64>();
             changes.push(change);
         }
         let reads =
             batch_read(client, &changes.iter().map(|it| it.key.clone()).collect::<Vec<_>>()).await;
-        let outcomes = at_once(changes.into_iter().zip(reads), |(change, read)| {
+        let undone = at_once(changes.into_iter().zip(reads), |(change, read)| {
             let (client, clock) = (Arc::clone(client), self.clock);
-            async move { Ok((change.key.clone(), change.undo(&client, clock, read, is_dry_run).await?)) }
+            async move {
+                let outcome = undo_single(&change, &client, clock, read, is_dry_run).await?;
+                Ok(UndoneKey { key: change.key, group: None, outcome })
+            }
         });
-        let mut outcomes = outcomes.await?;
-        outcomes.sort_by(|one, other| one.0.cmp(&other.0));
-        Ok(outcomes)
+        Ok(undone.await?)
     }
-}
 
-impl Change {
-    async fn undo(
-        &self,
+    async fn undo_groups(
+        &mut self,
         client: &Client,
-        clock: ExpiryClock,
-        read: Option<BatchResult>,
         is_dry_run: bool,
-    ) -> Result<UndoOutcome, TransferError> {
-        let current = read_values(client, &self.key, read, Consistency::Quorum).await?;
-        let outcome = self.decide(&current, clock.now_ms());
-        if is_dry_run || !matches!(outcome, UndoOutcome::Restored | UndoOutcome::Deleted) {
-            return Ok(outcome);
-        }
-        let (key, options) = (self.key.as_bytes(), write_options(Consistency::Atomic));
-        let earlier = self.before.first().filter(|_| outcome == UndoOutcome::Restored);
-        let earlier =
-            earlier.map(|it| content(it.value.clone(), it.media_type.as_ref(), it.expires_ms));
-        let written = patiently(|| async {
-            match (earlier.clone(), current.first()) {
-                (Some(value), Some(it)) => client.replace(key, &it.version, value, &options).await,
-                (Some(value), None) => client.create(key, value, &options).await,
-                (None, Some(it)) => client.delete_if(key, &it.version, &options).await,
-                (None, None) => unreachable!("the key has its earlier state"),
-            }
+    ) -> Result<Vec<UndoneKey>, ArchiveError> {
+        let (mut keys, mut bytes) = (0, 0);
+        let fitting = self.groups.iter().take_while(|group| {
+            (keys, bytes) = (keys + group.ranges.len(), bytes + group.size_bytes());
+            keys <= STEP_KEYS && bytes <= STEP_BYTES
         });
-        match written.await {
-            Ok(Conditional::Written(_)) => return Ok(outcome),
-            Ok(_) => {}
-            Err(ClientError::TooLarge { .. }) => return Ok(UndoOutcome::TooLarge),
-            Err(error) => return Err(failed("write", &self.key, error)),
-        }
-        // The condition of a retry also fails if the first attempt has succeeded, so check the key's state.
-        let current = read_values(client, &self.key, None, Consistency::Atomic).await?;
-        Ok(match self.decide(&current, clock.now_ms()) {
-            UndoOutcome::Unchanged => outcome,
-            _ => UndoOutcome::ChangedAgain,
-        })
-    }
-
-    fn decide(&self, current: &[Sibling], now_ms: u64) -> UndoOutcome {
-        let versions = |values: &[Sibling]| -> Vec<Version> {
-            values.iter().filter(|it| is_live(it, now_ms)).map(|it| it.version).collect()
-        };
-        let earlier = digests(&self.before, now_ms);
-        if digests(current, now_ms) == earlier {
-            UndoOutcome::Unchanged
-        } else if [&self.before[..], &self.after, current].iter().any(|values| values.len() > 1) {
-            UndoOutcome::Siblings
-        } else if versions(current) != versions(&self.after)
-            || (self.was_rewritten && current.is_empty())
-        {
-            UndoOutcome::ChangedAgain
-        } else if earlier.is_empty() {
-            UndoOutcome::Deleted
-        } else {
-            UndoOutcome::Restored
-        }
-    }
-
-    /// Appends `was_rewritten`, and then the values of `before` and `after`, each list followed by a tombstone. Only the
-    /// versions and expiry times of `after` are needed, so its contents are dropped.
-    fn write(self, tape: &mut Tape) -> io::Result<()> {
-        let Self { key, before, mut after, was_rewritten } = self;
-        after.iter_mut().for_each(|it| it.value.clear());
-        let mut encoded = Vec::new();
-        tape.push(&[was_rewritten.into()])?;
-        for values in [before, after] {
-            let end = Record::tombstone(Version::buried(Timestamp::ZERO));
-            for record in values.into_iter().map(to_record).chain([end]) {
-                encoded.clear();
-                encode_record(&key, &record, &mut encoded);
-                tape.push(&encoded)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn read(items: &mut Items) -> io::Result<Option<Self>> {
-        let was_rewritten = items.next()?.is_some_and(|flag| flag[..] == [1]);
-        let mut read_values = || -> io::Result<Option<(Key, Vec<Sibling>)>> {
-            let mut values = Vec::new();
-            while let Some(encoded) = items.next()? {
-                let (key, record) = decode(&encoded)?;
-                let Some(value) = to_sibling(record) else { return Ok(Some((key, values))) };
-                values.push(value);
-            }
-            Ok(None)
-        };
-        let both = read_values()?.zip(read_values()?);
-        Ok(both.map(|((key, before), (_, after))| Self { key, before, after, was_rewritten }))
+        let count = fitting.count().max(1).min(self.groups.len());
+        let undone = stream::iter(self.groups.drain(..count))
+            .map(|group| async move { group.undo(client, is_dry_run).await });
+        undone.buffer_unordered(GROUPS_AT_ONCE).try_concat().await
     }
 }
 
-/// Whether a client has caused a mark. A read also writes a tombstone, but only once the value has expired.
-fn is_client_change(marked_ms: u64, after: &[Sibling]) -> bool {
-    marked_ms == WRITTEN || after.iter().any(|it| is_live(it, marked_ms))
+async fn undo_single(
+    change: &KeyChange,
+    client: &Client,
+    clock: ExpiryClock,
+    read: Option<BatchResult>,
+    is_dry_run: bool,
+) -> Result<UndoOutcome, TransferError> {
+    let current = read_values(client, &change.key, read, Consistency::Quorum).await?;
+    let outcome = change.decide(&current, clock.now_ms());
+    if is_dry_run || !matches!(outcome, UndoOutcome::Restored | UndoOutcome::Deleted) {
+        return Ok(outcome);
+    }
+    let (key, options) = (change.key.as_bytes(), write_options(Consistency::Atomic));
+    let earlier = restored_content(change, &outcome);
+    let written = patiently(|| async {
+        match (earlier.clone(), current.first()) {
+            (Some(value), Some(it)) => client.replace(key, &it.version, value, &options).await,
+            (Some(value), None) => client.create(key, value, &options).await,
+            (None, Some(it)) => client.delete_if(key, &it.version, &options).await,
+            (None, None) => unreachable!("the key has its earlier state"),
+        }
+    });
+    match written.await {
+        Ok(Conditional::Written(_)) => return Ok(outcome),
+        Ok(_) => {}
+        Err(ClientError::TooLarge { .. }) => return Ok(UndoOutcome::Conflict(Conflict::TooLarge)),
+        Err(error) => return Err(failed("write", &change.key, error)),
+    }
+    // The condition of a retry also fails if the first attempt has succeeded, so check the key's state.
+    let current = read_values(client, &change.key, None, Consistency::Atomic).await?;
+    Ok(match change.decide(&current, clock.now_ms()) {
+        UndoOutcome::Unchanged => outcome,
+        _ => UndoOutcome::Conflict(Conflict::ChangedAgain),
+    })
 }
 
-/// The sorted digests of the values that have not expired, for comparing states regardless of their versions.
-fn digests(values: &[Sibling], now_ms: u64) -> Vec<u64> {
-    let mut digests: Vec<_> =
-        values.iter().filter(|it| is_live(it, now_ms)).map(sibling_digest).collect();
-    digests.sort_unstable();
-    digests
+/// The value to write, if the outcome is that the key gets one.
+fn restored_content(change: &KeyChange, outcome: &UndoOutcome) -> Option<Content> {
+    let earlier = change.before.first().filter(|_| *outcome == UndoOutcome::Restored)?;
+    Some(content(earlier.value.clone(), earlier.media_type.as_ref(), earlier.expires_ms))
 }
 
-#[cfg(test)]
-mod tests {
-    use UndoOutcome::{ChangedAgain, Deleted, Restored, Siblings, Unchanged};
+/// Whether the key belongs to clients, and not to the store's own tables.
+fn is_data(key: &Key) -> bool {
+    split_database(key.as_bytes()).is_some()
+}
 
-    use super::*;
-
-    fn value(time: u64, text: &'static str, expires_ms: Option<u64>) -> Sibling {
-        let mut value = Sibling::new(format!("{time:016x}-n1.1").parse().unwrap(), text.into());
-        value.expires_ms = expires_ms;
-        value
-    }
-
-    #[test]
-    fn a_later_delete_is_a_conflict_if_it_precedes_the_expiry() {
-        let after = [value(2, "bad", Some(9))];
-        assert_eq!([WRITTEN, 8, 9].map(|it| is_client_change(it, &after)), [true, true, false]);
-        assert_eq!([WRITTEN, 8].map(|it| is_client_change(it, &[])), [true, false]);
-    }
-
-    #[test]
-    fn only_a_key_that_still_has_its_later_state_is_undone() {
-        let (good, bad) = (|| value(1, "good", None), || value(2, "bad", None));
-        for (before, after, current, expected) in [
-            (vec![good()], vec![bad()], vec![bad()], Restored),
-            (vec![good()], vec![], vec![], Restored),
-            (vec![good()], vec![value(2, "bad", Some(9))], vec![], Restored),
-            (vec![], vec![bad()], vec![bad()], Deleted),
-            (vec![value(1, "good", Some(9))], vec![bad()], vec![bad()], Deleted),
-            (vec![good()], vec![bad()], vec![value(3, "good", None)], Unchanged),
-            (vec![], vec![bad()], vec![], Unchanged),
-            (vec![good()], vec![bad()], vec![value(3, "bad", None)], ChangedAgain),
-            (vec![good()], vec![bad()], vec![], ChangedAgain),
-            (vec![good()], vec![], vec![value(3, "new", None)], ChangedAgain),
-            (vec![good()], vec![bad(), good()], vec![bad(), good()], Siblings),
-        ] {
-            let mut tape = Tape::new(&std::env::temp_dir());
-            Change { key: Key::new("k").unwrap(), before, after, was_rewritten: false }
-                .write(&mut tape)
-                .unwrap();
-            let change = Change::read(&mut tape.finish().unwrap().items()).unwrap().unwrap();
-            assert_eq!(change.decide(&current, 10), expected, "{current:?}");
+fn add_commits(states: &States, selection: &Selection, links: &mut Links) -> io::Result<()> {
+    let mut journals = states.journals.as_ref().expect("no key has been read yet").items();
+    while let Some(encoded) = journals.next()? {
+        let (key, record) = decode(&encoded)?;
+        if let Some(mut commit) = Commit::of(&key, &record) {
+            commit.writes.retain(|(key, _)| is_data(key));
+            links.add(&commit, |key| selection.contains(key));
         }
     }
+    Ok(())
+}
+
+/// Counts the atomic writes between the start of the window and the start of its second. A round with a held promise dates a
+/// write earlier within its second. That does not matter if the window starts at the time of a version.
+fn count_doubtful_writes(archive: &mut Archive, scope: &UndoScope) -> Result<u64, ArchiveError> {
+    let (start_ms, mut count, mut starts_at_version) = (scope.window_ms.start, 0, false);
+    if !start_ms.is_multiple_of(1_000) {
+        let second = start_ms / 1_000;
+        each_version(archive, &scope.selection, &(second..=second), &mut drop, |it| {
+            count += u64::from(it.at_ms < start_ms && it.version.is_atomic());
+            starts_at_version |= it.at_ms == start_ms;
+            true
+        })?;
+    }
+    Ok(if starts_at_version { 0 } else { count })
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
+use quorate_history::internal::{Commit, CommitId, is_expiry};
 use quorate_record::{
     Key, Record, Sibling, SiblingSet, Timestamp, Version, internal::STRIPPED_EXPIRY_MS,
 };
@@ -20,6 +21,8 @@ pub struct KeyVersion {
     pub at_ms: u64,
     /// The values that the key had then, newest first.
     pub values: Vec<Sibling>,
+    /// If a transaction has written it, the id that it shares with the other writes of that commit.
+    pub commit: Option<CommitId>,
 }
 
 /// Buffers changes to sort them by version, and drops duplicates. A write can be archived several times, also under a
@@ -28,6 +31,8 @@ pub struct KeyVersion {
 struct Window {
     /// A change becomes `None` once it has been reported. Its entry remains for detecting duplicates.
     versions: BTreeMap<(Version, Key), Option<KeyVersion>>,
+    /// The commits of the changes. A journal can be archived before or after its writes.
+    commits: BTreeMap<(Version, Key), CommitId>,
     /// Changes below this timestamp are ignored, because they have all been reported.
     since: Timestamp,
 }
@@ -67,14 +72,16 @@ pub fn each_version(
                 let version =
                     values.first().map(|it| it.version).filter(|it| it.timestamp < base.since);
                 if let Some(version) = version.filter(|_| selection.contains(&key)) {
-                    report(&KeyVersion { key, version, at_ms: unix_ms(version, ahead_s), values });
+                    report(&KeyVersion::new(key, version, values, ahead_s));
                 }
                 Ok(())
             }))?;
         }
         let Some(file) = file else { break };
         skip_damaged(reader.read_changes(file.number, |key, record, _| {
-            if selection.contains(&key) {
+            if record.is_journal() {
+                window.add_journal(&key, &record, selection);
+            } else if selection.contains(&key) {
                 window.add(&key, &record, file.ahead_s);
             }
             Ok(())
@@ -88,39 +95,54 @@ pub fn each_version(
     Ok(())
 }
 
+impl KeyVersion {
+    fn new(key: Key, version: Version, values: Vec<Sibling>, ahead_s: i64) -> Self {
+        let (at_ms, commit) = (unix_ms(version, ahead_s), CommitId::of_version(version));
+        Self { key, version, at_ms, values, commit }
+    }
+}
+
 impl Window {
+    /// Adds the write that a record shows to clients. That includes a locked record: if an unlock shares its round with the
+    /// next lock, no other record has its write.
     fn add(&mut self, key: &Key, record: &Record, ahead_s: i64) {
-        // These are not writes of clients: a locked record and a stripped value only repeat an earlier version.
-        if record.is_unfinished()
-            || record.is_journal()
-            || record.expiry_ms() == Some(STRIPPED_EXPIRY_MS)
-        {
-            return;
-        }
         let version = if record.is_sibling_set() { record.version } else { record.name() };
-        if version.timestamp < self.since || version.is_buried() {
+        // These are not writes of clients.
+        let is_internal = record.expiry_ms() == Some(STRIPPED_EXPIRY_MS)
+            || version.is_buried()
+            || is_expiry(version);
+        if is_internal || version.timestamp < self.since {
             return;
         }
         // Copy the bytes, so that the window does not keep the whole file's buffer alive.
         let (key, values) = (key.detached(), SiblingSet::from(&record.detached()));
         let values: Vec<Sibling> = values.siblings().collect();
         if !values.iter().any(|it| is_ledger_data(&key, &it.value)) {
-            let change =
-                KeyVersion { key: key.clone(), version, at_ms: unix_ms(version, ahead_s), values };
+            let change = KeyVersion::new(key.clone(), version, values, ahead_s);
             self.versions.entry((version, key)).or_insert(Some(change));
         }
+    }
+
+    fn add_journal(&mut self, key: &Key, record: &Record, selection: &Selection) {
+        let Some(Commit { id, writes, .. }) = Commit::of(key, record) else { return };
+        let selected = writes.into_iter().filter(|(key, _)| selection.contains(key));
+        self.commits.extend(selected.map(|(key, version)| ((version, key.detached()), id)));
     }
 
     /// Reports the changes below `until`. Returns `false` if `each` wants no more.
     fn flush(&mut self, until: Timestamp, each: &mut impl FnMut(&KeyVersion) -> bool) -> bool {
         let due =
             self.versions.iter_mut().take_while(|((version, _), _)| version.timestamp < until);
-        due.filter_map(|(_, change)| change.take()).all(|change| each(&change))
+        due.filter_map(|(write, change)| Some((write, change.take()?))).all(|(write, change)| {
+            let commit = self.commits.remove(write).or(change.commit);
+            each(&KeyVersion { commit, ..change })
+        })
     }
 
     fn forget_below(&mut self, since: Timestamp) {
         self.since = self.since.max(since);
         self.versions.retain(|(version, _), change| change.is_some() || version.timestamp >= since);
+        self.commits.retain(|(version, _), _| version.timestamp >= since);
     }
 }
 

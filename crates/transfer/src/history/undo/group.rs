@@ -1,0 +1,193 @@
+//! Undoes the keys that transactions have written together, in one transaction.
+
+use std::{cell::Cell, ops::Range, time::Duration};
+
+use quorate_client::{BatchItem, Client, ClientError, Consistency, Match, TransactionError};
+use quorate_history::internal::{Conflict, GroupMember, GroupVerdict, KeyChange, UndoOutcome};
+use quorate_record::Key;
+
+use super::{STEP_KEYS, UndoneKey, restored_content, spill};
+use crate::{
+    error::failed,
+    expiry_clock::ExpiryClock,
+    history::{ArchiveError, tape::Recording},
+    patience::{batch, patiently, read_values, write_options},
+};
+
+/// Every release and level accepts a transaction with this many items.
+const ALWAYS_ACCEPTED_ITEMS: usize = 1_024;
+/// The timeout of a transaction with more items than that.
+const LARGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A condition can fail without a conflict, as when a value has just expired. The group is then read and written again.
+const MAX_WRITES: usize = 4;
+
+/// The selected keys of a group. Their values stay in the temporary file until they are known to fit into a transaction.
+pub(super) struct Group {
+    pub(super) number: u64,
+    pub(super) changes: Recording,
+    /// The position of each key in `changes`.
+    pub(super) ranges: Vec<Range<u64>>,
+    /// A key of the group that is not selected.
+    pub(super) unselected: Option<Key>,
+    pub(super) clock: ExpiryClock,
+}
+
+/// The result of a transaction.
+enum Written {
+    Decided(GroupVerdict),
+    /// An earlier try `may_have_committed` if its response was lost.
+    ConditionFailed {
+        may_have_committed: bool,
+    },
+}
+
+impl Group {
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.ranges.iter().map(|it| it.end - it.start).sum()
+    }
+
+    pub(super) async fn undo(
+        &self,
+        client: &Client,
+        is_dry_run: bool,
+    ) -> Result<Vec<UndoneKey>, ArchiveError> {
+        let mut members = self.read(client, Consistency::Quorum).await?;
+        let verdict = match is_dry_run {
+            true => self.predict(client, &members).await?,
+            false => self.apply(client, &mut members).await?,
+        };
+        let undone = members.into_iter().filter_map(|member| {
+            let outcome = member.outcome(&verdict)?;
+            Some(UndoneKey { key: member.key, group: Some(self.number), outcome })
+        });
+        Ok(undone.collect())
+    }
+
+    fn verdict(&self, members: &[GroupMember]) -> GroupVerdict {
+        GroupVerdict::new(members, self.unselected.as_ref())
+    }
+
+    async fn predict(
+        &self,
+        client: &Client,
+        members: &[GroupMember],
+    ) -> Result<GroupVerdict, ArchiveError> {
+        let verdict = self.verdict(members);
+        if verdict != GroupVerdict::Undo || members.len() <= ALWAYS_ACCEPTED_ITEMS {
+            return Ok(verdict);
+        }
+        // The limit depends on the cluster's level, which a client token cannot query. These items only read one key.
+        let check = BatchItem::check(members[0].key.as_bytes()).if_absent();
+        Ok(match send(client, &vec![check; members.len()], members).await? {
+            Written::Decided(verdict) => verdict,
+            Written::ConditionFailed { .. } => verdict,
+        })
+    }
+
+    /// Undoes the group if it can. The verdict refers to `members`, which this may read again.
+    async fn apply(
+        &self,
+        client: &Client,
+        members: &mut Vec<GroupMember>,
+    ) -> Result<GroupVerdict, ArchiveError> {
+        if self.verdict(members).may_be_torn(members) {
+            *members = self.read(client, Consistency::Atomic).await?;
+        }
+        for _ in 0..MAX_WRITES {
+            match self.verdict(members) {
+                GroupVerdict::Undo => {}
+                verdict => return Ok(verdict),
+            }
+            let may_have_committed = match send(client, &self.items(members)?, members).await? {
+                Written::Decided(verdict) => return Ok(verdict),
+                Written::ConditionFailed { may_have_committed } => may_have_committed,
+            };
+            let now = self.read(client, Consistency::Atomic).await?;
+            if may_have_committed
+                && let Some(verdict) = GroupVerdict::after_lost_response(members, &now)
+            {
+                return Ok(verdict);
+            }
+            *members = now;
+        }
+        Ok(GroupVerdict::Conflict(Conflict::ChangedAgain))
+    }
+
+    async fn read(
+        &self,
+        client: &Client,
+        consistency: Consistency,
+    ) -> Result<Vec<GroupMember>, ArchiveError> {
+        let mut members = Vec::with_capacity(self.ranges.len());
+        for ranges in self.ranges.chunks(STEP_KEYS) {
+            let get = |range| self.change(range).map(|it| BatchItem::get(it.key.as_bytes()));
+            let gets = ranges.iter().map(get).collect::<Result<_, _>>()?;
+            for (range, read) in ranges.iter().zip(batch(client, gets, consistency).await) {
+                let change = self.change(range)?;
+                let current = read_values(client, &change.key, read, consistency).await?;
+                members.push(GroupMember::new(&change, &current, self.clock.now_ms()));
+            }
+        }
+        Ok(members)
+    }
+
+    fn items(&self, members: &[GroupMember]) -> Result<Vec<BatchItem>, ArchiveError> {
+        let item = |(range, member): (&Range<u64>, &GroupMember)| {
+            let key = member.key.as_bytes();
+            let item = match restored_content(&self.change(range)?, &member.reversal) {
+                Some(content) => BatchItem::put(key, content),
+                None if member.reversal == UndoOutcome::Deleted => BatchItem::delete(key),
+                None => BatchItem::check(key),
+            };
+            Ok(item.if_unchanged(member.version.map_or(Match::Absent, Match::Version)))
+        };
+        self.ranges.iter().zip(members).map(item).collect()
+    }
+
+    fn change(&self, range: &Range<u64>) -> Result<KeyChange, ArchiveError> {
+        let change = spill::read(&mut self.changes.items_in(range.clone()))?;
+        Ok(change.expect("each range has a change"))
+    }
+}
+
+/// Runs a transaction with one item per member. Its conditions make it safe to retry.
+async fn send(
+    client: &Client,
+    items: &[BatchItem],
+    members: &[GroupMember],
+) -> Result<Written, ArchiveError> {
+    let (mut options, is_large) =
+        (write_options(Consistency::Atomic), items.len() > ALWAYS_ACCEPTED_ITEMS);
+    if is_large {
+        options.timeout = Some(LARGE_TIMEOUT);
+    }
+    let may_have_committed = Cell::new(false);
+    let result = patiently(|| async {
+        match client.transaction(items.iter().cloned(), &options).await {
+            Err(TransactionError::Failed(error)) => {
+                if matches!(error, ClientError::Indeterminate { .. }) {
+                    may_have_committed.set(true);
+                }
+                Err(error)
+            }
+            result => Ok(result),
+        }
+    });
+    Ok(Written::Decided(match result.await {
+        Ok(Ok(_)) => GroupVerdict::Undo,
+        // Puts, deletes and checks can fail in no other way.
+        Ok(Err(TransactionError::ItemFailed { index, .. })) if index < members.len() => {
+            GroupVerdict::Blocked(members[index].key.clone(), Conflict::Siblings)
+        }
+        Ok(Err(_)) => {
+            return Ok(Written::ConditionFailed { may_have_committed: may_have_committed.get() });
+        }
+        Err(ClientError::TooLarge { limit_bytes, .. }) => {
+            GroupVerdict::too_large(members, limit_bytes)
+        }
+        Err(ClientError::BadRequest { status: 400, .. }) if is_large => {
+            GroupVerdict::Conflict(Conflict::GroupTooLarge)
+        }
+        Err(error) => return Err(failed("undo the group of", &members[0].key, error).into()),
+    }))
+}
