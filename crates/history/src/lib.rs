@@ -19,6 +19,7 @@
 //! |---|---|
 //! | `follower` | reads every member's log once per pass, and decides when to save a file and to export a base |
 //! | `chain` | the follower's saved state: its cursors and gaps, and the timestamp below which it has every write |
+//! | `header` | the header of a change file |
 //! | `catalog` | indexes the headers of an archive: which seconds can be restored, from which files, and what may be deleted |
 //! | `cut` | computes the values that a key had at a cut |
 //!
@@ -28,6 +29,7 @@ mod catalog;
 mod chain;
 mod cut;
 mod follower;
+mod header;
 mod text;
 
 /// Items for the other Quorate crates. They may change in any release.
@@ -38,9 +40,10 @@ pub mod internal {
     };
 
     pub use crate::{
-        catalog::{Base, Catalog, FileSummary, Header, NotRestorable, Plan, Retention, Span},
+        catalog::{Catalog, NotRestorable, Plan, Retention, Span},
         chain::{Chain, ChainEnd},
         cut::{KeyState, OpenLocks, merge},
         follower::{Action, BaseBounds, Batch, Follower, FollowerOptions, Notice},
+        header::{Base, FileSummary, Header},
     };
 }
