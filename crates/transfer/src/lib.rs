@@ -43,6 +43,8 @@ mod probe;
 mod redis;
 mod reference;
 mod spool;
+#[cfg(all(feature = "tls", feature = "redis"))]
+mod trust;
 mod writer;
 
 pub use backup::BackupLine;

@@ -1,22 +1,10 @@
 //! TLS that trusts the certificates that `redis-cli` does.
 
-use std::{net::TcpStream, sync::Arc};
+use std::net::TcpStream;
 
-use rustls::{
-    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme, StreamOwned,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
-    },
-    crypto::{ring, verify_tls13_signature_with_raw_key},
-    pki_types::{CertificateDer, ServerName, UnixTime},
-    server::ParsedCertificate,
-};
-use x509_parser::{certificate::X509Certificate, parse_x509_certificate, x509::X509Version};
+use rustls::{CertificateError, ClientConnection, Error, StreamOwned, pki_types::ServerName};
 
-use crate::redis::error::MigrationError;
+use crate::{redis::error::MigrationError, trust::client_config};
 
 pub(super) fn connect(
     host: &str,
@@ -25,22 +13,12 @@ pub(super) fn connect(
     let refused = |cause: &dyn std::fmt::Display| {
         MigrationError::Refused(format!("cannot use TLS with Redis: {cause}"))
     };
-    let trusted = rustls_native_certs::load_native_certs().certs;
-    let (provider, mut roots) = (Arc::new(ring::default_provider()), RootCertStore::empty());
-    roots.add_parsable_certificates(trusted.iter().cloned());
-    let usual =
-        WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(&provider)).build();
-    let usual = usual
-        .map_err(|_| refused(&"found no certificates to trust; set SSL_CERT_FILE to a PEM file"))?;
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("ring supports TLS 1.2 and 1.3")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { usual, trusted }))
-        .with_no_client_auth();
+    let config =
+        client_config(rustls_native_certs::load_native_certs().certs).ok_or_else(|| {
+            refused(&"found no certificates to trust; set SSL_CERT_FILE to a PEM file")
+        })?;
     let name = ServerName::try_from(host.to_owned()).map_err(|error| refused(&error))?;
-    let mut session =
-        ClientConnection::new(Arc::new(config), name).map_err(|error| refused(&error))?;
+    let mut session = ClientConnection::new(config, name).map_err(|error| refused(&error))?;
     let Err(error) = session.complete_io(&mut socket) else {
         return Ok(StreamOwned::new(session, socket));
     };
@@ -55,90 +33,4 @@ pub(super) fn connect(
             "the TLS handshake with Redis has failed: {error}; for a server without TLS, write redis://"
         )),
     })
-}
-
-/// Also accepts a server whose own certificate is trusted. `openssl req -x509` marks a self-signed certificate as that
-/// of a CA, which the usual verifier rejects for a server.
-#[derive(Debug)]
-struct Verifier {
-    usual: Arc<WebPkiServerVerifier>,
-    trusted: Vec<CertificateDer<'static>>,
-}
-
-impl Verifier {
-    /// Parses a trusted certificate of X.509 version 1, which `openssl x509 -req` writes and the usual verifier cannot
-    /// read. It has no extensions, and therefore names no host.
-    fn trusted_v1<'a>(&self, certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
-        let (_, parsed) = parse_x509_certificate(certificate).ok()?;
-        (parsed.version() == X509Version::V1 && self.trusted.contains(certificate))
-            .then_some(parsed)
-    }
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        use CertificateError::{NotValidForNameContext, Other, UnknownIssuer};
-        if let Some(parsed) = self.trusted_v1(certificate) {
-            let (validity, now) = (parsed.validity(), now.as_secs().cast_signed());
-            return match now {
-                _ if now < validity.not_before.timestamp() => {
-                    Err(CertificateError::NotValidYet.into())
-                }
-                _ if now > validity.not_after.timestamp() => Err(CertificateError::Expired.into()),
-                _ => Ok(ServerCertVerified::assertion()),
-            };
-        }
-        match self.usual.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            // The validity period is checked first, and has errors of its own.
-            Err(Error::InvalidCertificate(
-                Other(_) | UnknownIssuer | NotValidForNameContext { .. },
-            )) if self.trusted.contains(certificate) => {}
-            verdict => return verdict,
-        }
-        match verify_server_name(&ParsedCertificate::try_from(certificate)?, name) {
-            // A certificate that names no host is trusted for the one that has its key.
-            Err(Error::InvalidCertificate(NotValidForNameContext { presented, .. }))
-                if presented.is_empty() => {}
-            verdict => verdict?,
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let Some(parsed) = self.trusted_v1(certificate) else {
-            return self.usual.verify_tls13_signature(message, certificate, signature);
-        };
-        let algorithms = ring::default_provider().signature_verification_algorithms;
-        verify_tls13_signature_with_raw_key(
-            message,
-            &parsed.public_key().raw.into(),
-            signature,
-            &algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
-    }
 }
