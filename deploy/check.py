@@ -192,7 +192,10 @@ def check_archive_unit() -> None:
     unit.read(FOLDER / "quorate-archive.service")
     assert unit["Service"]["Restart"] == "always", "the follower exits with 0 after a stray signal"
     assert unit["Unit"]["StartLimitIntervalSec"] == "0", "systemd gives up after five quick failures"
-    assert Path(unit["Service"]["ExecStart"].split()[-1]).is_relative_to(unit["Service"]["ReadWritePaths"])
+    variable, _, default = unit["Service"]["Environment"].partition("=")
+    assert unit["Service"]["ExecStart"].endswith(f" ${{{variable}}}"), "without braces, a space would split the name"
+    assert Path(default).is_relative_to(unit["Service"]["ReadWritePaths"].removeprefix("-"))
+    assert unit["Service"]["EnvironmentFile"] == "-/etc/quorate/archive.conf", "`install` puts the bucket there"
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ use anyhow::{Context, Result, bail};
 use quorate_client::internal::{BackupReport, from_json};
 use quorate_server::local::{self, RestoredNode};
 use quorate_storage::{RealFs, VerifiedBackup, doctor::ReadOnlyFs, lock_dir_unchanged};
+use quorate_transfer::internal::{Recipients, check_location, is_url};
 
 use crate::{
     Usage,
@@ -13,11 +14,13 @@ use crate::{
     terminal::{can_rewrite_lines, note, print},
 };
 
+mod destination;
 mod follow;
 mod logs;
 mod report;
 mod retention;
 mod snapshot;
+mod verify;
 mod whole_cluster;
 
 const OLD_BACKUP: &str = "\
@@ -29,14 +32,30 @@ In a running cluster, the node gets both from its peers. If you are restoring ev
 
 /// Runs `quorate backup`: asks a node to write a backup, and prints its path on that node's machine.
 pub(crate) fn backup(args: &BackupArgs) -> Result<ExitCode> {
+    check_location(&args.name)
+        .map_err(|error| Usage(format!("cannot use {}: {error}", args.name.display())))?;
+    if args.verify {
+        return verify::run(args);
+    }
     if args.unfollow {
         return report::unfollow(args);
     }
+    let recipients = Recipients::load(&args.recipient, &args.recipients_file);
+    let recipients = recipients.map_err(|error| Usage(error.to_string()))?;
+    if recipients.is_empty() && !args.identity.is_empty() {
+        return Err(Usage(
+            "--identity needs --verify; to encrypt, name a public key in --recipient".into(),
+        )
+        .into());
+    }
     if args.follow {
-        return follow::run(args);
+        return follow::run(args, recipients);
     }
     if args.all {
-        return whole_cluster::save(args);
+        return whole_cluster::save(args, &recipients);
+    }
+    if is_url(&args.name) || !recipients.is_empty() {
+        return Err(Usage("a bucket and --recipient need --all or --follow".into()).into());
     }
     if args.keep.is_some() {
         return Err(Usage("--keep needs --all or --follow".into()).into());

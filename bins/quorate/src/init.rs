@@ -1,5 +1,6 @@
 //! `quorate init`: writes and maintains the files of a production cluster.
 
+mod archive;
 mod authority;
 mod certificate;
 mod directory;
@@ -29,6 +30,7 @@ use crate::{
 };
 
 pub(crate) fn run(args: &InitArgs) -> Result<ExitCode> {
+    archive::check(args)?;
     print(match &args.command {
         None => create(args)?,
         Some(command) => change(command, args)?,
@@ -59,6 +61,7 @@ fn create(args: &InitArgs) -> Result<String> {
     Authority::create(&directory)?;
     let config = directory.config()?;
     Authority::load(&directory)?.issue(&hosts.nodes, &hosts, args.days)?;
+    let bucket_step = archive::update(&directory, args)?;
     directory.distribute(&hosts)?;
     fs::rename(&directory.0, &target).with_context(|| format!("cannot create {shown}"))?;
 
@@ -67,6 +70,7 @@ fn create(args: &InitArgs) -> Result<String> {
     );
     config.warnings.iter().for_each(|text| warn(text));
     steps += steps::weakness(&hosts, &zones);
+    steps += &bucket_step;
     steps += &steps::open_ports(&hosts, &hosts.nodes);
     steps += &steps::install(&args.dir, &hosts, &hosts.nodes);
     steps += &steps::proxy(&args.dir, &hosts);
@@ -146,6 +150,7 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
         }
         InitCommand::Update => steps::restart(&hosts),
     };
+    steps.insert_str(0, &archive::update(&directory, args)?);
     directory.distribute(&hosts)?;
     steps += &(steps::install(&args.dir, &hosts, &hosts.nodes[first_changed..]) + &last_step);
     let sent_headers = old_proxy_files[0].as_deref().is_some_and(haproxy::sends_headers);

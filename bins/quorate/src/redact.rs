@@ -1,4 +1,4 @@
-//! Keeps the passwords of URLs out of error messages, which quote arguments that are mistyped or in the wrong place.
+//! Keeps the passwords of URLs, and private keys, out of error messages, which quote arguments that are mistyped or in the wrong place.
 
 use std::ffi::OsString;
 
@@ -7,10 +7,14 @@ pub(crate) fn passwords(message: &str, line: &[OsString]) -> String {
     let arguments: Vec<_> = line.iter().map(|argument| argument.to_string_lossy()).collect();
     // The keys of other commands may look like logins, and must be quoted as they are.
     let is_transfer = arguments.iter().any(|argument| argument == "import" || argument == "export");
+    let keys = arguments
+        .iter()
+        .filter_map(|it| Some((&it[it.find("AGE-SECRET-KEY-")?..], "AGE-SECRET-KEY-***")));
     let secrets = arguments
         .iter()
         .filter(|argument| is_transfer || argument.contains("://"))
-        .flat_map(|argument| secret_parts(argument));
+        .flat_map(|argument| secret_parts(argument))
+        .chain(keys);
     secrets.fold(message.to_owned(), |message, (secret, hidden)| message.replace(secret, hidden))
 }
 
@@ -59,6 +63,7 @@ mod tests {
             ("passport:1,password=s@cret,ssl=False", "passport:1,pass=***"),
             ("Host=h;Password=secret", "Host=h;pass=***"),
             ("rdis://:secret", "rdis://:***"),
+            ("--key=AGE-SECRET-KEY-1ABC", "--key=AGE-SECRET-KEY-***"),
             ("passwords.jsonl", "passwords.jsonl"),
         ] {
             assert_eq!(

@@ -4,14 +4,18 @@ mod decode;
 mod export;
 mod import;
 mod input;
+mod input_file;
 mod members;
 mod output;
 mod progress;
 #[cfg(feature = "redis")]
 mod redis;
 
+pub(crate) use decode::decrypted;
 pub(crate) use export::{export, interrupted, interruptible, write_values};
 pub(crate) use import::import;
+pub(crate) use input::Entries;
+pub(crate) use input_file::InputFile;
 pub(crate) use members::Cluster;
 pub(crate) use output::Output;
 pub(crate) use progress::Progress;

@@ -1,7 +1,10 @@
 //! An index of the headers of an archive: which seconds can be restored, from which files, and what retention may delete.
 
+mod packing;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter::successors,
     ops::{Range, RangeInclusive},
     time::Duration,
 };
@@ -11,7 +14,7 @@ use quorate_record::Timestamp;
 use crate::{
     chain::{Chain, unix_s},
     follower::Batch,
-    header::{Base, FileSummary, Header},
+    header::{Base, FileSummary, Header, Jump},
 };
 
 /// How much of an archive is kept.
@@ -74,7 +77,7 @@ struct Stretch {
     span: Span,
     base: Base,
     ahead_s: i64,
-    /// The last file that can be used with the base. The next one is missing, or begins another chain.
+    /// The last file of the [branch](Catalog::branches).
     last_file: u64,
 }
 
@@ -94,27 +97,28 @@ pub struct Catalog {
 impl Catalog {
     /// Adds a change file. Files must be added in the order of their numbers.
     pub fn add(&mut self, header: Header) {
-        let Header { number, chain_start, lowest, highest, ref chain, .. } = header;
-        let Chain { cluster, since, complete, newest, ahead_s, .. } = *chain;
-        let file = FileSummary {
-            number,
-            chain_start,
-            cluster,
-            completes_base: header.base.is_some_and(|base| base.number == number),
-            lowest,
-            highest,
-            since,
-            complete,
-            newest,
-            ahead_s,
-        };
-        self.files.insert(number, file);
+        let cluster = header.chain.cluster;
+        self.add_summary(FileSummary::from(&header));
         // If two archives were mixed, a later file can name another base of the same number.
         if let Some(base) = header.base {
             self.bases.entry(base.number).or_insert((base, cluster));
         }
         self.retired_below.insert(cluster, header.first_base);
         self.last = Some(header);
+    }
+
+    /// Adds a change file whose header has the same base and `first_base` as the previous one. It must not be the last.
+    pub fn add_summary(&mut self, file: FileSummary) {
+        self.files.insert(file.number, file);
+    }
+
+    /// Whether the catalog has what this header says. It may have been built from copies, which no key authenticates.
+    #[must_use]
+    pub fn agrees_with(&self, header: &Header) -> bool {
+        let own_base = header.base.filter(|base| base.number == header.number);
+        self.files.get(&header.number) == Some(&FileSummary::from(header))
+            && own_base
+                .is_none_or(|base| self.bases.get(&base.number).is_some_and(|it| it.0 == base))
     }
 
     /// Stops using a change file that has turned out to be damaged.
@@ -197,15 +201,26 @@ impl Catalog {
         let previous = self.last.as_ref().filter(|_| !batch.is_first);
         let chain_start = previous.map_or(number, |it| it.chain_start);
         let new_base = batch.base.map(|bounds| {
-            let is_old = |(_, it): &(&u64, &FileSummary)| it.newest < bounds.since;
-            let last_old = self.files.range(chain_start..).rfind(is_old);
-            let first_file = last_old.map_or(chain_start, |(it, _)| it + 1);
+            // If a file that may be needed is lost, this remains the chain's start, and the base cannot be used.
+            let (mut first_file, mut next) = (chain_start, number);
+            for file in previous.into_iter().flat_map(|it| self.back_from(it.number)) {
+                if file.newest < bounds.since {
+                    first_file = next;
+                    break;
+                }
+                next = file.number;
+            }
             Base { number, first_file, since: bounds.since, end: bounds.end }
+        });
+        let jump = self.last.as_ref().and_then(|last| match last.number + 1 == number {
+            true => last.jump,
+            false => Some(Jump { from: last.number, to: number }),
         });
         let cluster = batch.chain.cluster;
         let oldest_kept = keep.and_then(|keep| self.oldest_kept(&batch.chain, keep));
         Header {
             number,
+            jump,
             chain_start,
             records: batch.count,
             lowest: batch.lowest,
@@ -257,7 +272,7 @@ impl Catalog {
     pub fn resumable(&self) -> Option<&Header> {
         let last = self.last.as_ref()?;
         let first = last.base.map_or(last.chain_start, |base| base.first_file);
-        (self.run_from(first).last()?.0 == last.number).then_some(last)
+        self.back_from(last.number).any(|it| it.number == first).then_some(last)
     }
 
     /// The latest base, if it and all change files since are intact.
@@ -304,35 +319,60 @@ impl Catalog {
         let cuts: Vec<Timestamp> = times_s.iter().map(cut).collect();
         let last_cut = cuts.last().copied().unwrap_or_default();
         let mut is_complete = false;
-        let files = self.files.range(base.first_file..=last_file).filter(|(_, file)| {
+        let mut files: Vec<_> =
+            self.back_from(last_file).take_while(|it| it.number >= base.first_file).collect();
+        files.reverse();
+        files.retain(|file| {
             // A write that was not acknowledged can be archived after its time is complete, so later files may matter.
             let is_needed = !is_complete || file.lowest.is_some_and(|it| it < last_cut);
             is_complete |= file.complete >= last_cut;
             is_needed
         });
-        Ok(Plan { base, files: files.map(|(it, _)| *it).collect(), cuts, cluster: span.cluster })
+        let files = files.iter().map(|it| it.number).collect();
+        Ok(Plan { base, files, cuts, cluster: span.cluster })
     }
 
-    /// The consecutive files from `first` on. They end before a file that is missing or begins another chain.
-    fn run_from(&self, first: u64) -> impl Iterator<Item = (u64, &FileSummary)> {
-        let files = self.files.range(first..).zip(first..);
-        files
-            .take_while(move |((number, file), next)| *number == next && file.chain_start <= first)
-            .map(|((number, file), _)| (*number, file))
+    /// A file and the earlier ones of its chain, newest first, until one is missing.
+    fn back_from(&self, last: u64) -> impl Iterator<Item = &FileSummary> {
+        successors(self.files.get(&last), |file| {
+            let previous = self.files.get(&file.follows?)?;
+            (previous.number < file.number && previous.chain_start == file.chain_start)
+                .then_some(previous)
+        })
+    }
+
+    /// The longest runs of files that follow each other, oldest first. Runs share their beginning if a follower was
+    /// rolled back, and this is a copy with the files from before and after that.
+    fn branches(&self) -> Vec<Vec<&FileSummary>> {
+        let mut ends = BTreeSet::new();
+        for file in self.files.values() {
+            if let Some(previous) = self.back_from(file.number).nth(1) {
+                ends.remove(&previous.number);
+            }
+            ends.insert(file.number);
+        }
+        let branch = |end| {
+            let mut files: Vec<_> = self.back_from(end).collect();
+            files.reverse();
+            files
+        };
+        ends.into_iter().map(branch).collect()
     }
 
     /// The spans that each intact base can restore, oldest base first. Those of different bases can overlap.
     fn stretches(&self) -> Vec<Stretch> {
-        let mut all = Vec::new();
-        for &base in self.intact_bases() {
+        let (mut all, branches) = (Vec::<Stretch>::new(), self.branches());
+        let pairs = self.intact_bases().flat_map(|base| branches.iter().map(|it| (*base, it)));
+        for (base, branch) in pairs {
+            let position = |number| branch.binary_search_by_key(&number, |it| it.number).ok();
+            let Some(start) = position(base.first_file).and(position(base.number)) else {
+                continue;
+            };
             let (first, mut next_s) = (all.len(), base.end.wall_ms() / 1_000 + 1);
-            let mut last_file = base.first_file;
-            for (number, &FileSummary { cluster, complete, ahead_s, .. }) in
-                self.run_from(base.first_file)
-            {
+            let last_file = branch[branch.len() - 1].number;
+            for &&FileSummary { cluster, complete, ahead_s, .. } in &branch[start..] {
                 let complete_s = complete.wall_ms() / 1_000;
-                last_file = number;
-                if complete_s < next_s || number < base.number {
+                if complete_s < next_s {
                     continue;
                 }
                 let span = Span {
@@ -348,7 +388,6 @@ impl Catalog {
                     _ => all.push(Stretch { span, base, ahead_s, last_file }),
                 }
             }
-            all[first..].iter_mut().for_each(|it: &mut Stretch| it.last_file = last_file);
         }
         self.drop_repeated_times(&mut all);
         all

@@ -135,6 +135,8 @@ pub struct Follower {
     pending: BTreeMap<u64, PendingRequest>,
     last_id: u64,
     base: NextBase,
+    /// No base becomes due while [`Chain::since`] is below this; see [`renew_base`](Self::renew_base).
+    min_base_since: Timestamp,
     next_pass: Instant,
     next_file: Instant,
     actions: VecDeque<Action>,
@@ -167,6 +169,7 @@ impl Follower {
             pending: BTreeMap::new(),
             last_id: 0,
             base: NextBase::Due(due),
+            min_base_since: Timestamp::ZERO,
             next_pass: now,
             next_file: now,
             actions: VecDeque::new(),
@@ -249,6 +252,14 @@ impl Follower {
                 true => NextBase::Exported { after_pass: self.passes, since, start },
                 false => NextBase::Due(after(chain.newest, self.options.export_retry)),
             };
+        }
+    }
+
+    /// Takes a base as soon as it needs none of the files so far, because one is damaged or has other keys. The chain continues.
+    pub fn renew_base(&mut self) {
+        if let Some(chain) = &self.chain {
+            (self.base, self.min_base_since) =
+                (NextBase::Due(Timestamp::ZERO), chain.newest.next());
         }
     }
 
@@ -424,7 +435,8 @@ impl Follower {
     /// Advances the next base at the end of a pass. Returns its bounds once it can be saved.
     fn continue_base(&mut self) -> Option<BaseBounds> {
         let Chain { since, complete, newest, .. } = *self.chain.as_ref()?;
-        if matches!(self.base, NextBase::Due(due) if due <= newest) {
+        if matches!(self.base, NextBase::Due(due) if due <= newest) && since >= self.min_base_since
+        {
             self.base = NextBase::Waiting { since, start: newest };
         }
         match self.base {
@@ -462,6 +474,7 @@ impl Follower {
         }
         (self.chain, self.saved, self.pass, self.needs_members) = (None, None, None, true);
         (self.collector, self.base) = (Collector::default(), NextBase::Due(Timestamp::ZERO));
+        self.min_base_since = Timestamp::ZERO;
         self.previous.clear();
         self.pending.clear();
     }

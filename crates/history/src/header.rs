@@ -8,8 +8,11 @@ use crate::{chain::Chain, text};
 /// The header of a change file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// The number of the file. The files of an archive are numbered consecutively, even across chains.
+    /// The number of the file. Numbers rise by one, even across chains, except at a [`Jump`].
     pub number: u64,
+    /// The latest jump up to this file. Later headers repeat it, so that it is still known if one file is lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jump: Option<Jump>,
     /// The number of the first file of its chain.
     pub chain_start: u64,
     /// The number of records.
@@ -29,6 +32,18 @@ pub struct Header {
     pub chain: Chain,
 }
 
+/// A step between two successive files that skips numbers.
+///
+/// A follower whose disk was rolled back has already used the next numbers, and a copy of the archive may have those files.
+/// It cannot know that, so it skips ahead whenever it starts. In the copy, two files then follow the same one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Jump {
+    /// The number of the earlier file.
+    pub from: u64,
+    /// The number of the file that follows it.
+    pub to: u64,
+}
+
 /// A full export, to which the changes of its chain are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Base {
@@ -45,10 +60,13 @@ pub struct Base {
 }
 
 /// The part of a header that planning needs. An archive can have millions of them.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "SummaryRow", into = "SummaryRow")]
 pub struct FileSummary {
     /// See [`Header::number`].
     pub number: u64,
+    /// The number of the previous file of its chain.
+    pub follows: Option<u64>,
     pub(crate) chain_start: u64,
     pub(crate) cluster: u64,
     pub(crate) completes_base: bool,
@@ -62,4 +80,65 @@ pub struct FileSummary {
     pub(crate) newest: Timestamp,
     /// See [`Chain::ahead_s`].
     pub ahead_s: i64,
+}
+
+/// The stored form of a [`FileSummary`]: its fields in order. It is parsed much faster than a header.
+type SummaryRow = (u64, Option<u64>, u64, u64, bool, Option<u64>, u64, u64, u64, u64, i64);
+
+impl From<&Header> for FileSummary {
+    fn from(header: &Header) -> Self {
+        let Header { number, chain_start, lowest, highest, ref chain, .. } = *header;
+        let Chain { cluster, since, complete, newest, ahead_s, .. } = *chain;
+        let jump = header.jump.filter(|jump| jump.to == number);
+        let previous = jump.map_or(number.saturating_sub(1), |jump| jump.from);
+        Self {
+            number,
+            follows: (number != chain_start).then_some(previous),
+            chain_start,
+            cluster,
+            completes_base: header.base.is_some_and(|base| base.number == number),
+            lowest,
+            highest,
+            since,
+            complete,
+            newest,
+            ahead_s,
+        }
+    }
+}
+
+impl From<FileSummary> for SummaryRow {
+    fn from(it: FileSummary) -> Self {
+        (
+            it.number,
+            it.follows,
+            it.chain_start,
+            it.cluster,
+            it.completes_base,
+            it.lowest.map(Timestamp::bits),
+            it.highest.bits(),
+            it.since.bits(),
+            it.complete.bits(),
+            it.newest.bits(),
+            it.ahead_s,
+        )
+    }
+}
+
+impl From<SummaryRow> for FileSummary {
+    fn from(row: SummaryRow) -> Self {
+        Self {
+            number: row.0,
+            follows: row.1,
+            chain_start: row.2,
+            cluster: row.3,
+            completes_base: row.4,
+            lowest: row.5.map(Timestamp::from_bits),
+            highest: Timestamp::from_bits(row.6),
+            since: Timestamp::from_bits(row.7),
+            complete: Timestamp::from_bits(row.8),
+            newest: Timestamp::from_bits(row.9),
+            ahead_s: row.10,
+        }
+    }
 }

@@ -8,7 +8,8 @@
 //! |---|---|
 //! | change file | a numbered file with the records that were read since the previous one, and the follower's state |
 //! | base | a full export, to which later changes are applied |
-//! | chain | consecutive change files that miss no write; a base can be combined only with its own chain |
+//! | chain | successive change files that miss no write; a base can be combined only with its own chain |
+//! | pack | old change files, concatenated into one |
 //! | pass | one read of every member's status, and then of its log up to the end |
 //! | bound | the timestamp below which all of one node's writes have been archived |
 //! | gap | a part of a node's log that the follower has missed |
@@ -44,6 +45,6 @@ pub mod internal {
         chain::{Chain, ChainEnd},
         cut::{KeyState, OpenLocks, merge},
         follower::{Action, BaseBounds, Batch, Follower, FollowerOptions, Notice},
-        header::{Base, FileSummary, Header},
+        header::{Base, FileSummary, Header, Jump},
     };
 }

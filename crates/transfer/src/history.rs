@@ -5,23 +5,31 @@
 //! | module | job |
 //! |---|---|
 //! | `source`, `session` | run a follower against a cluster |
-//! | `follow`, `writer` | write an archive, for `backup --follow` |
+//! | `follow`, `writer`, `lock`, `blocking` | write an archive, for `backup --follow` |
 //! | `snapshot` | follows a cluster only until one second can be restored, for `backup --all` |
-//! | `directory` | syncs the directory of an archive or an export |
-//! | `files`, `archive` | the format of an archive, and reading it |
+//! | `store` | directories and buckets |
+//! | `files`, `base`, `pack`, `encryption` | the formats of an archive |
+//! | `archive` | opens and reads it |
 //! | `tape`, `sorter`, `replay` | apply changes to a base, using temporary files to bound memory |
-//! | `restore`, `undo`, `versions` | implement `import --as-of`, `undo` and `history` |
+//! | `restore`, `rehearsal`, `undo`, `versions` | implement `import --as-of`, `backup --verify`, `undo` and `history` |
 
 mod archive;
-mod directory;
+mod base;
+mod blocking;
+#[cfg_attr(not(feature = "encryption"), path = "history/encryption/disabled.rs")]
+mod encryption;
 mod files;
 mod follow;
+mod lock;
+mod pack;
+mod rehearsal;
 mod replay;
 mod restore;
 mod session;
 mod snapshot;
 mod sorter;
 mod source;
+mod store;
 mod tape;
 mod undo;
 mod versions;
@@ -31,12 +39,19 @@ pub use quorate_history::internal::{NotRestorable, Span};
 
 pub use self::{
     archive::{Archive, ArchiveError, Damage, ReadProgress},
-    directory::sync_directory_if_supported,
+    encryption::{Encrypting, Identities, Recipients},
     follow::{FollowEvent, follow},
+    lock::MAX_SILENCE,
+    rehearsal::rehearse,
     replay::Selection,
     restore::Restore,
     snapshot::{Snapshot, SnapshotError},
     source::{Source, SourceError},
+    store::{
+        Draft, Object, ObjectReader, Store, Variables, check_location, is_url, open_parent,
+        open_store, open_store_with, sync_directory_if_supported,
+    },
     undo::{Undo, UndoOutcome},
     versions::{KeyVersion, each_version},
+    writer::Destination,
 };

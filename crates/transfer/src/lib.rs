@@ -43,7 +43,7 @@ mod probe;
 mod redis;
 mod reference;
 mod spool;
-#[cfg(all(feature = "tls", feature = "redis"))]
+#[cfg(all(feature = "tls", any(feature = "redis", feature = "s3")))]
 mod trust;
 mod writer;
 

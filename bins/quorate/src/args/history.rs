@@ -9,7 +9,7 @@ use crate::database::Database;
 
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
-    /// The directory of `quorate backup --follow`.
+    /// The archive of `quorate backup --follow`: a directory, or s3://BUCKET/PREFIX.
     pub(crate) dir: PathBuf,
     /// Print the versions of this key, instead of the times that can be restored.
     pub(crate) key: Option<OsString>,
@@ -25,6 +25,9 @@ pub(crate) struct HistoryArgs {
     /// Check the contents of every file, even if the archive is large.
     #[arg(long, env = "QUORATE_HISTORY_VERIFY", value_parser = FalseyValueParser::new())]
     pub(crate) verify: bool,
+    /// Decrypt with the private keys in this file of `age-keygen`. Can be repeated.
+    #[arg(long, env = "QUORATE_HISTORY_IDENTITY", value_name = "FILE")]
+    pub(crate) identity: Vec<PathBuf>,
     /// Print JSON.
     #[arg(long, env = "QUORATE_HISTORY_JSON", value_parser = FalseyValueParser::new())]
     pub(crate) json: bool,
@@ -38,7 +41,7 @@ pub(crate) struct HistoryArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct UndoArgs {
-    /// The directory of `quorate backup --follow`.
+    /// The archive of `quorate backup --follow`: a directory, or s3://BUCKET/PREFIX.
     pub(crate) dir: PathBuf,
     /// A time before the mistake, such as 14:05, '10m ago' or 2027-01-05T14:05:00Z.
     #[arg(long, env = "QUORATE_UNDO_FROM", value_name = "TIME", allow_hyphen_values = true)]
@@ -70,6 +73,9 @@ pub(crate) struct UndoArgs {
     /// Undo only the changes in this Redis database, from 0 to 15.
     #[arg(long, env = "QUORATE_UNDO_DB", value_name = "N")]
     pub(crate) db: Option<Database>,
+    /// Decrypt with the private keys in this file of `age-keygen`. Can be repeated.
+    #[arg(long, env = "QUORATE_UNDO_IDENTITY", value_name = "FILE")]
+    pub(crate) identity: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

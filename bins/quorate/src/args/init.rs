@@ -40,6 +40,25 @@ pub(crate) struct InitArgs {
         value_name = "HOST=ZONE"
     )]
     pub(crate) zone: Vec<String>,
+    /// Keep the archive in a bucket, instead of /var/backups/quorate/archive.
+    #[arg(
+        long,
+        alias = "bucket",
+        global = true,
+        env = "QUORATE_INIT_ARCHIVE",
+        value_name = "s3://BUCKET/PREFIX"
+    )]
+    pub(crate) archive: Option<String>,
+    /// Encrypt the archive for this public key of `age-keygen`. Can be repeated, and replaces the earlier keys.
+    #[arg(
+        long,
+        global = true,
+        env = "QUORATE_INIT_RECIPIENT",
+        value_name = "KEY",
+        value_delimiter = ',',
+        hide_env_values = true
+    )]
+    pub(crate) recipient: Vec<String>,
     /// The port for HTTP and for peers.
     #[arg(long, env = "QUORATE_INIT_PORT", default_value_t = 9001, value_parser = value_parser!(u16).range(1..))]
     pub(crate) port: u16,
@@ -64,7 +83,7 @@ pub(crate) enum InitCommand {
     Rotate { role: Role },
     /// Remove all tokens of a role but the newest.
     Revoke { role: Role },
-    /// Copy nodes.json, the secret and the tokens to the directories of the hosts, after you have edited them.
+    /// Copy nodes.json, the secret, the tokens and archive.conf to the directories of the hosts, after you have edited them.
     Update,
 }
 

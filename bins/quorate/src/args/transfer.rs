@@ -10,7 +10,7 @@ use crate::database::Database;
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
     /// The name of the backup, which is written to backups/NAME in the node's data directory. With --all, the file to
-    /// write, or - for stdout. With --follow, the directory of the archive.
+    /// write, or - for stdout. With --follow or --verify, the directory of the archive. These three also take s3://BUCKET/PREFIX.
     #[arg(
         required = false,
         required_unless_present = "unfollow",
@@ -33,6 +33,24 @@ pub(crate) struct BackupArgs {
     /// cluster. With --follow, keep the newest N daily bases and their changes, and any further bases of those days.
     #[arg(long, env = "QUORATE_BACKUP_KEEP", value_name = "N")]
     pub(crate) keep: Option<std::num::NonZeroUsize>,
+    /// With --all or --follow, encrypt for this public key of `age-keygen`. Can be repeated.
+    #[arg(
+        long,
+        env = "QUORATE_BACKUP_RECIPIENT",
+        value_name = "KEY",
+        value_delimiter = ',',
+        hide_env_values = true
+    )]
+    pub(crate) recipient: Vec<String>,
+    /// Encrypt for the public keys in this file, one per line. Can be repeated.
+    #[arg(long, env = "QUORATE_BACKUP_RECIPIENTS_FILE", value_name = "FILE")]
+    pub(crate) recipients_file: Vec<PathBuf>,
+    /// Check that an archive or a file of --all can be restored, and exit with 1 if not. This reads all of it, and needs no cluster.
+    #[arg(long, env = "QUORATE_BACKUP_VERIFY", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) verify: bool,
+    /// With --verify, decrypt with the private keys in this file of `age-keygen`. Can be repeated.
+    #[arg(long, env = "QUORATE_BACKUP_IDENTITY", value_name = "FILE")]
+    pub(crate) identity: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
     #[command(flatten)]
@@ -73,7 +91,7 @@ pub(crate) struct ExportArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// The files to import, or a server such as `redis://HOST:6379`, whose password is in QUORATE_REDIS_PASSWORD. If omitted or -, the input is read from stdin.
+    /// The files to import, objects such as s3://BUCKET/NAME, or a server such as `redis://HOST:6379`, whose password is in QUORATE_REDIS_PASSWORD. If omitted or -, the input is read from stdin.
     #[arg(value_name = "FILE")]
     pub(crate) sources: Vec<PathBuf>,
     /// Restore this second from the archive that FILE names: a time such as 14:04, '10m ago' or 2027-01-05T14:04:00Z, or latest.
@@ -119,6 +137,9 @@ pub(crate) struct ImportArgs {
     /// Copy only this Redis database, from 0 to 15. If a URL names a database too, that is the one on the other server.
     #[arg(long, env = "QUORATE_IMPORT_DB", value_name = "N")]
     pub(crate) db: Option<Database>,
+    /// Decrypt with the private keys in this file of `age-keygen`. Can be repeated.
+    #[arg(long, env = "QUORATE_IMPORT_IDENTITY", value_name = "FILE")]
+    pub(crate) identity: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

@@ -2,9 +2,9 @@
 
 use std::{process::ExitCode, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use quorate_client::internal::NO_BASE_S;
-use quorate_transfer::internal::{FollowEvent, follow};
+use quorate_transfer::internal::{Destination, FollowEvent, Recipients, follow, open_store};
 use tokio::{sync::watch, time::Instant};
 
 use super::{logs::ClusterLogs, report::keep_reporting};
@@ -21,10 +21,13 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 /// After this long, a follower without a first base reports its failures to the cluster.
 const FIRST_BASE_PATIENCE: Duration = Duration::from_secs(60);
 
-pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
+pub(super) fn run(args: &BackupArgs, recipients: Recipients) -> Result<ExitCode> {
     if args.name.as_os_str() == "-" {
         return Err(Usage("--follow needs a directory".into()).into());
     }
+    let store =
+        open_store(&args.name).with_context(|| format!("cannot use {}", args.name.display()))?;
+    let destination = Destination { store, keep: args.keep, recipients };
     let nodes = Nodes::for_followers(&args.operator, &args.token)?;
     let (logs, mut log) = (ClusterLogs::new(args, &nodes), Log::default());
     block_on(async {
@@ -40,7 +43,7 @@ pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
             log.note(event);
         };
         tokio::select! {
-            outcome = follow(&logs, &args.name, args.keep, stop, notify) => Ok(outcome?),
+            outcome = follow(&logs, &destination, stop, notify) => Ok(outcome?),
             () = keep_reporting(&logs, to_report) => unreachable!("the sender outlives it"),
         }
     })?;

@@ -1,18 +1,21 @@
-//! `--keep`: a directory of backups that are named by their time.
+//! `--keep`: a directory, or a prefix in a bucket, with backups that are named by their time.
 //!
 //! Names and times do not show which backups may be deleted: clocks can be wrong, runs can overlap, and clusters can share a
 //! directory. Each complete backup therefore gets a [`Label`] in a file beside it. A run deletes only backups of its own cluster
 //! that had their label before it began, and only after it has written its own. The last run to begin always leaves its backup.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
-    io::{self, ErrorKind, Write},
+    io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use anyhow::{Context, Result};
+use quorate_transfer::internal::{Store, open_store};
 use rustix::{
     fs::{FlockOperation, flock},
     io::Errno,
@@ -20,13 +23,15 @@ use rustix::{
 use serde::{Deserialize, Serialize};
 use time::UtcDateTime;
 
-use crate::transfer::Output;
+use super::destination::UPLOAD_ABANDONED_AFTER;
 
 /// The name of a backup, with a 0 for each digit.
 const PATTERN: &str = "quorate-00000000T000000.000Z.jsonl";
+const ENCRYPTED_SUFFIX: &str = ".age";
 
 /// The label of the backup `NAME` is the hidden file `.NAME.label`.
 const LABEL_SUFFIX: &str = ".label";
+const MAX_LABEL_BYTES: u64 = 4_096;
 
 /// An unfinished file without a lock was abandoned if it has not been written for this long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
@@ -43,69 +48,111 @@ struct Label {
 
 /// A directory of backups, as it was before a new one began.
 pub(super) struct Retention {
-    /// Where to write the new backup.
-    pub(super) path: PathBuf,
+    store: Arc<dyn Store>,
+    /// The name of the new backup.
+    name: String,
     /// The complete backups of all clusters, oldest first.
-    earlier: Vec<(PathBuf, Label)>,
+    earlier: Vec<(String, Label)>,
     /// The labels of backups that were deleted by hand.
-    orphans: Vec<(PathBuf, Label)>,
+    orphans: Vec<(String, Label)>,
     /// The number of files that are named like backups, but have no matching label.
     pub(super) unlabeled: usize,
 }
 
 impl Retention {
     /// Creates the directory if necessary, and removes what killed backups have left there.
-    pub(super) fn begin(directory: &Path, unix_ms: u64) -> Result<Self> {
-        fs::create_dir_all(directory)
-            .with_context(|| format!("cannot create the directory {}", directory.display()))?;
-        let path = directory.join(name_at(unix_ms)?);
-        let mut found = Self { path, earlier: Vec::new(), orphans: Vec::new(), unlabeled: 0 };
-        let entries = fs::read_dir(directory)
-            .with_context(|| format!("cannot read the directory {}", directory.display()))?;
-        for entry in entries.flatten().filter(|it| it.file_type().is_ok_and(|it| it.is_file())) {
-            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
-            if is_backup_name(&name) {
-                let bytes = entry.metadata().ok().map(|it| it.len());
-                match Label::of(&path).filter(|label| Some(label.bytes) == bytes) {
-                    Some(label) => found.earlier.push((path, label)),
-                    None => found.unlabeled += 1,
+    pub(super) fn begin(location: &Path, unix_ms: u64, is_encrypted: bool) -> Result<Self> {
+        let shown = location.display();
+        let store = open_store(location).with_context(|| format!("cannot use {shown}"))?;
+        if store.is_remote() {
+            drop(store.discard_drafts(&is_backup_name, UPLOAD_ABANDONED_AFTER));
+        } else {
+            fs::create_dir_all(location)
+                .with_context(|| format!("cannot create the directory {shown}"))?;
+        }
+        let objects = store.list().with_context(|| format!("cannot read the directory {shown}"))?;
+        let sizes: BTreeMap<_, _> = objects.into_iter().map(|it| (it.name, it.bytes)).collect();
+        let label_of = |backup: &str| -> Option<Label> {
+            let name = label_name(backup);
+            let bytes = sizes.get(&name).filter(|it| (1..=MAX_LABEL_BYTES).contains(*it))?;
+            serde_json::from_slice(&store.read(&name, 0..*bytes).ok()?).ok()
+        };
+        let (mut earlier, mut orphans, mut unlabeled) = (Vec::new(), Vec::new(), 0);
+        for (name, bytes) in &sizes {
+            if is_backup_name(name) {
+                match label_of(name).filter(|label| label.bytes == *bytes) {
+                    Some(label) => earlier.push((name.clone(), label)),
+                    None => unlabeled += 1,
                 }
-            } else if let Some(backup) = labeled_name(&name).map(|name| directory.join(name)) {
-                let label = Label::of(&backup).filter(|_| matches!(backup.try_exists(), Ok(false)));
-                found.orphans.extend(label.map(|label| (backup, label)));
-            } else if name.starts_with(".quorate-") && name.ends_with(".unfinished") {
+            } else if let Some(backup) = labeled_name(name).filter(|it| !sizes.contains_key(*it)) {
+                orphans.extend(label_of(backup).map(|label| (backup.to_owned(), label)));
+            } else if !store.is_remote()
+                && name.starts_with(".quorate-")
+                && name.ends_with(".unfinished")
+            {
                 // It may belong to another user, or have been finished just now.
-                drop(remove_if_abandoned(&path, directory));
+                drop(remove_if_abandoned(&location.join(name), location));
             }
         }
-        found.earlier.sort_by_key(|(path, label)| (label.sequence, path.clone()));
-        Ok(found)
+        earlier.sort_by_key(|(name, label)| (label.sequence, name.clone()));
+        let name = name_at(unix_ms)? + if is_encrypted { ENCRYPTED_SUFFIX } else { "" };
+        Ok(Self { store, name, earlier, orphans, unlabeled })
+    }
+
+    /// Where to write the new backup.
+    pub(super) fn path(&self) -> PathBuf {
+        self.store.path(&self.name)
     }
 
     /// Labels the new backup, which must be complete, and deletes the oldest ones of its cluster.
-    pub(super) fn finish(mut self, cluster_id: &str, keep: NonZeroUsize) -> Result<()> {
-        self.earlier.retain(|(path, label)| label.cluster_id == cluster_id && path.exists());
+    pub(super) fn finish(self, cluster_id: &str, keep: NonZeroUsize) -> Result<()> {
+        let is_own = |it: &&(String, Label)| it.1.cluster_id == cluster_id;
+        let exists = |name| matches!(self.store.size(name), Ok(Some(_)));
+        let earlier: Vec<_> =
+            self.earlier.iter().filter(is_own).filter(|it| exists(&it.0)).collect();
+        // The new backup can have the name of a deleted one, if the clock was set back.
+        let is_orphan =
+            |name: &String| *name == self.name || matches!(self.store.size(name), Ok(None));
+        for (name, _) in
+            self.orphans.iter().filter(|it| (is_own(it) || it.0 == self.name) && is_orphan(&it.0))
+        {
+            self.remove(&label_name(name))?;
+        }
+        let (name, path) = (label_name(&self.name), self.path());
         let label = Label {
             cluster_id: cluster_id.to_owned(),
-            sequence: self.earlier.last().map_or(0, |(_, label)| label.sequence).saturating_add(1),
-            bytes: fs::metadata(&self.path)?.len(),
+            sequence: earlier.last().map_or(0, |(_, label)| label.sequence).saturating_add(1),
+            bytes: self
+                .store
+                .size(&self.name)?
+                .with_context(|| format!("{} has disappeared", path.display()))?,
         };
-        let mut output = Output::replacing(&label_path(&self.path))?;
-        writeln!(output, "{}", serde_json::json!(label)).with_context(|| output.cannot_write())?;
-        output.finish()?;
+        let written = self.store.put(&name, &format!("{}\n", serde_json::json!(label)).into());
+        written.with_context(|| format!("cannot write {}", self.store.path(&name).display()))?;
 
-        for (path, _) in self.earlier.iter().rev().skip(keep.get() - 1) {
-            remove(path)?;
-            remove(&label_path(path))?;
+        for (name, _) in earlier.iter().rev().skip(keep.get() - 1) {
+            if self.remove(name)? {
+                self.remove(&label_name(name))?;
+            }
         }
-        self.orphans.retain(|(path, label)| label.cluster_id == cluster_id && !path.exists());
-        self.orphans.iter().try_for_each(|(path, _)| remove(&label_path(path)))
+        Ok(())
     }
-}
 
-impl Label {
-    fn of(backup: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(label_path(backup)).ok()?).ok()
+    /// Deletes a file, unless an overlapping run has done that. Returns `false` if a bucket keeps it, as under an object lock.
+    fn remove(&self, name: &str) -> Result<bool> {
+        let path = self.store.path(name);
+        match self.store.delete(name) {
+            Err(error) if self.store.is_remote() => {
+                tracing::warn!(
+                    "cannot delete {}, and the next backup will retry: {error}",
+                    path.display()
+                );
+                Ok(false)
+            }
+            deleted => {
+                deleted.map(|()| true).with_context(|| format!("cannot delete {}", path.display()))
+            }
+        }
     }
 }
 
@@ -118,12 +165,12 @@ fn name_at(unix_ms: u64) -> Result<String> {
 }
 
 fn is_backup_name(name: &str) -> bool {
+    let name = name.strip_suffix(ENCRYPTED_SUFFIX).unwrap_or(name);
     name.replace(|it: char| it.is_ascii_digit(), "0") == PATTERN
 }
 
-fn label_path(backup: &Path) -> PathBuf {
-    let name = backup.file_name().unwrap_or_default().display();
-    backup.with_file_name(format!(".{name}{LABEL_SUFFIX}"))
+fn label_name(backup: &str) -> String {
+    format!(".{backup}{LABEL_SUFFIX}")
 }
 
 /// The name of the backup, if `name` is that of a label.
@@ -144,14 +191,6 @@ fn remove_if_abandoned(path: &Path, directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes a file, unless an overlapping run has done that.
-fn remove(path: &Path) -> Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.with_context(|| format!("cannot delete {}", path.display())),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::UNIX_EPOCH;
@@ -159,16 +198,17 @@ mod tests {
     use tempfile::{TempDir, tempdir};
 
     use super::*;
+    use crate::transfer::Output;
 
     /// Begins a backup, and writes its file.
     fn begin(directory: &TempDir, unix_ms: u64) -> Retention {
-        let run = Retention::begin(directory.path(), unix_ms).unwrap();
-        fs::write(&run.path, "values").unwrap();
+        let run = Retention::begin(directory.path(), unix_ms, false).unwrap();
+        fs::write(run.path(), "values").unwrap();
         run
     }
 
     fn finish(run: Retention, cluster_id: &str, keep: usize) -> PathBuf {
-        let path = run.path.clone();
+        let path = run.path();
         run.finish(cluster_id, keep.try_into().unwrap()).unwrap();
         path
     }
@@ -202,7 +242,8 @@ mod tests {
         let [own, replaced, deleted] = [1, 2, 3].map(|ms| finish(begin(&directory, ms), "a", 9));
         fs::write(&replaced, "something else").unwrap();
         fs::remove_file(&deleted).unwrap();
-        let (other, unlabeled) = (finish(begin(&directory, 4), "b", 1), begin(&directory, 5).path);
+        let (other, unlabeled) =
+            (finish(begin(&directory, 4), "b", 1), begin(&directory, 5).path());
         let subdirectory = directory.path().join(name_at(6).unwrap());
         fs::create_dir(&subdirectory).unwrap();
         let kept = [replaced, other, unlabeled, subdirectory];
@@ -210,7 +251,8 @@ mod tests {
         let run = begin(&directory, 7);
         assert_eq!(run.unlabeled, 2);
         finish(run, "a", 2);
-        assert!(own.exists() && !label_path(&deleted).exists());
+        let label = directory.path().join(label_name(&name_at(3).unwrap()));
+        assert!(own.exists() && !label.exists());
         finish(begin(&directory, 8), "a", 1);
         assert!(!own.exists() && kept.iter().all(|path| path.exists()));
     }
@@ -226,7 +268,7 @@ mod tests {
             File::open(entry.unwrap().path()).unwrap().set_modified(UNIX_EPOCH).unwrap();
         }
         fs::write(&recent, "").unwrap();
-        Retention::begin(directory.path(), 4_000_000_000_000).unwrap();
+        Retention::begin(directory.path(), 4_000_000_000_000, false).unwrap();
         assert!(!killed.exists() && recent.exists());
         stalled.finish().unwrap();
     }

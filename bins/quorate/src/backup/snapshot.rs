@@ -8,26 +8,29 @@ use quorate_transfer::{
     internal::{Snapshot, SnapshotError},
 };
 
-use super::logs::ClusterLogs;
+use super::{destination::Destination, logs::ClusterLogs};
 use crate::{
     args::BackupArgs,
     nodes::{Nodes, block_on},
-    transfer::{Output, Progress, interruptible, write_values},
+    transfer::{Progress, interruptible, write_values},
 };
 
 /// Writes all values. Returns their number, and the second that they belong to if there is one.
-pub(super) fn write(args: &BackupArgs, output: &mut Output) -> Result<(u64, Option<u64>)> {
-    let is_file = output.is_file();
+pub(super) fn write(args: &BackupArgs, output: &mut Destination) -> Result<(u64, Option<u64>)> {
+    let is_named = output.is_named;
     if !args.quick
         && let Some((values, at_s)) =
-            block_on(interruptible(is_file, write_one_second(args, output)))?
+            block_on(interruptible(is_named, write_one_second(args, output)))?
     {
         return Ok((values, Some(at_s)));
     }
-    Ok((write_values(&args.operator, &args.token, None, b"", output, is_file)?.values, None))
+    Ok((write_values(&args.operator, &args.token, None, b"", output, is_named)?.values, None))
 }
 
-async fn write_one_second(args: &BackupArgs, output: &mut Output) -> Result<Option<(u64, u64)>> {
+async fn write_one_second(
+    args: &BackupArgs,
+    output: &mut Destination,
+) -> Result<Option<(u64, u64)>> {
     let mut progress = Progress::new();
     let mut show = |done: Exported| {
         progress.show(|| format!("{} values, {} MB", done.values, done.bytes / 1_000_000))
@@ -35,7 +38,7 @@ async fn write_one_second(args: &BackupArgs, output: &mut Output) -> Result<Opti
     let Some(mut snapshot) = take(args, output, &mut show).await? else { return Ok(None) };
     let mut done = Exported::default();
     while let Some(lines) = snapshot.next_lines(&mut done)? {
-        output.write_all(&lines).with_context(|| output.cannot_write())?;
+        output.write_all(&lines).with_context(|| output.cannot_write.clone())?;
         show(done);
         // A signal can end the backup here.
         tokio::task::yield_now().await;
@@ -46,13 +49,13 @@ async fn write_one_second(args: &BackupArgs, output: &mut Output) -> Result<Opti
 /// Returns `None` after a warning if only an ordinary export may work.
 async fn take(
     args: &BackupArgs,
-    output: &Output,
+    output: &Destination,
     show: &mut impl FnMut(Exported),
 ) -> Result<Option<Snapshot>> {
     let nodes = Nodes::for_followers(&args.operator, &args.token)?;
     let (logs, temporary) = (ClusterLogs::new(args, &nodes), env::temp_dir());
     let mut taken = Snapshot::take(&logs, &temporary, &mut *show).await;
-    if let (Err(SnapshotError::Scratch(_)), Some(beside)) = (&taken, output.directory()) {
+    if let (Err(SnapshotError::Scratch(_)), Some(beside)) = (&taken, &output.directory) {
         taken = Snapshot::take(&logs, beside, show).await;
     }
     let error = match taken {

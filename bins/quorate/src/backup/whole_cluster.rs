@@ -1,33 +1,32 @@
-//! `quorate backup --all`: writes all values of a cluster to a file or a pipe.
+//! `quorate backup --all`: writes all values of a cluster to a file, a pipe or a bucket.
 
 use std::{io::Write, num::NonZeroUsize, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result, anyhow};
 use quorate_client::internal::{ClusterView, get_json};
-use quorate_transfer::BackupLine;
+use quorate_transfer::{BackupLine, internal::Recipients};
 
-use super::{retention::Retention, snapshot};
+use super::{destination::Destination, retention::Retention, snapshot};
 use crate::{
     args::BackupArgs,
     doctor::wall_ms,
     nodes::{Finder, Nodes, block_on},
     terminal::{note, print},
     times,
-    transfer::Output,
 };
 
-pub(super) fn save(args: &BackupArgs) -> Result<ExitCode> {
+pub(super) fn save(args: &BackupArgs, recipients: &Recipients) -> Result<ExitCode> {
     match args.keep {
-        Some(keep) => write_and_prune(args, keep)?,
-        None => write(args, &args.name)?,
+        Some(keep) => write_and_prune(args, keep, recipients)?,
+        None => write(args, &args.name, recipients)?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn write_and_prune(args: &BackupArgs, keep: NonZeroUsize) -> Result<()> {
-    let retention = Retention::begin(&args.name, wall_ms())?;
+fn write_and_prune(args: &BackupArgs, keep: NonZeroUsize, recipients: &Recipients) -> Result<()> {
+    let retention = Retention::begin(&args.name, wall_ms(), !recipients.is_empty())?;
     let id_before = cluster_id(args).ok();
-    write(args, &retention.path)?;
+    write(args, &retention.path(), recipients)?;
     let id = match (id_before, cluster_id(args)) {
         (Some(before), Ok(after)) if before != after => Err(anyhow!("its id has changed")),
         (Some(id), _) => Ok(id),
@@ -51,21 +50,23 @@ fn write_and_prune(args: &BackupArgs, keep: NonZeroUsize) -> Result<()> {
 
 /// Writes the backup. Its header comes before the first request, so that the reader of a pipe gets a truncated backup,
 /// which `import` rejects, instead of an empty stream if the cluster is unreachable.
-fn write(args: &BackupArgs, path: &Path) -> Result<()> {
-    let mut output = Output::new(path)?;
-    let is_file = output.is_file();
+fn write(args: &BackupArgs, path: &Path, recipients: &Recipients) -> Result<()> {
+    let mut output = Destination::new(path, recipients)?;
+    let is_named = output.is_named;
     write_line(&mut output, BackupLine::BackupBeganMs(wall_ms()))?;
     let (values, at_s) = snapshot::write(args, &mut output)?;
     write_line(&mut output, BackupLine::BackupValues(values))?;
     output.finish()?;
     at_s.into_iter()
         .for_each(|at_s| note(&format!("the backup has the state of {}\n", times::show(at_s))));
-    if is_file {
+    let import =
+        if recipients.is_empty() { "quorate import" } else { "quorate import --identity FILE" };
+    if is_named {
         let shown = path.display();
         print(format!("{shown}\n"))?;
-        note(&format!("{values} values; load them into a cluster with `quorate import {shown}`\n"));
+        note(&format!("{values} values; load them into a cluster with `{import} {shown}`\n"));
     } else {
-        note(&format!("{values} values; load them into a cluster with `quorate import`\n"));
+        note(&format!("{values} values; load them into a cluster with `{import}`\n"));
     }
     // This does not fail the backup. Earlier releases lack the endpoint.
     if let Err(error) = report(args) {
@@ -100,6 +101,6 @@ fn report(args: &BackupArgs) -> Result<()> {
     })
 }
 
-fn write_line(output: &mut Output, line: BackupLine) -> Result<()> {
-    output.write_all(&line.to_line()).with_context(|| output.cannot_write())
+fn write_line(output: &mut Destination, line: BackupLine) -> Result<()> {
+    output.write_all(&line.to_line()).with_context(|| output.cannot_write.clone())
 }

@@ -1,16 +1,21 @@
 //! Opens an archive for a command, and explains why a time cannot be restored.
 
-use std::{collections::BTreeMap, path::Path, thread::sleep, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    thread::sleep,
+    time::Duration,
+};
 
-use anyhow::{Result, anyhow, bail};
-use quorate_transfer::internal::{Archive, ArchiveError, NotRestorable, ReadProgress};
+use anyhow::{Context, Result, anyhow, bail};
+use quorate_transfer::internal::{
+    Archive, ArchiveError, Identities, MAX_SILENCE, NotRestorable, ReadProgress, open_store,
+};
 
 use crate::{Usage, terminal::note, times, transfer::Progress};
 
 /// An archive lags by some seconds. A command waits this long for a time that has only just passed.
 const MAX_WAIT_S: u64 = 60;
-/// A follower that has written nothing for this long is not waited for.
-const MAX_SILENCE: Duration = Duration::from_secs(12);
 /// Further damage is only counted.
 const MAX_SHOWN_DAMAGES: usize = 20;
 
@@ -21,29 +26,32 @@ pub(crate) struct OpenArchive {
 }
 
 impl OpenArchive {
-    pub(super) fn open(directory: &Path) -> Result<Self> {
+    pub(crate) fn open(directory: &Path, identities: &[PathBuf]) -> Result<Self> {
         if directory.is_file() {
             bail!(
                 "{} is a file, and not the directory of `quorate backup --follow`",
                 directory.display()
             );
         }
-        Ok(Self { archive: Archive::open(directory)?, reported: 0 })
+        let store =
+            open_store(directory).with_context(|| format!("cannot use {}", directory.display()))?;
+        Ok(Self { archive: Archive::open(&store, &Identities::load(identities)?)?, reported: 0 })
     }
 
     /// Opens an archive for the times that these options name, and prints how it has understood them.
     pub(crate) fn for_times<const N: usize>(
         directory: &Path,
+        identities: &[PathBuf],
         options: [(&str, &str); N],
     ) -> Result<(Self, [u64; N])> {
         let now = times::now();
         let whens = options.iter().map(|(option, text)| times::parse(option, text, &now));
         let whens = whens.collect::<Result<Vec<_>, Usage>>()?;
-        let mut this = Self::open(directory)?;
+        let mut this = Self::open(directory, identities)?;
         let now_s = now.timestamp().as_second().cast_unsigned();
         let is_recent = |at_s: &u64| (now_s.saturating_sub(MAX_WAIT_S)..=now_s).contains(at_s);
         if let Some(at_s) = whens.iter().filter_map(|it| it.second()).filter(is_recent).max() {
-            this.wait_for(directory, at_s)?;
+            this.wait_for(at_s)?;
         }
         let mut seconds = [0; N];
         for ((second, when), (option, _)) in seconds.iter_mut().zip(whens).zip(options) {
@@ -91,11 +99,10 @@ impl OpenArchive {
         }
     }
 
-    fn wait_for(&mut self, directory: &Path, at_s: u64) -> Result<()> {
+    fn wait_for(&mut self, at_s: u64) -> Result<()> {
         for waited_s in 0..MAX_WAIT_S {
-            let silence = self.archive.last_written().and_then(|at| at.elapsed().ok());
             if self.latest_s().is_none_or(|it| it >= at_s)
-                || silence.is_none_or(|it| it > MAX_SILENCE)
+                || self.archive.silence().is_none_or(|it| it > MAX_SILENCE)
             {
                 break;
             }
@@ -103,7 +110,7 @@ impl OpenArchive {
                 note(&format!("waiting until the archive has reached {}\n", times::show(at_s)));
             }
             sleep(Duration::from_secs(1));
-            *self = Self::open(directory)?;
+            self.archive = self.archive.reopen()?;
         }
         Ok(())
     }
@@ -111,7 +118,8 @@ impl OpenArchive {
     /// Warns of the damage that has been found since the last call. Returns whether the archive has any.
     pub(super) fn report_damage(&mut self) -> bool {
         let damages = self.archive.damages();
-        let new = &damages[std::mem::replace(&mut self.reported, damages.len())..];
+        let new =
+            &damages[std::mem::replace(&mut self.reported, damages.len()).min(damages.len())..];
         new.iter().take(MAX_SHOWN_DAMAGES).for_each(|it| note(&format!("warning: {it}\n")));
         if new.len() > MAX_SHOWN_DAMAGES {
             note(&format!(

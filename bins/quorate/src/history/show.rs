@@ -40,10 +40,15 @@ pub(crate) fn show(args: &HistoryArgs) -> Result<ExitCode> {
         }
         (None, None) => None,
     };
-    let mut archive = OpenArchive::open(&args.dir)?;
+    let mut archive = OpenArchive::open(&args.dir, &args.identity)?;
     let times_s = seconds(args, archive.latest_s())?;
     if args.verify || (selection.is_none() && archive.archive.is_small()) {
         archive.archive.verify(&mut read_progress())?;
+        if args.verify && archive.archive.lacks_keys() {
+            note(
+                "encrypted files were only compared with their checksums; --identity also decrypts them\n",
+            );
+        }
     } else if selection.is_none() {
         note(
             "only the headers and sizes of the files were checked; --verify also reads their contents\n",

@@ -34,7 +34,7 @@ struct Totals {
 
 pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
     let options = [("--from", &*args.from), ("--to", &*args.to)];
-    let (mut archive, [from_s, to_s]) = OpenArchive::for_times(&args.dir, options)?;
+    let (mut archive, [from_s, to_s]) = OpenArchive::for_times(&args.dir, &args.identity, options)?;
     if from_s >= to_s {
         return Err(Usage("--from must be earlier than --to".into()).into());
     }

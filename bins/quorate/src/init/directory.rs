@@ -17,6 +17,7 @@ use ring::rand::{SystemRandom, generate};
 use tempfile::NamedTempFile;
 
 use super::{
+    archive,
     certificate::Certificate,
     haproxy,
     hosts::{Host, Hosts, Node},
@@ -117,7 +118,11 @@ impl Directory {
         let mut shared = ["nodes.json", "secret"].map(str::to_owned).to_vec();
         for entry in fs::read_dir(&self.0)? {
             shared.extend(
-                entry?.file_name().into_string().ok().filter(|name| name.ends_with(".token")),
+                entry?
+                    .file_name()
+                    .into_string()
+                    .ok()
+                    .filter(|name| name.ends_with(".token") || name == archive::FILE),
             );
         }
         let binary = fs::read(env::current_exe()?)?;

@@ -54,7 +54,7 @@ fn redis_addr(node: &Node, hosts: &Hosts, settings: &Map<String, Value>) -> Opti
 }
 
 /// Sets or removes a variable.
-fn with_variable(text: String, name: &str, value: Option<String>) -> String {
+pub(super) fn with_variable(text: String, name: &str, value: Option<String>) -> String {
     let is_setting = |line: &&str| line.split_once('=').is_some_and(|(it, _)| it.trim() == name);
     let wanted = value.map(|value| format!("{name}={value}"));
     if text.lines().filter(is_setting).eq(wanted.as_deref()) {

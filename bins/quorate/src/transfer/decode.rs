@@ -1,4 +1,4 @@
-//! Removes compression from an input, and recognizes the formats that `import` cannot read.
+//! Removes encryption and compression from an input, and recognizes the formats that `import` cannot read.
 
 use std::{
     fs,
@@ -7,10 +7,21 @@ use std::{
 };
 
 use flate2::bufread::MultiGzDecoder;
+use quorate_transfer::internal::Identities;
 
 const GZIP: &[u8] = &[0x1f, 0x8b];
+const AGE: &[u8] = b"age-encryption.org/";
 /// How much of an input is needed to recognize its format. The magic number of tar comes last.
 const SNIFFED_BYTES: u64 = 262;
+
+/// Decrypts an age file, and passes any other input through.
+pub(crate) fn decrypted<'a>(
+    input: impl Read + 'a,
+    identities: &Identities,
+) -> io::Result<Box<dyn Read + 'a>> {
+    let (start, input) = peek(input)?;
+    if start.starts_with(AGE) { identities.decrypt(input, &[]) } else { Ok(input) }
+}
 
 /// Decompresses gzip. Fails with the cause if the input is in another known format.
 pub(super) fn decoded<'a>(input: impl Read + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
@@ -45,6 +56,9 @@ pub(super) fn foreign_format(start: &[u8]) -> Option<&'static str> {
         [b'B', b'Z', b'h', ..] => "the input is compressed with bzip2; pipe it through `bzip2 -dc`",
         _ if start.starts_with(b"REDIS0") || start.starts_with(b"VALKEY0") => {
             "the input is an RDB file; start redis-server on it, and import from redis://HOST:PORT"
+        }
+        _ if start.starts_with(b"-----BEGIN AGE ") => {
+            "the input is an armored age file; pipe it through `age -d`"
         }
         [b'P', b'K', 3, 4, ..] => "the input is a zip archive; extract it first",
         _ if start.contains(&0) && start.get(257..262) == Some(b"ustar") => {

@@ -3,8 +3,8 @@
 use std::{
     fmt::Write,
     fs::File,
-    io::{self, Read, Seek},
-    os::unix::ffi::OsStrExt,
+    io,
+    os::{fd::AsFd, unix::ffi::OsStrExt},
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
@@ -14,12 +14,17 @@ use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{Client, internal::split_database};
 use quorate_transfer::{
     Entry, Import, ImportOptions, Imported, Reference, TransferError,
-    internal::{Restore, Selection},
+    internal::{Identities, Restore, Selection, check_location},
 };
 
 #[cfg(feature = "redis")]
 use super::redis;
-use super::{decode::directory_advice, input::Entries, progress::Progress};
+use super::{
+    InputFile,
+    decode::{decrypted, directory_advice},
+    input::Entries,
+    progress::Progress,
+};
 use crate::{
     Usage,
     args::ImportArgs,
@@ -43,10 +48,17 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     for source in &args.sources {
         match super::redis_url(source)?.filter(|_| !args.from_reference) {
             Some(url) => urls.push(url),
-            None => files.push(source.clone()),
+            None => {
+                check_location(source).with_context(|| {
+                    format!("cannot read {}; a server is redis://HOST:PORT", source.display())
+                })?;
+                files.push(source.clone());
+            }
         }
     }
     check_modes(args, urls.len())?;
+    // An archive has read them, and a pipe can be read only once.
+    let identities = Identities::load(if archive.is_some() { &[] } else { &args.identity })?;
     #[cfg(feature = "redis")]
     let mut remotes = {
         let remote = |url| {
@@ -80,8 +92,15 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         let client = Arc::new(nodes.client);
         let import = Import::with_options(Arc::clone(&client), options);
         let selection = Database::selection(args.db, &args.prefix);
-        let mut run =
-            Run { args, selection, import, progress: Progress::new(), in_databases: 0, expired: 0 };
+        let mut run = Run {
+            args,
+            identities,
+            selection,
+            import,
+            progress: Progress::new(),
+            in_databases: 0,
+            expired: 0,
+        };
         let has_only_servers = files.is_empty() && !args.sources.is_empty();
         let outcome = match &mut archive {
             Some((archive, at_s)) => run.restore(archive, *at_s, &client).await,
@@ -143,7 +162,7 @@ fn open_archive(time: &str, args: &ImportArgs) -> Result<(OpenArchive, u64)> {
         )
         .into());
     };
-    let (archive, [at_s]) = OpenArchive::for_times(directory, [("--as-of", time)])?;
+    let (archive, [at_s]) = OpenArchive::for_times(directory, &args.identity, [("--as-of", time)])?;
     Ok((archive, at_s))
 }
 
@@ -198,6 +217,7 @@ impl Tally {
 /// An import of files in progress.
 struct Run<'a> {
     args: &'a ImportArgs,
+    identities: Identities,
     selection: Selection,
     import: Import,
     progress: Progress,
@@ -264,7 +284,7 @@ impl Run<'_> {
         self.start().await?;
         match files {
             directories if self.args.from_reference => self.add_reference(directories).await?,
-            [] => self.add_stream(io::stdin().lock(), "stdin").await?,
+            [] => self.add_file(Path::new("-")).await?,
             paths => {
                 for path in paths {
                     self.add_file(path).await?;
@@ -297,24 +317,21 @@ impl Run<'_> {
     }
 
     async fn add_file(&mut self, path: &Path) -> Result<()> {
-        if is_stdin(path) {
-            return self.add_stream(io::stdin().lock(), "stdin").await;
-        }
-        let name = path.display().to_string();
-        let mut file = File::open(path).with_context(|| format!("cannot read {name}"))?;
-        // A plain import writes while it reads, so check a file that can be read twice beforehand.
-        if !self.args.overwrite && !self.args.dry_run && file.metadata()?.is_file() {
-            let start = file.stream_position()?;
-            let mut entries = Entries::new(&file, &name)?;
+        let (mut input, name) = match is_stdin(path) {
+            true => (
+                InputFile::Pipe(File::from(io::stdin().as_fd().try_clone_to_owned()?)),
+                "stdin".to_owned(),
+            ),
+            false => (InputFile::open(path)?, path.display().to_string()),
+        };
+        // A plain import writes while it reads, so check an input that can be read twice, or may be encrypted, beforehand.
+        let is_streamed = matches!(input, InputFile::Pipe(_)) && self.identities.is_empty();
+        if !self.args.overwrite && !self.args.dry_run && !is_streamed {
+            input = input.stored()?;
+            let mut entries = self.entries(&input, &name)?;
             while entries.read()?.is_some() {}
-            drop(entries);
-            file.seek(io::SeekFrom::Start(start))?;
         }
-        self.add_stream(file, &name).await
-    }
-
-    async fn add_stream(&mut self, input: impl Read, name: &str) -> Result<()> {
-        let mut entries = Entries::new(input, name)?;
+        let mut entries = self.entries(&input, &name)?;
         while let Some(entry) = entries.read()? {
             self.add(entry).await?;
         }
@@ -324,6 +341,11 @@ impl Run<'_> {
             note(&format!("warning: {name} is empty\n"));
         }
         Ok(())
+    }
+
+    fn entries<'b>(&self, input: &InputFile, name: &'b str) -> Result<Entries<'b>> {
+        let input = decrypted(input.reader()?, &self.identities);
+        Entries::new(input.with_context(|| format!("cannot read {name}"))?, name)
     }
 
     async fn add(&mut self, entry: Entry) -> Result<()> {

@@ -13,7 +13,7 @@ use super::decode::{decoded, foreign_format};
 const MAX_ENTRY_BYTES: usize = 6 * MAX_VALUE_BYTES + (1 << 20);
 
 /// The entries of one input.
-pub(super) struct Entries<'a> {
+pub(crate) struct Entries<'a> {
     input: Box<dyn BufRead + 'a>,
     name: &'a str,
     /// The current line, from 1.
@@ -21,6 +21,7 @@ pub(super) struct Entries<'a> {
     in_array: bool,
     /// Whether a backup's header has been read, but not yet its trailer.
     in_backup: bool,
+    has_backup: bool,
     /// The number of entries since the last header or trailer.
     values: u64,
     is_empty: bool,
@@ -36,10 +37,19 @@ enum Place {
 
 impl<'a> Entries<'a> {
     /// `name` identifies the input in errors.
-    pub(super) fn new(input: impl Read + 'a, name: &'a str) -> Result<Self> {
+    pub(crate) fn new(input: impl Read + 'a, name: &'a str) -> Result<Self> {
         let input = decoded(input).with_context(|| format!("cannot read {name}"))?;
         let (in_array, in_backup) = (false, false);
-        Ok(Self { input, name, line: 1, in_array, in_backup, values: 0, is_empty: true })
+        Ok(Self {
+            input,
+            name,
+            line: 1,
+            in_array,
+            in_backup,
+            has_backup: false,
+            values: 0,
+            is_empty: true,
+        })
     }
 
     /// Whether nothing but whitespace has been read.
@@ -47,8 +57,13 @@ impl<'a> Entries<'a> {
         self.is_empty
     }
 
+    /// Whether the header of a backup has been read.
+    pub(crate) const fn has_backup(&self) -> bool {
+        self.has_backup
+    }
+
     /// Returns the next entry, or `None` at the end of a complete input.
-    pub(super) fn read(&mut self) -> Result<Option<Entry>> {
+    pub(crate) fn read(&mut self) -> Result<Option<Entry>> {
         while self.find_object()? {
             let line = self.line;
             let object = self.read_object()?;
@@ -62,7 +77,7 @@ impl<'a> Entries<'a> {
                     self.in_backup = false;
                 }
                 Some(_) if self.in_backup => return Err(self.truncated()),
-                Some(_) => self.in_backup = true,
+                Some(_) => (self.in_backup, self.has_backup) = (true, true),
                 None => {
                     self.values += 1;
                     let entry = Entry::from_line(&object);

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use quorate_transfer::internal::sync_directory_if_supported;
+use quorate_transfer::internal::{is_url, sync_directory_if_supported};
 use rustix::fs::{FlockOperation, flock};
 use tempfile::TempPath;
 
@@ -44,6 +44,10 @@ impl Output {
     fn open(path: &Path, may_replace: bool) -> Result<Self> {
         let name = path.display().to_string();
         let cannot_write = || format!("cannot write {name}");
+        ensure!(
+            !is_url(path),
+            "cannot write {name}: expected a file; only `quorate backup` writes to a bucket"
+        );
         let target = match name.as_str() {
             "-" => Target::Stdout,
             _ => Target::of(path).with_context(cannot_write)?,

@@ -139,7 +139,8 @@ fn a_base_of_another_archive_is_not_combined_with_these_changes() {
     for number in [2, 11] {
         let mut catalog = catalog(&[], None, |_, _| {});
         let base = Base { number, first_file: 1, since: at(1), end: at(2) };
-        catalog.add(Header { base: Some(base), ..catalog.header_for(11, &batch(11), None) });
+        let header = catalog.header_for(11, &batch(11), None);
+        catalog.add(Header { base: Some(base), jump: None, ..header });
         assert_eq!(spans(&catalog), []);
     }
 }
@@ -170,4 +171,57 @@ fn a_time_that_two_clusters_have_is_rejected() {
     });
     assert_eq!(catalog.plan(&[40]), Err(NotRestorable::SeveralClusters));
     assert_eq!([25, 50].map(|at_s| catalog.plan(&[at_s]).unwrap().cluster), [7, 8]);
+}
+
+/// Adds the file `number`, with the changes that [`batch`] gives to the file `step`, and returns its header.
+fn add(catalog: &mut Catalog, number: u64, step: u64, base: Option<BaseBounds>) -> Header {
+    let header = catalog.header_for(number, &Batch { base, ..batch(step) }, None);
+    catalog.add(header.clone());
+    header
+}
+
+#[test]
+fn a_chain_continues_across_a_jump_unless_the_file_before_it_is_lost() {
+    let mut catalog = catalog(&[2], None, |_, _| {});
+    add(&mut catalog, 100, 10, None);
+    let header = add(&mut catalog, 101, 11, None);
+    assert_eq!((header.jump, spans(&catalog)), (Some(Jump { from: 9, to: 100 }), vec![(20, 105)]));
+    assert_eq!(catalog.plan(&[100]).unwrap().files, [2, 3, 4, 5, 6, 7, 8, 9, 100, 101]);
+    assert_eq!(catalog.resumable(), Some(&header));
+    catalog.lose_file(9);
+    assert_eq!((spans(&catalog), catalog.resumable()), (vec![(20, 75)], None));
+}
+
+#[test]
+fn a_copy_restores_the_files_from_before_and_after_a_rollback_without_mixing_them() {
+    let (mut copy, mut rolled_back) = (catalog(&[2], None, |_, _| {}), Catalog::default());
+    for number in 1..=4 {
+        let base = BaseBounds { since: at(11).next(), end: at(19) };
+        add(&mut rolled_back, number, number, (number == 2).then_some(base));
+    }
+    copy.add(add(&mut rolled_back, 100, 5, None));
+    assert_eq!(spans(&copy), [(20, 85)]);
+    assert_eq!(copy.plan(&[80]).unwrap().files, [2, 3, 4, 5, 6, 7, 8, 9]);
+
+    copy.add(add(&mut rolled_back, 101, 12, None));
+    assert_eq!(spans(&copy), [(20, 115)]);
+    assert_eq!(copy.plan(&[110]).unwrap().files, [2, 3, 4, 100, 101]);
+    let header = add(&mut copy, 102, 13, Some(BaseBounds { since: at(45), end: at(121) }));
+    assert_eq!(header.base.unwrap().first_file, 100);
+}
+
+#[test]
+fn old_files_are_packed_in_full_groups_of_one_cluster() {
+    let mut catalog = Catalog::default();
+    for number in 1..=600 {
+        let mut batch = batch(number);
+        (batch.is_first, batch.chain.cluster) = (number == 11, if number < 11 { 7 } else { 8 });
+        catalog.add(catalog.header_for(number, &batch, None));
+    }
+    let ends = |is_packed: fn(u64) -> bool| -> Vec<_> {
+        catalog.due_packs(is_packed).iter().map(|it| (it[0], it[it.len() - 1])).collect()
+    };
+    assert_eq!(ends(|_| false), [(1, 10), (11, 266), (267, 522)]);
+    assert_eq!(ends(|number| number <= 522), []);
+    assert_eq!(catalog.first_recent_file(), 441);
 }

@@ -1,28 +1,41 @@
-//! Reads an archive, and names the files that are missing or damaged.
+//! Opens an archive, and names the files that are missing or damaged.
+
+mod missing;
+mod reader;
+mod scan;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
-    io::ErrorKind,
+    io::{self, ErrorKind},
     path::{Path, PathBuf},
-    time::SystemTime,
+    sync::Arc,
+    thread::sleep,
+    time::Duration,
 };
 
-use quorate_history::internal::{Catalog, HistoryRecords, NotRestorable, Span};
-use quorate_record::{Key, Record, Sibling};
+use quorate_history::internal::{Catalog, NotRestorable, Span};
 
-use super::files::{BaseFile, BaseLines, FileHeader, Name, check_size, invalid, read_records};
-use crate::{TransferError, entry::exported_values};
+pub(super) use self::reader::Reader;
+use self::scan::Scan;
+use super::{
+    Identities, Store,
+    base::BaseFile,
+    files::{FileHeader, Name, check_size, invalid},
+    pack::Entry,
+};
+use crate::TransferError;
 
 /// An archive up to this size is verified even without `--verify`, which takes a few seconds.
 const SMALL_BYTES: u64 = 128 << 20;
-/// The number of lines of a base between two reports of progress.
-const LINES_PER_REPORT: u64 = 4_096;
+/// Damage counts once two listings in a row show it, or after this many.
+const MAX_LISTINGS: usize = 5;
+/// A follower writes the change file of a base within this time.
+const SAVE_PAUSE: Duration = Duration::from_millis(700);
 
 /// Why an archive cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The operating system has reported an error, or a later release has written the file.
+    /// The store has reported an error, a key is missing, or a later release has written the file.
     #[error("cannot use {}", path.display())]
     Io {
         /// The file or the directory.
@@ -36,6 +49,9 @@ pub enum ArchiveError {
     /// Another follower uses the directory.
     #[error("another follower is writing to {}", .0.display())]
     Locked(PathBuf),
+    /// A follower without recipients would continue an encrypted archive.
+    #[error("{} is encrypted, so the follower needs --recipient; to archive without encryption, name a new place", .0.display())]
+    NeedsRecipients(PathBuf),
     /// A file that is needed cannot be used.
     #[error(transparent)]
     Damaged(Damage),
@@ -58,6 +74,18 @@ pub enum ArchiveError {
     Transfer(#[from] TransferError),
 }
 
+impl ArchiveError {
+    pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Io { path: path.to_owned(), source }
+    }
+
+    /// The message with its cause, for a log.
+    pub(super) fn with_cause(&self) -> String {
+        std::error::Error::source(self)
+            .map_or_else(|| self.to_string(), |it| format!("{self}: {it}"))
+    }
+}
+
 /// A file of an archive that is missing or damaged, or a run of missing ones.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} {problem}", path.display())]
@@ -75,67 +103,152 @@ pub struct ReadProgress {
     pub total_bytes: u64,
 }
 
-/// The directory of an archive, as it was when it was opened.
+/// An archive, as it was when it was opened.
 #[derive(Debug)]
 pub struct Archive {
-    pub(super) directory: PathBuf,
+    pub(super) store: Arc<dyn Store>,
+    identities: Identities,
     pub(super) catalog: Catalog,
-    /// The size of each file in the directory.
+    /// The size of each file in the store.
     pub(super) sizes: BTreeMap<Name, u64>,
-    /// The size and checksum that each base must have according to the headers, by its number.
-    pub(super) base_files: BTreeMap<u64, BaseFile>,
+    /// Where each change file with an intact header is, by its number.
+    pub(super) places: BTreeMap<u64, Place>,
+    /// The file that each base must have according to the headers, and its recipients, by the base's number.
+    pub(super) base_files: BTreeMap<u64, (BaseFile, Vec<String>)>,
     /// The header of the last intact file, and its checksum.
     pub(super) last: Option<(FileHeader, u32)>,
     /// The files whose cluster or follower differs from that of the previous file, as when two archives were copied to
     /// the same place. Numbers may jump there without a file being missing.
     origin_changes: BTreeSet<u64>,
+    /// The number before each jump, by the number after it.
+    jumps: BTreeMap<u64, u64>,
+    /// Whether a base shows that the newest change files are missing.
+    pub(super) lacks_end: bool,
+    has_lock: bool,
+    is_encrypted: bool,
+    silence: Option<Duration>,
     damages: Vec<Damage>,
 }
 
+/// The bytes of a change file: all of a file, or a part of a pack.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Place {
+    pub(super) file: Name,
+    offset: u64,
+    pub(super) bytes: u64,
+    /// The checksum of its header.
+    pub(super) checksum: u32,
+}
+
+impl Place {
+    pub(super) const fn alone(entry: &Entry) -> Self {
+        let file = Name::Changes(entry.summary.number);
+        Self { file, offset: 0, bytes: entry.bytes, checksum: entry.checksum }
+    }
+
+    fn in_pack(file: Name, entries: &[Entry]) -> Vec<Self> {
+        let place = |end: &mut u64, entry: &Entry| {
+            *end += entry.bytes;
+            Some(Self { file, offset: *end - entry.bytes, ..Self::alone(entry) })
+        };
+        entries.iter().scan(0, place).collect()
+    }
+}
+
 impl Archive {
-    /// Reads the headers of all files, and checks their sizes.
+    /// Reads the headers of all files, and checks their sizes. That needs none of the `identities`.
     ///
     /// # Errors
     /// [`ArchiveError::Io`] or [`ArchiveError::Empty`]. Damage is not an error.
-    pub fn open(directory: &Path) -> Result<Self, ArchiveError> {
-        let archive = Self::open_or_empty(directory)?;
-        if archive.sizes.is_empty() && !directory.join(super::writer::LOCK_FILE).exists() {
-            return Err(ArchiveError::Empty(directory.to_owned()));
+    pub fn open(store: &Arc<dyn Store>, identities: &Identities) -> Result<Self, ArchiveError> {
+        let archive = Self::open_or_empty(store, identities)?;
+        if archive.sizes.is_empty() && !archive.has_lock {
+            return Err(ArchiveError::Empty(store.location().to_owned()));
         }
         Ok(archive)
     }
 
-    pub(super) fn open_or_empty(directory: &Path) -> Result<Self, ArchiveError> {
-        let sizes = list(directory)
-            .map_err(|source| ArchiveError::Io { path: directory.into(), source })?;
-        let (catalog, base_files, origin_changes, damages) = Default::default();
+    /// Opens the same archive again.
+    ///
+    /// # Errors
+    /// Like [`open`](Self::open).
+    pub fn reopen(&self) -> Result<Self, ArchiveError> {
+        Self::open(&self.store, &self.identities)
+    }
+
+    pub(super) fn open_or_empty(
+        store: &Arc<dyn Store>,
+        identities: &Identities,
+    ) -> Result<Self, ArchiveError> {
+        let (mut scan, mut suspected, mut listings) =
+            (Scan::default(), Vec::new(), 1..MAX_LISTINGS);
+        // A listing is no snapshot, so a running follower can make an intact archive look damaged.
+        loop {
+            scan.refresh(&**store)?;
+            let archive = Self::from_scan(store, identities, &scan)?;
+            let is_confirmed = archive.damages.is_empty() || archive.damages == suspected;
+            if is_confirmed || listings.next().is_none() {
+                return Ok(archive);
+            }
+            if archive.lacks_end {
+                sleep(SAVE_PAUSE);
+            }
+            suspected = archive.damages;
+        }
+    }
+
+    fn from_scan(
+        store: &Arc<dyn Store>,
+        identities: &Identities,
+        scan: &Scan,
+    ) -> Result<Self, ArchiveError> {
+        let (catalog, places, base_files, origin_changes, jumps, damages) = Default::default();
         let mut archive = Self {
-            directory: directory.to_owned(),
+            store: Arc::clone(store),
+            identities: identities.clone(),
             catalog,
-            sizes,
+            sizes: scan.sizes.clone(),
+            places,
             base_files,
             last: None,
             origin_changes,
+            jumps,
+            lacks_end: false,
+            has_lock: scan.has_lock,
+            is_encrypted: false,
+            silence: None,
             damages,
         };
-        for number in archive.numbers().collect::<Vec<_>>() {
-            match archive.add_file(number) {
-                Ok(()) => {}
-                // The retention of a running follower has deleted the file since the directory was listed.
-                Err(error) if error.kind() == ErrorKind::NotFound => {
-                    _ = archive.sizes.remove(&Name::Changes(number))
-                }
-                Err(error) => _ = archive.note_failure(Name::Changes(number), error)?,
+        for (name, problem) in &scan.problems {
+            archive.damages.push(Damage { path: archive.path(*name), problem: problem.clone() });
+        }
+        for (number, (place, entry)) in &scan.entries {
+            let previous = entry.summary.follows.and_then(|it| archive.places.get(&it));
+            if previous.zip(entry.previous).is_some_and(|(actual, named)| actual.checksum != named)
+            {
+                let error = invalid(
+                    "it does not continue the previous file, which was changed or is of another archive",
+                );
+                archive.note_failure(Name::Changes(*number), error)?;
+            } else {
+                archive.add(*place, entry);
             }
         }
         for number in archive.catalog.retired_bases().collect::<Vec<_>>() {
-            archive.check_base(number).unwrap_or_else(|_| archive.catalog.lose_base(number));
+            let (file, _) = archive.base_files[&number];
+            if archive.sizes.get(&file.name(number)) != Some(&file.bytes) {
+                archive.catalog.lose_base(number);
+            }
         }
         for number in archive.catalog.bases().map(|base| base.number).collect::<Vec<_>>() {
             let checked = archive.check_base(number);
             checked.or_else(|error| archive.note_failure(Name::Base(number), error).map(drop))?;
         }
-        archive.note_missing_files();
+        archive.note_missing_files(scan);
+        archive.note_missing_end(scan);
+        // A file without an age was added during the listing, or has a time in the future.
+        let age = |number| scan.ages.get(&Name::Changes(number)).copied().unwrap_or_default();
+        archive.silence = archive.last_number().map(age);
         Ok(archive)
     }
 
@@ -154,10 +267,16 @@ impl Archive {
     /// Whether damage may hide seconds after the last one that can be restored.
     #[must_use]
     pub fn is_cut_short(&self) -> bool {
-        let has_last_file = self.catalog.files().last() == self.numbers().next_back();
+        let has_last_file = !self.lacks_end && self.catalog.files().last() == self.last_number();
         let last_s = self.catalog.last().map(|last| last.chain.complete_s());
         let latest_s = self.spans().iter().map(|span| span.to_s).max();
         !self.damages.is_empty() && (!has_last_file || latest_s < last_s)
+    }
+
+    /// Whether some files are encrypted, and the archive was opened without keys.
+    #[must_use]
+    pub const fn lacks_keys(&self) -> bool {
+        self.is_encrypted && self.identities.is_empty()
     }
 
     /// The size of all files.
@@ -172,202 +291,144 @@ impl Archive {
         self.size_bytes() <= SMALL_BYTES
     }
 
-    /// When the last file was written.
+    /// How old the last file was when the archive was opened.
     #[must_use]
-    pub fn last_written(&self) -> Option<SystemTime> {
-        fs::metadata(self.path(Name::Changes(self.numbers().next_back()?))).ok()?.modified().ok()
+    pub const fn silence(&self) -> Option<Duration> {
+        self.silence
     }
 
-    /// Reads every file, and adds those with a wrong checksum to the [damages](Self::damages).
+    /// Reads every file, and adds those with wrong contents to the [damages](Self::damages). If the archive
+    /// [lacks keys](Self::lacks_keys), encrypted files are only compared with their checksums.
     ///
     /// # Errors
     /// [`ArchiveError::Io`].
     pub fn verify(&mut self, progress: &mut dyn FnMut(ReadProgress)) -> Result<(), ArchiveError> {
         let bases = self.catalog.intact_bases().map(|base| Name::Base(base.number));
         let names: Vec<Name> = bases.chain(self.catalog.files().map(Name::Changes)).collect();
-        let mut reader = Reader::new(self, names.iter().copied(), progress);
+        let (mut reader, mut found) =
+            (Reader::new(self, names.iter().copied(), progress), Vec::new());
         for name in names {
-            let read = match name {
-                Name::Base(number) => reader.read_base(number, |_, _| Ok(())),
-                Name::Changes(number) => reader.read_changes(number, |_, _, _| Ok(())),
-            };
-            if !matches!(read, Err(ArchiveError::Damaged(_))) {
-                read?;
+            match reader.verify(name) {
+                Err(ArchiveError::Damaged(damage)) => found.push((name, damage)),
+                read => read?,
+            }
+        }
+        // Retention may have deleted files in the meantime. Only the newest headers tell.
+        if found.iter().any(|(_, damage)| damage.problem == MISSING) {
+            *self = self.reopen()?;
+            for (name, damage) in found.into_iter().filter(|(_, it)| it.problem != MISSING) {
+                self.lose(name, damage);
             }
         }
         Ok(())
     }
 
     pub(super) fn path(&self, name: Name) -> PathBuf {
-        self.directory.join(name.to_string())
+        self.store.path(&name.to_string())
     }
 
-    /// The numbers of the change files in the directory, intact or not.
-    pub(super) fn numbers(&self) -> impl DoubleEndedIterator<Item = u64> {
-        self.sizes.keys().filter_map(|name| match name {
-            Name::Changes(number) => Some(*number),
-            Name::Base(_) => None,
-        })
+    /// The number of the last change file in the store, intact or not.
+    pub(super) fn last_number(&self) -> Option<u64> {
+        self.sizes.keys().filter_map(|name| name.last_file()).max()
     }
 
-    fn check_base(&self, number: u64) -> io::Result<()> {
-        check_size(
-            fs::metadata(self.path(Name::Base(number)))?.len(),
-            self.base_files[&number].bytes,
-        )
+    fn check_base(&mut self, number: u64) -> io::Result<()> {
+        let (file, _) = self.base_files[&number];
+        let name = file.name(number);
+        let bytes = match self.sizes.get(&name) {
+            Some(bytes) => *bytes,
+            // It may have been added during the listing.
+            None => self.store.size(&name.to_string())?.ok_or(ErrorKind::NotFound)?,
+        };
+        self.sizes.insert(name, bytes);
+        check_size(bytes, file.bytes)
     }
 
-    fn add_file(&mut self, number: u64) -> io::Result<()> {
-        let (file, checksum, _) = FileHeader::read(&self.path(Name::Changes(number)))?;
-        if file.header.number != number {
-            return Err(invalid(format!(
-                "it has the contents of {}",
-                Name::Changes(file.header.number)
-            )));
-        }
-        let previous = self.last.as_ref().filter(|(last, _)| last.header.number + 1 == number);
-        if previous.zip(file.previous).is_some_and(|((_, actual), named)| *actual != named) {
-            return Err(invalid(
-                "it does not continue the previous file, so two archives were mixed",
-            ));
-        }
+    /// Adds the next change file.
+    pub(super) fn add(&mut self, place: Place, entry: &Entry) {
+        let number = entry.summary.number;
+        self.places.insert(number, place);
+        let Some(file) = entry.header.as_deref() else {
+            return self.catalog.add_summary(entry.summary);
+        };
         let origin = |it: &FileHeader| (it.follower, it.header.chain.cluster);
-        if self.last.as_ref().is_some_and(|(last, _)| origin(last) != origin(&file)) {
+        if self.last.as_ref().is_some_and(|(last, _)| origin(last) != origin(file)) {
             self.origin_changes.insert(number);
         }
-        self.add(file, checksum);
-        Ok(())
-    }
-
-    pub(super) fn add(&mut self, file: FileHeader, checksum: u32) {
         let mut header = file.header.clone();
         header.base = header.base.filter(|_| file.base_file.is_some());
         if let Some((base, base_file)) = header.base.zip(file.base_file) {
-            self.base_files.entry(base.number).or_insert(base_file);
+            self.base_files
+                .entry(base.number)
+                .or_insert_with(|| (base_file, file.recipients().to_vec()));
         }
+        self.jumps.extend(header.jump.map(|jump| (jump.to, jump.from)));
+        self.is_encrypted |= file.encryption.is_some();
         self.catalog.add(header);
-        self.last = Some((file, checksum));
+        self.last = Some((file.clone(), entry.checksum));
     }
 
-    /// Records the change files that are missing, from the first one that a base needs.
-    fn note_missing_files(&mut self) {
-        let present: BTreeSet<u64> = self.numbers().collect();
-        let Some(mut next) = self.catalog.first_needed().or(present.first().copied()) else {
-            return;
-        };
-        for &number in present.range(next..) {
-            if self.origin_changes.contains(&number) {
-                let needed =
-                    self.catalog.bases().map(|base| base.first_file).filter(|it| *it >= next);
-                next = needed.fold(number, u64::min);
+    /// Reads these change files from a new pack from now on.
+    pub(super) fn add_pack(&mut self, name: Name, bytes: u64, entries: &[Entry]) {
+        self.sizes.insert(name, bytes);
+        for (new, entry) in Place::in_pack(name, entries).into_iter().zip(entries) {
+            if let Some(place) = self.places.get_mut(&entry.summary.number) {
+                *place = Place { checksum: place.checksum, ..new };
             }
-            let problem = match number - next {
-                0 => None,
-                1 => Some("is missing".to_owned()),
-                _ => Some(format!("to {} are missing", Name::Changes(number - 1))),
-            };
-            let path = self.path(Name::Changes(next));
-            self.damages.extend(problem.map(|problem| Damage { path, problem }));
-            next = number + 1;
         }
     }
 
-    /// Records a file as damaged, and stops using it. Fails instead if `error` does not indicate damage, as with a missing
-    /// permission.
-    fn note_failure(&mut self, name: Name, error: io::Error) -> Result<Damage, ArchiveError> {
-        let (path, is_bad_sector) =
-            (self.path(name), error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()));
-        let problem = match error.kind() {
-            ErrorKind::NotFound => "is missing".to_owned(),
-            ErrorKind::UnexpectedEof => "is truncated".to_owned(),
-            ErrorKind::InvalidData | ErrorKind::InvalidInput => format!("is damaged: {error}"),
-            _ if is_bad_sector => format!("is unreadable: {error}"),
-            _ => return Err(ArchiveError::Io { path, source: error }),
+    /// Whether the plans have been made with what the header of the file `number` says.
+    fn agrees_with(&self, number: u64, file: &FileHeader) -> bool {
+        let own_base =
+            file.base_file.filter(|_| file.header.base.is_some_and(|it| it.number == number));
+        file.header.number == number
+            && self.catalog.agrees_with(&file.header)
+            && own_base.is_none_or(|own| self.base_files.get(&number).is_some_and(|it| it.0 == own))
+    }
+
+    /// Records a base or a change file of the catalog as damaged, and stops using it. Fails instead if `error` does not
+    /// indicate damage.
+    pub(super) fn note_failure(
+        &mut self,
+        name: Name,
+        error: io::Error,
+    ) -> Result<Damage, ArchiveError> {
+        let file = match name {
+            Name::Changes(number) => self.places.get(&number).map_or(name, |it| it.file),
+            Name::Base(number) => self.base_files[&number].0.name(number),
+            _ => name,
         };
-        match name {
-            Name::Changes(number) => self.catalog.lose_file(number),
-            Name::Base(number) => self.catalog.lose_base(number),
+        let mut problem = problem_of(&*self.store, file, error)?;
+        if matches!(file, Name::Pack(..)) && problem != MISSING {
+            problem += &format!(" (in {name})");
         }
-        let damage = Damage { path, problem };
-        self.damages.push(damage.clone());
+        let damage = Damage { path: self.path(file), problem };
+        self.lose(name, damage.clone());
         Ok(damage)
     }
-}
 
-/// Reads the contents of some files, and reports its progress.
-pub(super) struct Reader<'a> {
-    pub(super) archive: &'a mut Archive,
-    done: ReadProgress,
-    progress: &'a mut dyn FnMut(ReadProgress),
-}
-
-impl<'a> Reader<'a> {
-    pub(super) fn new(
-        archive: &'a mut Archive,
-        names: impl Iterator<Item = Name>,
-        progress: &'a mut dyn FnMut(ReadProgress),
-    ) -> Self {
-        let total_bytes = names.filter_map(|name| archive.sizes.get(&name)).sum();
-        Self { archive, done: ReadProgress { read_bytes: 0, total_bytes }, progress }
-    }
-
-    /// Calls `each` with the values of every key of a base. The checksum is verified only at the end, so the values may
-    /// be corrupt if this fails.
-    pub(super) fn read_base(
-        &mut self,
-        number: u64,
-        mut each: impl FnMut(Key, Vec<Sibling>) -> Result<(), ArchiveError>,
-    ) -> Result<(), ArchiveError> {
-        let (name, before) = (Name::Base(number), self.done.read_bytes);
-        let lines = BaseLines::open(&self.archive.path(name), self.archive.base_files[&number]);
-        let mut lines = self.checked(name, lines)?;
-        for count in 1_u64.. {
-            let parse = |line| exported_values(line).map_err(|error| invalid(error.to_string()));
-            let values = lines.next().and_then(|line| line.map(parse).transpose());
-            let Some((key, values)) = self.checked(name, values)? else { break };
-            each(key, values)?;
-            if count.is_multiple_of(LINES_PER_REPORT) {
-                self.report(before + lines.read_bytes());
-            }
+    fn lose(&mut self, name: Name, damage: Damage) {
+        match name {
+            Name::Changes(number) => self.catalog.lose_file(number),
+            _ => name.base_number().into_iter().for_each(|it| self.catalog.lose_base(it)),
         }
-        self.report(before + lines.read_bytes());
-        Ok(())
-    }
-
-    /// Verifies the checksum of a change file, and then calls `each` with every record, both decoded and encoded.
-    pub(super) fn read_changes(
-        &mut self,
-        number: u64,
-        mut each: impl FnMut(Key, Record, &[u8]) -> Result<(), ArchiveError>,
-    ) -> Result<(), ArchiveError> {
-        let name = Name::Changes(number);
-        let records = read_records(&self.archive.path(name));
-        for decoded in HistoryRecords(self.checked(name, records)?) {
-            let decoded = decoded.ok_or_else(|| invalid("a record is malformed"));
-            let (key, record, encoded) = self.checked(name, decoded)?;
-            each(key, record, &encoded)?;
+        if self.damages.last() != Some(&damage) {
+            self.damages.push(damage);
         }
-        self.report(self.done.read_bytes + self.archive.sizes.get(&name).unwrap_or(&0));
-        Ok(())
-    }
-
-    fn checked<T>(&mut self, name: Name, result: io::Result<T>) -> Result<T, ArchiveError> {
-        result.or_else(|error| Err(ArchiveError::Damaged(self.archive.note_failure(name, error)?)))
-    }
-
-    fn report(&mut self, read_bytes: u64) {
-        self.done.read_bytes = read_bytes.min(self.done.total_bytes);
-        (self.progress)(self.done);
     }
 }
 
-fn list(directory: &Path) -> io::Result<BTreeMap<Name, u64>> {
-    let mut sizes = BTreeMap::new();
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        if let Some(name) = entry.file_name().to_str().and_then(Name::parse) {
-            sizes.insert(name, fs::metadata(entry.path()).map_or(0, |it| it.len()));
-        }
-    }
-    Ok(sizes)
+const MISSING: &str = "is missing";
+
+/// What is wrong with a file. Fails if `error` does not indicate damage, as with a missing permission or key.
+fn problem_of(store: &dyn Store, name: Name, error: io::Error) -> Result<String, ArchiveError> {
+    let is_bad_sector = error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
+    Ok(match error.kind() {
+        ErrorKind::NotFound => MISSING.to_owned(),
+        ErrorKind::UnexpectedEof => "is truncated".to_owned(),
+        ErrorKind::InvalidData | ErrorKind::InvalidInput => format!("is damaged: {error}"),
+        _ if is_bad_sector => format!("is unreadable: {error}"),
+        _ => return Err(ArchiveError::Io { path: store.path(&name.to_string()), source: error }),
+    })
 }

@@ -1,34 +1,30 @@
-//! The files of an archive; see `docs/reference/archive.md`.
+//! The names of an archive's files, and the format of a change file; see `docs/reference/archive.md`.
 //!
-//! A change file has two gzip members: the header and the records. The header thus has a checksum of its own, and can be
-//! read without the records.
+//! A change file begins with a gzip member that has its header. The header thus has a checksum of its own, and can be
+//! read without the records, and without a key.
 
-use std::{
-    fs::File,
-    io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Seek, Write},
-    path::Path,
-};
+use std::io::{self, ErrorKind, Read, Write};
 
 use bytes::Bytes;
-use flate2::{Compression, Crc, CrcWriter, bufread::GzDecoder, write::GzEncoder};
+use flate2::{Compression, Crc, bufread::GzDecoder, write::GzEncoder};
 use quorate_history::internal::Header;
 use serde::{Deserialize, Serialize};
-use tempfile::NamedTempFile;
 
-use super::session::BaseWriter;
-use crate::{BackupLine, Exported, entry::now_ms};
+use super::{Identities, Recipients, base::BaseFile};
 
-const FORMAT: u32 = 1;
+const PLAIN_FORMAT: u32 = 1;
+const ENCRYPTED_FORMAT: u32 = 2;
 /// No cluster has enough nodes for a longer header.
-const MAX_HEADER_BYTES: u64 = 1 << 20;
-/// The start of the name of a file that is being written.
-pub(super) const UNFINISHED_PREFIX: &str = ".quorate-archive-";
+pub(super) const MAX_HEADER_BYTES: u64 = 1 << 20;
 
 /// The name of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Name {
     Changes(u64),
+    /// The numbers of its first and last change file.
+    Pack(u64, u64),
     Base(u64),
+    EncryptedBase(u64),
 }
 
 /// The first line of a change file.
@@ -40,25 +36,61 @@ pub(super) struct FileHeader {
     pub(super) follower: u64,
     /// The checksum of the previous file's header, unless this file begins a chain.
     pub(super) previous: Option<u32>,
-    /// The compressed size of the records, which are the second gzip member.
+    /// The size of the rest of the file.
     records_bytes: u64,
     /// Identifies the file of [`Header::base`].
     pub(super) base_file: Option<BaseFile>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) encryption: Option<Encryption>,
     #[serde(flatten)]
     pub(super) header: Header,
 }
 
-/// The size of a base's file, and the checksum of its lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct BaseFile {
-    pub(super) bytes: u64,
+/// How the rest of a change file is encrypted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Encryption {
+    /// The ends of the public keys.
+    pub(super) recipients: Vec<String>,
+    /// The number of the first file with these recipients.
+    pub(super) since: u64,
+    /// The checksum of the encrypted bytes, which shows damage without a key.
+    checksum: u32,
+}
+
+/// A change file whose header has been read.
+pub(super) struct ChangeFile {
+    pub(super) header: FileHeader,
+    /// The checksum of the header.
     pub(super) checksum: u32,
+    rest: Bytes,
 }
 
 impl Name {
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let number = text.split(['-', '.']).nth(1)?.parse().ok()?;
-        [Self::Changes(number), Self::Base(number)].into_iter().find(|it| it.to_string() == text)
+        let mut numbers = text.split(['-', '.']).skip(1).map(|it| it.parse().ok());
+        let (number, last) = (numbers.next()??, numbers.next()?.unwrap_or(0));
+        let names = [
+            Self::Changes(number),
+            Self::Pack(number, last),
+            Self::Base(number),
+            Self::EncryptedBase(number),
+        ];
+        names.into_iter().find(|it| it.to_string() == text)
+    }
+
+    /// The number of the last change file in this one; `None` for a base.
+    pub(super) const fn last_file(self) -> Option<u64> {
+        match self {
+            Self::Changes(number) | Self::Pack(_, number) => Some(number),
+            Self::Base(_) | Self::EncryptedBase(_) => None,
+        }
+    }
+
+    pub(super) const fn base_number(self) -> Option<u64> {
+        match self {
+            Self::Base(number) | Self::EncryptedBase(number) => Some(number),
+            Self::Changes(_) | Self::Pack(..) => None,
+        }
     }
 }
 
@@ -66,123 +98,116 @@ impl std::fmt::Display for Name {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Changes(number) => write!(f, "changes-{number:010}.gz"),
+            Self::Pack(first, last) => write!(f, "pack-{first:010}-{last:010}.bin"),
             Self::Base(number) => write!(f, "base-{number:010}.jsonl.gz"),
+            Self::EncryptedBase(number) => write!(f, "base-{number:010}.jsonl.gz.age"),
         }
     }
 }
 
 impl FileHeader {
-    pub(super) const fn new(
+    /// The header of a file for `recipients`. `last` is the previous file of its chain, with the checksum of its header.
+    pub(super) fn new(
         follower: u64,
-        previous: Option<u32>,
-        base_file: Option<BaseFile>,
         header: Header,
+        last: Option<&(Self, u32)>,
+        new_base: Option<BaseFile>,
+        recipients: &Recipients,
     ) -> Self {
-        Self { format: FORMAT, follower, previous, records_bytes: 0, base_file, header }
+        let encryption = (!recipients.is_empty()).then(|| {
+            let (recipients, earlier) =
+                (recipients.hints(), last.and_then(|it| it.0.encryption.as_ref()));
+            let since = earlier.filter(|it| it.recipients == recipients).map(|it| it.since);
+            Encryption { recipients, since: since.unwrap_or(header.number), checksum: 0 }
+        });
+        Self {
+            format: if encryption.is_some() { ENCRYPTED_FORMAT } else { PLAIN_FORMAT },
+            follower,
+            previous: last.map(|(_, checksum)| *checksum),
+            records_bytes: 0,
+            base_file: new_base.or(last.and_then(|(file, _)| file.base_file)),
+            encryption,
+            header,
+        }
     }
 
-    /// Returns the bytes of a file, and the checksum of its header.
-    pub(super) fn encode(&self, records: &[u8]) -> io::Result<(Vec<u8>, u32)> {
-        let records = compressed(records)?;
-        let mut line =
-            serde_json::to_vec(&Self { records_bytes: records.len() as u64, ..self.clone() })?;
+    /// Empty if the file is not encrypted.
+    pub(super) fn recipients(&self) -> &[String] {
+        self.encryption.as_ref().map_or(&[], |it| &it.recipients)
+    }
+
+    /// Returns the bytes of a file. `recipients` must be those of [`new`](Self::new).
+    pub(super) fn encode(mut self, records: &[u8], recipients: &Recipients) -> io::Result<Bytes> {
+        let mut rest = compressed(records)?;
+        if self.encryption.is_some() {
+            // This copy binds the header to the records.
+            let mut output = recipients.encrypt(Vec::new())?;
+            output.write_all(&self.to_member()?)?;
+            output.write_all(&rest)?;
+            rest = output.finish()?;
+        }
+        self.encryption.iter_mut().for_each(|it| it.checksum = checksum(&rest));
+        self.records_bytes = rest.len() as u64;
+        Ok([self.to_member()?, rest].concat().into())
+    }
+
+    fn to_member(&self) -> io::Result<Vec<u8>> {
+        let mut line = serde_json::to_vec(self)?;
         line.push(b'\n');
-        Ok(([compressed(&line)?, records].concat(), checksum(&line)))
+        compressed(&line)
     }
 
-    /// Reads a header, and checks the size of the file. Returns the header, its checksum, and a reader at the records.
-    pub(super) fn read(path: &Path) -> io::Result<(Self, u32, BufReader<File>)> {
+    /// Reads the header at the `start` of a file, and checks the file's size. Also returns the header's checksum.
+    pub(super) fn read(start: &[u8], file_bytes: u64) -> io::Result<(Self, u32)> {
+        let (header, checksum, length) = Self::from_member(start)?;
+        check_size(file_bytes, header.records_bytes.saturating_add(length as u64))?;
+        Ok((header, checksum))
+    }
+
+    /// Returns the header, its checksum, and the size of its gzip member.
+    fn from_member(bytes: &[u8]) -> io::Result<(Self, u32, usize)> {
         #[derive(Deserialize)]
         struct Format {
             quorate_archive: u32,
         }
-        let (mut decoder, mut line) =
-            (GzDecoder::new(BufReader::new(File::open(path)?)), Vec::new());
+        let (mut decoder, mut line) = (GzDecoder::new(bytes), Vec::new());
         decoder.by_ref().take(MAX_HEADER_BYTES).read_to_end(&mut line)?;
-        if serde_json::from_slice::<Format>(&line)?.quorate_archive != FORMAT {
-            return Err(io::Error::new(ErrorKind::Unsupported, "a later release has written it"));
+        if serde_json::from_slice::<Format>(&line)?.quorate_archive > ENCRYPTED_FORMAT {
+            return Err(later_release());
         }
-        let (header, mut rest) = (serde_json::from_slice::<Self>(&line)?, decoder.into_inner());
-        let expected = rest.stream_position()?.saturating_add(header.records_bytes);
-        check_size(rest.get_ref().metadata()?.len(), expected)?;
-        Ok((header, checksum(&line), rest))
+        let header = serde_json::from_slice(&line)?;
+        Ok((header, checksum(&line), bytes.len() - decoder.into_inner().len()))
     }
 }
 
-pub(super) fn read_records(path: &Path) -> io::Result<Bytes> {
-    let (.., rest) = FileHeader::read(path)?;
-    let mut records = Vec::new();
-    GzDecoder::new(rest).read_to_end(&mut records)?;
-    Ok(records.into())
-}
-
-/// Reads the lines with the values of a base, and verifies its checksum at the end. It skips the header and the trailer.
-pub(super) struct BaseLines {
-    lines: BufReader<GzDecoder<BufReader<File>>>,
-    line: Vec<u8>,
-    checksum: Crc,
-    expected: BaseFile,
-}
-
-impl BaseLines {
-    pub(super) fn open(path: &Path, expected: BaseFile) -> io::Result<Self> {
-        let lines = BufReader::new(GzDecoder::new(BufReader::new(File::open(path)?)));
-        Ok(Self { lines, line: Vec::new(), checksum: Crc::new(), expected })
+impl ChangeFile {
+    pub(super) fn parse(bytes: &Bytes) -> io::Result<Self> {
+        let (header, checksum) = FileHeader::read(bytes, bytes.len() as u64)?;
+        let rest_bytes = usize::try_from(header.records_bytes).map_err(io::Error::other)?;
+        Ok(Self { header, checksum, rest: bytes.slice(bytes.len() - rest_bytes..) })
     }
 
-    pub(super) fn next(&mut self) -> io::Result<Option<&[u8]>> {
-        loop {
-            self.line.clear();
-            if self.lines.read_until(b'\n', &mut self.line)? == 0 {
-                let is_expected = self.checksum.sum() == self.expected.checksum;
-                return if is_expected { Ok(None) } else { Err(invalid("it is another base")) };
-            }
-            self.checksum.update(&self.line);
-            if BackupLine::from_line(&self.line).is_none() {
-                return Ok(Some(&self.line));
-            }
+    /// Verifies the checksum of the contents. This needs no key.
+    pub(super) fn check(&self) -> io::Result<()> {
+        match &self.header.encryption {
+            Some(it) if it.checksum == checksum(&self.rest) => Ok(()),
+            Some(_) => Err(invalid("its checksum is wrong")),
+            None => io::copy(&mut GzDecoder::new(&*self.rest), &mut io::sink()).map(drop),
         }
     }
 
-    /// How much of the file has been read.
-    pub(super) fn read_bytes(&mut self) -> u64 {
-        self.lines.get_mut().get_mut().stream_position().unwrap_or(0)
+    pub(super) fn records(&self, identities: &Identities) -> io::Result<Bytes> {
+        let Some(encryption) = &self.header.encryption else { return decompressed(&self.rest) };
+        self.check()?;
+        let mut plain = Vec::new();
+        identities.decrypt(&*self.rest, &encryption.recipients)?.read_to_end(&mut plain)?;
+        let (copy, _, length) = FileHeader::from_member(&plain)?;
+        let encryption = Some(Encryption { checksum: 0, ..encryption.clone() });
+        match copy == (FileHeader { records_bytes: 0, encryption, ..self.header.clone() }) {
+            true => decompressed(&plain[length..]),
+            false => Err(invalid("its header is not the one that was encrypted with its records")),
+        }
     }
-}
-
-/// A base that is being written. It has the format of `backup --all`, so `import` can read it alone.
-pub(super) struct NewBase(CrcWriter<GzEncoder<BufWriter<NamedTempFile>>>);
-
-impl NewBase {
-    pub(super) fn create(directory: &Path) -> io::Result<Self> {
-        let file = BufWriter::new(unfinished_file(directory)?);
-        let mut output = CrcWriter::new(GzEncoder::new(file, Compression::fast()));
-        output.write_all(&BackupLine::BackupBeganMs(now_ms()).to_line())?;
-        Ok(Self(output))
-    }
-}
-
-impl BaseWriter for NewBase {
-    /// The durable file, under its temporary name.
-    type Finished = (NamedTempFile, BaseFile);
-
-    fn write_lines(&mut self, lines: &[u8], _: Exported) -> io::Result<()> {
-        self.0.write_all(lines)
-    }
-
-    fn finish(mut self, done: Exported) -> io::Result<Self::Finished> {
-        self.0.write_all(&BackupLine::BackupValues(done.values).to_line())?;
-        let checksum = self.0.crc().sum();
-        let file = self.0.into_inner().finish()?.into_inner().map_err(|it| it.into_error())?;
-        file.as_file().sync_all()?;
-        let bytes = file.as_file().metadata()?.len();
-        Ok((file, BaseFile { bytes, checksum }))
-    }
-}
-
-/// Creates a temporary file that only its owner can read. It is removed on drop, unless it has been persisted.
-pub(super) fn unfinished_file(directory: &Path) -> io::Result<NamedTempFile> {
-    tempfile::Builder::new().prefix(UNFINISHED_PREFIX).suffix(".unfinished").tempfile_in(directory)
 }
 
 pub(super) fn check_size(bytes: u64, expected: u64) -> io::Result<()> {
@@ -196,10 +221,20 @@ pub(super) fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, reason.into())
 }
 
-fn compressed(bytes: &[u8]) -> io::Result<Vec<u8>> {
+pub(super) fn later_release() -> io::Error {
+    io::Error::new(ErrorKind::Unsupported, "a later release has written it")
+}
+
+pub(super) fn compressed(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(bytes)?;
     encoder.finish()
+}
+
+pub(super) fn decompressed(member: &[u8]) -> io::Result<Bytes> {
+    let mut bytes = Vec::new();
+    GzDecoder::new(member).read_to_end(&mut bytes)?;
+    Ok(bytes.into())
 }
 
 fn checksum(bytes: &[u8]) -> u32 {

@@ -1,20 +1,15 @@
 //! Runs a follower that writes an archive, and reports what it does.
 
-use std::{
-    num::NonZeroUsize,
-    path::{Path, PathBuf},
-    pin::{Pin, pin},
-    time::Duration,
-};
+use std::{io::ErrorKind, path::PathBuf, pin::pin, time::Duration};
 
-use quorate_history::internal::Notice;
-use tokio::time::sleep;
+use quorate_history::internal::{Batch, Notice};
 
 use super::{
-    ArchiveError, Source,
-    files::NewBase,
+    ArchiveError, Destination, Source,
+    blocking::Stop,
+    lock::MountPoint,
     session::{Event, Session, now},
-    writer::Writer,
+    writer::{SaveError, Writer},
 };
 
 /// The pause after a file could not be written. The nodes keep their logs meanwhile.
@@ -37,21 +32,41 @@ pub enum FollowEvent {
     Warning(String),
 }
 
-/// Copies the changes of a cluster into the archive in `directory` until `stop` completes. With `keep`, only that many bases remain.
+/// Copies the changes of a cluster into an archive until `stop` completes.
 ///
 /// # Errors
-/// [`ArchiveError`] if the directory cannot be used, or if the cluster rejects the follower from the start.
+/// [`ArchiveError`] if the store or the cluster rejects the follower from the start, or if another follower has the archive.
 pub async fn follow(
     source: &impl Source,
-    directory: &Path,
-    keep: Option<NonZeroUsize>,
+    destination: &Destination,
     stop: impl Future<Output = ()>,
     mut notify: impl FnMut(FollowEvent),
 ) -> Result<(), ArchiveError> {
-    let (mut stop, mut is_first) = (pin!(stop), true);
-    while let Some(changed) =
-        run(source, Writer::open(directory, keep)?, is_first, stop.as_mut(), &mut notify).await?
-    {
+    let signal = pin!(stop);
+    let (mut stop, mut is_first, mut volume) = (Stop::new(signal), true, None::<MountPoint>);
+    loop {
+        let (to, mounted) = (destination.clone(), volume.clone());
+        let open =
+            move || mounted.iter().try_for_each(MountPoint::check).and_then(|()| Writer::open(&to));
+        let writer = match stop.run(open).await {
+            None => return Ok(()),
+            Some(Ok(writer)) => writer,
+            Some(Err(error)) => {
+                if !matches!(&error, ArchiveError::Io { source, .. } if !is_first || source.kind() == ErrorKind::TimedOut)
+                {
+                    return Err(error);
+                }
+                notify(FollowEvent::Stalled(error.with_cause()));
+                if stop.pause(SAVE_RETRY).await {
+                    continue;
+                }
+                return Ok(());
+            }
+        };
+        volume = MountPoint::of(destination.store.location());
+        let Some(changed) = run(source, writer, is_first, &mut stop, &mut notify).await? else {
+            return Ok(());
+        };
         let text = format!(
             "another program has changed {}, so the follower starts again",
             changed.display()
@@ -59,7 +74,6 @@ pub async fn follow(
         notify(FollowEvent::Warning(text));
         is_first = false;
     }
-    Ok(())
 }
 
 /// Follows until `stop` completes, and returns `None`. If another process changes a file of the archive, returns its path
@@ -68,23 +82,22 @@ async fn run(
     source: &impl Source,
     mut writer: Writer,
     is_first: bool,
-    mut stop: Pin<&mut impl Future<Output = ()>>,
+    stop: &mut Stop<'_>,
     notify: &mut impl FnMut(FollowEvent),
 ) -> Result<Option<PathBuf>, ArchiveError> {
-    let directory = &writer.archive.directory.clone();
-    writer.archive.damages().iter().for_each(|it| notify(FollowEvent::Warning(it.to_string())));
+    let location = &writer.archive.store.location().to_owned();
+    writer.warnings.drain(..).for_each(|it| notify(FollowEvent::Warning(it)));
     let (mut session, started) = (Session::new(source, writer.follower()), now());
     loop {
         let event = tokio::select! {
             biased;
-            () = &mut stop => break,
+            () = stop.requested() => break,
             event = session.next() => event,
         };
         match event {
             Event::NeedsBase => {
-                writer.new_base = None;
                 notify(FollowEvent::BaseBegun);
-                session.export(NewBase::create(directory));
+                session.export(writer.begin_base());
             }
             Event::Exported(base, done) => {
                 notify(FollowEvent::BaseExported(done.values));
@@ -97,22 +110,31 @@ async fn run(
             }
             Event::Save(batch) => {
                 loop {
-                    if let Some(changed) = writer.changed_file() {
-                        return Ok(Some(changed));
+                    let Some((returned, saved)) = save(writer, &batch, stop).await else {
+                        return Ok(None);
+                    };
+                    writer = returned;
+                    let error = match saved {
+                        Ok(()) => break,
+                        Err(SaveError::Changed(path)) => return Ok(Some(path)),
+                        Err(SaveError::Failed(error)) => error,
+                    };
+                    // The export cannot end before this file is saved, and may have the space that it needs.
+                    if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
+                        session.fail_export(error.kind().into());
                     }
-                    let Err(error) = writer.save(&batch) else { break };
                     notify(FollowEvent::Stalled(format!(
                         "cannot write to {}: {error}",
-                        directory.display()
+                        location.display()
                     )));
-                    tokio::select! {
-                        () = &mut stop => return Ok(None),
-                        () = sleep(SAVE_RETRY) => {}
+                    if !stop.pause(SAVE_RETRY).await {
+                        return Ok(None);
                     }
                 }
-                if let Err(error) = writer.delete_old_files() {
-                    notify(FollowEvent::Warning(format!("cannot delete old files: {error}")));
+                if writer.continue_upkeep() {
+                    session.follower.renew_base();
                 }
+                writer.warnings.drain(..).for_each(|it| notify(FollowEvent::Warning(it)));
                 // The last file of a chain is not progress: the addresses may belong to another cluster by now.
                 if session.follower.chain().is_some_and(|it| it.cluster == batch.chain.cluster)
                     && let Some(second) = writer.restorable_s()
@@ -144,13 +166,27 @@ async fn run(
     }
     session.follower.flush();
     while let Some(event) = session.poll_event() {
-        if let Event::Save(batch) = event
-            && writer.changed_file().is_none()
-        {
-            writer
-                .save(&batch)
-                .map_err(|source| ArchiveError::Io { path: directory.into(), source })?;
-        }
+        let Event::Save(batch) = event else { continue };
+        writer = match save(writer, &batch, stop).await {
+            Some((writer, Ok(()))) => writer,
+            Some((_, Err(SaveError::Failed(error)))) => {
+                return Err(ArchiveError::at(location)(error));
+            }
+            Some((_, Err(SaveError::Changed(_)))) | None => break,
+        };
     }
     Ok(None)
+}
+
+async fn save(
+    mut writer: Writer,
+    batch: &Batch,
+    stop: &mut Stop<'_>,
+) -> Option<(Writer, Result<(), SaveError>)> {
+    let batch = batch.clone();
+    stop.run(move || {
+        let saved = writer.save(&batch);
+        (writer, saved)
+    })
+    .await
 }

@@ -146,6 +146,13 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
         self.export = Some(export.boxed_local());
     }
 
+    /// Drops the running export with its output at once, if there is one. The next event reports `error` as its failure.
+    pub(super) fn fail_export(&mut self, error: io::Error) {
+        if self.export.is_some() {
+            self.export = Some(async { Err(ExportError::Output(error)) }.boxed_local());
+        }
+    }
+
     /// The message for a [`Notice::Unread`], with the latest failure as its cause.
     pub(super) fn explain_unread(&self, nodes: &[NodeId]) -> String {
         let reason = self.failure.as_ref().map(|it| format!(": {it}")).unwrap_or_default();

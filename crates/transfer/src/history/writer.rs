@@ -1,172 +1,309 @@
-//! Writes an archive: saves a follower's batches and bases as files, and deletes old ones.
+//! Writes an archive: saves a follower's batches and bases as files.
+
+mod retention;
+#[cfg(test)]
+mod tests;
+mod upkeep;
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
+    collections::BTreeSet,
     hash::{BuildHasher, RandomState},
-    io::{self, ErrorKind, Write},
+    io::{self, ErrorKind},
     num::NonZeroUsize,
-    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
-    path::{Path, PathBuf},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
 };
 
+use bytes::Bytes;
 use quorate_history::internal::{Batch, Follower, FollowerOptions, Retention};
-use rustix::fs::{FlockOperation, flock};
-use tempfile::NamedTempFile;
 
+use self::upkeep::Upkeep;
 use super::{
-    Archive, ArchiveError,
-    directory::sync_directory_if_supported,
-    files::{BaseFile, FileHeader, Name, UNFINISHED_PREFIX, unfinished_file},
+    Archive, ArchiveError, Identities, Recipients, Store,
+    archive::Place,
+    base::{ExportedBase, NewBase},
+    files::{FileHeader, Name},
+    lock::{DirectoryLock, LOCK_FILE, wait_for_silence},
+    pack::Entry,
     session::now,
 };
 use crate::entry::now_ms;
 
-pub(super) const LOCK_FILE: &str = "lock";
 /// The number of change files whose existence is checked before each save. At this rate, those of a day take 25 minutes.
-const CHECKED_FILES: u64 = 64;
+const CHECKED_FILES: usize = 64;
+/// In a bucket, files are checked only at this interval. After a pause as long, a follower does not trust its next number.
+const CHECK_INTERVAL_MS: u64 = 60_000;
 
-/// An archive that is open for writing, and holds the lock on its directory.
+/// Where and how a follower writes.
+#[derive(Clone, Debug)]
+pub struct Destination {
+    /// The directory or the bucket.
+    pub store: Arc<dyn Store>,
+    /// The number of bases to keep; `None` to delete nothing.
+    pub keep: Option<NonZeroUsize>,
+    /// The keys to encrypt for.
+    pub recipients: Recipients,
+}
+
+/// Why a batch was not saved.
+#[derive(Debug)]
+pub(super) enum SaveError {
+    /// Another process has removed or added this file. The archive must be opened again.
+    Changed(PathBuf),
+    /// The same batch can be saved again.
+    Failed(io::Error),
+}
+
+/// An archive that is open for writing.
 pub(super) struct Writer {
     pub(super) archive: Archive,
     keep: Option<Retention>,
+    recipients: Recipients,
     options: FollowerOptions,
-    /// The number of the first file of a new archive. It is the Unix time, so that the files can be copied to the same
-    /// place as those of an earlier archive without overwriting them.
-    first_number: u64,
-    /// The latest export, until a batch makes it a base.
-    pub(super) new_base: Option<(NamedTempFile, BaseFile)>,
-    /// The new base, from when it has its final name until its change file is saved. A retried save needs it.
-    persisted_base: Option<BaseFile>,
-    /// Whether a failed save has left the next change file under its final name. The retry replaces it.
-    has_unsynced_file: bool,
+    /// The latest export, until a batch has made it a base.
+    pub(super) new_base: Option<ExportedBase>,
+    /// The change file of a save that has failed. It may have arrived, so the retry must have the same name and bytes.
+    pending: Option<(Entry, Bytes)>,
     /// Whether the current chain has an intact base, and every change file since.
     has_base: bool,
-    /// Whether the last file has retired further bases.
-    has_retired: bool,
-    lock: File,
+    saves: usize,
+    /// The Unix times of the last save and of the last check of the files; 0 before the first.
+    saved_ms: u64,
+    checked_ms: u64,
+    /// The base of a follower that was killed before it had saved the change file.
+    leftovers: Vec<Name>,
+    upkeep: Upkeep,
+    /// The problems that have not been reported yet.
+    pub(super) warnings: Vec<String>,
+    /// `None` for a bucket.
+    lock: Option<DirectoryLock>,
+}
+
+impl From<io::Error> for SaveError {
+    fn from(error: io::Error) -> Self {
+        Self::Failed(error)
+    }
 }
 
 impl Writer {
-    pub(super) fn open(directory: &Path, keep: Option<NonZeroUsize>) -> Result<Self, ArchiveError> {
-        let failed = |source| ArchiveError::Io { path: directory.to_owned(), source };
-        let lock = lock(directory).map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock => ArchiveError::Locked(directory.to_owned()),
-            _ => failed(error),
-        })?;
-        let mut archive = Archive::open_or_empty(directory)?;
+    pub(super) fn open(
+        Destination { store, keep, recipients }: &Destination,
+    ) -> Result<Self, ArchiveError> {
+        let location = store.location();
+        let mut warnings =
+            Vec::from_iter(store.prepare().map_err(ArchiveError::at(location))?.map(str::to_owned));
+        let lock = (!store.is_remote()).then(|| DirectoryLock::take(location)).transpose()?;
+        let mut archive = Archive::open_or_empty(store, &Identities::default())?;
+        if recipients.is_empty()
+            && archive.last.as_ref().is_some_and(|(it, _)| it.encryption.is_some())
+        {
+            return Err(ArchiveError::NeedsRecipients(location.to_owned()));
+        }
+        if lock.is_none() {
+            archive = wait_for_silence(archive)?;
+        }
+        if let Err(error) =
+            store.discard_drafts(&|name| Name::parse(name).is_some(), Duration::ZERO)
+        {
+            warnings.push(format!(
+                "cannot remove what an earlier follower has left unfinished: {error}"
+            ));
+        }
         if archive.is_small() {
             archive.verify(&mut drop)?;
         }
+        warnings.extend(archive.damages().iter().map(ToString::to_string));
         let id = archive.last.as_ref().map(|(file, _)| file.follower);
-        let id = id.unwrap_or_else(|| RandomState::new().hash_one(directory) >> 16);
-        let options = FollowerOptions::new(id);
-        let has_base = archive.catalog.current_base().is_some();
-        let mut writer = Self {
-            archive,
+        let options =
+            FollowerOptions::new(id.unwrap_or_else(|| RandomState::new().hash_one(location) >> 16));
+        Ok(Self {
             keep: keep.map(|it| Retention { bases: it.get(), interval: options.base_interval }),
+            recipients: recipients.clone(),
             options,
-            first_number: now_ms() / 1_000,
             new_base: None,
-            persisted_base: None,
-            has_unsynced_file: false,
-            has_base,
-            has_retired: false,
+            pending: None,
+            has_base: archive.catalog.current_base().is_some(),
+            saves: 0,
+            saved_ms: 0,
+            checked_ms: 0,
+            leftovers: retention::leftover_bases(&archive),
+            upkeep: Upkeep::default(),
+            warnings,
             lock,
-        };
-        writer.delete_leftovers().map_err(failed)?;
-        Ok(writer)
+            archive,
+        })
     }
 
     /// A follower that continues after the last file, unless that or another one since the base is missing or damaged.
     pub(super) fn follower(&self) -> Follower {
         let catalog = &self.archive.catalog;
-        let last = catalog.resumable().filter(|it| it.number + 1 == self.next_number());
+        let last = catalog.resumable().filter(|it| Some(it.number) == self.archive.last_number());
         let base_end = last.and(catalog.current_base()).map(|base| base.end);
-        Follower::new(self.options, last.map(|it| it.chain.clone()), base_end, now())
-    }
-
-    fn next_number(&self) -> u64 {
-        self.archive.numbers().next_back().map_or(self.first_number, |last| last + 1)
-    }
-
-    /// The path of a file that another process has replaced, removed or added. This checks only a sample of the files.
-    pub(super) fn changed_file(&self) -> Option<PathBuf> {
-        if self.has_lost_lock() {
-            return Some(self.archive.directory.join(LOCK_FILE));
+        let mut follower =
+            Follower::new(self.options, last.map(|it| it.chain.clone()), base_end, now());
+        if self.has_earlier_keys() {
+            follower.renew_base();
         }
-        let present = self.files_to_check().map(|name| (self.archive.path(name), true));
-        let export = self.new_base.iter().map(|(file, _)| (file.path().to_owned(), true));
-        let next = (self.archive.path(Name::Changes(self.next_number())), self.has_unsynced_file);
-        let mut expected = present.chain(export).chain([next]);
-        expected.find_map(|(path, exists)| {
-            path.try_exists().is_ok_and(|it| it != exists).then_some(path)
+        follower
+    }
+
+    /// Whether the latest second depends on a file that is not encrypted for the current recipients.
+    fn has_earlier_keys(&self) -> bool {
+        self.archive.last.as_ref().is_some_and(|(file, _)| {
+            let first_file = file.header.base.map_or(file.header.chain_start, |it| it.first_file);
+            file.recipients() != self.recipients.hints()
+                || file.encryption.as_ref().is_some_and(|it| it.since > first_file)
         })
     }
 
-    fn has_lost_lock(&self) -> bool {
-        match fs::metadata(self.archive.directory.join(LOCK_FILE)) {
-            Ok(named) => !self.lock.metadata().is_ok_and(|own| own.ino() == named.ino()),
-            Err(error) => error.kind() == ErrorKind::NotFound,
+    pub(super) fn begin_base(&mut self) -> io::Result<NewBase> {
+        self.new_base = None;
+        let next = self.archive.last_number().map_or(now_ms() / 1_000, |last| last + 1);
+        NewBase::create(
+            &*self.archive.store,
+            next.max(self.last_base_number() + 1),
+            &self.recipients,
+        )
+    }
+
+    fn last_base_number(&self) -> u64 {
+        self.archive.sizes.keys().filter_map(|it| it.base_number()).max().unwrap_or(0)
+    }
+
+    /// Numbers begin at the Unix time, and rise more slowly. So the current time is a number that no copy of the archive has, even
+    /// if this directory was rolled back. In a bucket, two followers must compete for the same number instead.
+    fn next_number(&self, may_jump: bool) -> u64 {
+        let (now_s, base) = (now_ms() / 1_000, self.last_base_number());
+        match self.archive.last_number() {
+            None => now_s.max(base + 1),
+            Some(last) if may_jump && self.lock.is_some() => now_s.max(last.max(base) + 1),
+            // This is an incomplete copy, and the original has the numbers in between.
+            Some(last) if base > last + 1 => base + 1,
+            Some(last) => last + 1,
         }
     }
 
-    /// The current base, its first change file, the last change file, and a rotating sample of those in between.
-    fn files_to_check(&self) -> impl Iterator<Item = Name> {
-        let next = self.next_number();
-        let base = self.archive.catalog.last().and_then(|it| it.base).filter(|_| self.has_base);
-        let of_base = base.into_iter().flat_map(move |base| {
-            let (first, count) = (base.first_file, next - base.first_file);
-            let middle = (0..CHECKED_FILES.min(count))
-                .map(move |it| Name::Changes(first + (next * CHECKED_FILES + it) % count));
-            [Name::Base(base.number), Name::Changes(first)].into_iter().chain(middle)
-        });
-        of_base.chain(self.archive.numbers().next_back().map(Name::Changes))
-    }
-
-    /// Adds a file. After a failure, it can be called again with the same batch.
-    pub(super) fn save(&mut self, batch: &Batch) -> io::Result<()> {
-        self.save_with(batch, sync_directory_if_supported)
-    }
-
-    fn save_with(
-        &mut self,
-        batch: &Batch,
-        sync_directory: fn(&Path) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let number = self.next_number();
-        if batch.base.is_some() && self.persisted_base.is_none() {
-            let (file, base) = self.new_base.take().expect("a base follows its export");
-            if let Err(failed) = file.persist(self.archive.path(Name::Base(number))) {
-                self.new_base = Some((failed.file, base));
-                return Err(failed.error);
-            }
-            self.persisted_base = Some(base);
+    /// Adds a file.
+    pub(super) fn save(&mut self, batch: &Batch) -> Result<(), SaveError> {
+        self.check_files()?;
+        let (entry, bytes) = match self.pending.take() {
+            Some(pending) => pending,
+            None => self.encode(batch)?,
+        };
+        let name = Name::Changes(entry.summary.number);
+        if let Err(error) = self.put(name, &bytes) {
+            self.pending = Some((entry, bytes));
+            return Err(error);
         }
-        // The file that names a base must not be durable before the base.
-        self.persisted_base.map(|_| sync_directory(&self.archive.directory)).transpose()?;
-        let last = self.archive.last.as_ref().filter(|_| !batch.is_first);
-        let base_file = self.persisted_base.or(last.and_then(|(file, _)| file.base_file));
-        let header = self.archive.catalog.header_for(number, batch, self.keep);
-        let header = FileHeader::new(self.options.id, last.map(|(_, it)| *it), base_file, header);
-        let (bytes, checksum) = header.encode(&batch.records)?;
-
-        let mut file = unfinished_file(&self.archive.directory)?;
-        file.write_all(&bytes)?;
-        file.as_file().sync_all()?;
-        file.persist(self.archive.path(Name::Changes(number)))?;
-        self.has_unsynced_file = true;
-        sync_directory(&self.archive.directory)?;
-        self.has_unsynced_file = false;
-
-        self.archive.sizes.insert(Name::Changes(number), bytes.len() as u64);
-        self.archive
-            .sizes
-            .extend(self.persisted_base.take().map(|it| (Name::Base(number), it.bytes)));
+        self.archive.sizes.insert(name, entry.bytes);
         let retired = self.archive.catalog.retired_bases().count();
-        self.archive.add(header, checksum);
-        self.has_retired = self.archive.catalog.retired_bases().count() > retired;
+        self.archive.add(Place::alone(&entry), &entry);
+        if batch.base.is_some() {
+            let (number, (file, _)) =
+                (entry.summary.number, &self.archive.base_files[&entry.summary.number]);
+            self.archive.sizes.insert(file.name(number), file.bytes);
+            self.new_base = None;
+        }
+        // A copy of an archive can have bases that were retired under another retention.
+        if self.archive.catalog.retired_bases().count() > retired {
+            self.upkeep.delete(retention::take_retired(&mut self.archive));
+        }
+        // In a bucket, only this save shows that no other follower is about to name them.
+        self.upkeep.delete(std::mem::take(&mut self.leftovers));
         self.has_base = batch.base.is_some() || (self.has_base && !batch.is_first);
+        (self.saves, self.saved_ms) = (self.saves + 1, now_ms());
         Ok(())
+    }
+
+    /// Commits the batch's base if it has one, because the file that names a base must not be durable before the base.
+    fn encode(&mut self, batch: &Batch) -> Result<(Entry, Bytes), SaveError> {
+        // A process can be rolled back with its machine. It then sees a pause. The number of a base is the same in a retry.
+        let has_paused = now_ms().abs_diff(self.saved_ms) >= CHECK_INTERVAL_MS;
+        let number = self.next_number(has_paused && batch.base.is_none());
+        let base = batch
+            .base
+            .map(|_| self.new_base.as_mut().expect("a base follows its export").commit(number));
+        let base = base.transpose().map_err(|error| self.conflict(Name::Base(number), error))?;
+        let last = self.archive.last.as_ref().filter(|_| !batch.is_first);
+        let header = self.archive.catalog.header_for(number, batch, self.keep);
+        let header = FileHeader::new(self.options.id, header, last, base, &self.recipients);
+        let bytes = header.encode(&batch.records, &self.recipients)?;
+        let (header, checksum) = FileHeader::read(&bytes, bytes.len() as u64)?;
+        Ok((Entry::new(header, checksum, bytes.len() as u64), bytes))
+    }
+
+    fn put(&self, name: Name, bytes: &Bytes) -> Result<(), SaveError> {
+        let store = &self.archive.store;
+        store.put(&name.to_string(), bytes).map_err(|error| self.conflict(name, error))?;
+        // Two followers that start on an empty bucket choose different first numbers.
+        if self.lock.is_none() && self.archive.last_number().is_none() {
+            let names = store.list()?.into_iter().filter_map(|it| Name::parse(&it.name));
+            if let Some(other) =
+                names.into_iter().find(|it| it.last_file().is_some() && *it != name)
+            {
+                drop(store.delete(&name.to_string()));
+                return Err(SaveError::Changed(self.archive.path(other)));
+            }
+        }
+        Ok(())
+    }
+
+    fn conflict(&self, name: Name, error: io::Error) -> SaveError {
+        match error.kind() {
+            ErrorKind::AlreadyExists | ErrorKind::NotFound => {
+                SaveError::Changed(self.archive.path(name))
+            }
+            _ => SaveError::Failed(error),
+        }
+    }
+
+    /// Fails if another process has removed the lock, or one of a sample of the files.
+    fn check_files(&mut self) -> Result<(), SaveError> {
+        match &self.lock {
+            Some(lock) if lock.is_lost() => {
+                return Err(SaveError::Changed(self.archive.store.path(LOCK_FILE)));
+            }
+            None if now_ms().abs_diff(self.checked_ms) < CHECK_INTERVAL_MS => return Ok(()),
+            _ => {}
+        }
+        for name in self.files_to_check() {
+            if self.archive.store.size(&name.to_string())?.is_none() {
+                return Err(SaveError::Changed(self.archive.path(name)));
+            }
+        }
+        self.checked_ms = now_ms();
+        Ok(())
+    }
+
+    /// The last change file, the current base, its first change file, and a rotating sample of those in between.
+    fn files_to_check(&self) -> BTreeSet<Name> {
+        let Archive { catalog, places, base_files, .. } = &self.archive;
+        let mut names = BTreeSet::from_iter(places.last_key_value().map(|(_, it)| it.file));
+        let Some(base) = catalog.last().and_then(|it| it.base).filter(|_| self.has_base) else {
+            return names;
+        };
+        names.insert(base_files[&base.number].0.name(base.number));
+        // The places of files are outdated while they are being packed.
+        if !self.upkeep.is_running() {
+            let mut files: Vec<Name> =
+                places.range(base.first_file..).map(|(_, it)| it.file).collect();
+            files.dedup();
+            let count = if self.lock.is_some() { CHECKED_FILES } else { 1 };
+            let sample =
+                files.iter().cycle().skip(self.saves * count % files.len().max(1)).take(count);
+            names.extend(sample.chain(files.first()));
+        }
+        names
+    }
+
+    /// Packs and deletes old files in the background. Returns whether that has found damage that calls for a new base.
+    pub(super) fn continue_upkeep(&mut self) -> bool {
+        let has_found_damage = self.upkeep.advance(&mut self.archive, &mut self.warnings);
+        let has_lost_base =
+            has_found_damage && self.has_base && self.archive.catalog.current_base().is_none();
+        self.has_base &= !has_lost_base;
+        has_lost_base
     }
 
     /// The last second that the current chain can restore.
@@ -175,150 +312,5 @@ impl Writer {
         let is_after_base =
             last.chain.complete.wall_ms() / 1_000 > last.base?.end.wall_ms() / 1_000;
         is_after_base.then(|| last.chain.complete_s())
-    }
-
-    /// Deletes the retired bases, and the change files that only they need.
-    pub(super) fn delete_old_files(&mut self) -> io::Result<()> {
-        let Archive { catalog, sizes, .. } = &mut self.archive;
-        // A copy of an archive can have bases that were retired under another retention.
-        if !std::mem::take(&mut self.has_retired) {
-            return Ok(());
-        }
-        let Some((bases, files)) = catalog.take_retired() else { return Ok(()) };
-        let files = sizes.range(Name::Changes(files.start)..Name::Changes(files.end));
-        let old = sizes.range(Name::Base(bases.start)..Name::Base(bases.end)).chain(files);
-        old.map(|(name, _)| *name)
-            .collect::<Vec<_>>()
-            .into_iter()
-            .try_for_each(|name| self.delete(name))
-    }
-
-    /// Cleans up after a follower that was killed: deletes unfinished files, and a base whose change file was not saved.
-    fn delete_leftovers(&mut self) -> io::Result<()> {
-        for entry in fs::read_dir(&self.archive.directory)? {
-            let entry = entry?;
-            if entry.file_name().as_encoded_bytes().starts_with(UNFINISHED_PREFIX.as_bytes()) {
-                fs::remove_file(entry.path())?;
-            }
-        }
-        self.delete(Name::Base(self.next_number()))
-    }
-
-    fn delete(&mut self, name: Name) -> io::Result<()> {
-        match fs::remove_file(self.archive.path(name)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => self.archive.sizes.remove(&name),
-        };
-        Ok(())
-    }
-}
-
-fn lock(directory: &Path) -> io::Result<File> {
-    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    // The parent may not be readable. File systems then usually sync the new entry with the first file.
-    let _ = File::open(directory.join("..")).and_then(|parent| parent.sync_all());
-    let mut options = OpenOptions::new();
-    let file = options
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(0o600)
-        .open(directory.join(LOCK_FILE))?;
-    flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-    Ok(file)
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-    use quorate_history::internal::BaseBounds;
-    use quorate_record::Timestamp;
-
-    use super::*;
-    use crate::{
-        Exported,
-        history::{files::NewBase, session::BaseWriter},
-    };
-
-    fn at(second: u64) -> Timestamp {
-        Timestamp::from_wall_ms(1_000 * second)
-    }
-
-    /// A batch without records, after which the archive is complete up to `second`.
-    fn batch(second: u64) -> Batch {
-        let time = format!("{:016x}", at(second).bits());
-        let chain = serde_json::json!({
-            "cluster": "1", "epoch": 1, "since": time, "complete": time, "newest": time,
-            "ahead_s": 0, "copies": 1, "earlier_copies": null, "logs": {}, "gaps": {}
-        });
-        Batch {
-            chain: serde_json::from_value(chain).unwrap(),
-            is_first: false,
-            records: Bytes::new(),
-            count: 0,
-            lowest: None,
-            highest: at(second),
-            base: None,
-        }
-    }
-
-    /// Saves an empty base that ends at `second`, and returns its path.
-    fn save_base(writer: &mut Writer, second: u64) -> PathBuf {
-        let export = NewBase::create(&writer.archive.directory).unwrap();
-        writer.new_base = Some(export.finish(Exported::default()).unwrap());
-        let path = writer.archive.path(Name::Base(writer.next_number()));
-        let base = Some(BaseBounds { since: at(second), end: at(second) });
-        let is_first = writer.archive.last.is_none();
-        writer.save(&Batch { is_first, base, ..batch(second + 10) }).unwrap();
-        path
-    }
-
-    #[test]
-    fn a_file_whose_directory_could_not_be_synced_is_saved_again() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut writer = Writer::open(directory.path(), None).unwrap();
-        save_base(&mut writer, 100);
-        let number = writer.next_number();
-
-        assert!(writer.save_with(&batch(200), |_| Err(io::Error::other("no sync"))).is_err());
-        assert_eq!((writer.changed_file(), writer.next_number()), (None, number));
-        writer.save(&batch(200)).unwrap();
-        assert_eq!((writer.changed_file(), writer.next_number()), (None, number + 1));
-
-        let foreign = writer.archive.path(Name::Changes(number + 1));
-        fs::write(&foreign, "foreign").unwrap();
-        assert_eq!(writer.changed_file(), Some(foreign));
-    }
-
-    #[test]
-    fn an_export_that_has_lost_its_temporary_name_is_a_changed_file() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut writer = Writer::open(directory.path(), None).unwrap();
-        let export =
-            NewBase::create(directory.path()).unwrap().finish(Exported::default()).unwrap();
-        let path = export.0.path().to_owned();
-        writer.new_base = Some(export);
-        assert_eq!(writer.changed_file(), None);
-        fs::remove_file(&path).unwrap();
-        assert_eq!(writer.changed_file(), Some(path));
-    }
-
-    #[test]
-    fn a_retired_base_is_deleted_only_by_the_follower_that_has_retired_it() {
-        for is_reopened in [false, true] {
-            let directory = tempfile::tempdir().unwrap();
-            let mut writer = Writer::open(directory.path(), NonZeroUsize::new(1)).unwrap();
-            let (old, new) = (save_base(&mut writer, 100), save_base(&mut writer, 200));
-            writer.save(&batch(300)).unwrap();
-            assert_eq!(writer.archive.catalog.retired_bases().count(), 1);
-            if is_reopened {
-                // Like a copy of the archive, the directory still has the retired base.
-                drop(writer);
-                writer = Writer::open(directory.path(), None).unwrap();
-                writer.save(&batch(400)).unwrap();
-            }
-            writer.delete_old_files().unwrap();
-            assert_eq!((old.exists(), new.exists()), (is_reopened, true));
-        }
     }
 }

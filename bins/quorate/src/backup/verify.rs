@@ -1,0 +1,82 @@
+//! `quorate backup --verify`: proves without a cluster that an archive or a backup file can be restored.
+
+use std::{collections::BTreeMap, io, path::Path, process::ExitCode};
+
+use anyhow::{Context, Result, ensure};
+use quorate_transfer::internal::{Identities, Span, is_url, rehearse};
+
+use crate::{
+    Usage,
+    args::BackupArgs,
+    history::{OpenArchive, read_progress},
+    terminal::print,
+    times,
+    transfer::{Entries, InputFile, decrypted},
+};
+
+pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
+    if args.all || args.follow || args.unfollow {
+        return Err(
+            Usage("--verify cannot be combined with --all, --follow or --unfollow".into()).into()
+        );
+    }
+    let path = &*args.name;
+    match if is_url(path) { InputFile::open(path).is_err() } else { path.is_dir() } {
+        true => verify_archive(OpenArchive::open(path, &args.identity)?, path),
+        false => verify_backup(path, &Identities::load(&args.identity)?),
+    }
+}
+
+/// Reads every file, and then restores the last second of each cluster.
+fn verify_archive(mut open: OpenArchive, path: &Path) -> Result<ExitCode> {
+    let shown = path.display();
+    ensure!(
+        !open.archive.lacks_keys(),
+        "{shown} is encrypted; name the file with the private key in --identity"
+    );
+    let verified = open.archive.verify(&mut read_progress());
+    open.explain(verified)?;
+    ensure!(
+        open.archive.damages().is_empty(),
+        "{shown} is damaged; `quorate history` lists the times that it can still restore"
+    );
+    let (spans, now) = (open.archive.spans(), times::now());
+    ensure!(
+        !spans.is_empty(),
+        "{shown} cannot restore any time, because its follower has not completed a base"
+    );
+    let ends: BTreeMap<u64, u64> = spans.iter().map(|it| (it.cluster, it.to_s)).collect();
+    for (cluster, at_s) in ends {
+        let keys = rehearse(&mut open.archive, at_s, &mut read_progress());
+        let keys = open.explain(keys)?;
+        print(format!(
+            "restored {keys} keys of cluster {cluster:016x} as of {}\n",
+            times::describe(at_s, &now)
+        ))?;
+    }
+    ensure!(open.archive.damages().is_empty(), "{shown} is damaged");
+    let span = |it: &Span| format!("{} to {}\n", times::show(it.from_s), times::show(it.to_s));
+    print(format!(
+        "All files are intact, and these times can be restored:\n{}",
+        spans.iter().map(span).collect::<String>()
+    ))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn verify_backup(path: &Path, identities: &Identities) -> Result<ExitCode> {
+    let (name, input): (_, Box<dyn io::Read>) = match path.to_str() {
+        Some("-") => ("stdin".to_owned(), Box::new(io::stdin().lock())),
+        _ => (path.display().to_string(), InputFile::open(path)?.reader()?),
+    };
+    let input = decrypted(input, identities).with_context(|| format!("cannot read {name}"))?;
+    let (mut entries, mut values) = (Entries::new(input, &name)?, 0_u64);
+    while entries.read()?.is_some() {
+        values += 1;
+    }
+    ensure!(
+        entries.has_backup(),
+        "{name} is not a file of `quorate backup --all`, so nothing shows that it is complete"
+    );
+    print(format!("{name} is complete, and has {values} values\n"))?;
+    Ok(ExitCode::SUCCESS)
+}

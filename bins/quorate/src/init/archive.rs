@@ -1,0 +1,52 @@
+//! The file `archive.conf`, with the place and the recipients of the archive.
+
+use std::path::Path;
+
+use anyhow::Result;
+use quorate_transfer::internal::{Recipients, check_location, is_url};
+
+use super::{directory::Directory, node_options::with_variable, steps::quoted};
+use crate::{Usage, args::init::InitArgs};
+
+pub(super) const FILE: &str = "archive.conf";
+const PLACE: &str = "QUORATE_ARCHIVE";
+const INITIAL: &str = "\
+# The options of quorate-archive.service. After a change, run `quorate init update`.
+# A bucket needs the role of the instance, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in this file.
+# Set AWS_REGION, and AWS_ENDPOINT_URL for another store than Amazon S3.
+";
+
+/// Rejects invalid options before anything is written.
+pub(super) fn check(args: &InitArgs) -> Result<(), Usage> {
+    Recipients::load(&args.recipient, &[]).map_err(|error| Usage(error.to_string()))?;
+    let Some(url) = &args.archive else { return Ok(()) };
+    check_location(Path::new(url)).map_err(|error| Usage(format!("--archive: {error}")))?;
+    // The file has no way to quote these.
+    match is_url(Path::new(url)) && !url.contains(|it: char| it == '\'' || it.is_control()) {
+        true => Ok(()),
+        false => Err(Usage(
+            "--archive must be s3://BUCKET/PREFIX, without ' or control characters".into(),
+        )),
+    }
+}
+
+/// Sets the variables that the options name, and keeps the others. Returns the remaining step.
+pub(super) fn update(directory: &Directory, args: &InitArgs) -> Result<String> {
+    if args.archive.is_none() && args.recipient.is_empty() {
+        return Ok(String::new());
+    }
+    let mut text =
+        if directory.0.join(FILE).exists() { directory.read(FILE)? } else { INITIAL.to_owned() };
+    if !args.recipient.is_empty() {
+        let keys: Vec<_> = args.recipient.iter().map(|it| it.trim()).collect();
+        text = with_variable(text, "QUORATE_BACKUP_RECIPIENT", Some(keys.join(",")));
+    }
+    let Some(url) = &args.archive else {
+        return directory.write(FILE, text).map(|()| String::new());
+    };
+    directory.write(FILE, with_variable(text, PLACE, Some(format!("'{url}'"))))?;
+    Ok(format!(
+        "Unless the hosts have a role for the bucket, add its AWS_* variables to {}, and run `quorate init update`.\n\n",
+        quoted(&args.dir.join(FILE))
+    ))
+}

@@ -1,0 +1,69 @@
+//! A file, a pipe or an object in a bucket that is read for an import.
+
+use std::{
+    fs::File,
+    io::{self, Read, Seek, SeekFrom},
+    path::Path,
+    sync::Arc,
+};
+
+use anyhow::{Context, Result};
+use quorate_transfer::internal::{ObjectReader, Store, is_url, open_parent};
+
+pub(crate) enum InputFile {
+    /// A regular file, and the offset at which it was opened.
+    Regular(File, u64),
+    Pipe(File),
+    Object {
+        store: Arc<dyn Store>,
+        name: String,
+        bytes: u64,
+    },
+}
+
+impl InputFile {
+    pub(crate) fn open(path: &Path) -> Result<Self> {
+        let open = || {
+            if !is_url(path) {
+                return Self::of(File::open(path)?);
+            }
+            let (store, name) = open_parent(path)?;
+            let bytes = store
+                .size(&name)?
+                .context("there is no such object; for an archive, add --as-of")?;
+            Ok(Self::Object { store, name, bytes })
+        };
+        open().with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    fn of(mut file: File) -> Result<Self> {
+        if !file.metadata()?.is_file() {
+            return Ok(Self::Pipe(file));
+        }
+        let start = file.stream_position()?;
+        Ok(Self::Regular(file, start))
+    }
+
+    /// Copies a pipe to a temporary file, so that it can be read twice.
+    pub(super) fn stored(self) -> Result<Self> {
+        let Self::Pipe(mut pipe) = self else { return Ok(self) };
+        let mut copy = || {
+            let mut file = tempfile::tempfile()?;
+            io::copy(&mut pipe, &mut file).map(|_| Self::Regular(file, 0))
+        };
+        copy().context("cannot copy the input to a temporary file; set TMPDIR to a directory with enough space")
+    }
+
+    /// Reads from the start, unless this is a pipe.
+    pub(crate) fn reader(&self) -> Result<Box<dyn Read>> {
+        Ok(match self {
+            Self::Regular(file, start) => {
+                let mut file = file.try_clone()?;
+                file.seek(SeekFrom::Start(*start))?;
+                Box::new(file)
+            }
+            Self::Pipe(file) => Box::new(file.try_clone()?),
+            Self::Object { store, name, bytes } => Box::new(ObjectReader::new(store, name, *bytes)),
+        })
+    }
+}

@@ -1,0 +1,144 @@
+//! Lists an archive and reads its headers, while a follower may be adding, packing and deleting files.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, ErrorKind},
+    iter::from_fn,
+    sync::atomic::{AtomicUsize, Ordering},
+    thread,
+    time::Duration,
+};
+
+use super::{ArchiveError, Place, problem_of};
+use crate::history::{
+    Store,
+    files::Name,
+    lock::LOCK_FILE,
+    pack::{Entry, drop_repeated_headers, read_index},
+};
+
+/// The number of whole headers that are in memory at once.
+const HEADERS_PER_BATCH: usize = 2_048;
+
+/// The files that have been found so far.
+#[derive(Default)]
+pub(super) struct Scan {
+    /// The size of each file in the latest listing.
+    pub(super) sizes: BTreeMap<Name, u64>,
+    pub(super) ages: BTreeMap<Name, Duration>,
+    pub(super) has_lock: bool,
+    /// The change files by number. Those that are no longer listed remain: the listing may have missed their new pack.
+    pub(super) entries: BTreeMap<u64, (Place, Entry)>,
+    /// What is wrong with each damaged file.
+    pub(super) problems: BTreeMap<Name, String>,
+    indexed: BTreeSet<Name>,
+}
+
+impl Scan {
+    /// Lists the store, and reads the headers and the indexes that are new.
+    pub(super) fn refresh(&mut self, store: &dyn Store) -> Result<(), ArchiveError> {
+        self.list(store).map_err(ArchiveError::at(store.location()))?;
+        self.problems.retain(|name, _| self.sizes.contains_key(name));
+        let is_new =
+            |name: &Name| !self.indexed.contains(name) && !self.problems.contains_key(name);
+        let packs =
+            self.sizes.iter().filter(|(name, _)| matches!(name, Name::Pack(..)) && is_new(name));
+        let packs: Vec<_> = packs.map(|(name, bytes)| (*name, *bytes)).collect();
+        for (&(name, _), index) in
+            in_parallel(store, &packs, |&(name, bytes)| read_index(store, name, bytes))
+        {
+            let entries = self.unless_damaged(store, name, index)?.unwrap_or_default();
+            for (place, entry) in Place::in_pack(name, &entries).into_iter().zip(entries) {
+                self.entries.insert(entry.summary.number, (place, entry));
+            }
+            self.indexed.insert(name);
+        }
+        let unread = self.sizes.iter().filter_map(|(name, bytes)| match name {
+            Name::Changes(number) if !self.problems.contains_key(name) => Some((*number, *bytes)),
+            _ => None,
+        });
+        let unread: Vec<_> =
+            unread.filter(|(number, _)| !self.entries.contains_key(number)).collect();
+        for batch in unread.chunks(HEADERS_PER_BATCH) {
+            let mut entries = Vec::new();
+            for (&(number, _), entry) in
+                in_parallel(store, batch, |&(number, bytes)| Entry::read(store, number, bytes))
+            {
+                entries.extend(self.unless_damaged(store, Name::Changes(number), entry)?);
+            }
+            drop_repeated_headers(&mut entries);
+            self.entries
+                .extend(entries.into_iter().map(|it| (it.summary.number, (Place::alone(&it), it))));
+        }
+        Ok(())
+    }
+
+    fn list(&mut self, store: &dyn Store) -> io::Result<()> {
+        self.sizes.clear();
+        for object in store.list()? {
+            self.has_lock |= object.name == LOCK_FILE;
+            if let Some(name) = Name::parse(&object.name) {
+                self.sizes.insert(name, object.bytes);
+                self.ages.extend(object.age.map(|age| (name, age)));
+            }
+        }
+        // A listing can lack a file that was added while it ran, and still have a later one.
+        let next = |name: &Name| match name {
+            Name::Changes(number) => number.checked_add(1),
+            _ => None,
+        };
+        let unlisted = self
+            .sizes
+            .keys()
+            .filter_map(next)
+            .filter(|it| !self.sizes.contains_key(&Name::Changes(*it)));
+        for first in unlisted.collect::<Vec<_>>() {
+            for name in (first..u64::MAX).map(Name::Changes) {
+                match store.size(&name.to_string())? {
+                    Some(bytes) if self.sizes.insert(name, bytes).is_none() => {}
+                    _ => break,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn unless_damaged<T>(
+        &mut self,
+        store: &dyn Store,
+        name: Name,
+        read: io::Result<T>,
+    ) -> Result<Option<T>, ArchiveError> {
+        match read {
+            Ok(contents) => return Ok(Some(contents)),
+            // It was packed or retired since the listing.
+            Err(error) if error.kind() == ErrorKind::NotFound => _ = self.sizes.remove(&name),
+            Err(error) => _ = self.problems.insert(name, problem_of(store, name, error)?),
+        }
+        Ok(None)
+    }
+}
+
+/// Pairs each item with its result, in order. After a bucket has stopped responding, the remaining items are left out.
+fn in_parallel<'a, T: Sync, R: Send>(
+    store: &dyn Store,
+    items: &'a [T],
+    read: impl Fn(&T) -> io::Result<R> + Sync,
+) -> Vec<(&'a T, io::Result<R>)> {
+    let (threads, next) = (if store.is_remote() { 32 } else { 4 }, AtomicUsize::new(0));
+    let step = || {
+        let index = next.fetch_add(1, Ordering::Relaxed);
+        let result = read(items.get(index)?);
+        if result.as_ref().is_err_and(|it| it.kind() == ErrorKind::TimedOut) {
+            next.fetch_max(items.len(), Ordering::Relaxed);
+        }
+        Some((index, result))
+    };
+    let mut results: Vec<_> = thread::scope(|scope| {
+        let spawn = |_| scope.spawn(|| from_fn(&step).collect::<Vec<_>>());
+        let threads: Vec<_> = (0..items.len().min(threads)).map(spawn).collect();
+        threads.into_iter().flat_map(|it| it.join().expect("reading does not panic")).collect()
+    });
+    results.sort_unstable_by_key(|(index, _)| *index);
+    results.into_iter().map(|(index, result)| (&items[index], result)).collect()
+}

@@ -1,0 +1,214 @@
+//! Encrypts for public keys with [age](https://age-encryption.org/v1), so that a writer cannot read what it has written.
+
+use std::{
+    fmt, fs,
+    io::{self, BufRead, ErrorKind, Read, Write},
+    path::{Path, PathBuf},
+};
+
+use age::{DecryptError, Decryptor, Encryptor, stream::StreamWriter, x25519};
+
+use super::files::invalid;
+
+/// The start of a private key.
+const SECRET: &str = "AGE-SECRET-KEY-";
+/// Headers name a recipient by the end of its key. The whole key would let anyone who can write to the store forge files.
+const HINT_CHARS: usize = 8;
+
+/// The public keys to encrypt for. Without any, nothing is encrypted.
+#[derive(Clone, Debug, Default)]
+pub struct Recipients(Vec<x25519::Recipient>);
+
+/// The private keys to decrypt with.
+#[derive(Clone, Default)]
+pub struct Identities(Vec<x25519::Identity>);
+
+/// A writer that encrypts if there are recipients. Its output is truncated unless it is [finished](Self::finish).
+pub struct Encrypting<W>(Stream<W>);
+
+enum Stream<W> {
+    Plain(W),
+    Encrypted(Box<StreamWriter<W>>),
+}
+
+/// Replaces the library's message for damaged contents, "decryption error".
+struct Decrypting<R>(R);
+
+impl<R: Read> Read for Decrypting<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(|error| match error.kind() {
+            ErrorKind::InvalidData => invalid("it was changed or truncated after it was encrypted"),
+            _ => error,
+        })
+    }
+}
+
+impl Recipients {
+    /// Parses keys, and files with one key per line.
+    ///
+    /// # Errors
+    /// If a key is invalid, or a file has none. No message quotes a key, which may be a private one.
+    pub fn load(keys: &[String], files: &[PathBuf]) -> io::Result<Self> {
+        let parse = |key: &str| {
+            key.trim().parse().map_err(|_| match is_secret(key) {
+                true => "is a private key; `age-keygen -y` prints its public key",
+                false => "is not a public key from `age-keygen`, which begins with age1",
+            })
+        };
+        let named =
+            keys.iter().map(|key| parse(key).map_err(|it| invalid(format!("a recipient {it}"))));
+        let mut all: Vec<x25519::Recipient> = named.collect::<io::Result<_>>()?;
+        for file in files {
+            all.extend(keys_in(file, parse)?);
+        }
+        all.sort_by_cached_key(ToString::to_string);
+        all.dedup();
+        Ok(Self(all))
+    }
+
+    /// Whether nothing is encrypted.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Begins an age file, or passes everything through if there are no recipients.
+    ///
+    /// # Errors
+    /// If `output` fails.
+    pub fn encrypt<W: Write>(&self, output: W) -> io::Result<Encrypting<W>> {
+        if self.is_empty() {
+            return Ok(Encrypting(Stream::Plain(output)));
+        }
+        let recipients = self.0.iter().map(|it| it as &dyn age::Recipient);
+        let encryptor = Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
+        Ok(Encrypting(Stream::Encrypted(Box::new(encryptor.wrap_output(output)?))))
+    }
+
+    /// The ends of the keys, in a fixed order.
+    pub(super) fn hints(&self) -> Vec<String> {
+        self.0.iter().map(hint).collect()
+    }
+}
+
+impl Identities {
+    /// Reads files of `age-keygen`.
+    ///
+    /// # Errors
+    /// If a file has an invalid key or none.
+    pub fn load(files: &[PathBuf]) -> io::Result<Self> {
+        let parse = |key: &str| {
+            key.parse().map_err(|_| match key.starts_with("age1") {
+                true => "is a public key, and decrypting needs the private one",
+                false => "is not a private key from `age-keygen`",
+            })
+        };
+        let keys = files.iter().map(|file| keys_in(file, parse));
+        Ok(Self(keys.collect::<io::Result<Vec<_>>>()?.concat()))
+    }
+
+    /// Whether nothing can be decrypted.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Decrypts an age file. `hints` name its recipients, if they are known: a wrong key and a damaged header look alike.
+    ///
+    /// # Errors
+    /// [`ErrorKind::PermissionDenied`] without a matching key, and [`ErrorKind::InvalidData`] for damage.
+    pub fn decrypt<'a>(
+        &self,
+        input: impl BufRead + 'a,
+        hints: &[String],
+    ) -> io::Result<Box<dyn Read + 'a>> {
+        let no_key = |more: &str| {
+            let problem = match self.is_empty() {
+                true => "it is encrypted; name the file with the private key in --identity",
+                false => "no key of --identity decrypts it",
+            };
+            io::Error::new(ErrorKind::PermissionDenied, format!("{problem}{more}"))
+        };
+        if !hints.is_empty() && !self.0.iter().any(|it| hints.contains(&hint(&it.to_public()))) {
+            let hints: Vec<_> =
+                hints.iter().map(|it| format!("age1...{}", it.escape_default())).collect();
+            return Err(no_key(&format!(" (its recipients are {})", hints.join(", "))));
+        }
+        let identities = self.0.iter().map(|it| it as &dyn age::Identity);
+        match Decryptor::new_buffered(input).and_then(|it| it.decrypt(identities)) {
+            Ok(reader) => Ok(Box::new(Decrypting(reader))),
+            Err(DecryptError::Io(error)) => Err(error),
+            Err(DecryptError::NoMatchingKeys) if hints.is_empty() => Err(no_key("")),
+            Err(_) => Err(invalid("the header of its encryption is invalid")),
+        }
+    }
+}
+
+impl fmt::Debug for Identities {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.iter().map(x25519::Identity::to_public)).finish()
+    }
+}
+
+impl<W: Write> Encrypting<W> {
+    /// Writes the end, and returns the output.
+    ///
+    /// # Errors
+    /// If the output fails.
+    pub fn finish(self) -> io::Result<W> {
+        match self.0 {
+            Stream::Plain(output) => Ok(output),
+            Stream::Encrypted(stream) => stream.finish(),
+        }
+    }
+
+    fn output(&mut self) -> &mut dyn Write {
+        match &mut self.0 {
+            Stream::Plain(output) => output,
+            Stream::Encrypted(stream) => stream,
+        }
+    }
+}
+
+impl<W: Write> Write for Encrypting<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.output().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.output().flush()
+    }
+}
+
+fn keys_in<T>(file: &Path, parse: impl Fn(&str) -> Result<T, &'static str>) -> io::Result<Vec<T>> {
+    if is_secret(&file.to_string_lossy()) {
+        return Err(invalid("expected the name of a file, and found a private key"));
+    }
+    let shown = file.display();
+    let text =
+        fs::read_to_string(file).map_err(|it| invalid(format!("cannot read {shown}: {it}")))?;
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..);
+    let keys = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#')).map(
+        |(line, number)| {
+            parse(line).map_err(|problem| invalid(format!("line {number} of {shown} {problem}")))
+        },
+    );
+    let keys = keys.collect::<io::Result<Vec<T>>>()?;
+    if keys.is_empty() { Err(invalid(format!("{shown} has no key"))) } else { Ok(keys) }
+}
+
+fn is_secret(text: &str) -> bool {
+    text.to_ascii_uppercase().contains(SECRET)
+}
+
+fn hint(recipient: &x25519::Recipient) -> String {
+    let key = recipient.to_string();
+    key[key.len() - HINT_CHARS..].to_owned()
+}
+
+/// A new pair of keys.
+#[cfg(test)]
+pub(super) fn generate() -> (Recipients, Identities) {
+    let identity = x25519::Identity::generate();
+    (Recipients(vec![identity.to_public()]), Identities(vec![identity]))
+}

@@ -1,0 +1,104 @@
+//! Keeps a second follower out of an archive, and a follower out of the directory below an unmounted volume.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, ErrorKind},
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    thread::sleep,
+    time::Duration,
+};
+
+use rustix::fs::{FlockOperation, flock};
+
+use super::{Archive, ArchiveError, files::Name, session::now};
+
+pub(super) const LOCK_FILE: &str = "lock";
+/// A follower writes every five seconds. One that has written nothing for this long is taken to have stopped.
+pub const MAX_SILENCE: Duration = Duration::from_secs(12);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The exclusive lock on a directory.
+pub(super) struct DirectoryLock {
+    file: File,
+    path: PathBuf,
+}
+
+impl DirectoryLock {
+    pub(super) fn take(directory: &Path) -> Result<Self, ArchiveError> {
+        let path = directory.join(LOCK_FILE);
+        let file =
+            OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
+        let file = file.map_err(ArchiveError::at(directory))?;
+        match flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(io::Error::from) {
+            Ok(()) => Ok(Self { file, path }),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                Err(ArchiveError::Locked(directory.to_owned()))
+            }
+            Err(error) => Err(ArchiveError::at(directory)(error)),
+        }
+    }
+
+    /// Whether the file was removed or replaced, so that another follower could lock the directory.
+    pub(super) fn is_lost(&self) -> bool {
+        let id = |it: fs::Metadata| (it.dev(), it.ino());
+        match fs::metadata(&self.path) {
+            Ok(named) => self.file.metadata().ok().map(id) != Some(id(named)),
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        }
+    }
+}
+
+/// Waits until a bucket has had no new file for [`MAX_SILENCE`], and returns its archive.
+///
+/// This only decides which follower gives way. Safety comes from the conditional write of each next number.
+pub(super) fn wait_for_silence(archive: Archive) -> Result<Archive, ArchiveError> {
+    let (Some(last), Some(silence)) = (archive.last_number(), archive.silence()) else {
+        return Ok(archive);
+    };
+    let (mut quiet_at, mut has_grown) = (now() + MAX_SILENCE.saturating_sub(silence), false);
+    while now() < quiet_at {
+        sleep(POLL_INTERVAL);
+        let next = Name::Changes(last + 1 + u64::from(has_grown));
+        match archive
+            .store
+            .size(&next.to_string())
+            .map_err(ArchiveError::at(&archive.path(next)))?
+        {
+            Some(_) if has_grown => {
+                return Err(ArchiveError::Locked(archive.store.location().to_owned()));
+            }
+            // One file can be the delayed request of a follower that was killed.
+            Some(_) => (quiet_at, has_grown) = (now() + MAX_SILENCE, true),
+            None => {}
+        }
+    }
+    if has_grown { archive.reopen() } else { Ok(archive) }
+}
+
+/// The place where the file system of a directory is mounted.
+#[derive(Clone, Debug)]
+pub(super) struct MountPoint(PathBuf);
+
+impl MountPoint {
+    /// `None` for the root file system.
+    pub(super) fn of(directory: &Path) -> Option<Self> {
+        let directory = fs::canonicalize(directory).ok()?;
+        directory.ancestors().find(|it| is_mount_point(it)).map(|it| Self(it.to_owned()))
+    }
+
+    /// Fails if the volume is gone. Files would then fill the disk below it, and be hidden once it is back.
+    pub(super) fn check(&self) -> Result<(), ArchiveError> {
+        match is_mount_point(&self.0) {
+            true => Ok(()),
+            false => {
+                Err(ArchiveError::at(&self.0)(io::Error::other("its volume is no longer mounted")))
+            }
+        }
+    }
+}
+
+fn is_mount_point(path: &Path) -> bool {
+    let device = |path: &Path| Some(fs::metadata(path).ok()?.dev());
+    device(path).zip(path.parent().and_then(device)).is_some_and(|(own, parent)| own != parent)
+}

@@ -1,0 +1,237 @@
+//! Reads the endpoint, the region and the source of credentials like the AWS CLI: from `AWS_*` variables, or else from a profile.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use hyper::Uri;
+use rustls::{
+    ClientConfig,
+    pki_types::{CertificateDer, pem::PemObject},
+};
+use rusty_s3::Credentials;
+
+use super::{credentials::Provider, http::permanent};
+use crate::{history::store::Variables, trust::client_config};
+
+/// The addresses of the agents of ECS and of EKS Pod Identity.
+const CONTAINER_HOSTS: [&str; 4] =
+    ["169.254.170.2", "169.254.170.23", "[fd00:ec2::23]", "localhost"];
+
+pub(super) struct Settings<'a> {
+    variables: Variables<'a>,
+    profile: BTreeMap<String, String>,
+}
+
+/// A section of `~/.aws/config` and `~/.aws/credentials`.
+pub(super) struct Profile {
+    name: String,
+    files: Vec<PathBuf>,
+}
+
+impl<'a> Settings<'a> {
+    pub(super) fn new(variables: Variables<'a>) -> io::Result<Self> {
+        let mut settings = Self { variables, profile: BTreeMap::new() };
+        settings.profile = settings.selected_profile().read()?;
+        Ok(settings)
+    }
+
+    pub(super) fn region(&self) -> io::Result<String> {
+        let region =
+            self.variable("AWS_REGION").or_else(|| self.get("AWS_DEFAULT_REGION", "region"));
+        let region = region.unwrap_or_else(|| "us-east-1".to_owned());
+        Some(region).filter(|it| is_region(it)).ok_or_else(|| permanent("AWS_REGION is invalid"))
+    }
+
+    /// The URL of a service, without a slash at the end; `None` for that of Amazon.
+    pub(super) fn endpoint(&self, service: &str) -> io::Result<Option<String>> {
+        let name = format!("AWS_ENDPOINT_URL_{service}");
+        match self.variable(&name) {
+            Some(url) => checked_url(&name, &url).map(Some),
+            None => {
+                let url = self.get("AWS_ENDPOINT_URL", "endpoint_url");
+                url.map(|url| checked_url("AWS_ENDPOINT_URL", &url)).transpose()
+            }
+        }
+    }
+
+    /// Whether the bucket is a part of the host name instead of the path; `None` to decide by the endpoint.
+    pub(super) fn is_virtual_hosted(&self) -> io::Result<Option<bool>> {
+        match self.get("AWS_S3_ADDRESSING_STYLE", "addressing_style").as_deref() {
+            None | Some("auto") => Ok(None),
+            Some(style @ ("virtual" | "path")) => Ok(Some(style == "virtual")),
+            Some(_) => Err(permanent("AWS_S3_ADDRESSING_STYLE must be auto, path or virtual")),
+        }
+    }
+
+    pub(super) fn tls(&self) -> io::Result<Option<Arc<ClientConfig>>> {
+        let Some(path) = self.get("AWS_CA_BUNDLE", "ca_bundle") else {
+            return Ok(client_config(rustls_native_certs::load_native_certs().certs));
+        };
+        let unusable =
+            |reason: String| permanent(format!("cannot use AWS_CA_BUNDLE, {path}: {reason}"));
+        let trusted = CertificateDer::pem_file_iter(&path).and_then(Iterator::collect);
+        let config = client_config(trusted.map_err(|error| unusable(error.to_string()))?);
+        config.map(Some).ok_or_else(|| unusable("it has no certificate".into()))
+    }
+
+    /// The first source of credentials that is configured. If that fails, no other one is tried: it would be another identity.
+    pub(super) fn provider(&self) -> io::Result<Provider> {
+        let get = |name| self.variable(name);
+        match (get("AWS_ACCESS_KEY_ID"), get("AWS_SECRET_ACCESS_KEY")) {
+            (Some(key), Some(secret)) => {
+                return Ok(Provider::Fixed(credentials(key, secret, get("AWS_SESSION_TOKEN"))));
+            }
+            (None, None) => {}
+            _ => return Err(permanent("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")),
+        }
+        if let Some(token_file) = get("AWS_WEB_IDENTITY_TOKEN_FILE") {
+            let role = get("AWS_ROLE_ARN")
+                .ok_or_else(|| permanent("AWS_WEB_IDENTITY_TOKEN_FILE needs AWS_ROLE_ARN"))?;
+            let url = self
+                .endpoint("STS")?
+                .unwrap_or(format!("https://{}", amazon_host("sts", &self.region()?)));
+            let session = get("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "quorate".to_owned());
+            return Ok(Provider::WebIdentity { url, token_file: token_file.into(), role, session });
+        }
+        let names_identity =
+            ["aws_access_key_id", "role_arn", "credential_process", "sso_account_id"];
+        if get("AWS_PROFILE").is_some()
+            || names_identity.iter().any(|it| self.profile.contains_key(*it))
+        {
+            return Ok(Provider::Profile(self.selected_profile()));
+        }
+        if let Some(url) = self.container_url()? {
+            let token_file = get("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(PathBuf::from);
+            let token = get("AWS_CONTAINER_AUTHORIZATION_TOKEN");
+            return Ok(Provider::Container { url, token, token_file });
+        }
+        let is_set = |name, value: &str| get(name).is_some_and(|it| it.eq_ignore_ascii_case(value));
+        if is_set("AWS_EC2_METADATA_DISABLED", "true") {
+            return Err(permanent(
+                "found no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            ));
+        }
+        let url = match get("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
+            Some(url) => checked_url("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url)?,
+            None if is_set("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE", "ipv6") => {
+                "http://[fd00:ec2::254]".to_owned()
+            }
+            None => "http://169.254.169.254".to_owned(),
+        };
+        Ok(Provider::Instance { url, needs_token: is_set("AWS_EC2_METADATA_V1_DISABLED", "true") })
+    }
+
+    fn container_url(&self) -> io::Result<Option<String>> {
+        const FULL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+        if let Some(path) = self.variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
+            return Ok(Some(format!(
+                "http://{}/{}",
+                CONTAINER_HOSTS[0],
+                path.trim_start_matches('/')
+            )));
+        }
+        let Some(url) = self.variable(FULL) else { return Ok(None) };
+        let is_local = |host: &str| {
+            CONTAINER_HOSTS.contains(&host)
+                || host.trim_matches(['[', ']']).parse().is_ok_and(|it: IpAddr| it.is_loopback())
+        };
+        let is_safe = |it: Uri| it.scheme_str() == Some("https") || it.host().is_some_and(is_local);
+        match url.parse().is_ok_and(is_safe) {
+            true => Ok(Some(url)),
+            false => Err(permanent(format!("{FULL} must use https, or name a local agent"))),
+        }
+    }
+
+    fn selected_profile(&self) -> Profile {
+        let file = |variable, name| {
+            let usual = || Some(Path::new(&self.variable("HOME")?).join(".aws").join(name));
+            self.variable(variable).map(PathBuf::from).or_else(usual)
+        };
+        let files =
+            [file("AWS_CONFIG_FILE", "config"), file("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
+        let name = self.variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
+        Profile { name, files: files.into_iter().flatten().collect() }
+    }
+
+    fn get(&self, variable: &str, field: &str) -> Option<String> {
+        self.variable(variable).or_else(|| self.profile.get(field).cloned())
+    }
+
+    /// A secret from a file often ends with a line feed.
+    fn variable(&self, name: &str) -> Option<String> {
+        (self.variables)(name).map(|it| it.trim().to_owned()).filter(|it| !it.is_empty())
+    }
+}
+
+impl Profile {
+    pub(super) fn credentials(&self) -> io::Result<Credentials> {
+        let mut fields = self.read()?;
+        match (fields.remove("aws_access_key_id"), fields.remove("aws_secret_access_key")) {
+            (Some(key), Some(secret)) if !fields.contains_key("role_arn") => {
+                Ok(credentials(key, secret, fields.remove("aws_session_token")))
+            }
+            _ => Err(permanent(format!(
+                "the AWS profile {} has no access key of its own; run `aws configure export-credentials --format env`",
+                self.name
+            ))),
+        }
+    }
+
+    fn read(&self) -> io::Result<BTreeMap<String, String>> {
+        let mut fields = BTreeMap::new();
+        for path in &self.files {
+            let text = match fs::read_to_string(path) {
+                Ok(text) => text,
+                // A service often has a home directory that it cannot enter.
+                Err(_) if !path.exists() => continue,
+                Err(error) => {
+                    return Err(permanent(format!("cannot read {}: {error}", path.display())));
+                }
+            };
+            let mut is_selected = false;
+            for line in text.lines().map(str::trim).filter(|it| !it.starts_with(['#', ';'])) {
+                if let Some((title, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
+                    is_selected =
+                        title.strip_prefix("profile ").unwrap_or(title).trim() == self.name;
+                } else if let Some((name, value)) = line.split_once('=').filter(|_| is_selected) {
+                    fields.insert(name.trim().to_ascii_lowercase(), value.trim().to_owned());
+                }
+            }
+        }
+        fields.retain(|_, value: &mut String| !value.is_empty());
+        Ok(fields)
+    }
+}
+
+pub(super) fn credentials(key: String, secret: String, token: Option<String>) -> Credentials {
+    match token.filter(|it| !it.is_empty()) {
+        Some(token) => Credentials::new_with_token(key, secret, token),
+        None => Credentials::new(key, secret),
+    }
+}
+
+/// A region becomes a part of a host name.
+pub(super) fn is_region(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
+}
+
+pub(super) fn amazon_host(service: &str, region: &str) -> String {
+    let country = if region.starts_with("cn-") { ".cn" } else { "" };
+    format!("{service}.{region}.amazonaws.com{country}")
+}
+
+/// The error does not quote the URL, which may have a password.
+fn checked_url(variable: &str, url: &str) -> io::Result<String> {
+    let is_usable = url.parse().is_ok_and(|it: Uri| {
+        matches!(it.scheme_str(), Some("http" | "https")) && !url.contains(['@', '?', '#'])
+    });
+    match is_usable {
+        true => Ok(url.trim_end_matches('/').to_owned()),
+        false => Err(permanent(format!("{variable} must be a URL such as https://HOST:9000"))),
+    }
+}

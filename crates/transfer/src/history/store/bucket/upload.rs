@@ -1,0 +1,170 @@
+//! Writes an object in parts. One part is sent while the next is filled, so two are in memory.
+
+use std::{
+    io::{self, ErrorKind, Write},
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use rusty_s3::Method;
+
+use super::{
+    Bucket,
+    client::{Call, PATIENCE},
+    malformed, xml,
+};
+use crate::history::store::{Draft, Store};
+
+/// S3 takes 10,000 parts of at least 5 MiB. The size doubles after every thousand, five times, which allows for 1.5 TiB.
+const FIRST_PART_BYTES: usize = 8 << 20;
+/// This much of the end of an object is compared to recognize it.
+const TAIL_BYTES: usize = 4 << 10;
+
+pub(super) struct Upload {
+    bucket: Bucket,
+    name: String,
+    /// The id of the multipart upload. An object that fits into one part needs none.
+    id: Option<String>,
+    buffer: Vec<u8>,
+    /// The part that is being sent. The thread returns its ETag.
+    sending: Option<JoinHandle<io::Result<String>>>,
+    etags: Vec<String>,
+    sent_bytes: u64,
+    /// The end of the latest part, or all of an object without parts once it is finished.
+    tail: Bytes,
+    is_committed: bool,
+}
+
+impl Upload {
+    pub(super) fn new(bucket: Bucket, name: &str) -> Self {
+        let (id, buffer, sending, etags, sent_bytes, tail, is_committed) = Default::default();
+        Self {
+            bucket,
+            name: name.into(),
+            id,
+            buffer,
+            sending,
+            etags,
+            sent_bytes,
+            tail,
+            is_committed,
+        }
+    }
+
+    fn part_bytes(&self) -> usize {
+        FIRST_PART_BYTES << (self.etags.len() / 1_000).min(5)
+    }
+
+    fn send_part(&mut self) -> io::Result<()> {
+        self.wait_for_part()?;
+        let id = match self.id.clone() {
+            Some(id) => id,
+            None => {
+                let call = self.bucket.call(Method::Post, &self.name).query("uploads", "");
+                let response = self.bucket.client.send(&call)?.success()?;
+                self.id
+                    .insert(xml::text(&response.text(), "UploadId").ok_or_else(malformed)?)
+                    .clone()
+            }
+        };
+        let part = Bytes::from(std::mem::take(&mut self.buffer));
+        self.sent_bytes += part.len() as u64;
+        self.tail = Bytes::copy_from_slice(&part[part.len().saturating_sub(TAIL_BYTES)..]);
+        let call = self.bucket.call(Method::Put, &self.name).query("uploadId", id);
+        let call = call.query("partNumber", (self.etags.len() + 1).to_string());
+        let bucket = self.bucket.clone();
+        self.sending = Some(thread::Builder::new().spawn(move || {
+            let response = bucket.client.send(&call.body(part))?.success()?;
+            response.header("etag").map(str::to_owned).ok_or_else(malformed)
+        })?);
+        Ok(())
+    }
+
+    fn wait_for_part(&mut self) -> io::Result<()> {
+        if let Some(thread) = self.sending.take() {
+            self.etags
+                .push(thread.join().map_err(|_| io::Error::other("the upload has panicked"))??);
+        }
+        Ok(())
+    }
+
+    fn complete(&self, id: &str) -> io::Result<()> {
+        let part = |(etag, number): (&String, u32)| {
+            format!(
+                "<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag></Part>",
+                xml::escaped(etag)
+            )
+        };
+        let parts: String = self.etags.iter().zip(1..).map(part).collect();
+        let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>").into();
+        // On this request, some stores take a digest for that of the whole object.
+        let call =
+            Call { body, ..self.bucket.call(Method::Post, &self.name).query("uploadId", id) };
+        let error = match self.bucket.send_if_absent(&self.name, call)? {
+            response if response.status == 412 => ErrorKind::AlreadyExists.into(),
+            response => match response.success() {
+                Ok(_) => return Ok(()),
+                Err(error) => error,
+            },
+        };
+        // An attempt whose response was lost may have completed it.
+        let tail = self.sent_bytes - self.tail.len() as u64..self.sent_bytes;
+        let is_own = self.bucket.size(&self.name)? == Some(self.sent_bytes)
+            && self.bucket.read(&self.name, tail)? == self.tail;
+        if is_own { Ok(()) } else { Err(error) }
+    }
+}
+
+impl Write for Upload {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.buffer.len() >= self.part_bytes() {
+            self.send_part()?;
+        }
+        let length = bytes.len().min(self.part_bytes() - self.buffer.len());
+        self.buffer.extend_from_slice(&bytes[..length]);
+        Ok(length)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Draft for Upload {
+    fn finish(&mut self) -> io::Result<()> {
+        if self.id.is_none() {
+            self.tail = std::mem::take(&mut self.buffer).into();
+        } else if !self.buffer.is_empty() {
+            self.send_part()?;
+        }
+        self.wait_for_part()
+    }
+
+    fn rename(&mut self, name: &str) -> bool {
+        if self.id.is_none() && !self.is_committed {
+            name.clone_into(&mut self.name);
+        }
+        self.name == name
+    }
+
+    fn commit(&mut self) -> io::Result<()> {
+        match &self.id {
+            _ if self.is_committed => {}
+            Some(id) => self.complete(id)?,
+            None => self.bucket.put_within(&self.name, &self.tail, PATIENCE)?,
+        }
+        self.is_committed = true;
+        Ok(())
+    }
+}
+
+impl Drop for Upload {
+    /// Tries once to abort the upload. If that fails, [`Store::discard_drafts`] finds it later.
+    fn drop(&mut self) {
+        if let Some(id) = self.id.take().filter(|_| !self.is_committed) {
+            let call = self.bucket.call(Method::Delete, &self.name).query("uploadId", id);
+            drop(self.bucket.send_delete(&Call { patience: Duration::ZERO, ..call }));
+        }
+    }
+}
