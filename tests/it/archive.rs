@@ -1,6 +1,10 @@
 //! `quorate backup --follow`, and the commands that read its archive.
 
 mod damage;
+mod off_site;
+mod s3_requests;
+mod stores;
+mod volume;
 
 use std::{
     collections::BTreeMap,
@@ -25,8 +29,17 @@ struct Follower(Child);
 
 impl Follower {
     fn start(cluster: &Cluster) -> Self {
+        Self::with(cluster, &["archive"], &[])
+    }
+
+    /// Starts one with another place, further options and variables.
+    fn with(cluster: &Cluster, args: &[&str], env: &[(&str, &str)]) -> Self {
         let mut command = Command::new(program());
-        command.args(["backup", "--follow", "archive"]).current_dir(cluster.folder());
+        command
+            .args(["backup", "--follow"])
+            .args(args)
+            .envs(env.iter().copied())
+            .current_dir(cluster.folder());
         Self(command.stdin(Stdio::null()).spawn().unwrap())
     }
 

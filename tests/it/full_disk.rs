@@ -7,7 +7,7 @@ use std::{
 use quorate_tests::{Cluster, Node, PATIENCE, eventually, resp::words};
 
 /// A small file system in memory.
-struct SmallDisk {
+pub(crate) struct SmallDisk {
     folder: PathBuf,
     _parent: tempfile::TempDir,
 }
@@ -17,7 +17,7 @@ impl SmallDisk {
     ///
     /// # Errors
     /// The message of `mount`, which may need root.
-    fn mount(megabytes: u32) -> Result<Self, String> {
+    pub(crate) fn mount(megabytes: u32) -> Result<Self, String> {
         let parent = tempfile::tempdir().unwrap();
         let folder = parent.path().join("disk");
         fs::create_dir(&folder).unwrap();
@@ -32,7 +32,7 @@ impl SmallDisk {
         output.status.success().then_some(Self { folder, _parent: parent }).ok_or(stderr)
     }
 
-    fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.folder
     }
 }

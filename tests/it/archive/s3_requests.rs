@@ -1,0 +1,284 @@
+//! The requests to a bucket and to the sources of credentials, against scripted servers.
+
+use std::{
+    fs,
+    io::{BufRead, BufReader, ErrorKind, Read, Write},
+    net::TcpListener,
+    path::Path,
+    sync::{Arc, Mutex},
+    thread,
+};
+
+use quorate_tests::{PATIENCE, eventually};
+use quorate_transfer::internal::{Store, open_store_with};
+
+const KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hidden")];
+/// In place of a response, this closes the connection.
+const DROP: &str = "";
+
+/// An HTTP server that records each request as text.
+struct Server {
+    url: String,
+    requests: Arc<Mutex<Vec<String>>>,
+}
+
+impl Server {
+    /// `respond` returns the status with any headers, a `|`, and the body.
+    fn start(mut respond: impl FnMut(&str) -> String + Send + 'static) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let server = Self {
+            url: format!("http://{}", listener.local_addr().unwrap()),
+            requests: Arc::default(),
+        };
+        let requests = Arc::clone(&server.requests);
+        thread::spawn(move || {
+            for mut stream in listener.incoming().flatten().map(BufReader::new) {
+                let mut request = String::new();
+                while stream.read_line(&mut request).is_ok_and(|length| length > 2) {}
+                let length = request
+                    .lines()
+                    .find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+                let mut body = Vec::new();
+                stream.by_ref().take(length.unwrap_or(0)).read_to_end(&mut body).unwrap();
+                request += &String::from_utf8_lossy(&body[..body.len().min(1_000)]);
+                let response = respond(&request);
+                requests.lock().unwrap().push(request);
+                if let Some((head, body)) = response.split_once('|') {
+                    let (status, headers) = head.split_at(3);
+                    let length = body.len();
+                    let text = format!(
+                        "HTTP/1.1 {status} X{headers}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+                    );
+                    drop(stream.get_mut().write_all(text.as_bytes()));
+                }
+            }
+        });
+        server
+    }
+
+    fn scripted(responses: &[&str]) -> Self {
+        let mut responses =
+            responses.iter().map(ToString::to_string).collect::<Vec<_>>().into_iter();
+        Self::start(move |_| responses.next().unwrap_or_else(|| "400|the script has ended".into()))
+    }
+
+    /// A store on this server. It never asks the real metadata service.
+    fn store(&self, variables: &[(&str, &str)]) -> Arc<dyn Store> {
+        let own =
+            [("AWS_ENDPOINT_URL", &*self.url), ("AWS_EC2_METADATA_SERVICE_ENDPOINT", &*self.url)];
+        let get = |name: &str| {
+            variables.iter().chain(&own).find(|it| it.0 == name).map(|it| it.1.to_owned())
+        };
+        open_store_with(Path::new("s3://bucket/p"), &get).unwrap()
+    }
+
+    fn requests(&self) -> Vec<String> {
+        self.requests.lock().unwrap().clone()
+    }
+}
+
+fn error(status: u16, code: &str) -> String {
+    format!(
+        "{status}|<Error><Code>{code}</Code><Message>no</Message><Detail>hidden</Detail></Error>"
+    )
+}
+
+fn page(name: &str, next: Option<&str>) -> String {
+    let next = next.map_or("<IsTruncated>false</IsTruncated>".into(), |it| {
+        format!(
+            "<IsTruncated>true</IsTruncated><NextContinuationToken>{it}</NextContinuationToken>"
+        )
+    });
+    format!(
+        "200|<ListBucketResult>{next}<Contents><Key>p/{name}</Key><Size>1</Size></Contents></ListBucketResult>"
+    )
+}
+
+#[test]
+fn a_listing_has_every_page_despite_throttling_and_cut_responses() {
+    let (first, last) = (page("a", Some("x+/=")), page("b", None));
+    let cut = last.split_once("<Contents>").unwrap().0;
+    let server = Server::scripted(&[
+        &error(503, "SlowDown"),
+        &first,
+        DROP,
+        "429|",
+        cut,
+        &error(500, "InternalError"),
+        &last,
+    ]);
+    let names: Vec<_> = server.store(&KEYS).list().unwrap().into_iter().map(|it| it.name).collect();
+    assert_eq!(names, ["a", "b"]);
+    assert!(server.requests()[6].contains("continuation-token=x%2B%2F%3D&"));
+
+    let endless = Server::scripted(&[&first, &first]);
+    assert!(endless.store(&KEYS).list().is_err());
+}
+
+#[test]
+fn a_write_whose_response_was_lost_is_told_from_that_of_another_follower() {
+    for (stored, outcome) in [("own", None), ("two", Some(ErrorKind::AlreadyExists))] {
+        let (head, body) = (format!("200|{stored}"), format!("206|{stored}"));
+        let server = Server::scripted(&[
+            DROP,
+            &error(409, "ConditionalRequestConflict"),
+            "412|",
+            &head,
+            &body,
+        ]);
+        assert_eq!(
+            server.store(&KEYS).put("name", &"own".into()).err().map(|it| it.kind()),
+            outcome
+        );
+        assert!(
+            server.requests()[..3]
+                .iter()
+                .all(|it| it.contains("if-none-match: *") && it.contains("content-md5: "))
+        );
+    }
+}
+
+#[test]
+fn a_store_without_conditional_writes_is_reported_and_nothing_is_overwritten() {
+    for script in [&["200|", "200|", "200|1"][..], &["501|", "404|", "200|", "200|", "200|1"]] {
+        let server = Server::scripted(&[script, &["200|1"]].concat());
+        let store = server.store(&KEYS);
+        assert!(store.prepare().unwrap().is_some());
+        assert_eq!(
+            store.put("name", &"other".into()).unwrap_err().kind(),
+            ErrorKind::AlreadyExists
+        );
+    }
+}
+
+#[test]
+fn an_error_in_a_successful_response_does_not_complete_an_upload() {
+    let server = Server::scripted(&[
+        "200|<Result><UploadId>u</UploadId></Result>",
+        "200\r\netag: \"1\"|",
+        &error(503, "SlowDown"),
+        "200\r\netag: \"2\"|",
+        &error(200, "InternalError"),
+        "200|<Result></Result>",
+    ]);
+    let mut draft = server.store(&KEYS).create("name").unwrap();
+    draft
+        .write_all(&vec![0; (8 << 20) + 1])
+        .and_then(|()| draft.finish())
+        .and_then(|()| draft.commit())
+        .unwrap();
+    let requests = server.requests();
+    assert!(
+        requests.len() == 6 && requests[5].contains("<PartNumber>2</PartNumber><ETag>\"2\"</ETag>"),
+        "{requests:?}"
+    );
+}
+
+#[test]
+fn a_wrong_region_and_a_wrong_clock_are_corrected_and_a_rejection_has_no_secret() {
+    let server = Server::scripted(&[
+        "301\r\nx-amz-bucket-region: eu-west-3|",
+        "403\r\ndate: Sun, 09 Sep 2001 01:46:40 GMT|",
+        &error(403, "AccessDenied"),
+    ]);
+    let store = server.store(&[KEYS[0], KEYS[1], ("AWS_SESSION_TOKEN", "hidden-token")]);
+    let rejection = store.delete("name").unwrap_err();
+    assert_eq!(
+        (rejection.kind(), &*rejection.to_string()),
+        (ErrorKind::PermissionDenied, "status 403 AccessDenied: no")
+    );
+    let last = &server.requests()[2];
+    assert!(
+        last.contains("id%2F20010909%2Feu-west-3%2Fs3")
+            && last.contains("Security-Token=hidden-token"),
+        "{last}"
+    );
+}
+
+#[test]
+fn temporary_credentials_are_renewed_when_they_expire_and_when_they_are_rejected() {
+    let directory = tempfile::tempdir().unwrap();
+    let token_file = directory.path().join("token").display().to_string();
+    for source in ["web identity", "container", "instance"] {
+        fs::write(&token_file, "first.token\n").unwrap();
+        let mut issued = 0;
+        let server = Server::start(move |request| {
+            let line = request.lines().next().unwrap();
+            let mut issue = |proof: &str| {
+                assert!(request.contains(proof), "{request}");
+                issued += 1;
+                // Only the second ones expire within the test.
+                (
+                    format!("key{issued}"),
+                    if issued == 2 { soon() } else { "2999-01-01T00:00:00Z".into() },
+                )
+            };
+            let json = |(key, expiry): (String, String)| {
+                format!(
+                    r#"200|{{"AccessKeyId":"{key}","SecretAccessKey":"s","Token":"t","Expiration":"{expiry}"}}"#
+                )
+            };
+            match line.rsplit_once(' ').unwrap().0 {
+                "POST /" => {
+                    let (key, expiry) = issue(
+                        "RoleArn=arn%3Arole&RoleSessionName=quorate&WebIdentityToken=first%2Etoken",
+                    );
+                    format!(
+                        "200|<R><AccessKeyId>{key}</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken><Expiration>{expiry}</Expiration></R>"
+                    )
+                }
+                "GET /agent" => json(issue("authorization: first.token\r")),
+                "PUT /latest/api/token" => "200|session".into(),
+                "GET /latest/meta-data/iam/security-credentials/" => "200|role\n".into(),
+                "GET /latest/meta-data/iam/security-credentials/role" => {
+                    json(issue("x-aws-ec2-metadata-token: session"))
+                }
+                _ if line.contains("Credential=key1") => error(400, "ExpiredToken"),
+                _ => "204|".into(),
+            }
+        });
+        let agent = format!("{}/agent", server.url);
+        let store = server.store(&match source {
+            "web identity" => {
+                vec![("AWS_WEB_IDENTITY_TOKEN_FILE", &*token_file), ("AWS_ROLE_ARN", "arn:role")]
+            }
+            "container" => vec![
+                ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*agent),
+                ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", &*token_file),
+            ],
+            _ => Vec::new(),
+        });
+        eventually(source, PATIENCE, || {
+            store.delete("name").unwrap();
+            server.requests().last().unwrap().contains("Credential=key3")
+        });
+    }
+}
+
+/// The RFC 3339 time in one to two seconds.
+fn soon() -> String {
+    jiff::Timestamp::from_second(super::now_s().cast_signed() + 2).unwrap().to_string()
+}
+
+#[test]
+fn a_profile_has_the_keys_and_the_region_and_no_other_source_replaces_it() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::create_dir(directory.path().join(".aws")).unwrap();
+    let write =
+        |name: &str, text: &str| fs::write(directory.path().join(".aws").join(name), text).unwrap();
+    write(
+        "config",
+        "[default]\nregion = wrong\n[profile backup]\nregion = eu-north-1\n[profile sso]\nsso_account_id = 1\n",
+    );
+    write("credentials", "# keys\n[backup]\naws_access_key_id = own\naws_secret_access_key = s\n");
+    let (server, home) =
+        (Server::scripted(&["204|"]), ("HOME", directory.path().to_str().unwrap()));
+    server.store(&[home, ("AWS_PROFILE", "backup")]).delete("name").unwrap();
+    let error = server.store(&[home, ("AWS_PROFILE", "sso")]).delete("name").unwrap_err();
+    assert!(error.to_string().contains("has no access key"), "{error}");
+    let [request] = &server.requests()[..] else { panic!("{:?}", server.requests()) };
+    assert!(
+        request.contains("Credential=own%2F") && request.contains("%2Feu-north-1%2F"),
+        "{request}"
+    );
+}

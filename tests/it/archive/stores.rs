@@ -1,0 +1,109 @@
+//! Directories and buckets pass the same tests.
+
+use std::{
+    io::{ErrorKind, Read, Write},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use quorate_tests::{Minio, PATIENCE, eventually, request_with};
+use quorate_transfer::internal::{ObjectReader, Store, open_store, open_store_with};
+use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
+
+/// Larger than one part of an upload, and than one piece of a read.
+const LARGE_BYTES: usize = 9 << 20;
+
+fn check(store: &Arc<dyn Store>) {
+    assert_eq!([store.prepare().unwrap(), store.prepare().unwrap()], [None, None]);
+    let names = || {
+        let mut objects = store.list().unwrap();
+        objects.retain(|it| it.name != "lock");
+        objects.sort_by_key(|it| it.name.clone());
+        objects.into_iter().map(|it| format!("{} {}", it.name, it.bytes)).collect::<Vec<_>>()
+    };
+
+    let (name, bytes) = ("a b+c&d%", Bytes::from("contents"));
+    (0..2).for_each(|_| store.put(name, &bytes).unwrap());
+    assert_eq!(store.put(name, &"Contents".into()).unwrap_err().kind(), ErrorKind::AlreadyExists);
+    assert_eq!((store.size(name).unwrap(), store.size("other").unwrap()), (Some(8), None));
+    assert_eq!(store.read(name, 1..4).unwrap(), "ont");
+    let failures = [(name, 4..9), (name, 9..10), ("other", 0..1)]
+        .map(|(name, range)| store.read(name, range).unwrap_err().kind());
+    assert_eq!(failures, [ErrorKind::UnexpectedEof, ErrorKind::UnexpectedEof, ErrorKind::NotFound]);
+
+    let large: Vec<u8> = (0..=250).collect::<Vec<u8>>().repeat(LARGE_BYTES / 251);
+    let draft = |name: &str, bytes: &[u8]| {
+        let mut draft = store.create(name).unwrap();
+        draft.write_all(bytes).and_then(|()| draft.finish()).unwrap();
+        draft
+    };
+    let (mut small, mut big) = (draft("first", b"small"), draft("large", &large));
+    let (mut rival, mut abandoned) = (draft("large", &large[1..]), draft("abandoned", &large));
+    assert!(small.rename("second") && small.commit().is_ok());
+    assert_eq!([big.commit().ok(), big.commit().ok()], [Some(()); 2]);
+    assert_eq!(rival.commit().unwrap_err().kind(), ErrorKind::AlreadyExists);
+    drop(rival);
+    store.discard_drafts(&|it| it == "abandoned", Duration::ZERO).unwrap();
+    assert_eq!(abandoned.commit().unwrap_err().kind(), ErrorKind::NotFound);
+    assert_eq!(names(), [format!("{name} 8"), format!("large {}", large.len()), "second 5".into()]);
+    let mut read = Vec::new();
+    ObjectReader::new(store, "large", large.len() as u64).read_to_end(&mut read).unwrap();
+    assert!(read == large);
+
+    [name, name, "large"].iter().for_each(|name| store.delete(name).unwrap());
+    assert_eq!(names(), ["second 5"]);
+}
+
+#[test]
+fn a_directory_is_a_store() {
+    let directory = tempfile::tempdir().unwrap();
+    check(&open_store(&directory.path().join("new/archive")).unwrap());
+}
+
+#[test]
+fn a_bucket_with_an_object_lock_is_a_store() {
+    let Some(minio) = Minio::start(None) else { return };
+    let endpoint = format!("http://{}", minio.addr());
+    let bucket =
+        Bucket::new(endpoint.parse().unwrap(), UrlStyle::Path, "locked", "us-east-1").unwrap();
+    let credentials = Credentials::new(Minio::CREDENTIALS.0, Minio::CREDENTIALS.1);
+    let (header, rule) = (
+        "x-amz-bucket-object-lock-enabled",
+        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+        <Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>",
+    );
+    let (mut create, mut retain) =
+        (bucket.create_bucket(&credentials), bucket.create_bucket(&credentials));
+    create.headers_mut().insert(header, "true");
+    retain.query_mut().insert("object-lock", "");
+    for (action, body) in [(create, ""), (retain, rule)] {
+        let (url, header) = (action.sign(Duration::from_secs(600)), format!("{header}: true"));
+        let headers = if body.is_empty() { vec![&*header] } else { Vec::new() };
+        eventually("the bucket is set up", 4 * PATIENCE, || {
+            request_with(
+                minio.addr(),
+                "PUT",
+                &url.as_str()[endpoint.len()..],
+                &headers,
+                body.as_bytes(),
+            )
+            .is_ok_and(|it| it.status == 200)
+        });
+    }
+
+    let variables = minio.variables();
+    let open = |url| {
+        open_store_with(Path::new(url), &|name| {
+            variables.iter().find(|it| it.0 == name).map(|it| it.1.clone())
+        })
+        .unwrap()
+    };
+    // These are neither listed nor disturbed.
+    for url in ["s3://locked/a b+é/archive/nested", "s3://locked/a b+é/archive2"] {
+        open(url).put("neighbor", &"1".into()).unwrap();
+    }
+    check(&open("s3://locked/a b+é/archive/"));
+    assert!(open("s3://missing").list().unwrap_err().to_string().contains("NoSuchBucket"));
+}
