@@ -97,6 +97,30 @@ podSecurityContext:
 tmpVolume:
   emptyDir: {}
 
+# Keeps the archive and the scheduled backups in an S3-compatible bucket, instead of on volumes.
+bucket:
+  # s3://BUCKET/PREFIX. The archive is in PREFIX/archive, and the backups are in PREFIX/backups.
+  url: ""
+  region: ""
+  # The URL of another store than Amazon S3.
+  endpoint: ""
+  # An existing Secret whose keys become variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  secretName: ""
+  # Alternatively, an existing service account that has a role for the bucket.
+  serviceAccountName: ""
+  # An existing ConfigMap with the key ca.crt, for a store with a private CA.
+  caConfigMap: ""
+  # The egress rules for the follower and the Jobs. The port of `endpoint` is added. The two addresses provide the credentials
+  # of a pod and of an instance.
+  egress:
+    - ports: [{port: 443}]
+    - to: [{ipBlock: {cidr: 169.254.170.23/32}}, {ipBlock: {cidr: 169.254.169.254/32}}]
+      ports: [{port: 80}]
+
+encryption:
+  # The public keys of age-keygen for which the archive and the scheduled backups are encrypted.
+  recipients: []
+
 # Runs `quorate backup --follow`, which keeps an archive from which any recent second can be restored.
 follower:
   enabled: true
@@ -127,8 +151,10 @@ restore:
   asOf: ""
   # Alternatively, the name of a scheduled backup.
   file: ""
-  # Default: the claim of the follower, or of the scheduled backups.
+  # Default: the bucket, or the claim of the follower or of the scheduled backups.
   claim: ""
+  # An existing Secret with the private keys of age-keygen in its key `identity`. Only this Job gets them.
+  identitySecretName: ""
   # These are the options of `quorate import`.
   overwrite: false
   dryRun: false

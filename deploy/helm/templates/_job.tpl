@@ -4,20 +4,26 @@ The pod template of the follower or of a Job. With tokens, it gets neither the c
 root: the root context
 role: the name of the container, and the suffix of the pod's label
 args, resources: those of the container
-claim, readOnly: the volume at /backups
+claim, readOnly: the volume at /backups; without a claim, the pod gets access to the bucket
+encrypts: whether it gets the recipients
+identity: the name of the Secret with the private keys, if it gets them
 restartPolicy: that of the pod
 */}}
 {{- define "quorate.jobTemplate" -}}
 {{- $root := .root -}}
 {{- $values := $root.Values -}}
 {{- $name := include "quorate.name" $root -}}
+{{- $bucket := ternary dict $values.bucket (not (empty .claim)) -}}
 {{- $claimLabel := .claim | trunc 63 | trimAll "-." | quote -}}
 metadata:
-  labels: {app.kubernetes.io/name: {{ $name }}-{{ .role }}, quorate-claim: {{ $claimLabel }}}
+  labels: {app.kubernetes.io/name: {{ $name }}-{{ .role }}{{ if .claim }}, quorate-claim: {{ $claimLabel }}{{ end }}}
 spec:
   restartPolicy: {{ .restartPolicy }}
   {{- include "quorate.pod" $root | nindent 2 }}
-  {{- if .readOnly }}
+  {{- with $bucket.serviceAccountName }}
+  serviceAccountName: {{ quote . }}
+  {{- end }}
+  {{- if and .claim .readOnly }}
   # A ReadWriteOnce volume is attached to one machine. If no other pod has this label, the rule allows any machine.
   affinity:
     podAffinity:
@@ -33,6 +39,9 @@ spec:
         {{- /* Kubernetes expands $(NAME) in arguments, and reduces $$ to $. */}}
         - {{ replace "$" "$$" . | quote }}
         {{- end }}
+      {{- with $bucket.secretName }}
+      envFrom: [{secretRef: {name: {{ quote . }}}}]
+      {{- end }}
       env:
         {{- if $values.tokens.enabled }}
         - {name: QUORATE_CONFIG, value: /etc/quorate/nodes.json}
@@ -44,8 +53,31 @@ spec:
         {{- if $values.tls.enabled }}
         - {name: QUORATE_CA, value: /etc/quorate-tls/ca.crt}
         {{- end }}
+        {{- with $bucket.region }}
+        - {name: AWS_REGION, value: {{ quote . }}}
+        {{- end }}
+        {{- with $bucket.endpoint }}
+        - {name: AWS_ENDPOINT_URL_S3, value: {{ quote . }}}
+        {{- end }}
+        {{- if $bucket.caConfigMap }}
+        - {name: AWS_CA_BUNDLE, value: /etc/quorate-bucket/ca.crt}
+        {{- end }}
+        {{- with and .encrypts ($values.encryption).recipients }}
+        - {name: QUORATE_BACKUP_RECIPIENT, value: {{ join "," . | quote }}}
+        {{- end }}
+        {{- if .identity }}
+        - {name: QUORATE_IMPORT_IDENTITY, value: /etc/quorate-identity/identity}
+        {{- end }}
       volumeMounts:
+        {{- if .claim }}
         - {name: backups, mountPath: /backups{{ if .readOnly }}, readOnly: true{{ end }}}
+        {{- end }}
+        {{- if $bucket.caConfigMap }}
+        - {name: bucket-ca, mountPath: /etc/quorate-bucket, readOnly: true}
+        {{- end }}
+        {{- if .identity }}
+        - {name: identity, mountPath: /etc/quorate-identity, readOnly: true}
+        {{- end }}
         - {name: tmp, mountPath: /tmp}
         {{- if $values.tokens.enabled }}
         - {name: config, mountPath: /etc/quorate, readOnly: true}
@@ -55,8 +87,18 @@ spec:
         - {name: tls, mountPath: /etc/quorate-tls, readOnly: true}
         {{- end }}
   volumes:
+    {{- with .claim }}
     - name: backups
-      persistentVolumeClaim: {claimName: {{ quote .claim }}}
+      persistentVolumeClaim: {claimName: {{ quote . }}}
+    {{- end }}
+    {{- with $bucket.caConfigMap }}
+    - name: bucket-ca
+      configMap: {name: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
+    {{- end }}
+    {{- with .identity }}
+    - name: identity
+      secret: {secretName: {{ quote . }}, defaultMode: 0440, items: [{key: identity, path: identity}]}
+    {{- end }}
     {{- include "quorate.tmpVolume" $root | nindent 4 }}
     {{- if $values.tokens.enabled }}
     - name: config

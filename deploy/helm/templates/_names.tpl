@@ -28,6 +28,11 @@
 {{ .Values.backup.existingClaim | default (printf "%s-backups" (include "quorate.name" .)) }}
 {{- end -}}
 
+{{/* The URL of the bucket, or nothing. `helm upgrade --reuse-values` lacks the settings that an earlier chart did not have. */}}
+{{- define "quorate.bucketUrl" -}}
+{{ (.Values.bucket).url | default "" | trimSuffix "/" }}
+{{- end -}}
+
 {{/* The metadata of an object. Takes a list of the root context and the suffix of the object's name. */}}
 {{- define "quorate.metadata" -}}
 {{- $root := first . -}}

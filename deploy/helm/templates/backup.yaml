@@ -1,5 +1,6 @@
 {{- if .Values.backup.enabled -}}
-{{- if not .Values.backup.existingClaim -}}
+{{- $url := include "quorate.bucketUrl" . -}}
+{{- if not (or $url .Values.backup.existingClaim) -}}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -19,7 +20,7 @@ spec:
       backoffLimit: 3
       activeDeadlineSeconds: 72000
       template:
-        {{- $args := list "backup" "--all" (printf "--keep=%d" (int .Values.backup.keep)) "/backups" }}
-        {{- $pod := dict "root" . "role" "backup" "args" $args "resources" .Values.backup.resources "restartPolicy" "Never" }}
-        {{- include "quorate.jobTemplate" (set $pod "claim" (include "quorate.backupClaim" .)) | nindent 8 }}
+        {{- $args := list "backup" "--all" (printf "--keep=%d" (int .Values.backup.keep)) (printf "%s/backups" $url) }}
+        {{- $pod := dict "root" . "role" "backup" "args" $args "resources" .Values.backup.resources "restartPolicy" "Never" "encrypts" true }}
+        {{- include "quorate.jobTemplate" (set $pod "claim" (ternary (include "quorate.backupClaim" .) "" (empty $url))) | nindent 8 }}
 {{- end }}

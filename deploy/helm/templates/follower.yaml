@@ -1,5 +1,6 @@
 {{- if .Values.follower.enabled -}}
-{{- if not .Values.follower.existingClaim -}}
+{{- $url := include "quorate.bucketUrl" . -}}
+{{- if not (or $url .Values.follower.existingClaim) -}}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -18,7 +19,7 @@ spec:
   selector: {matchLabels: {app.kubernetes.io/name: {{ include "quorate.name" . }}-follower}}
   template:
     {{- /* The archive is a subdirectory, because the root of a volume belongs to root, and may have lost+found. */}}
-    {{- $args := list "backup" "--follow" "/backups/archive" (printf "--keep=%d" (int .Values.follower.keep)) }}
-    {{- $pod := dict "root" . "role" "follower" "args" $args "resources" .Values.follower.resources "restartPolicy" "Always" }}
-    {{- include "quorate.jobTemplate" (set $pod "claim" (include "quorate.archiveClaim" .)) | nindent 4 }}
+    {{- $args := list "backup" "--follow" (printf "%s/archive" ($url | default "/backups")) (printf "--keep=%d" (int .Values.follower.keep)) }}
+    {{- $pod := dict "root" . "role" "follower" "args" $args "resources" .Values.follower.resources "restartPolicy" "Always" "encrypts" true }}
+    {{- include "quorate.jobTemplate" (set $pod "claim" (ternary (include "quorate.archiveClaim" .) "" (empty $url))) | nindent 4 }}
 {{- end }}

@@ -2,7 +2,7 @@
 {{- $name := include "quorate.name" . -}}
 {{- $nodes := printf "{matchLabels: {app.kubernetes.io/name: %q}}" $name -}}
 {{- $all := printf "{matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [%q, %[1]s-follower, %[1]s-backup, %[1]s-restore]}]}" $name -}}
-# No pod of the release accepts connections, except as the next policy allows. They connect only to the nodes and to DNS.
+# No pod of the release accepts connections, except as the next policies allow. They connect only to the nodes and to DNS.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {{- include "quorate.metadata" (list . "") | nindent 2 }}
@@ -17,6 +17,22 @@ spec:
     {{- with .Values.networkPolicy.egress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
+{{- if include "quorate.bucketUrl" . }}
+{{- $egress := .Values.bucket.egress | default list }}
+{{- with .Values.bucket.endpoint }}
+{{- $endpoint := urlParse . }}
+{{- $port := regexFind ":[0-9]+$" $endpoint.host | trimPrefix ":" | default (ternary 443 80 (eq $endpoint.scheme "https")) }}
+{{- $egress = append $egress (dict "ports" (list (dict "port" (int $port)))) }}
+{{- end }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {{- include "quorate.metadata" (list . "-bucket") | nindent 2 }}
+spec:
+  podSelector: {matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [{{ $name }}-follower, {{ $name }}-backup, {{ $name }}-restore]}]}
+  policyTypes: [Egress]
+  egress: {{- toYaml $egress | nindent 4 }}
+{{- end }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

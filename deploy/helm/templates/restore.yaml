@@ -13,13 +13,14 @@
 {{- with $restore.prefix }}{{ $args = append $args (printf "--prefix=%s" .) }}{{ end -}}
 {{- if not (kindIs "invalid" $restore.db) }}{{ $args = append $args (printf "--db=%d" (int $restore.db)) }}{{ end -}}
 {{- $claim := "" -}}
+{{- $url := ternary (include "quorate.bucketUrl" .) "" (empty $restore.claim) -}}
 {{- if $restore.file -}}
-{{- $args = append $args (printf "/backups/%s" (base $restore.file)) -}}
+{{- $args = append $args (printf "%s/backups/%s" $url (base $restore.file)) -}}
 {{- $claim = include "quorate.backupClaim" . -}}
 {{- else -}}
 {{- /* Unix seconds from a values file are a float, which would be printed with an exponent. */ -}}
 {{- $time := ternary $restore.asOf (int64 $restore.asOf) (kindIs "string" $restore.asOf) -}}
-{{- $args = concat $args (list (printf "--as-of=%v" $time) "/backups/archive") -}}
+{{- $args = concat $args (list (printf "--as-of=%v" $time) (printf "%s/archive" ($url | default "/backups"))) -}}
 {{- $claim = include "quorate.archiveClaim" . -}}
 {{- end -}}
 apiVersion: batch/v1
@@ -32,6 +33,6 @@ spec:
   # A retry could overwrite what clients have written since the failure.
   backoffLimit: 0
   template:
-    {{- $pod := dict "root" . "role" "restore" "args" $args "resources" $restore.resources "restartPolicy" "Never" "readOnly" true }}
-    {{- include "quorate.jobTemplate" (set $pod "claim" ($restore.claim | default $claim)) | nindent 4 }}
+    {{- $pod := dict "root" . "role" "restore" "args" $args "resources" $restore.resources "restartPolicy" "Never" "readOnly" true "identity" $restore.identitySecretName }}
+    {{- include "quorate.jobTemplate" (set $pod "claim" (ternary ($restore.claim | default $claim) "" (empty $url))) | nindent 4 }}
 {{- end }}
