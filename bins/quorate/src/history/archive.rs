@@ -35,7 +35,11 @@ impl OpenArchive {
         }
         let store =
             open_store(directory).with_context(|| format!("cannot use {}", directory.display()))?;
-        Ok(Self { archive: Archive::open(&store, &Identities::load(identities)?)?, reported: 0 })
+        let archive = Archive::open(&store, &Identities::load(identities)?)?;
+        if !identities.is_empty() && !archive.is_encrypted() && !archive.spans().is_empty() {
+            note(&format!("warning: {} is not encrypted\n", directory.display()));
+        }
+        Ok(Self { archive, reported: 0 })
     }
 
     /// Opens an archive for the times that these options name, and prints how it has understood them.

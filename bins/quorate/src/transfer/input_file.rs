@@ -30,7 +30,7 @@ impl InputFile {
             let (store, name) = open_parent(path)?;
             let bytes = store
                 .size(&name)?
-                .context("there is no such object; for an archive, add --as-of")?;
+                .context("there is no such object or bucket; for an archive, add --as-of")?;
             Ok(Self::Object { store, name, bytes })
         };
         open().with_context(|| format!("cannot read {}", path.display()))

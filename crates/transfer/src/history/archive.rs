@@ -125,7 +125,8 @@ pub struct Archive {
     /// Whether a base shows that the newest change files are missing.
     pub(super) lacks_end: bool,
     has_lock: bool,
-    is_encrypted: bool,
+    /// The number of the first encrypted file. Anyone could have written a later one that is not.
+    first_encrypted: Option<u64>,
     silence: Option<Duration>,
     damages: Vec<Damage>,
 }
@@ -215,7 +216,7 @@ impl Archive {
             jumps,
             lacks_end: false,
             has_lock: scan.has_lock,
-            is_encrypted: false,
+            first_encrypted: None,
             silence: None,
             damages,
         };
@@ -229,6 +230,9 @@ impl Archive {
                 let error = invalid(
                     "it does not continue the previous file, which was changed or is of another archive",
                 );
+                archive.note_failure(Name::Changes(*number), error)?;
+            } else if entry.header.as_deref().is_some_and(|it| archive.must_be_encrypted(it)) {
+                let error = invalid("it is not encrypted, although an earlier file is");
                 archive.note_failure(Name::Changes(*number), error)?;
             } else {
                 archive.add(*place, entry);
@@ -276,7 +280,13 @@ impl Archive {
     /// Whether some files are encrypted, and the archive was opened without keys.
     #[must_use]
     pub const fn lacks_keys(&self) -> bool {
-        self.is_encrypted && self.identities.is_empty()
+        self.is_encrypted() && self.identities.is_empty()
+    }
+
+    /// Whether the files are encrypted, at least from some time on.
+    #[must_use]
+    pub const fn is_encrypted(&self) -> bool {
+        self.first_encrypted.is_some()
     }
 
     /// The size of all files.
@@ -363,7 +373,7 @@ impl Archive {
                 .or_insert_with(|| (base_file, file.recipients().to_vec()));
         }
         self.jumps.extend(header.jump.map(|jump| (jump.to, jump.from)));
-        self.is_encrypted |= file.encryption.is_some();
+        self.first_encrypted = self.first_encrypted.or(file.encryption.as_ref().map(|_| number));
         self.catalog.add(header);
         self.last = Some((file.clone(), entry.checksum));
     }
@@ -378,11 +388,16 @@ impl Archive {
         }
     }
 
+    fn must_be_encrypted(&self, file: &FileHeader) -> bool {
+        file.encryption.is_none() && self.first_encrypted.is_some_and(|it| it < file.header.number)
+    }
+
     /// Whether the plans have been made with what the header of the file `number` says.
     fn agrees_with(&self, number: u64, file: &FileHeader) -> bool {
         let own_base =
             file.base_file.filter(|_| file.header.base.is_some_and(|it| it.number == number));
         file.header.number == number
+            && !self.must_be_encrypted(file)
             && self.catalog.agrees_with(&file.header)
             && own_base.is_none_or(|own| self.base_files.get(&number).is_some_and(|it| it.0 == own))
     }

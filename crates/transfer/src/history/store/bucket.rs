@@ -184,7 +184,15 @@ impl Store for Bucket {
     }
 
     fn size(&self, name: &str) -> io::Result<Option<u64>> {
-        let response = self.client.send(&self.call(Method::Head, name))?;
+        let head = self.call(Method::Head, name);
+        let mut response = self.client.send(&head)?;
+        if ![200, 404].contains(&response.status) {
+            // Only the response to a GET has the reason, which may be a region that the client then uses.
+            match self.read(name, 0..1) {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(error),
+                _ => response = self.client.send(&head)?,
+            }
+        }
         if response.status == 404 {
             return Ok(None);
         }

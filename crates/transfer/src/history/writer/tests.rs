@@ -28,6 +28,8 @@ mod encrypted;
 struct Faulty {
     inner: Arc<dyn Store>,
     refuses_deletes: AtomicBool,
+    /// Drafts cannot be renamed, like an upload in parts.
+    fixes_names: AtomicBool,
     /// The next write takes effect, and then fails.
     loses_outcome: AtomicBool,
     /// Every listing lacks these names.
@@ -74,7 +76,7 @@ impl Store for Faulty {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn Draft>> {
-        self.inner.create(name)
+        Ok(Box::new(FixedName(self.inner.create(name)?, self.fixes_names.load(Ordering::Relaxed))))
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {
@@ -89,6 +91,33 @@ impl Store for Faulty {
     }
 }
 
+/// A draft, and whether its name is fixed.
+struct FixedName(Box<dyn Draft>, bool);
+
+impl io::Write for FixedName {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+impl Draft for FixedName {
+    fn finish(&mut self) -> io::Result<()> {
+        self.0.finish()
+    }
+
+    fn rename(&mut self, name: &str) -> bool {
+        !self.1 && self.0.rename(name)
+    }
+
+    fn commit(&mut self) -> io::Result<()> {
+        self.0.commit()
+    }
+}
+
 struct Fixture {
     directory: TempDir,
     store: Arc<Faulty>,
@@ -97,11 +126,17 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let directory = tempdir().unwrap();
-        let (inner, (refuses_deletes, loses_outcome, unlisted)) =
+        let (inner, (refuses_deletes, fixes_names, loses_outcome, unlisted)) =
             (open_store(directory.path()).unwrap(), Default::default());
         Self {
             directory,
-            store: Arc::new(Faulty { inner, refuses_deletes, loses_outcome, unlisted }),
+            store: Arc::new(Faulty {
+                inner,
+                refuses_deletes,
+                fixes_names,
+                loses_outcome,
+                unlisted,
+            }),
         }
     }
 
@@ -266,6 +301,29 @@ fn a_retired_base_is_deleted_only_by_the_follower_that_has_retired_it() {
             (1 + usize::from(is_reopened), String::new())
         );
     }
+}
+
+#[test]
+fn a_base_that_was_named_before_its_number_was_known_is_read_and_kept() {
+    let fixture = Fixture::new();
+    let mut writer = fixture.writer(1);
+    save_base(&mut writer, 100);
+    fixture.store.fixes_names.store(true, Ordering::Relaxed);
+    let (name, export) = (Name::Base(writer.next_number(false)), writer.begin_base().unwrap());
+    save(&mut writer, 101..104);
+    writer.new_base = Some(export.finish(Exported::default()).unwrap());
+    let base = Some(BaseBounds { since: at(103).next(), end: at(103) });
+    writer.save(&Batch { base, ..batch(105) }).unwrap();
+    save(&mut writer, 106..107);
+    settle(&mut writer);
+    drop(writer);
+
+    let mut writer = fixture.writer(1);
+    save(&mut writer, 107..108);
+    settle(&mut writer);
+    let mut archive = fixture.open();
+    assert!(fixture.count("base") == 1 && fixture.files().contains_key(&name));
+    assert_eq!((damages(&archive), keys(&mut archive, 107)), (String::new(), 3));
 }
 
 #[test]

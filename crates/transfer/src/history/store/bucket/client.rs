@@ -32,7 +32,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 const FIRST_PATIENCE: Duration = Duration::from_secs(5);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(3);
-/// An attempt is given up if nothing moves for this long. Each further one waits longer, in case the store is only slow.
+/// An attempt is given up if nothing moves for this long. Later ones wait longer, in case the store is only slow.
 const STALL: Duration = Duration::from_secs(5);
 const MAX_STALL: Duration = Duration::from_secs(60);
 const SIGNATURE_VALID_S: u64 = 900;
@@ -56,6 +56,8 @@ pub(super) struct Client {
     endpoint: Option<String>,
     style: UrlStyle,
     signing: Mutex<Signing>,
+    /// The current limit, from [`STALL`] to [`MAX_STALL`].
+    stall: Mutex<Duration>,
     has_responded: AtomicBool,
     has_conditions: AtomicBool,
 }
@@ -122,6 +124,7 @@ impl Client {
             endpoint,
             style: if is_virtual { UrlStyle::VirtualHost } else { UrlStyle::Path },
             signing: Mutex::new(Signing { region: settings.region()?, clocks: None }),
+            stall: Mutex::new(STALL),
             has_responded: AtomicBool::new(false),
             has_conditions: AtomicBool::new(true),
         })
@@ -138,12 +141,14 @@ impl Client {
 
     /// Returns the first response that a retry would not change. An earlier attempt may have taken effect.
     pub(super) fn send(&self, call: &Call) -> io::Result<Response> {
-        let (mut failed_at, mut pause, mut stall) = (None, FIRST_PAUSE, STALL);
+        let (mut failed_at, mut pause) = (None, FIRST_PAUSE);
         // The region, the clock and the credentials may each need one correction.
         let mut corrections = 0..3;
         loop {
-            let began = now();
-            let error = match self.attempt(call, stall, || corrections.next().is_some()) {
+            let (began, stall) = (now(), *locked(&self.stall));
+            let outcome = self.attempt(call, stall, || corrections.next().is_some());
+            *locked(&self.stall) = (2 * (now() - began)).clamp(STALL, MAX_STALL);
+            let error = match outcome {
                 Ok(Some(response)) => return Ok(response),
                 Ok(None) => continue,
                 Err(error) if error.kind() == ErrorKind::TimedOut => error,
@@ -155,9 +160,6 @@ impl Client {
             };
             if now() >= *failed_at.get_or_insert_with(now) + patience {
                 return Err(error);
-            }
-            if now() >= began + stall {
-                stall = MAX_STALL.min(2 * stall);
             }
             // The random part spreads the retries of parallel requests.
             let random = u32::try_from(RandomState::new().hash_one(0) % 512).unwrap_or(0);
@@ -173,7 +175,8 @@ impl Client {
         stall: Duration,
         mut may_correct: impl FnMut() -> bool,
     ) -> io::Result<Option<Response>> {
-        let (credentials, signing) = (self.credentials.get(&self.http)?, self.signing().clone());
+        let (credentials, signing) =
+            (self.credentials.get(&self.http)?, locked(&self.signing).clone());
         let url = self.signed_url(call, &credentials, &signing).ok_or_else(|| {
             permanent("the endpoint and the name of the bucket do not form a URL")
         })?;
@@ -206,13 +209,13 @@ impl Client {
         let region = response.header("x-amz-bucket-region").map(str::to_owned);
         let region = region.or_else(|| xml::text(&response.text(), "Region"));
         if let Some(region) = region.filter(|it| is_region(it) && *it != used.region) {
-            self.signing().region = region;
+            locked(&self.signing).region = region;
             return true;
         }
         let skew =
             |date: &SystemTime| date.duration_since(used.time()).unwrap_or_else(|it| it.duration());
         let Some(date) = response.date().filter(|it| skew(it) > MAX_SKEW) else { return false };
-        self.signing().clocks = Some((wall_clock(), date));
+        locked(&self.signing).clocks = Some((wall_clock(), date));
         true
     }
 
@@ -241,10 +244,6 @@ impl Client {
         );
         Some(url.into())
     }
-
-    fn signing(&self) -> MutexGuard<'_, Signing> {
-        self.signing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl fmt::Debug for Client {
@@ -258,6 +257,10 @@ impl Signing {
         let now = wall_clock();
         self.clocks.map_or(now, |(own, store)| store + now.duration_since(own).unwrap_or_default())
     }
+}
+
+fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+    value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[expect(clippy::disallowed_methods, reason = "signatures and credentials have wall-clock times")]
@@ -278,7 +281,7 @@ mod tests {
             };
             let client = Client::new(name, &variables).unwrap();
             let (call, signing) =
-                (Call::new(Method::Get, "a b/c".into()), client.signing().clone());
+                (Call::new(Method::Get, "a b/c".into()), locked(&client.signing).clone());
             let url =
                 client.signed_url(&call, &Credentials::new("id", "secret"), &signing).unwrap();
             url.split_once("/a%20b/c?").unwrap().0.to_owned()

@@ -95,3 +95,15 @@ fn new_keys_call_for_a_base_until_the_latest_second_needs_no_old_one() {
     assert_eq!(keys(&mut fixture.open_with(&old_identity), 102), 3);
     assert_eq!(keys(&mut fixture.open_with(&new_identity), 106), 1);
 }
+
+#[test]
+fn an_unencrypted_file_cannot_continue_an_encrypted_archive() {
+    let (recipients, identities) = generate();
+    let fixture = encrypted(&recipients, 100..102);
+    let mut forger = fixture.try_writer(0, &recipients).unwrap();
+    forger.recipients = Recipients::default();
+    save(&mut forger, 102..105);
+    let mut archive = fixture.open_with(&identities);
+    assert!(damages(&archive).contains("it is not encrypted") && archive.is_cut_short());
+    assert_eq!((spans(&archive), keys(&mut archive, 101)), (vec![(100, 101)], 2));
+}
