@@ -30,7 +30,7 @@ def write_archive(source: ArchivedCluster, keys: int) -> None:
     source.kill("n1")
 
 
-def timed_import(target: ArchivedCluster, archive: Path, keys: int, *options: str) -> list[str]:
+def timed_import(target: ArchivedCluster, archive: Path | str, keys: int, *options: str) -> list[str]:
     """Import the last second, check the number of keys, and return the figures."""
     node = target.pid("n1")
     start, node_before, memory_mib = time.monotonic(), cpu_seconds(node), 0.0

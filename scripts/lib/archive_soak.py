@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import math
 import shutil
+import statistics
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import asdict
 from functools import partial
 from http import HTTPStatus
@@ -16,6 +18,7 @@ from threading import Event
 from typing import TYPE_CHECKING
 
 from archived_nodes import ArchivedCluster, CommandError, archived_cluster
+from faulty_bucket import FAULTS, FaultyProxy, faulty_bucket
 from measurement import print_table
 from redis_nodes import wait_until
 from timed_writes import ACCOUNTS, RANDOM, TimedWrites
@@ -32,6 +35,8 @@ NEW_NODE = "n4"
 NODES_PER_FAULT = (1, 1, 2, 1, 1, 1, 3)
 # The longest times for which a process runs and is down. A short run has shorter ones.
 MAX_UP_SECONDS, MAX_DOWN_SECONDS = 20, 10
+STORES = ("directory", "bucket")
+LAG_INTERVAL_SECONDS = 2
 
 
 class Soak:
@@ -43,6 +48,7 @@ class Soak:
         self._options = {node: ["--log", "info"] for node in cluster.ids}
         self.clients = TimedWrites(cluster.addresses)
         self.faults: list[tuple[float, str]] = []
+        self.lags: list[float] = []
 
     def run(self) -> range:
         """Return the Unix seconds of the load, once the archive has passed them."""
@@ -53,9 +59,9 @@ class Soak:
         cluster.wait_until_archived(opened)
         start = math.ceil(time.time())
         requests = [self.clients.transfer, self.clients.write] * CLIENTS
-        with ThreadPoolExecutor(len(requests) + 1) as threads:
+        with ThreadPoolExecutor(len(requests) + 2) as threads:
             tasks = [threads.submit(self._repeat, request) for request in requests]
-            tasks.append(threads.submit(self._kill_followers))
+            tasks += [threads.submit(self._kill_followers), threads.submit(self._sample_lags)]
             try:
                 self._kill_nodes(until=start + self._seconds / 2)
                 self._join()
@@ -74,6 +80,11 @@ class Soak:
         while not self._stop.wait(due - time.monotonic()):
             due = time.monotonic() + RANDOM.expovariate(REQUESTS_PER_SECOND / CLIENTS / 2)
             request()
+
+    def _sample_lags(self) -> None:
+        """Fail if `history` finds damage while the follower writes."""
+        while not self._stop.wait(LAG_INTERVAL_SECONDS):
+            self.lags.append(time.time() - self._cluster.restorable()[-1][-1])
 
     def _pause(self, max_seconds: float) -> bool:
         """Wait for a random time, and return whether the run goes on."""
@@ -129,7 +140,7 @@ def choose_seconds(seconds: range, count: int, faults: Sequence[float]) -> list[
     return [RANDOM.choice([second for second in part if second in near_faults] or list(part)) for part in parts]
 
 
-def restore(target: ArchivedCluster, archive: Path, second: int) -> dict[str, str]:
+def restore(target: ArchivedCluster, archive: Path | str, second: int) -> dict[str, str]:
     """Replace the contents of a cluster with one second of an archive, and return them."""
     target.run("import", "--as-of", str(second), "--overwrite", str(archive))
     return {entry["key"]: entry["value"] for entry in map(json.loads, target.run("export").splitlines())}
@@ -143,48 +154,69 @@ def unnoticed_mistakes(clients: TimedWrites, second: int, state: dict[str, str],
     return [kind for kind in ("wrong total", "wrong balance", "missing", "written later") if kind not in noticed]
 
 
-def check(binary: Path, archive: Path, soak: Soak, seconds: range, count: int) -> list[str]:
+def check(target: ArchivedCluster, archive: Path | str, soak: Soak, seconds: range, count: int) -> list[str]:
     """Restore some seconds, and return a line for each that is wrong."""
     chosen = choose_seconds(seconds, count, [at for at, _ in soak.faults])
     middle, failures = chosen[(count - 1) // 2], []
     # In random order, so that imports also have to delete keys and to bring them back.
     RANDOM.shuffle(chosen)
-    with archived_cluster(binary, 1) as target:
-        for second in chosen:
-            try:
-                state = restore(target, archive, second)
-            except CommandError as error:
-                failures.append(str(error))
-                continue
-            if mistakes := soak.clients.mistakes(second, state):
-                kinds = (f"{len(keys)} {kind} ({', '.join(keys[:3])})" for kind, keys in mistakes.items())
-                failures.append(f"second {second}: {'; '.join(kinds)}")
-            elif second == middle and (unnoticed := unnoticed_mistakes(soak.clients, second, state, seconds)):
-                failures.append(f"the check of second {second} does not notice: {', '.join(unnoticed)}")
+    for second in chosen:
+        try:
+            state = restore(target, archive, second)
+        except CommandError as error:
+            failures.append(str(error))
+            continue
+        if mistakes := soak.clients.mistakes(second, state):
+            kinds = (f"{len(keys)} {kind} ({', '.join(keys[:3])})" for kind, keys in mistakes.items())
+            failures.append(f"second {second}: {'; '.join(kinds)}")
+        elif second == middle and (unnoticed := unnoticed_mistakes(soak.clients, second, state, seconds)):
+            failures.append(f"the check of second {second} does not notice: {', '.join(unnoticed)}")
     return failures
 
 
 def save(cluster: ArchivedCluster, soak: Soak, directory: Path) -> None:
     """Stop the cluster, and copy all that is needed to investigate a failure."""
-    cluster.kill_follower()
     cluster.stop(*cluster.ids)
     shutil.copytree(cluster.directory, directory)
     writes = {key: asdict(write) for key, write in soak.clients.writes.items()}
     (directory / "requests.json").write_text(json.dumps({"faults": soak.faults, "writes": writes}))
 
 
+def print_traffic(counts: Counter[str], seconds: float) -> None:
+    """Print the follower's requests and bytes, scaled to a day. They include its retries and restarts."""
+    daily = {name: count * 86_400 / seconds for name, count in counts.items()}
+    figures = {f"{it} per day": f"{daily.get(it, 0):,.0f}" for it in ("PUT", "POST", "GET", "HEAD", "DELETE")}
+    figures |= {f"MB {it} per day": f"{daily.get(it, 0) / 1e6:,.0f}" for it in ("sent", "received")}
+    total = sum(counts[it] for it in FAULTS)
+    figures["Faulty requests"] = f"{total - counts['none']} of {total}"
+    print_table(list(figures), [list(figures.values())])
+
+
 def run(binary: Path, options: argparse.Namespace) -> list[str]:
-    """Run the soak test, print its table, and return its failures."""
-    with archived_cluster(binary, 3) as cluster:
-        soak = Soak(cluster, options.seconds)
+    """Run the soak test with each store, print its tables, and return its failures."""
+    return [f"{store}: {failure}" for store in options.stores for failure in run_with(store, binary, options)]
+
+
+def run_with(store: str, binary: Path, options: argparse.Namespace) -> list[str]:
+    """Run the soak test with one of STORES."""
+    with ExitStack() as stack:
+        cluster = stack.enter_context(archived_cluster(binary, 3))
+        proxy: FaultyProxy | None = None
+        if store == "bucket":
+            cluster.use_bucket(proxy := stack.enter_context(faulty_bucket(cluster.unused_port())))
+        soak, began = Soak(cluster, options.seconds), time.monotonic()
         try:
             seconds = soak.run()
         finally:
+            cluster.kill_follower()
             if options.save:
-                save(cluster, soak, options.save)
-        cluster.kill_follower()
-        spans = cluster.restorable()
-        failures = check(binary, cluster.archive, soak, seconds, options.restores)
+                save(cluster, soak, options.save / store)
+        spans, target = cluster.restorable(), stack.enter_context(archived_cluster(binary, 1))
+        if proxy:
+            print_traffic(proxy.count({}), time.monotonic() - began)
+            target.use_bucket(proxy)
+        target.run("backup", "--verify", str(cluster.archive))
+        failures = check(target, cluster.archive, soak, seconds, options.restores)
     refused = [second for second in seconds if not any(second in span for span in spans)]
     faults = Counter("node" if name in cluster.ids else name for _, name in soak.faults)
     acknowledged = Counter(
@@ -194,11 +226,13 @@ def run(binary: Path, options: argparse.Namespace) -> list[str]:
         if request.acknowledged < math.inf
     )
     figures = {
+        "Store": store,
         "Transfers": f"{acknowledged['receipt']:,}",
         "Plain writes": f"{acknowledged['plain']:,}",
         "Node kills": str(faults["node"]),
         "Follower kills": str(faults["follower"]),
         "Restorable seconds": f"{len(seconds) - len(refused)} of {len(seconds)}",
+        "Lag, s: median, maximum": f"{statistics.median(soak.lags):.0f}, {max(soak.lags):.0f}",
         "Wrong restores": f"{len(failures)} of {options.restores}",
     }
     print_table(list(figures), [list(figures.values())])

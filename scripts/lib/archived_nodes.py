@@ -6,15 +6,21 @@ import json
 import re
 import subprocess
 import tempfile
-from contextlib import contextmanager
+import time
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from faulty_bucket import BUCKET, FaultyProxy, variables
 from local_nodes import LocalCluster
 from redis_nodes import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+# A pair of keys from the tests of age. They are public, and protect nothing.
+RECIPIENT = "age1t7rxyev2z3rw82stdlrrepyc39nvn86l5078zqkf5uasdy86jp6svpy7pa"
+IDENTITY = "AGE-SECRET-KEY-1GQ9778VQXMMJVE8SK7J6VT8UJ4HDQAJUVSFCWCM02D8GEWQ72PVQ2Y5J33"
 
 
 class CommandError(Exception):
@@ -27,8 +33,16 @@ class ArchivedCluster(LocalCluster):
     def __init__(self, binary: Path, directory: Path, count: int) -> None:
         """Write the configuration. No node is started."""
         super().__init__(binary, directory, count, {})
-        self.archive = directory / "archive"
+        self.archive: Path | str = directory / "archive"
+        self._unproxied: dict[str, str] = {}
         self._follower: subprocess.Popen[bytes] | None = None
+
+    def use_bucket(self, proxy: FaultyProxy) -> None:
+        """Keep an encrypted archive in the bucket. All commands but `history` go through its proxy."""
+        (identity := self.directory / "identity").write_text(IDENTITY)
+        self.archive, self._unproxied = f"s3://{BUCKET}/archive", variables(proxy.target)
+        self._environment |= variables(proxy.server_port) | {"QUORATE_BACKUP_RECIPIENT": RECIPIENT}
+        self._environment |= {f"QUORATE_{it}_IDENTITY": str(identity) for it in ("BACKUP", "IMPORT")}
 
     def spawn(self, *command: str) -> subprocess.Popen[str]:
         """Start a command of the binary on this cluster, with its stdout in a pipe."""
@@ -37,7 +51,8 @@ class ArchivedCluster(LocalCluster):
     def run(self, *command: str) -> str:
         """Run a command of the binary on this cluster, and return its output. Raises CommandError."""
         arguments = [self._binary, *command]
-        result = subprocess.run(arguments, env=self._environment, capture_output=True, text=True, check=False)
+        environment = self._environment | (self._unproxied if command[0] == "history" else {})
+        result = subprocess.run(arguments, env=environment, capture_output=True, text=True, check=False)
         if result.returncode:
             raise CommandError(f"`{' '.join(command)}` exited with {result.returncode}: {result.stderr.strip()}")
         return result.stdout
@@ -73,8 +88,8 @@ class ArchivedCluster(LocalCluster):
             self._follower.wait()
 
     def archive_files(self) -> list[Path]:
-        """Return the finished files of the archive."""
-        return list(self.archive.glob("[!.]*.gz"))
+        """Return the finished files of an archive in a directory."""
+        return [it for it in Path(self.archive).glob("[!.]*") if it.name != "lock"]
 
     def restorable(self) -> list[range]:
         """Return the Unix seconds that `quorate history` lists."""
@@ -88,6 +103,11 @@ class ArchivedCluster(LocalCluster):
         def is_archived() -> bool:
             nonlocal seen
             self.follower_pid()
+            if self._unproxied:
+                time.sleep(1)
+                with suppress(CommandError):  # the bucket has no archive at first
+                    return any(span.stop > second for span in self.restorable())
+                return False
             # `history` reads the contents of the files, which is too expensive to repeat without a reason.
             before, seen = seen, len(self.archive_files())
             return seen != before and any(span.stop > second for span in self.restorable())

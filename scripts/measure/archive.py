@@ -1,7 +1,8 @@
 """Check and measure archives: `quorate backup --follow`, `history` and `import --as-of`. Needs Linux.
 
 soak: clients run while nodes and the follower are killed and a node joins. Fails if a restored second is wrong, or if
-a second of the run cannot be restored.
+a second of the run cannot be restored. It runs with a directory, and with an encrypted archive in MinIO, behind a
+proxy that stalls, throttles and drops responses. That needs minio, or micromamba to install it.
 cost: the lag and the memory of the follower, and its effect on the nodes' CPU time and on purging.
 restore: the time and the memory that it takes to restore many keys.
 """
@@ -28,7 +29,8 @@ def parse_options() -> argparse.Namespace:
     soak, cost, restore = map(parser.add_argument_group, PARTS)
     soak.add_argument("--seconds", type=int, default=size(600, 8), help="the duration of the load")
     soak.add_argument("--restores", type=int, default=size(50, 3), help="the number of seconds to restore")
-    soak.add_argument("--save", type=Path, metavar="DIR", help="copy the archive, the nodes and the requests here")
+    soak.add_argument("--stores", nargs="+", choices=archive_soak.STORES, default=archive_soak.STORES)
+    soak.add_argument("--save", type=Path, metavar="DIR", help="copy the nodes, requests and a local archive here")
     cost.add_argument("--rate", type=int, default=size(5000, 500), help="writes per second")
     cost.add_argument("--turns", type=int, default=size(6, 1), help="with and without a follower")
     cost.add_argument("--turn-seconds", type=int, default=size(10, 1))
