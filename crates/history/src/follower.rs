@@ -139,6 +139,8 @@ pub struct Follower {
     base_end: Option<Timestamp>,
     /// Whether an export has failed since the last base.
     has_failed_export: bool,
+    /// No base becomes due while [`Chain::since`] is below this; see [`renew_base`](Self::renew_base).
+    min_base_since: Timestamp,
     next_pass: Instant,
     next_file: Instant,
     actions: VecDeque<Action>,
@@ -173,6 +175,7 @@ impl Follower {
             base: NextBase::Due(due),
             base_end,
             has_failed_export: false,
+            min_base_since: Timestamp::ZERO,
             next_pass: now,
             next_file: now,
             actions: VecDeque::new(),
@@ -270,6 +273,14 @@ impl Follower {
                 true => NextBase::Exported { after_pass: self.passes, since, start },
                 false => NextBase::Due(after(chain.newest, self.options.export_retry)),
             };
+        }
+    }
+
+    /// Takes a base as soon as it needs none of the files so far, because one is damaged or has other keys. The chain continues.
+    pub fn renew_base(&mut self) {
+        if let Some(chain) = &self.chain {
+            (self.base, self.min_base_since) =
+                (NextBase::Due(Timestamp::ZERO), chain.newest.next());
         }
     }
 
@@ -445,7 +456,8 @@ impl Follower {
     /// Advances the next base at the end of a pass. Returns its bounds once it can be saved.
     fn continue_base(&mut self) -> Option<BaseBounds> {
         let Chain { since, complete, newest, .. } = *self.chain.as_ref()?;
-        if matches!(self.base, NextBase::Due(due) if due <= newest) {
+        if matches!(self.base, NextBase::Due(due) if due <= newest) && since >= self.min_base_since
+        {
             self.base = NextBase::Waiting { since, start: newest };
         }
         match self.base {
@@ -485,6 +497,7 @@ impl Follower {
         (self.chain, self.saved, self.pass, self.needs_members) = (None, None, None, true);
         (self.collector, self.base) = (Collector::default(), NextBase::Due(Timestamp::ZERO));
         self.base_end = None;
+        self.min_base_since = Timestamp::ZERO;
         self.previous.clear();
         self.pending.clear();
     }

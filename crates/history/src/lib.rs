@@ -8,7 +8,8 @@
 //! |---|---|
 //! | change file | a numbered file with the records that were read since the previous one, and the follower's state |
 //! | base | a full export, to which later changes are applied |
-//! | chain | consecutive change files that miss no write; a base can be combined only with its own chain |
+//! | chain | successive change files that miss no write; a base can be combined only with its own chain |
+//! | pack | old change files, concatenated into one |
 //! | pass | one read of every member's status, and then of its log up to the end |
 //! | bound | the timestamp below which all of one node's writes have been archived |
 //! | gap | a part of a node's log that the follower has missed |
@@ -20,6 +21,7 @@
 //! |---|---|
 //! | `follower` | reads every member's log once per pass, and decides when to save a file and to export a base |
 //! | `chain` | the follower's saved state: its cursors and gaps, and the timestamp below which it has every write |
+//! | `header` | the header of a change file |
 //! | `catalog` | indexes the headers of an archive: which seconds can be restored, from which files, and what may be deleted |
 //! | `cut` | computes the values that a key had at a cut |
 //! | `commit` | reads from a journal which keys were written together |
@@ -32,6 +34,7 @@ mod chain;
 mod commit;
 mod cut;
 mod follower;
+mod header;
 mod text;
 mod undo;
 
@@ -43,11 +46,12 @@ pub mod internal {
     };
 
     pub use crate::{
-        catalog::{Base, Catalog, FileSummary, Header, NotRestorable, Plan, Retention, Span},
+        catalog::{Catalog, NotRestorable, Plan, Retention, Span},
         chain::{Chain, ChainEnd},
         commit::{Commit, CommitId, is_expiry},
         cut::{KeyState, OpenLocks, merge},
         follower::{Action, BaseBounds, Batch, Follower, FollowerOptions, Notice},
+        header::{Base, FileSummary, Header, Jump},
         undo::{Conflict, GroupMember, GroupVerdict, KeyChange, Links, UndoOutcome},
     };
 }

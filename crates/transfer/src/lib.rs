@@ -43,6 +43,8 @@ mod probe;
 mod redis;
 mod reference;
 mod spool;
+#[cfg(all(feature = "tls", any(feature = "redis", feature = "s3")))]
+mod trust;
 mod writer;
 
 pub use backup::BackupLine;

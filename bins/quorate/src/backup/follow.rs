@@ -2,8 +2,8 @@
 
 use std::{process::ExitCode, time::Duration};
 
-use anyhow::Result;
-use quorate_transfer::internal::{FollowEvent, follow};
+use anyhow::{Context, Result};
+use quorate_transfer::internal::{Destination, FollowEvent, Recipients, follow, open_store};
 use tokio::time::Instant;
 
 use super::{
@@ -21,10 +21,13 @@ use crate::{
 /// A stall is logged again after this long.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
+pub(super) fn run(args: &BackupArgs, recipients: Recipients) -> Result<ExitCode> {
     if args.name.as_os_str() == "-" {
         return Err(Usage("--follow needs a directory".into()).into());
     }
+    let store =
+        open_store(&args.name).with_context(|| format!("cannot use {}", args.name.display()))?;
+    let destination = Destination { store, keep: args.keep, recipients };
     let nodes = Nodes::for_followers(&args.operator, &args.token)?;
     let (logs, mut log) = (ClusterLogs::new(args, &nodes), Log::default());
     block_on(async {
@@ -36,7 +39,7 @@ pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
             log.note(event);
         };
         tokio::select! {
-            outcome = follow(&logs, &args.name, args.keep, stop, notify) => Ok(outcome?),
+            outcome = follow(&logs, &destination, stop, notify) => Ok(outcome?),
             () = keep_reporting(&logs, to_report) => unreachable!("the sender outlives it"),
         }
     })?;

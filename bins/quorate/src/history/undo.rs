@@ -36,7 +36,7 @@ struct Totals {
 
 pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
     let options = [("--from", &*args.from, Bound::Start), ("--to", &*args.to, Bound::End)];
-    let (mut archive, [from, to]) = OpenArchive::for_times(&args.dir, options)?;
+    let (mut archive, [from, to]) = OpenArchive::for_times(&args.dir, &args.identity, options)?;
     let scope = UndoScope {
         window_ms: from.cut_ms()..to.cut_ms(),
         selection: Database::selection(args.db, &args.prefix),
