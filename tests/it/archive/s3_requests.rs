@@ -174,6 +174,59 @@ fn an_error_in_a_successful_response_does_not_complete_an_upload() {
     );
 }
 
+/// Uploads two parts, and returns the result of completing the upload with these responses.
+fn complete(responses: &[&str]) -> (Server, Arc<dyn Store>, Option<ErrorKind>) {
+    let parts =
+        ["200|<Result><UploadId>u</UploadId></Result>", "200\r\netag: 1|", "200\r\netag: 2|"];
+    let server = Server::scripted(&[&parts, responses].concat());
+    let store = server.store(&KEYS);
+    let mut draft = store.create("name").unwrap();
+    draft.write_all(&vec![0; (8 << 20) + 1]).and_then(|()| draft.finish()).unwrap();
+    let error = draft.commit().err().map(|it| it.kind());
+    (server, store, error)
+}
+
+#[test]
+fn a_rejected_upload_is_lost_so_that_the_follower_does_not_retry_it() {
+    let (.., error) = complete(&[&error(400, "InvalidPart"), "404|"]);
+    assert_eq!(error, Some(ErrorKind::NotFound));
+}
+
+#[test]
+fn conditions_stay_in_use_if_only_uploads_in_parts_lack_them() {
+    let (server, store, error) = complete(&["501|", "404|", "200|<Result></Result>", "200|"]);
+    assert_eq!(error, None);
+    store.put("other", &"bytes".into()).unwrap();
+    eventually("the request is recorded", PATIENCE, || server.requests().len() == 7);
+    assert!(server.requests()[6].contains("if-none-match: *"));
+}
+
+#[test]
+fn a_listing_tells_a_missing_object_from_a_forbidden_one() {
+    for (listed, size) in [("name2", Ok(None)), ("name", Err(ErrorKind::PermissionDenied))] {
+        let server = Server::scripted(&["403|", &error(403, "AccessDenied"), &page(listed, None)]);
+        assert_eq!(server.store(&KEYS).size("name").map_err(|it| it.kind()), size);
+    }
+}
+
+#[test]
+fn a_retry_leaves_a_connection_that_returns_errors() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        for (stream, status) in listener.incoming().flatten().zip([503, 204]) {
+            thread::spawn(move || {
+                for _ in
+                    BufReader::new(&stream).lines().map_while(Result::ok).filter(String::is_empty)
+                {
+                    drop(write!(&stream, "HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n"));
+                }
+            });
+        }
+    });
+    Server { url, requests: Arc::default() }.store(&KEYS).delete("name").unwrap();
+}
+
 #[test]
 fn a_wrong_region_and_a_wrong_clock_are_corrected_and_a_rejection_has_no_secret() {
     let server = Server::scripted(&[

@@ -1,5 +1,7 @@
 //! The file of a base. It has the format of `backup --all`, compressed and possibly encrypted, so `import` can read it alone.
 
+mod thread;
+
 use std::{
     cell::RefCell,
     io::{self, BufRead, BufReader, Read, Write},
@@ -9,10 +11,10 @@ use std::{
 use flate2::{Compression, Crc, CrcWriter, bufread::GzDecoder, write::GzEncoder};
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::thread::BaseThread;
 use super::{
     Draft, Encrypting, Identities, ObjectReader, Recipients, Store,
     files::{Name, invalid},
-    session::BaseWriter,
 };
 use crate::{BackupLine, Exported, entry::now_ms};
 
@@ -164,23 +166,23 @@ impl NewBase {
         number: u64,
         recipients: &Recipients,
     ) -> io::Result<Self> {
-        let is_encrypted = !recipients.is_empty();
-        let draft = Measured::new(store.create(&name(number, is_encrypted).to_string())?);
+        let name = name(number, !recipients.is_empty());
+        Self::new(store.create(&name.to_string())?, number, recipients)
+    }
+
+    fn new(draft: Box<dyn Draft>, number: u64, recipients: &Recipients) -> io::Result<Self> {
+        let (draft, is_encrypted) = (Measured::new(draft), !recipients.is_empty());
         let mut output =
             CrcWriter::new(GzEncoder::new(recipients.encrypt(draft)?, Compression::fast()));
         output.write_all(&BackupLine::BackupBeganMs(now_ms()).to_line())?;
         Ok(Self { output, number, is_encrypted })
     }
-}
 
-impl BaseWriter for NewBase {
-    type Finished = ExportedBase;
-
-    fn write_lines(&mut self, lines: &[u8], _: Exported) -> io::Result<()> {
+    fn write_lines(&mut self, lines: &[u8]) -> io::Result<()> {
         self.output.write_all(lines)
     }
 
-    fn finish(mut self, done: Exported) -> io::Result<ExportedBase> {
+    pub(super) fn finish(mut self, done: Exported) -> io::Result<ExportedBase> {
         self.output.write_all(&BackupLine::BackupValues(done.values).to_line())?;
         let of_lines = self.output.crc().sum();
         let Measured { inner: mut draft, measure } = self.output.into_inner().finish()?.finish()?;

@@ -1,11 +1,12 @@
 //! Runs a follower that writes an archive, and reports what it does.
 
-use std::{io::ErrorKind, path::PathBuf, pin::pin, time::Duration};
+use std::{io::ErrorKind, pin::pin, time::Duration};
 
 use quorate_history::internal::{Batch, Notice};
 
 use super::{
     ArchiveError, Destination, Source,
+    base::BaseThread,
     blocking::Stop,
     lock::MountPoint,
     session::{Event, Session, now},
@@ -71,27 +72,23 @@ pub async fn follow(
             }
         };
         volume = MountPoint::of(destination.store.location());
-        let Some(changed) = run(source, writer, is_first, &mut stop, &mut notify).await? else {
+        let Some(reason) = run(source, writer, is_first, &mut stop, &mut notify).await? else {
             return Ok(());
         };
-        let text = format!(
-            "another program has changed {}, so the follower starts again",
-            changed.display()
-        );
-        notify(FollowEvent::Warning(text));
+        notify(FollowEvent::Warning(format!("{reason}, so the follower starts again")));
         is_first = false;
     }
 }
 
-/// Follows until `stop` completes, and returns `None`. If another process changes a file of the archive, returns its path
-/// instead, and the caller must open the archive again. Only the first run fails if the cluster rejects the follower.
+/// Follows until `stop` completes, and returns `None`. If the caller must open the archive again, returns the reason
+/// instead. Only the first run fails if the cluster rejects the follower.
 async fn run(
     source: &impl Source,
     mut writer: Writer,
     is_first: bool,
     stop: &mut Stop<'_>,
     notify: &mut impl FnMut(FollowEvent),
-) -> Result<Option<PathBuf>, ArchiveError> {
+) -> Result<Option<String>, ArchiveError> {
     let location = &writer.archive.store.location().to_owned();
     writer.warnings.drain(..).for_each(|it| notify(FollowEvent::Warning(it)));
     let (mut session, started) = (Session::new(source, writer.follower()), now());
@@ -110,7 +107,7 @@ async fn run(
         match event {
             Event::NeedsBase => {
                 notify(FollowEvent::BaseBegun);
-                session.export(writer.begin_base());
+                session.export(writer.begin_base().and_then(BaseThread::spawn));
             }
             Event::Exported(base, done) => {
                 notify(FollowEvent::BaseExported(done.values));
@@ -129,7 +126,17 @@ async fn run(
                     writer = returned;
                     let error = match saved {
                         Ok(()) => break,
-                        Err(SaveError::Changed(path)) => return Ok(Some(path)),
+                        Err(SaveError::Changed(path)) => {
+                            return Ok(Some(format!(
+                                "another program has changed {}",
+                                path.display()
+                            )));
+                        }
+                        Err(SaveError::BaseLost(error)) => {
+                            return Ok(Some(format!(
+                                "the new base could not be completed ({error})"
+                            )));
+                        }
                         Err(SaveError::Failed(error)) => error,
                     };
                     // The export cannot end before this file is saved, and may have the space that it needs.
@@ -185,7 +192,7 @@ async fn run(
             Some((_, Err(SaveError::Failed(error)))) => {
                 return Err(ArchiveError::at(location)(error));
             }
-            Some((_, Err(SaveError::Changed(_)))) | None => break,
+            Some((_, Err(SaveError::Changed(_) | SaveError::BaseLost(_)))) | None => break,
         };
     }
     Ok(None)

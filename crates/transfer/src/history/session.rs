@@ -1,6 +1,13 @@
 //! Runs a [`Follower`] against a [`Source`]. The caller stores what it produces.
 
-use std::{future::pending, io, time::Instant};
+use std::{
+    cell::RefCell,
+    future::{pending, poll_fn},
+    io,
+    pin::pin,
+    task::{Context, Poll, ready},
+    time::Instant,
+};
 
 use futures_util::{FutureExt, StreamExt, future::LocalBoxFuture, stream::FuturesUnordered};
 use quorate_history::internal::{Action, Batch, Follower, HistoryRequest, HistoryResponse, Notice};
@@ -14,11 +21,16 @@ use crate::Exported;
 pub(super) trait BaseWriter {
     type Finished;
 
+    /// The export pauses while this is pending.
+    fn poll_room(&mut self, _: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
+    }
+
     /// Writes whole lines. `done` is the progress of the export, including these lines.
     fn write_lines(&mut self, lines: &[u8], done: Exported) -> io::Result<()>;
 
     /// Ends a complete export.
-    fn finish(self, done: Exported) -> io::Result<Self::Finished>;
+    async fn finish(self, done: Exported) -> io::Result<Self::Finished>;
 }
 
 /// Something that the caller of [`Session::next`] must handle.
@@ -134,19 +146,27 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
         // If the chain has ended since it asked for a base, the follower ignores this export.
         let cluster = self.follower.chain().map_or(0, |chain| chain.cluster);
         let export = async move {
-            let (mut base, mut failure) = (base.map_err(ExportError::Output)?, None);
+            let (base, mut failure) = (RefCell::new(base.map_err(ExportError::Output)?), None);
             let sink = |lines: &[u8], done| {
-                base.write_lines(lines, done).map_err(|error| failure.insert(error).kind().into())
+                let written = base.borrow_mut().write_lines(lines, done);
+                written.map_err(|error| failure.insert(error).kind().into())
             };
-            let done = source.export(cluster, sink).await;
+            let done = {
+                let mut export = pin!(source.export(cluster, sink));
+                let paced = poll_fn(|cx| {
+                    ready!(base.borrow_mut().poll_room(cx));
+                    export.as_mut().poll(cx)
+                });
+                paced.await
+            };
             failure.map_or(Ok(()), |error: io::Error| Err(ExportError::Output(error)))?;
             let done = done.map_err(ExportError::Source)?;
-            Ok((base.finish(done).map_err(ExportError::Output)?, done))
+            Ok((base.into_inner().finish(done).await.map_err(ExportError::Output)?, done))
         };
         self.export = Some(export.boxed_local());
     }
 
-    /// Drops the running export with its output at once, if there is one. The next event reports `error` as its failure.
+    /// Drops the running export with its output, if there is one. The next event reports `error` as its failure.
     pub(super) fn fail_export(&mut self, error: io::Error) {
         if self.export.is_some() {
             self.export = Some(async { Err(ExportError::Output(error)) }.boxed_local());

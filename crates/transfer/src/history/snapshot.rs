@@ -70,7 +70,7 @@ impl BaseWriter for ReplayWriter<'_> {
         })
     }
 
-    fn finish(self, _: Exported) -> io::Result<Replay> {
+    async fn finish(self, _: Exported) -> io::Result<Replay> {
         Ok(self.replay)
     }
 }

@@ -51,6 +51,8 @@ pub struct Destination {
 pub(super) enum SaveError {
     /// Another process has removed or added this file. The archive must be opened again.
     Changed(PathBuf),
+    /// The store no longer has the exported base. The archive must be opened again.
+    BaseLost(io::Error),
     /// The same batch can be saved again.
     Failed(io::Error),
 }
@@ -224,7 +226,10 @@ impl Writer {
         let base = batch
             .base
             .map(|_| self.new_base.as_mut().expect("a base follows its export").commit(number));
-        let base = base.transpose().map_err(|error| self.conflict(Name::Base(number), error))?;
+        let base = base.transpose().map_err(|error| match error.kind() {
+            ErrorKind::NotFound => SaveError::BaseLost(error),
+            _ => self.conflict(Name::Base(number), error),
+        })?;
         let last = self.archive.last.as_ref().filter(|_| !batch.is_first);
         let header = self.archive.catalog.header_for(number, batch, self.keep);
         let header = FileHeader::new(self.options.id, header, last, base, &self.recipients);

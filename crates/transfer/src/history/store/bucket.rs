@@ -64,7 +64,10 @@ impl Bucket {
             if response.status != 501 {
                 return Ok(response);
             }
-            self.client.forget_conditions();
+            // A store may lack conditions only for uploads in parts.
+            if call.method == Method::Put {
+                self.client.forget_conditions();
+            }
         }
         match self.size(name)? {
             Some(_) => Ok(Response { status: 412, ..Response::default() }),
@@ -121,6 +124,17 @@ impl Bucket {
             Some(())
         })?;
         Ok(uploads)
+    }
+
+    /// Whether a listing succeeds, and shows that there is no object with this key.
+    fn is_unlisted(&self, key: &str) -> bool {
+        let call = Call::new(Method::Get, String::new()).query("list-type", "2");
+        let call = call.query("max-keys", "1").query("prefix", key);
+        self.client.send(&call).and_then(Response::success).is_ok_and(|response| {
+            let page = response.text();
+            let mut keys = xml::elements(&page, "Contents").map(|it| xml::text(it, "Key"));
+            keys.all(|it| it.is_some_and(|it| it != key))
+        })
     }
 
     fn name_of<'a>(&self, key: &'a str) -> Option<&'a str> {
@@ -189,7 +203,10 @@ impl Store for Bucket {
         if ![200, 404].contains(&response.status) {
             // Only the response to a GET has the reason, which may be a region that the client then uses.
             match self.read(name, 0..1) {
-                Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(error),
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                    // If a policy limits listings to a prefix, some stores return 403 for a missing object.
+                    return if self.is_unlisted(&head.key) { Ok(None) } else { Err(error) };
+                }
                 _ => response = self.client.send(&head)?,
             }
         }

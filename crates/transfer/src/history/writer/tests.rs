@@ -17,7 +17,7 @@ use tempfile::{TempDir, tempdir};
 use super::*;
 use crate::{
     Exported,
-    history::{Draft, Object, open_store, rehearse, session::BaseWriter},
+    history::{Draft, Object, open_store, rehearse},
 };
 
 #[cfg(feature = "encryption")]
@@ -269,7 +269,7 @@ fn a_save_with_an_unknown_outcome_is_repeated_and_a_foreign_file_is_kept() {
 }
 
 #[test]
-fn an_export_that_has_lost_its_temporary_name_is_a_changed_file() {
+fn an_export_whose_temporary_file_was_removed_is_lost() {
     let fixture = Fixture::new();
     let mut writer = fixture.writer(0);
     writer.new_base = Some(writer.begin_base().unwrap().finish(Exported::default()).unwrap());
@@ -277,7 +277,7 @@ fn an_export_that_has_lost_its_temporary_name_is_a_changed_file() {
     let base = Some(BaseBounds { since: at(1), end: at(1) });
     assert!(matches!(
         writer.save(&Batch { is_first: true, base, ..batch(9) }),
-        Err(SaveError::Changed(_))
+        Err(SaveError::BaseLost(_))
     ));
 }
 

@@ -135,6 +135,11 @@ impl Client {
         self.has_conditions.load(Ordering::Relaxed)
     }
 
+    /// Cloudflare R2 rejects an upload with parts of different sizes, and only when it is completed.
+    pub(super) fn needs_equal_parts(&self) -> bool {
+        self.endpoint.as_ref().is_some_and(|it| it.contains(".r2.cloudflarestorage.com"))
+    }
+
     pub(super) fn forget_conditions(&self) {
         self.has_conditions.store(false, Ordering::Relaxed);
     }

@@ -207,7 +207,9 @@ fn read_token(path: &Path) -> io::Result<String> {
 }
 
 fn checked(response: Response) -> io::Result<Response> {
-    let is_busy = ["Throttling", "IDPCommunicationError"].contains(&&*response.code());
+    // STS also calls a token invalid if it could not fetch the key that verifies it.
+    let is_busy = ["Throttling", "IDPCommunicationError", "InvalidIdentityToken"]
+        .contains(&&*response.code());
     match response.status {
         200 => Ok(response),
         status if is_busy || status == 429 || status >= 500 => {

@@ -124,7 +124,10 @@ impl Http {
                 let kind = if is_final { ErrorKind::PermissionDenied } else { ErrorKind::TimedOut };
                 io::Error::new(kind, format!("{server}: {error}"))
             })?;
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
+        // A retry on a new connection may reach a healthy server.
+        if !matches!(response.status, 408 | 429 | 500..) {
+            self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
+        }
         Ok(response)
     }
 

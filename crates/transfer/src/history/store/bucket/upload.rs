@@ -12,12 +12,15 @@ use rusty_s3::Method;
 use super::{
     Bucket,
     client::{Call, PATIENCE},
+    http::Response,
     malformed, xml,
 };
 use crate::history::store::{Draft, Store};
 
 /// S3 takes 10,000 parts of at least 5 MiB. The size doubles after every thousand, five times, which allows for 1.5 TiB.
 const FIRST_PART_BYTES: usize = 8 << 20;
+/// The size of all parts in a store that needs equal ones, which allows for 625 GiB.
+const EQUAL_PART_BYTES: usize = 64 << 20;
 /// This much of the end of an object is compared to recognize it.
 const TAIL_BYTES: usize = 4 << 10;
 
@@ -53,7 +56,10 @@ impl Upload {
     }
 
     fn part_bytes(&self) -> usize {
-        FIRST_PART_BYTES << (self.etags.len() / 1_000).min(5)
+        match self.bucket.client.needs_equal_parts() {
+            true => EQUAL_PART_BYTES,
+            false => FIRST_PART_BYTES << (self.etags.len() / 1_000).min(5),
+        }
     }
 
     fn send_part(&mut self) -> io::Result<()> {
@@ -101,18 +107,20 @@ impl Upload {
         // On this request, some stores take a digest for that of the whole object.
         let call =
             Call { body, ..self.bucket.call(Method::Post, &self.name).query("uploadId", id) };
-        let error = match self.bucket.send_if_absent(&self.name, call)? {
-            response if response.status == 412 => ErrorKind::AlreadyExists.into(),
-            response => match response.success() {
-                Ok(_) => return Ok(()),
-                Err(error) => error,
-            },
-        };
-        // An attempt whose response was lost may have completed it.
+        let sent = self.bucket.send_if_absent(&self.name, call).and_then(Response::success);
+        let Err(error) = sent else { return Ok(()) };
+        // An attempt whose response was lost may have completed it. Stores then return 412, 404 or even 500.
         let tail = self.sent_bytes - self.tail.len() as u64..self.sent_bytes;
-        let is_own = self.bucket.size(&self.name)? == Some(self.sent_bytes)
-            && self.bucket.read(&self.name, tail)? == self.tail;
-        if is_own { Ok(()) } else { Err(error) }
+        match self.bucket.size(&self.name)? {
+            Some(bytes)
+                if bytes == self.sent_bytes && self.bucket.read(&self.name, tail)? == self.tail =>
+            {
+                Ok(())
+            }
+            Some(_) => Err(ErrorKind::AlreadyExists.into()),
+            // The store works, and rejects this upload. Only a new one can succeed.
+            None => Err(io::Error::new(ErrorKind::NotFound, error.to_string())),
+        }
     }
 }
 
