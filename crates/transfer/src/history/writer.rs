@@ -272,7 +272,7 @@ impl Writer {
             None if now_ms().abs_diff(self.checked_ms) < CHECK_INTERVAL_MS => return Ok(()),
             _ => {}
         }
-        for name in self.files_to_check() {
+        for name in self.files_to_check()? {
             if self.archive.store.size(&name.to_string())?.is_none() {
                 return Err(SaveError::Changed(self.archive.path(name)));
             }
@@ -281,12 +281,13 @@ impl Writer {
         Ok(())
     }
 
-    /// The last change file, the current base, its first change file, and a rotating sample of those in between.
-    fn files_to_check(&self) -> BTreeSet<Name> {
-        let Archive { catalog, places, base_files, .. } = &self.archive;
+    /// The last change file, the current base, its first change file, and some of those in between: in a directory a rotating
+    /// sample, and in a bucket all that a listing lacks.
+    fn files_to_check(&self) -> io::Result<BTreeSet<Name>> {
+        let Archive { catalog, places, base_files, store, .. } = &self.archive;
         let mut names = BTreeSet::from_iter(places.last_key_value().map(|(_, it)| it.file));
         let Some(base) = catalog.last().and_then(|it| it.base).filter(|_| self.has_base) else {
-            return names;
+            return Ok(names);
         };
         names.insert(base_files[&base.number].0.name(base.number));
         // The places of files are outdated while they are being packed.
@@ -294,12 +295,17 @@ impl Writer {
             let mut files: Vec<Name> =
                 places.range(base.first_file..).map(|(_, it)| it.file).collect();
             files.dedup();
-            let count = if self.lock.is_some() { CHECKED_FILES } else { 1 };
-            let sample =
-                files.iter().cycle().skip(self.saves * count % files.len().max(1)).take(count);
-            names.extend(sample.chain(files.first()));
+            names.extend(files.first());
+            if self.lock.is_some() {
+                let start = self.saves * CHECKED_FILES % files.len().max(1);
+                names.extend(files.iter().cycle().skip(start).take(CHECKED_FILES));
+            } else {
+                let listed: BTreeSet<_> =
+                    store.list()?.iter().filter_map(|it| Name::parse(&it.name)).collect();
+                names.extend(files.iter().filter(|it| !listed.contains(it)).take(CHECKED_FILES));
+            }
         }
-        names
+        Ok(names)
     }
 
     /// Packs and deletes old files in the background. Returns whether that has found damage that calls for a new base.

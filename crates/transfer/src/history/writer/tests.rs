@@ -269,6 +269,18 @@ fn a_save_with_an_unknown_outcome_is_repeated_and_a_foreign_file_is_kept() {
 }
 
 #[test]
+fn a_follower_in_a_bucket_notices_any_missing_file_at_its_next_check() {
+    let fixture = Fixture::new();
+    let mut writer = fixture.writer(0);
+    save_base(&mut writer, 100);
+    save(&mut writer, 101..110);
+    let lost = writer.archive.path(Name::Changes(writer.next_number(false) - 2));
+    fs::remove_file(&lost).unwrap();
+    (writer.lock, writer.checked_ms) = (None, 0);
+    assert!(matches!(writer.save(&batch(110)), Err(SaveError::Changed(path)) if path == lost));
+}
+
+#[test]
 fn an_export_whose_temporary_file_was_removed_is_lost() {
     let fixture = Fixture::new();
     let mut writer = fixture.writer(0);
