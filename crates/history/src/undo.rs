@@ -41,6 +41,8 @@ pub enum Conflict {
     GroupTooLarge,
     /// The response to the write of its group was lost, and later changes hide whether that write took effect.
     UnknownOutcome,
+    /// It has expired after the archive's last second, unless a transaction that is not archived has deleted it first.
+    NotArchived,
 }
 
 /// A key with its values before and after the window that is undone.
@@ -57,6 +59,8 @@ pub struct KeyChange {
     /// Whether the archive has a client's write or delete of the key after the window. If the key is absent now, only this
     /// shows that its value has not simply expired.
     pub was_rewritten: bool,
+    /// Whether its value after the window expires later than the archive ends, so that `was_rewritten` may miss a delete.
+    pub outlives_archive: bool,
 }
 
 impl KeyChange {
@@ -77,7 +81,14 @@ impl KeyChange {
         let was_rewritten =
             later_ms.is_some_and(|ms| ms == Self::WRITTEN || live(&after, ms).next().is_some());
         after.iter_mut().for_each(|it| it.value.clear());
-        Self { key, before, after, differs, was_rewritten }
+        Self { key, before, after, differs, was_rewritten, outlives_archive: false }
+    }
+
+    /// Notes that the archive has every write from the window until `end_ms`, and perhaps no later one.
+    #[must_use]
+    pub fn archived_until(self, end_ms: u64) -> Self {
+        let outlives_archive = self.after.iter().any(|it| it.expires_ms > Some(end_ms));
+        Self { outlives_archive, ..self }
     }
 
     /// The outcome for a key that is undone by itself, and has the values `current`.

@@ -147,6 +147,7 @@ const fn reason_of(conflict: Conflict) -> &'static str {
         Conflict::TooLarge => "too large",
         Conflict::NotSelected => "outside the prefix or database",
         Conflict::GroupTooLarge => "group too large for one transaction",
+        Conflict::NotArchived => "expired or deleted after the archive's last second",
         Conflict::UnknownOutcome => "changed again, perhaps after it was undone",
     }
 }

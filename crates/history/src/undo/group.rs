@@ -52,6 +52,9 @@ impl GroupMember {
             // Earlier contents excuse a later write only if the window has left them too. A later transfer that happens to
             // return one balance to its earlier value has moved the difference to a key outside of the group.
             Some(Conflict::ChangedAgain) if is_unchanged && !change.differs => None,
+            None if current.is_empty() && change.outlives_archive && change.differs => {
+                Some(Conflict::NotArchived)
+            }
             conflict => conflict,
         };
         let restored = change.before.first().filter(|_| reversal == UndoOutcome::Restored);
@@ -200,6 +203,17 @@ mod tests {
         assert_eq!(outcomes(&chain(None), None), [Restored]);
         assert_eq!(outcomes(&chain(Some("5")), None), [Restored]);
         assert_eq!(outcomes(&chain(Some("6")), None), [Blocked(key("b"), ChangedAgain)]);
+    }
+
+    #[test]
+    fn an_absent_key_counts_as_expired_only_if_the_archive_has_reached_its_expiry() {
+        let outcomes_at = |archived_ms| {
+            let values = [Vec::new(), vec![value(2, "10", Some(9))]];
+            let hold = KeyChange::new(key("hold"), values, 5, None).archived_until(archived_ms);
+            outcomes(&[member("a", ["100", "90"], None), GroupMember::new(&hold, &[], 10)], None)
+        };
+        assert_eq!(outcomes_at(9), [Restored, Unchanged]);
+        assert_eq!(outcomes_at(8)[0], Blocked(key("hold"), Conflict::NotArchived));
     }
 
     #[test]

@@ -114,12 +114,20 @@ impl Undo {
             add_commits(&states, selection, &mut links).map_err(scratch(&directory))?;
         }
 
+        let end_s = window_ms.end / 1_000;
+        let spans = archive.spans();
+        let span = spans
+            .iter()
+            .find(|it| it.cluster == plan.cluster && (it.from_s..=it.to_s).contains(&end_s));
+        let archived_ms = span.map_or(window_ms.end, |it| it.to_s * 1_000);
+
         let (mut singles, mut grouped) = (Tape::new(&directory), Tape::new(&directory));
         let (mut groups, mut keys) = (BTreeMap::<usize, PartialGroup>::new(), 0);
         while let Some(KeyValues { key, mut at, marked_ms }) = states.next()? {
             let (after, before) = (at.remove(1), at.remove(0));
             let end_ms = clock.now_ms().min(window_ms.end);
-            let change = KeyChange::new(key, [before, after], end_ms, marked_ms);
+            let change =
+                KeyChange::new(key, [before, after], end_ms, marked_ms).archived_until(archived_ms);
             if let Some(number) = links.group_of(&change.key) {
                 let (group, start) = (groups.entry(number).or_default(), grouped.len_bytes());
                 group.differs |= change.differs;

@@ -14,9 +14,9 @@ use crate::history::{
 
 /// Appends the flags, and then the values of `before` and `after`, each list followed by a tombstone.
 pub(super) fn write(change: KeyChange, tape: &mut Tape) -> io::Result<()> {
-    let KeyChange { key, before, after, differs, was_rewritten } = change;
+    let KeyChange { key, before, after, differs, was_rewritten, outlives_archive } = change;
     let mut encoded = Vec::new();
-    tape.push(&[differs.into(), was_rewritten.into()])?;
+    tape.push(&[differs.into(), was_rewritten.into(), outlives_archive.into()])?;
     for values in [before, after] {
         let end = Record::tombstone(Version::buried(Timestamp::ZERO));
         for record in values.into_iter().map(to_record).chain([end]) {
@@ -35,7 +35,8 @@ pub(super) fn read(items: &mut Items) -> Result<Option<KeyChange>, ArchiveError>
 fn read_change(items: &mut Items) -> io::Result<Option<KeyChange>> {
     let Some(flags) = items.next()? else { return Ok(None) };
     let ((key, before), (_, after)) = (read_values(items)?, read_values(items)?);
-    Ok(Some(KeyChange { key, before, after, differs: flags[0] == 1, was_rewritten: flags[1] == 1 }))
+    let [differs, was_rewritten, outlives_archive] = [0, 1, 2].map(|index| flags[index] == 1);
+    Ok(Some(KeyChange { key, before, after, differs, was_rewritten, outlives_archive }))
 }
 
 fn read_values(items: &mut Items) -> io::Result<(Key, Vec<Sibling>)> {
@@ -57,7 +58,8 @@ mod tests {
         value.expires_ms = Some(9);
         let changes = [
             KeyChange::new(Key::new("a").unwrap(), [vec![value.clone()], vec![]], 5, None),
-            KeyChange::new(Key::new("b").unwrap(), [vec![value.clone()], vec![value]], 5, Some(6)),
+            KeyChange::new(Key::new("b").unwrap(), [vec![value.clone()], vec![value]], 5, Some(6))
+                .archived_until(7),
         ];
         let mut tape = Tape::new(&std::env::temp_dir());
         changes.iter().for_each(|it| write(it.clone(), &mut tape).unwrap());
