@@ -1,5 +1,6 @@
 //! The sorted vnodes of a ring, and the search for the vnode that a token belongs to.
 
+mod grouped;
 mod spread;
 
 use crate::recency::Recency;
@@ -42,6 +43,7 @@ pub(crate) struct Circle {
     gaps: Vec<Gaps>,
     zones: usize,
     spread: Option<spread::Spread>,
+    grouped: Option<Box<grouped::Grouped>>,
 }
 
 /// The distance from a vnode back to the previous vnode of the same node, and to the previous vnode
@@ -78,7 +80,11 @@ impl Circle {
         vnodes.sort_unstable_by_key(|vnode| (vnode.token, vnode.near[0]));
         fill_near(&mut vnodes, zone_of, zones);
         let gaps = measure_gaps(&vnodes, zone_of, zones);
+        Self { gaps, zones, ..Self::indexed(vnodes) }
+    }
 
+    /// Indexes sorted `vnodes` for [`find`](Self::find). The caller adds the fields that [`walk`](Self::walk) needs.
+    fn indexed(mut vnodes: Vec<Vnode>) -> Self {
         // With one to two index entries per vnode, a lookup rarely has to compare more than SCAN
         // tokens. A larger index is no faster, because it causes more cache misses.
         let bits = vnodes.len().max(2).next_power_of_two().trailing_zeros();
@@ -95,7 +101,7 @@ impl Circle {
         let wrapped = Vnode { token: u64::MAX, ..vnodes[0] };
         vnodes.extend([wrapped; SCAN + 1]);
         vnodes.shrink_to_fit();
-        Self { vnodes, starts, shift, gaps, zones, spread: None }
+        Self { vnodes, starts, shift, gaps: Vec::new(), zones: 0, spread: None, grouped: None }
     }
 
     /// The number of vnodes, excluding the padding at the end.
@@ -144,6 +150,9 @@ impl Circle {
             NEAR => self.vnodes.partition_point(|other| other.token < vnode.token),
             _ => from.position,
         };
+        if let Some(grouped) = &self.grouped {
+            return (grouped.entry(position, vnode.token, taken), Walked { position, offset: 0 });
+        }
         if let Some(node) = self.spread_node(position, taken) {
             return (node, Walked { position, offset: 0 });
         }

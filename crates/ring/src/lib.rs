@@ -43,16 +43,17 @@
 //!
 //! # Placement method
 //!
-//! Tokens are random points on the circle (strategy 1 in Dynamo §6.2). Equal-sized partitions
-//! (strategy 3: Q arcs distributed over the nodes) are not implemented. They could be added as a
-//! second [`Ring`] constructor that creates Q evenly spaced tokens. Preference lists, ranges and
-//! moves would work unchanged, and the placement method number in the
-//! [fingerprint](Ring::fingerprint) would distinguish the two kinds of ring.
+//! Tokens are random points on the circle (strategy 1 in Dynamo §6.2). [`Ring::with_groups`] uses
+//! equal-sized partitions instead (strategy 3), and gives each to a fixed group of nodes, so that a
+//! node shares keys with few others. Preference lists, ranges and moves work alike on both kinds of
+//! ring, and the [fingerprint](Ring::fingerprint) distinguishes them.
 
 mod circle;
 mod fingerprint;
+mod groups;
 mod moves;
 mod node;
+mod partitions;
 mod preference;
 mod ranges;
 mod recency;
@@ -60,6 +61,7 @@ mod ring;
 mod token;
 
 pub use fingerprint::FINGERPRINT_SEED;
+pub use groups::GroupError;
 pub use moves::Move;
 pub use node::{MAX_ID_BYTES, MAX_WEIGHT, MAX_ZONE_BYTES, RingNode};
 pub use preference::Preference;

@@ -1,6 +1,7 @@
 //! The ring: an immutable placement of nodes, with lookups by key and by token.
 
 use crate::circle::Circle;
+use crate::groups::{self, GroupError, Groups};
 use crate::node::{MAX_ID_BYTES, MAX_WEIGHT, MAX_ZONE_BYTES, RingNode};
 use crate::preference::Preference;
 use crate::{fingerprint, token, vnode_token};
@@ -31,6 +32,8 @@ pub const MAX_RING_VNODES: u32 = 1 << 22;
 /// A vnode's arc ends at its token, inclusive: a key with the same token as a vnode belongs to that
 /// vnode. If two vnodes have the same token, the node with the smaller id comes first.
 ///
+/// With [replica groups](Self::with_groups), only the fallbacks are in this order.
+///
 /// # Node ids
 /// Ids are compared by their bytes, not by the `Ord` implementation of `I`, so that all
 /// applications compute the same ring. Methods that take an id return an empty result, not an
@@ -43,6 +46,8 @@ pub struct Ring<I> {
     owners: usize,
     fingerprint: u64,
     spreads_zones: bool,
+    /// The group of each node; empty without groups.
+    groups: Vec<String>,
 }
 
 /// The reason why [`Ring::new`] rejected its input.
@@ -130,22 +135,80 @@ impl<I: AsRef<[u8]>> Ring<I> {
             tokens.extend((0..node.vnodes(vnodes)).map(|index| (vnode_token(id, index), number)));
         }
         let circle = Circle::new(tokens, &zone_of, zones);
-        let fingerprint = fingerprint::of(&nodes, vnodes, owners);
-        Ok(Self { nodes, circle, vnodes, owners, fingerprint, spreads_zones: false })
+        let fingerprint = fingerprint::of(&nodes, &[], vnodes, owners);
+        Ok(Self {
+            nodes,
+            circle,
+            vnodes,
+            owners,
+            fingerprint,
+            spreads_zones: false,
+            groups: Vec::new(),
+        })
     }
 
     /// With `true`, deals the owners of each key evenly over the zones. Otherwise every zone gets one, and the rest follow the
     /// ring whatever their zone. This changes the [fingerprint](Self::fingerprint), whose bits are inverted.
     #[must_use]
-    pub fn with_spread_zones(mut self, spreads_zones: bool) -> Self {
-        if self.spreads_zones {
+    pub fn with_spread_zones(self, spreads_zones: bool) -> Self {
+        let groups = self.groups.clone();
+        self.arranged(spreads_zones, groups).expect("the groups have been checked")
+    }
+
+    /// Divides the nodes into *replica groups*, so that all owners of a key are in one group. `group_of` returns the name of a
+    /// node's group. If it returns `None` for all nodes, the ring has no groups.
+    ///
+    /// The top ten bits of a token are its *partition*, and each group gets partitions in proportion to what its members can hold.
+    /// The owners of a partition are those of its last token on a ring of the group alone, and take turns at being first. All
+    /// other nodes are its fallbacks. This placement never changes between releases.
+    ///
+    /// ```
+    /// # use quorate_ring::{Ring, RingNode};
+    /// let nodes = ["a1", "a2", "b1", "b2"].map(RingNode::new).to_vec();
+    /// let ring = Ring::new(nodes, 64, 2)?.with_groups(|id| Some(id[..1].to_owned()))?;
+    /// assert!(ring.co_owned(&"a1", &"b1").is_empty());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Returns a [`GroupError`] for the first problem found in the groups.
+    pub fn with_groups(self, group_of: impl Fn(&I) -> Option<String>) -> Result<Self, GroupError> {
+        let (spreads_zones, groups) = (self.spreads_zones, groups::names(&self.nodes, group_of)?);
+        self.arranged(spreads_zones, groups)
+    }
+
+    /// The ring of the same nodes with these placement options.
+    fn arranged(mut self, spreads_zones: bool, groups: Vec<String>) -> Result<Self, GroupError> {
+        if (self.spreads_zones, &self.groups) == (spreads_zones, &groups) {
+            return Ok(self);
+        }
+        if self.spreads_zones || self.has_groups() {
             self = Self::new(self.nodes, self.vnodes, self.owners).expect("it is a ring already");
         }
-        if spreads_zones {
+        if !groups.is_empty() {
+            let checked = Groups::new(&self.nodes, &groups, self.vnodes, self.owners)?;
+            self.circle =
+                self.circle.into_grouped(&checked.into_arcs(spreads_zones), self.nodes.len());
+        } else if spreads_zones {
             self.circle.spread_zones(&number_zones(&self.nodes).0, self.owners);
-            (self.spreads_zones, self.fingerprint) = (true, !self.fingerprint);
         }
-        self
+        let hash = fingerprint::of(&self.nodes, &groups, self.vnodes, self.owners);
+        Ok(Self {
+            fingerprint: if spreads_zones { !hash } else { hash },
+            spreads_zones,
+            groups,
+            ..self
+        })
+    }
+
+    /// Whether the ring has [replica groups](Self::with_groups).
+    pub fn has_groups(&self) -> bool {
+        !self.groups.is_empty()
+    }
+
+    /// The name of the node's [replica group](Self::with_groups), if it has one.
+    pub fn group_of(&self, id: &I) -> Option<&str> {
+        self.groups.get(usize::from(self.number_of(id)?)).map(String::as_str)
     }
 
     /// Whether the owners are [spread evenly](Self::with_spread_zones) over the zones.
@@ -165,6 +228,18 @@ impl<I: AsRef<[u8]>> Ring<I> {
     ) -> Result<(), RingError> {
         nodes.sort_by(|a, b| a.id.as_ref().cmp(b.id.as_ref()));
         check(&nodes, vnodes, owners)
+    }
+
+    /// Checks whether [`with_groups`](Self::with_groups) would succeed, without building the ring. The other arguments must have
+    /// passed [`validate`](Self::validate).
+    #[doc(hidden)]
+    pub fn validate_groups(
+        nodes: &[RingNode<I>],
+        vnodes: u32,
+        owners: usize,
+        group_of: impl Fn(&I) -> Option<String>,
+    ) -> Result<(), GroupError> {
+        Groups::new(nodes, &groups::names(nodes, group_of)?, vnodes, owners).map(drop)
     }
 
     /// The first node in the preference list of `token`.
@@ -249,13 +324,14 @@ impl<I> Ring<I> {
     /// [`FINGERPRINT_SEED`](crate::FINGERPRINT_SEED), of the fields below. Numbers are
     /// little-endian. The format never changes between releases.
     ///
-    /// 1. The placement method number, which is 1 (4 bytes).
+    /// 1. The placement method number, which is 1, or 2 with groups (4 bytes).
     /// 2. [`KEY_SEED`](crate::KEY_SEED) and [`VNODE_SEED`](crate::VNODE_SEED) (8 bytes each).
     /// 3. The number of vnodes for a node of weight 1, the number of owners, and the number of
     ///    nodes (4 bytes each).
     /// 4. For each node, in id order: the id's length (4 bytes) and the id; a 0 byte if there is no
     ///    zone, or else a 1 byte, the zone's length (4 bytes) and the zone; and the weight as an
     ///    IEEE 754 double (8 bytes).
+    /// 5. With groups, for each node in id order: the length of its group's name (4 bytes) and the name.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
@@ -266,6 +342,7 @@ impl<I: fmt::Debug> fmt::Debug for Ring<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Ring")
             .field("nodes", &self.nodes)
+            .field("groups", &self.groups)
             .field("vnodes", &self.vnodes)
             .field("owners", &self.owners)
             .field("fingerprint", &format_args!("{:#018x}", self.fingerprint))
@@ -318,7 +395,7 @@ fn check<I: AsRef<[u8]>>(
 }
 
 /// Numbers the zones. Returns the zone number of each node, and the number of zones.
-fn number_zones<I>(nodes: &[RingNode<I>]) -> (Vec<u16>, usize) {
+pub(crate) fn number_zones<I>(nodes: &[RingNode<I>]) -> (Vec<u16>, usize) {
     let mut known = BTreeMap::new();
     let mut zones = 0;
     let mut fresh = || {
