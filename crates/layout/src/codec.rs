@@ -184,7 +184,7 @@ impl Encoded for Timestamp {
 
 impl Encoded for String {
     fn put(&self, out: &mut Vec<u8>) {
-        out.push(u8::try_from(self.len()).expect("ids, zones and addresses are short"));
+        out.push(u8::try_from(self.len()).expect("ids, zones, groups and addresses are short"));
         out.extend(self.as_bytes());
     }
 
@@ -257,27 +257,31 @@ fn put_map(map: &BTreeMap<NodeId, u64>, out: &mut Vec<u8>) {
 
 /// A flag in the number of vnodes. Releases below level 5 reject it.
 const SPREADS_ZONES: u64 = 1 << 32;
+/// A flag in the number of vnodes: each node ends with its group. Releases below level 7 reject it.
+const HAS_GROUPS: u64 = 1 << 33;
 
 impl Encoded for Layout {
     fn put(&self, out: &mut Vec<u8>) {
         let flags = if self.spreads_zones() { SPREADS_ZONES } else { 0 };
+        let flags = flags | if self.has_groups() { HAS_GROUPS } else { 0 };
         for size in
             [u64::from(self.vnodes()) | flags, self.n() as u64, self.r() as u64, self.w() as u64]
         {
             size.put(out);
         }
         (self.nodes().len() as u64).put(out);
-        for LayoutNode { place, addr } in self.nodes() {
+        for LayoutNode { place, addr, group } in self.nodes() {
             place.id.put(out);
             place.zone.put(out);
             place.weight.to_bits().put(out);
             addr.put(out);
+            group.iter().for_each(|name| name.put(out));
         }
     }
 
     fn read(input: &mut &[u8]) -> Option<Self> {
         let bits = u64::read(input)?;
-        let vnodes = u32::try_from(bits & !SPREADS_ZONES).ok()?;
+        let vnodes = u32::try_from(bits & !(SPREADS_ZONES | HAS_GROUPS)).ok()?;
         let mut size = || usize::try_from(u64::read(input)?).ok();
         let (n, r, w) = (size()?, size()?, size()?);
         let len = size().filter(|len| *len <= MAX_NODES)?;
@@ -285,7 +289,9 @@ impl Encoded for Layout {
         for _ in 0..len {
             let (id, zone) = (NodeId::read(input)?, Option::read(input)?);
             let weight = f64::from_bits(u64::read(input)?);
-            nodes.push(LayoutNode::new(RingNode { id, zone, weight }).at(Option::read(input)?));
+            let node = LayoutNode::new(RingNode { id, zone, weight }).at(Option::read(input)?);
+            let group = if bits & HAS_GROUPS == 0 { None } else { Some(String::read(input)?) };
+            nodes.push(node.in_group(group));
         }
         Some(Self::new(nodes, vnodes, n, r, w).ok()?.with_spread_zones(bits & SPREADS_ZONES != 0))
     }

@@ -1,7 +1,7 @@
 //! The layout: the settings that determine key ownership and quorum sizes.
 
 use quorate_record::NodeId;
-use quorate_ring::{Ring, RingError, RingNode};
+use quorate_ring::{GroupError, Ring, RingError, RingNode};
 
 /// The maximum length of a node's address, in bytes.
 pub const MAX_ADDR_BYTES: usize = 255;
@@ -29,6 +29,8 @@ pub struct LayoutNode {
     pub place: RingNode<NodeId>,
     /// The node's address when the layout was decided. It may have changed since.
     pub addr: Option<String>,
+    /// The node's [replica group](Ring::with_groups). Either all nodes of a layout have one, or none has.
+    pub group: Option<String>,
 }
 
 /// Why a [`Layout`] is invalid.
@@ -54,13 +56,16 @@ pub enum LayoutError {
     /// A node has the id under which nodes store their pending writes.
     #[error("the node id {0} is reserved")]
     ReservedId(NodeId),
+    /// The replica groups are invalid.
+    #[error(transparent)]
+    Groups(#[from] GroupError),
 }
 
 impl LayoutNode {
-    /// Creates a node with the given id, zone and weight, and no address.
+    /// Creates a node with the given id, zone and weight, and no address or group.
     #[must_use]
     pub const fn new(place: RingNode<NodeId>) -> Self {
-        Self { place, addr: None }
+        Self { place, addr: None, group: None }
     }
 
     /// Sets the node's address.
@@ -68,13 +73,19 @@ impl LayoutNode {
     pub fn at(self, addr: Option<String>) -> Self {
         Self { addr, ..self }
     }
+
+    /// Sets the node's replica group.
+    #[must_use]
+    pub fn in_group(self, group: Option<String>) -> Self {
+        Self { group, ..self }
+    }
 }
 
 impl Layout {
     /// Creates a layout from nodes in any order.
     ///
     /// # Errors
-    /// [`LayoutError`] if the ring or a quorum is invalid, an address is too long, or an id is reserved.
+    /// [`LayoutError`] if the ring, a group or a quorum is invalid, an address is too long, or an id is reserved.
     pub fn new(
         mut nodes: Vec<LayoutNode>,
         vnodes: u32,
@@ -97,8 +108,10 @@ impl Layout {
         }
         // Validate without building the ring, which allocates memory for every vnode: layouts are
         // also decoded from peer messages.
-        Ring::validate(nodes.iter().map(|node| node.place.clone()).collect(), vnodes, n)?;
-        Ok(Self { nodes, vnodes, n, r, w, spreads_zones: false })
+        let layout = Self { nodes, vnodes, n, r, w, spreads_zones: false };
+        Ring::validate(layout.places(), vnodes, n)?;
+        Ring::validate_groups(&layout.places(), vnodes, n, |id| layout.group_of(*id))?;
+        Ok(layout)
     }
 
     /// Sets whether the owners of each key are [spread evenly](Ring::with_spread_zones) over the zones.
@@ -118,7 +131,10 @@ impl Layout {
     /// # Errors
     /// [`LayoutError::Quorum`] if `r` or `w` is zero or exceeds the number of owners.
     pub fn of_ring(ring: &Ring<NodeId>, r: usize, w: usize) -> Result<Self, LayoutError> {
-        let nodes = ring.nodes().iter().cloned().map(LayoutNode::new).collect();
+        let node = |place: &RingNode<NodeId>| {
+            LayoutNode::new(place.clone()).in_group(ring.group_of(&place.id).map(str::to_owned))
+        };
+        let nodes = ring.nodes().iter().map(node).collect();
         Ok(Self::new(nodes, ring.vnodes(), ring.owners(), r, w)?
             .with_spread_zones(ring.spreads_zones()))
     }
@@ -126,10 +142,25 @@ impl Layout {
     /// Builds the ring that maps keys to their owners.
     #[must_use]
     pub fn ring(&self) -> Ring<NodeId> {
-        let places = self.nodes.iter().map(|node| node.place.clone()).collect();
-        Ring::new(places, self.vnodes, self.n)
+        Ring::new(self.places(), self.vnodes, self.n)
             .expect("`Layout::new` validated the ring")
             .with_spread_zones(self.spreads_zones)
+            .with_groups(|id| self.group_of(*id))
+            .expect("`Layout::new` validated the groups")
+    }
+
+    fn places(&self) -> Vec<RingNode<NodeId>> {
+        self.nodes.iter().map(|node| node.place.clone()).collect()
+    }
+
+    /// Whether the nodes are in [replica groups](Ring::with_groups).
+    #[must_use]
+    pub fn has_groups(&self) -> bool {
+        self.nodes[0].group.is_some()
+    }
+
+    pub(crate) fn group_of(&self, id: NodeId) -> Option<String> {
+        self.node(id)?.group.clone()
     }
 
     /// The nodes, in the order of their ids.
@@ -183,17 +214,13 @@ impl Layout {
     /// A copy of this layout in which no node has an address.
     #[must_use]
     pub fn without_addresses(&self) -> Self {
-        let nodes = self.nodes.iter().map(|node| LayoutNode::new(node.place.clone())).collect();
+        let nodes = self.nodes.iter().map(|node| node.clone().at(None)).collect();
         Self { nodes, ..*self }
     }
 
     /// Whether both layouts have the same key placement and quorums. Node addresses are ignored.
     #[must_use]
     pub fn places_like(&self, other: &Self) -> bool {
-        let places = |layout: &Self| {
-            let places = layout.nodes.iter().map(|node| node.place.clone());
-            (places.collect::<Vec<_>>(), layout.vnodes, layout.n, layout.r, layout.w)
-        };
-        places(self) == places(other) && self.spreads_zones == other.spreads_zones
+        self.without_addresses() == other.without_addresses()
     }
 }

@@ -3,6 +3,7 @@
 mod codec;
 mod epoch;
 mod epochs;
+mod grouping;
 mod layout;
 mod message;
 mod placement;
@@ -16,6 +17,7 @@ pub use epoch::Epoch;
 pub use epochs::{
     ChangeError, EpochAction, EpochEvent, Epochs, Joining, LayoutChange, RestoreWait,
 };
+pub use grouping::{Grouping, GroupingError, initial_groups};
 pub use layout::{Layout, LayoutError, LayoutNode, MAX_ADDR_BYTES};
 #[expect(deprecated, reason = "the former names are exported too")]
 pub use message::{Answer, Progress};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_layout::{Epoch, EpochState, Vote};
+use quorate_layout::{Epoch, EpochState, Grouping, Vote};
 use quorate_record::Timestamp;
 
 use crate::world::{id, layout};
@@ -46,4 +46,15 @@ fn the_bytes_of_a_document_are_frozen() {
     let rest = [long(0), long(0), long(1)].concat();
     let expected = format!("{}{sizes}{node}00{rest}026e30{}", long(0), long(3));
     assert_eq!(hex, expected);
+}
+
+#[test]
+fn groups_add_a_flag_and_a_name_after_each_node() {
+    let plain = layout(0..1, 1);
+    let grouped = Epoch::founding(plain.regrouped(&plain, &Grouping::On([].into())).unwrap());
+    let mut expected = Epoch::founding(plain).encode();
+    expected[12] = 2;
+    expected.splice(61..61, *b"\x02g1");
+    assert_eq!(grouped.encode(), expected);
+    assert_eq!(Epoch::decode(&expected), Ok(grouped));
 }

@@ -3,6 +3,7 @@
 mod changes;
 mod explored;
 mod formats;
+mod groups;
 mod owners;
 mod restores;
 mod world;
