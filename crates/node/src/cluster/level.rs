@@ -101,6 +101,8 @@ impl Level {
     pub const TRANSACTIONS: Self = Self(6);
     /// The first level at which default requests are atomic, and a write without a majority is kept until one has decided on it.
     pub const PENDING_WRITES: Self = Self(7);
+    /// The first level with replica groups.
+    pub(crate) const GROUPS: Self = Self(7);
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self(7);
 

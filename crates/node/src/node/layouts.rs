@@ -95,8 +95,12 @@ impl Node {
         change: LayoutChange,
         now: Now,
     ) -> Result<(), ChangeError> {
-        if self.level() < if change.after.spreads_zones() { Level::REGIONS } else { Level::LAYOUTS }
-        {
+        let needed = match &change.after {
+            after if after.has_groups() => Level::GROUPS,
+            after if after.spreads_zones() => Level::REGIONS,
+            _ => Level::LAYOUTS,
+        };
+        if self.level() < needed {
             return Err(ChangeError::NotUpgraded);
         }
         let recovering = self.unavailable_members();
@@ -126,6 +130,10 @@ impl Node {
         let up: Vec<NodeId> = change.lost.iter().copied().filter(is_up).collect();
         if !up.is_empty() {
             return Err(ChangeError::StillUp(up));
+        }
+        let adopts_groups = change.after.has_groups() && !self.environment.ring.has_groups();
+        if adopts_groups && self.level() < Level::GROUPS {
+            return Err(ChangeError::NotUpgraded);
         }
         // A vote would end the upgrade on each voter, whatever version the other nodes run.
         let nodes = self.environment.ring.nodes().len();

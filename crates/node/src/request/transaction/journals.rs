@@ -7,6 +7,7 @@ use std::{
 };
 
 use quorate_record::{Key, NodeId, internal::JournalId};
+use quorate_ring::Ring;
 
 use crate::{
     api::step::{JournalState, Step},
@@ -14,14 +15,16 @@ use crate::{
     request::participants::sees_majority,
 };
 
-/// The numbers from which a node chooses its journals. It prefers those whose keys it owns.
-const NUMBERS: u16 = 256;
+/// A node chooses its journals from at least this many numbers. It prefers those whose keys it owns.
+const MIN_NUMBERS: u16 = 256;
+/// How many of its journals a member of a replica group owns on average. It then almost certainly owns one for each of its 16 attempts.
+const OWNED_IN_GROUP: f64 = 48.0;
 /// The writes of a commit are dropped once its journal has been idle for this long. Otherwise the next commit replaces them.
 const CLEAR_AFTER: Duration = Duration::from_millis(500);
 /// If taking a journal lasts longer, another one is taken too.
 const TAKE_PATIENCE: Duration = Duration::from_millis(100);
 /// Beyond this number of retired journals, the oldest is used again early.
-const MAX_RETIRED: usize = NUMBERS as usize / 2;
+const MAX_RETIRED: usize = MIN_NUMBERS as usize / 2;
 /// The number of journals that are being taken at once.
 const MAX_TAKING: usize = 4;
 
@@ -81,13 +84,32 @@ pub(super) enum Choice {
 
 /// Whether `key` names one of the journals of `node`.
 pub(super) fn belongs_to(key: &Key, node: NodeId) -> bool {
-    (0..NUMBERS).any(|number| JournalId { node, number }.key() == *key)
+    let digits = key.as_bytes().rsplit(|byte| *byte == b'/').next();
+    let number = digits.and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+    number.is_some_and(|number| JournalId { node, number }.key() == *key)
+}
+
+/// How many journal numbers `node` chooses from.
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "a member owns at least one of 1,024 partitions"
+)]
+fn numbers(ring: &Ring<NodeId>, node: NodeId) -> u16 {
+    let share = ring.has_groups().then(|| ring.ownership(&node)).filter(|it| *it > 0.0);
+    share.map_or(0, |it| (OWNED_IN_GROUP / it) as u16).max(MIN_NUMBERS)
 }
 
 impl Journals {
     pub(super) fn choose(&mut self, cx: &Context<'_>) -> Choice {
         let now = cx.now.instant;
         self.0.retain(|_, it| !matches!(it.state, State::Retired { until } if until <= now));
+        // A layout change can move all journals to other replica groups, on which every transaction would then depend.
+        if cx.ring.has_groups()
+            && !self.spares().any(|it| cx.owns(cx.id, &it.key))
+            && let take @ Choice::Take { .. } = self.take_another(true, cx)
+        {
+            return take;
+        }
         let down = |key: &Key| {
             let owners = cx.ring.owners_of_key(key.as_bytes());
             let is_up = |owner| owner == cx.id || cx.peers.is_up(owner);
@@ -102,17 +124,19 @@ impl Journals {
             journal.last_attempt += 1;
             return Choice::Ready { number, attempt: journal.last_attempt };
         }
-        self.take_another(cx)
+        self.take_another(false, cx)
     }
 
     /// Starts to take a journal if all are in use, so that the next attempt need not wait for that.
     pub(super) fn take_spare(&mut self, cx: &Context<'_>) -> Choice {
-        let has_spare =
-            self.0.values().any(|it| matches!(it.state, State::Idle | State::Taking { .. }));
-        if has_spare { Choice::Wait } else { self.take_another(cx) }
+        if self.spares().next().is_some() { Choice::Wait } else { self.take_another(false, cx) }
     }
 
-    fn take_another(&mut self, cx: &Context<'_>) -> Choice {
+    fn spares(&self) -> impl Iterator<Item = &Journal> {
+        self.0.values().filter(|it| matches!(it.state, State::Idle | State::Taking { .. }))
+    }
+
+    fn take_another(&mut self, must_own: bool, cx: &Context<'_>) -> Choice {
         let now = cx.now.instant;
         let taking = || {
             let taking = self.0.values().filter(|it| matches!(it.state, State::Taking { .. }));
@@ -122,11 +146,13 @@ impl Journals {
             return Choice::Wait;
         }
         let unused = || {
-            let numbers = (0..NUMBERS).filter(|number| !self.0.contains_key(number));
+            let numbers =
+                (0..numbers(cx.ring, cx.id)).filter(|number| !self.0.contains_key(number));
             let journals = numbers.map(|number| (number, JournalId { node: cx.id, number }.key()));
             journals.filter(|(_, key)| sees_majority(key, cx))
         };
-        match unused().find(|(_, key)| cx.owns(cx.id, key)).or_else(|| unused().next()) {
+        let any = || if must_own { None } else { unused().next() };
+        match unused().find(|(_, key)| cx.owns(cx.id, key)).or_else(any) {
             Some((number, key)) => {
                 let state = State::Taking { open_steps: 1 };
                 let new = Journal {
@@ -225,5 +251,28 @@ impl Journals {
     /// Whether a journal will become due.
     pub(super) fn has_uncleared(&self) -> bool {
         self.0.values().any(|it| it.state == State::Idle && it.uncleared.is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_ring::RingNode;
+
+    use super::*;
+
+    #[test]
+    fn each_node_of_a_large_grouped_cluster_owns_16_of_its_journals() {
+        let id = |number: usize| NodeId::new(&format!("n{number}")).unwrap();
+        let nodes: Vec<_> = (0..96).map(id).map(RingNode::new).collect();
+        let groups = quorate_layout::initial_groups(&nodes, 3);
+        let ring =
+            Ring::new(nodes, 8, 3).unwrap().with_groups(|it| groups.get(it).cloned()).unwrap();
+        for node in (0..96).map(id) {
+            let keys = (0..numbers(&ring, node)).map(|number| JournalId { node, number }.key());
+            let owned: Vec<Key> =
+                keys.filter(|it| ring.owns(&node, quorate_ring::token(it.as_bytes()))).collect();
+            assert!(owned.len() >= 16, "{node} owns {}", owned.len());
+            assert!(owned.iter().all(|key| belongs_to(key, node) && !belongs_to(key, id(96))));
+        }
     }
 }
