@@ -65,7 +65,7 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
         return Err(Usage("specify the permanently lost nodes with --lost".into()).into());
     }
     if changes.is_empty() {
-        let what = "say what to change: --add, --remove, --lost, --weight, --zone, --spread-zones, --n, --r, --w";
+        let what = "say what to change: --add, --remove, --lost, --weight, --zone, --spread-zones, --groups, --no-groups, --group, --n, --r, --w";
         return Err(Usage(what.into()).into());
     }
     if is_forced {
@@ -142,6 +142,8 @@ fn is_as_asked(args: &ChangeArgs, page: &LayoutView) -> bool {
         && (page.after.is_none() || args.lost.iter().all(is_lost))
         && all_have(&args.weight, |node, weight| weight.parse() == Ok(node.weight))
         && all_have(&args.zone, |node, zone| node.zone.as_deref().unwrap_or_default() == zone)
+        && all_have(&args.group, |node, group| node.group.as_deref() == Some(group))
+        && args.has_groups().is_none_or(|it| nodes.iter().all(|node| node.group.is_some() == it))
         && args
             .spread_zones
             .is_none_or(|it| it == page.after_spread_zones.unwrap_or(page.spread_zones))
@@ -232,6 +234,8 @@ fn query(args: &ChangeArgs) -> String {
         ("weight", args.weight.clone()),
         ("zone", args.zone.clone()),
         ("spread_zones", args.spread_zones.iter().map(bool::to_string).collect()),
+        ("groups", args.has_groups().iter().map(bool::to_string).collect()),
+        ("group", args.group.clone()),
     ];
     let named = fields.into_iter().filter(|(_, values)| !values.is_empty());
     let encoded = named.map(|(name, values)| format!("{name}={}", escaped(&values.join(","))));

@@ -67,7 +67,8 @@ impl JoinInfo {
         let ClusterConfig { mut nodes, vnodes, n, r, w, cluster, .. } = self.founding.clone();
         for node in &mut nodes {
             if let Some(own) = config.node(node.id) {
-                *node = ClusterNode { zone: node.zone.take(), weight: node.weight, ..own.clone() };
+                let (zone, group) = (node.zone.take(), node.group.take());
+                *node = ClusterNode { zone, group, weight: node.weight, ..own.clone() };
             }
         }
         (config.nodes, config.vnodes) = (nodes, vnodes);
@@ -101,7 +102,7 @@ pub(crate) fn to_json(
             [&node.peer_addr, &node.admin_addr, &node.client_addr]
                 .map(|addr| addr.as_ref().map(ToString::to_string));
         without_nulls(json!({
-            "id": node.id.as_str(), "zone": node.zone, "weight": node.weight,
+            "id": node.id.as_str(), "zone": node.zone, "weight": node.weight, "group": node.group,
             "addr": node.addr.to_string(),
             "peer_addr": peer_addr, "admin_addr": admin_addr, "client_addr": client_addr,
         }))

@@ -150,7 +150,7 @@ async fn serve(
     if let Some(required) = reported_auth.or_else(|| RequiredAuth::stored(&data_dir)) {
         required.check(&access.current(), tls.is_some())?;
     }
-    ring(&founding)?;
+    ring_without_groups(&founding)?;
 
     // Bind the ports first, so that a duplicate process fails before it touches the files.
     let bind = |addr: SocketAddr| {
@@ -393,12 +393,16 @@ fn default_quorum(config: &ClusterConfig) -> Quorum {
 /// stores it.
 ///
 /// # Errors
-/// If the configured nodes do not form a valid ring.
+/// If the configured nodes do not form a valid ring. Invalid replica groups, which a parsed configuration never has, leave keys
+/// without owners, and are reported as [`RingError::Owners`](quorate_ring::RingError::Owners).
 pub fn fingerprint(config: &ClusterConfig) -> Result<u64, quorate_ring::RingError> {
-    ring(config).map(|ring| ring.fingerprint())
+    let ring = ring_without_groups(config)?
+        .with_groups(|id| config.node(*id)?.group.clone())
+        .map_err(|_| quorate_ring::RingError::Owners { owners: config.n, nodes: 0 })?;
+    Ok(ring.fingerprint())
 }
 
-fn ring(config: &ClusterConfig) -> Result<Ring<NodeId>, quorate_ring::RingError> {
+fn ring_without_groups(config: &ClusterConfig) -> Result<Ring<NodeId>, quorate_ring::RingError> {
     let nodes = config.nodes.iter().map(layouts::place);
     Ok(Ring::new(nodes.collect(), config.vnodes, config.n)?.with_spread_zones(config.spread_zones))
 }

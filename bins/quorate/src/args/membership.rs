@@ -78,6 +78,15 @@ pub(crate) struct ChangeArgs {
     /// Spread the replicas of each key evenly over the zones. This matters if there are more replicas than zones.
     #[arg(long, env = "QUORATE_LAYOUT_SPREAD_ZONES", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     pub(crate) spread_zones: Option<bool>,
+    /// Divide the nodes into replica groups, each of which holds all replicas of its keys.
+    #[arg(long, env = "QUORATE_LAYOUT_GROUPS", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) groups: bool,
+    /// Return to a layout without replica groups.
+    #[arg(long, env = "QUORATE_LAYOUT_NO_GROUPS", value_parser = clap::builder::FalseyValueParser::new(), conflicts_with_all = ["groups", "group"])]
+    pub(crate) no_groups: bool,
+    /// The replica groups of some nodes, such as n1=g1,n4=g2. Implies --groups.
+    #[arg(long, env = "QUORATE_LAYOUT_GROUP", value_delimiter = ',', value_name = "ID=NAME")]
+    pub(crate) group: Vec<String>,
     /// The new replication factor. R and W become majorities of it unless they are also given.
     #[arg(long, env = "QUORATE_N", value_name = "COUNT")]
     pub(crate) n: Option<u16>,
@@ -95,6 +104,13 @@ pub(crate) struct ChangeArgs {
     pub(crate) on_epoch: Option<u64>,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
+}
+
+impl ChangeArgs {
+    /// Whether the new layout is to have replica groups; `None` without `--groups` and `--no-groups`.
+    pub(crate) fn has_groups(&self) -> Option<bool> {
+        (self.groups || self.no_groups).then_some(self.groups)
+    }
 }
 
 #[derive(Debug, Args)]

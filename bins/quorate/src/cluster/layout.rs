@@ -5,12 +5,14 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use quorate_layout::initial_groups;
+use quorate_ring::RingNode;
 use quorate_server::{
     config::{ClusterConfig, Overrides},
     fingerprint,
 };
 use quorate_storage::{Meta, RealFs};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::redis::RedisAddrs;
 use crate::{Usage, args::ClusterArgs};
@@ -50,10 +52,12 @@ impl Layout {
                 return Ok(layout);
             }
         }
-        let text = generated(
+        let mut json = generated(
             args.nodes.unwrap_or(DEFAULT_NODES),
             args.base_port.unwrap_or(DEFAULT_BASE_PORT),
         )?;
+        add_groups(&mut json, &args.data_dir)?;
+        let text = format!("{json:#}\n");
         let mut config = ClusterConfig::parse(&text)?;
         config.apply(&overrides(args))?;
         Ok(Self { path, config, unsaved_text: Some(text) })
@@ -129,7 +133,7 @@ fn overrides(args: &ClusterArgs) -> Overrides {
 }
 
 /// Generates a `nodes.json` for `nodes` nodes on consecutive loopback ports.
-fn generated(nodes: u16, base_port: u16) -> Result<String> {
+fn generated(nodes: u16, base_port: u16) -> Result<Value> {
     if base_port.checked_add(nodes - 1).is_none() {
         let what = format!("--base-port {base_port} leaves no room for {nodes} ports");
         return Err(Usage(what).into());
@@ -137,7 +141,26 @@ fn generated(nodes: u16, base_port: u16) -> Result<String> {
     let nodes: Vec<_> = (0..nodes)
         .map(|i| json!({ "id": format!("n{}", i + 1), "addr": format!("127.0.0.1:{}", base_port + i) }))
         .collect();
-    Ok(format!("{:#}\n", json!({ "nodes": nodes })))
+    Ok(json!({ "nodes": nodes }))
+}
+
+/// Adds replica groups to a generated `nodes.json`, unless `data_dir` holds a cluster that was created without them.
+fn add_groups(json: &mut Value, data_dir: &Path) -> Result<()> {
+    let config = ClusterConfig::parse(&json.to_string())?;
+    let without_groups = fingerprint(&config)?;
+    let nodes: Vec<_> = config.nodes.iter().map(|node| RingNode::new(node.id)).collect();
+    let mut metas =
+        nodes.iter().filter_map(|it| Meta::read(&RealFs, &data_dir.join(it.id.as_str())).ok()?);
+    if metas.any(|meta| meta.cluster == without_groups) {
+        return Ok(());
+    }
+    let groups = initial_groups(&nodes, config.n);
+    for (index, node) in nodes.iter().enumerate() {
+        if let Some(group) = groups.get(&node.id) {
+            json["nodes"][index]["group"] = json!(group);
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -180,6 +203,19 @@ mod tests {
         assert_eq!((layout.config.n, layout.config.r, layout.config.w), (3, 2, 2));
         let again = Layout::choose(&args(folder.path(), None, Some(7001))).unwrap();
         assert_eq!(again.len(), 5, "what is there is used again");
+    }
+
+    #[test]
+    fn six_nodes_get_groups_unless_their_data_has_none() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut config = written(folder.path(), 6, 7001).config;
+        let groups: Vec<_> = config.nodes.iter_mut().filter_map(|it| it.group.take()).collect();
+        assert_eq!(groups, ["g1", "g1", "g1", "g2", "g2", "g2"]);
+
+        let (node, cluster) = (config.nodes[0].id, fingerprint(&config).unwrap());
+        Meta::open(&RealFs, &folder.path().join("n1"), Meta { node, cluster, incarnation: 1 })
+            .unwrap();
+        assert_eq!(fingerprint(&written(folder.path(), 6, 8001).config), Ok(cluster));
     }
 
     #[test]

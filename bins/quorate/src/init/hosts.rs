@@ -3,7 +3,9 @@
 use std::{net::IpAddr, path::Path};
 
 use anyhow::{Context, Result, ensure};
+use quorate_layout::initial_groups;
 use quorate_record::NodeId;
+use quorate_ring::RingNode;
 use quorate_server::{
     Tls,
     config::{ClusterConfig, ClusterNode},
@@ -250,6 +252,11 @@ impl Hosts {
 
     /// The text of `nodes.json`.
     pub(super) fn config(&self, zones: &Zones) -> String {
+        let id = |it: &Node| NodeId::new(&it.id).expect("`push` has checked the id");
+        let place =
+            |it| RingNode { zone: zones.of(it).map(str::to_owned), ..RingNode::new(id(it)) };
+        let copies = self.nodes.len().min(3);
+        let groups = initial_groups(&self.nodes.iter().map(place).collect::<Vec<_>>(), copies);
         let node = |it: &Node| {
             let mut fields = format!(r#""id": "{}", "addr": "{}""#, it.id, it.addr(self.port));
             if cfg!(feature = "redis") && it.port(0) > 0 {
@@ -258,10 +265,12 @@ impl Hosts {
             if let Some(zone) = zones.of(it) {
                 fields += &format!(r#", "zone": {}"#, Value::from(zone));
             }
+            if let Some(group) = groups.get(&id(it)) {
+                fields += &format!(r#", "group": "{group}""#);
+            }
             format!("    {{{fields}}}")
         };
-        let (copies, redis) =
-            (self.nodes.len().min(3), format!("  \"redis_addr\": \":{}\",\n", self.redis_port));
+        let redis = format!("  \"redis_addr\": \":{}\",\n", self.redis_port);
         // The name of a proxy does not show from which address it connects.
         let proxy_ip = self.proxy.as_ref().filter(|host| host.parse::<IpAddr>().is_ok());
         let trusted = proxy_ip.map(|ip| format!("  \"trusted_proxies\": [\"{ip}\"],\n"));

@@ -35,7 +35,21 @@ pub(super) fn describe(present: &LayoutView, plan: &LayoutPlan) -> String {
         }
         text.push('\n');
     }
+    if present.nodes.iter().chain(&plan.after_nodes).any(|node| node.group.is_some()) {
+        text.extend(peak(plan));
+    }
     text + &warnings(plan)
+}
+
+/// Formats the highest usage of a receiving node. A change of replica groups can replace all of a node's keys.
+fn peak(plan: &LayoutPlan) -> Option<String> {
+    let fullest = plan.moves.iter().max_by_key(|part| part.peak_bytes)?;
+    Some(format!(
+        "peak: nodes keep their old data until the change ends, so {} will hold about {}, with {} of memory for its keys\n",
+        fullest.to,
+        size(fullest.peak_bytes?),
+        size(fullest.peak_key_memory_bytes?),
+    ))
 }
 
 /// Formats the warnings in a plan, one per line.
@@ -49,7 +63,8 @@ pub(super) fn shown(nodes: &[LayoutEntry], sizes: &Quorum) -> String {
         let id = &node.id;
         let weight = (node.weight != 1.0).then(|| format!("weight {}", node.weight));
         let zone = node.zone.as_ref().map(|zone| format!("zone {zone:?}"));
-        let details: Vec<_> = weight.into_iter().chain(zone).collect();
+        let group = node.group.as_ref().map(|group| format!("group {group:?}"));
+        let details: Vec<_> = weight.into_iter().chain(zone).chain(group).collect();
         if details.is_empty() { id.to_owned() } else { format!("{id} ({})", details.join(", ")) }
     });
     let nodes = nodes.collect::<Vec<_>>().join(", ");

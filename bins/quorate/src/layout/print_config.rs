@@ -103,7 +103,7 @@ fn render(page: &LayoutView, mut settings: Settings) -> Result<String> {
         format!("  {{{}}}", fields.collect::<Vec<_>>().join(", "))
     });
     let mut fields = vec![format!("\"nodes\": [\n{}\n]", lines.collect::<Vec<_>>().join(",\n"))];
-    let sizes = [page.quorum.n, page.quorum.r, page.quorum.w, page.vnodes as usize];
+    let sizes = [page.quorum.n, page.quorum.r, page.quorum.w, page.vnodes() as usize];
     fields
         .extend(LAYOUT_FIELDS.iter().zip(sizes).map(|(name, size)| format!("\"{name}\": {size}")));
     fields.extend(settings.iter().map(|(name, value)| format!("\"{name}\": {value:#}")));
@@ -129,6 +129,7 @@ fn entry(
         ("redis_addr", redis_addr(id, &addr, settings).into()),
         ("zone", node.zone.clone().into()),
         ("weight", (node.weight != 1.0).then_some(node.weight).into()),
+        ("group", node.group.clone().into()),
     ];
     fields.retain(|(_, value)| !value.is_null());
     Ok(fields)

@@ -54,8 +54,10 @@ impl Layouts {
     pub(super) fn new(view: &LayoutView, is_sloppy: bool) -> Result<Self> {
         let quorum = |it: &wire::Quorum, is_sloppy| Quorum::new(it.n, it.r, it.w, is_sloppy);
         let layout = |nodes: &[LayoutEntry], quorum: Quorum, spreads_zones, suffix| {
-            let ring = Ring::new(nodes.iter().map(ring_node).collect(), view.vnodes, quorum.n());
-            ring.map(|ring| Layout { ring: ring.with_spread_zones(spreads_zones), quorum, suffix })
+            let ring = Ring::new(nodes.iter().map(ring_node).collect(), view.vnodes(), quorum.n())?
+                .with_spread_zones(spreads_zones)
+                .with_groups(|id| nodes.iter().find(|it| it.id == *id)?.group.clone())?;
+            anyhow::Ok(Layout { ring, quorum, suffix })
         };
         let layouts = || -> Result<_> {
             if view.after.is_none() {

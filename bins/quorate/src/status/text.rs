@@ -23,6 +23,7 @@ pub(super) fn render(report: &Report<'_>) -> String {
     let mut text =
         format!("{}\n{settings}\n{}\n{}", summary(report), archive(report), table(report));
     text += &zones(report);
+    text += &groups(report);
     let mut notes = notes(report);
     notes.extend(report.warnings().iter().map(|it| format!("warning: {}", it.text)));
     if !notes.is_empty() {
@@ -61,6 +62,17 @@ fn zones(report: &Report<'_>) -> String {
         .map(|line| line.replace(char::is_control, "\u{fffd}"))
         .collect();
     format!("\n{}\n", lines.join("\n"))
+}
+
+/// Formats one line per replica group, with its nodes and its share of the keys.
+fn groups(report: &Report<'_>) -> String {
+    let lines = report.best.summary.groups.iter().map(|group| {
+        let (nodes, percent) = (group.nodes.join(", "), group.share * 100.0);
+        let line = format!("group {}: {nodes} ({percent:.1} % of the keys)", group.name);
+        line.replace(char::is_control, "\u{fffd}") + "\n"
+    });
+    let text: String = lines.collect();
+    if text.is_empty() { text } else { format!("\n{text}") }
 }
 
 /// The clause that names the releases of the members that have responded.

@@ -44,6 +44,8 @@ pub struct MemberView {
     pub id: String,
     pub addr: Option<String>,
     pub zone: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
     /// `None` if the node owns no keys yet.
     pub weight: Option<f64>,
     pub share: f64,
@@ -104,6 +106,9 @@ pub struct Summary {
     pub zones: Vec<ZoneView>,
     /// What the loss of any one zone would do.
     pub zone_loss: Option<String>,
+    /// The replica groups, in the order of their names.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<GroupView>,
     /// `None` if no follower has reported, or if it has been retired.
     pub archive: Option<ArchiveView>,
 }
@@ -117,6 +122,16 @@ pub struct ArchiveView {
     /// The age of that second, by the cluster's clock.
     pub behind_s: u64,
     pub is_stalled: bool,
+}
+
+/// The members of one replica group.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupView {
+    pub name: String,
+    pub nodes: Vec<String>,
+    /// The fraction of the keys that the group holds.
+    pub share: f64,
 }
 
 /// The members in one zone.
@@ -165,6 +180,7 @@ pub enum WarningKind {
     ClockOffset,
     FewCopies,
     SharedHost,
+    GroupZones,
     NewCluster,
     TlsOptional,
     ArchiveStalled,

@@ -20,7 +20,10 @@ pub struct LayoutView {
     pub unconfirmed: Vec<String>,
     #[serde(flatten)]
     pub quorum: Quorum,
-    pub vnodes: u32,
+    /// See [`Self::vnodes()`].
+    pub vnodes: Vnodes,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_vnodes: Option<u32>,
     pub spread_zones: bool,
     pub nodes: Vec<LayoutEntry>,
     /// The nodes after the change in progress.
@@ -43,7 +46,32 @@ pub struct LayoutView {
     pub summary_brief: Option<String>,
 }
 
+/// The field `vnodes` of a [`LayoutView`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Vnodes {
+    Count(u32),
+    /// A layout has replica groups, and the number is in `group_vnodes`. The `ok-to-stop` of release 0.1.3 would ignore the groups,
+    /// and judge the wrong ring. It cannot parse this text, and fails with an error that quotes it.
+    Notice(String),
+}
+
+impl Default for Vnodes {
+    fn default() -> Self {
+        Self::Count(0)
+    }
+}
+
 impl LayoutView {
+    /// The number of vnodes of a node of weight 1.
+    #[must_use]
+    pub fn vnodes(&self) -> u32 {
+        match self.vnodes {
+            Vnodes::Count(count) => count,
+            Vnodes::Notice(_) => self.group_vnodes.unwrap_or(0),
+        }
+    }
+
     /// The nodes and quorum sizes that apply once any change in progress has finished.
     #[must_use]
     pub fn target(&self) -> (&[LayoutEntry], &Quorum) {
@@ -73,6 +101,8 @@ pub struct LayoutEntry {
     pub addr: Option<String>,
     pub zone: Option<String>,
     pub weight: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
 }
 
 /// A node's main address, and its address for each role.
@@ -131,6 +161,10 @@ pub struct Move {
     pub share_of_copies: f64,
     pub bytes: Option<u64>,
     pub from: Vec<MoveSource>,
+    /// The node's data just before the change ends, when it has both its old and its new keys.
+    pub peak_bytes: Option<u64>,
+    /// The memory that its keys take at that time.
+    pub peak_key_memory_bytes: Option<u64>,
 }
 
 /// The part of a [`Move`] that one node sends.

@@ -54,6 +54,8 @@ pub struct LayoutNode {
     pub zone: Option<String>,
     /// The node's share of the keys, relative to the other nodes' weights.
     pub weight: f64,
+    /// The node's replica group, if the layout has groups.
+    pub group: Option<String>,
 }
 
 /// Why the layout could not be read or changed.
@@ -203,6 +205,7 @@ fn nodes(entries: &[LayoutEntry]) -> Vec<LayoutNode> {
         id: node_id(&it.id),
         zone: it.zone.clone(),
         weight: it.weight,
+        group: it.group.clone(),
     };
     entries.iter().map(node).collect()
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use quorate_client::internal as wire;
-use quorate_layout::{ChangeError, Epoch, Layout, LayoutError, LayoutNode, MAX_ADDR_BYTES};
+use quorate_layout::{
+    ChangeError, Epoch, Grouping, Layout, LayoutError, LayoutNode, MAX_ADDR_BYTES,
+};
 use quorate_membership::PeerState;
 use quorate_node::{LayoutStatus, Level, Usage};
 use quorate_quorum::Quorum;
@@ -22,6 +24,8 @@ use crate::{
 
 /// The maximum number of addresses listed in a message.
 const MAX_SHOWN: usize = 5;
+/// See [`wire::Vnodes::Notice`].
+const GROUPS_NOTICE: &str = "this cluster has replica groups: use quorate 0.1.4 or later";
 
 /// The ring entry (id, weight and zone) of a configured node.
 pub(crate) fn place(node: &ClusterNode) -> RingNode<NodeId> {
@@ -36,7 +40,7 @@ pub(crate) fn place(node: &ClusterNode) -> RingNode<NodeId> {
 pub(crate) fn founding(config: &ClusterConfig) -> Result<Layout, LayoutError> {
     let nodes = config.nodes.iter().map(|node| {
         let addr = Some(node.dialled().to_string()).filter(|addr| addr.len() <= MAX_ADDR_BYTES);
-        LayoutNode::new(place(node)).at(addr)
+        LayoutNode::new(place(node)).at(addr).in_group(node.group.clone())
     });
     let layout = Layout::new(nodes.collect(), config.vnodes, config.n, config.r, config.w)?;
     Ok(layout.with_spread_zones(config.spread_zones))
@@ -60,7 +64,7 @@ pub(crate) fn changed(changes: &NodeChanges, status: &LayoutStatus) -> Result<La
         return Err(format!("{id} is not in the layout"));
     }
     let stay = before.nodes().iter().filter(|node| !gone(&node.place.id));
-    let mut nodes: Vec<LayoutNode> = stay.cloned().collect();
+    let mut nodes: Vec<LayoutNode> = stay.map(|node| node.clone().in_group(None)).collect();
     for id in &changes.add {
         if before.has(*id) {
             return Err(format!("{id} is in the layout already"));
@@ -98,7 +102,17 @@ pub(crate) fn changed(changes: &NodeChanges, status: &LayoutStatus) -> Result<La
     let r = changes.r.unwrap_or(usual(before.r()));
     let w = changes.w.unwrap_or(usual(before.w()));
     let layout = Layout::new(nodes, before.vnodes(), n, r, w).map_err(|error| error.to_string())?;
-    Ok(layout.with_spread_zones(changes.spread_zones.unwrap_or(before.spreads_zones())))
+    let layout = layout.with_spread_zones(changes.spread_zones.unwrap_or(before.spreads_zones()));
+    layout.regrouped(before, &grouping(changes)?).map_err(|error| error.to_string())
+}
+
+fn grouping(changes: &NodeChanges) -> Result<Grouping, String> {
+    match (changes.has_groups, &changes.groups[..]) {
+        (None, []) => Ok(Grouping::Keep),
+        (Some(false), []) => Ok(Grouping::Off),
+        (Some(false), _) => Err("a change cannot both assign and remove replica groups".to_owned()),
+        (_, chosen) => Ok(Grouping::On(chosen.iter().cloned().collect())),
+    }
 }
 
 /// Computes which data a layout change moves. Returns the plan without warnings, and the moves.
@@ -121,16 +135,22 @@ pub(crate) fn plan(
         after_nodes: nodes(after),
         quorum: sizes(after),
         warnings: Vec::new(),
-        moves: moves.page(),
+        moves: moves.page(usages),
         share_at_risk,
     };
     (page, moves)
 }
 
 fn nodes(layout: &Layout) -> Vec<wire::LayoutEntry> {
-    let node = |LayoutNode { place, addr, .. }: &LayoutNode| {
+    let node = |LayoutNode { place, addr, group, .. }: &LayoutNode| {
         let id = place.id.to_string();
-        wire::LayoutEntry { id, addr: addr.clone(), zone: place.zone.clone(), weight: place.weight }
+        wire::LayoutEntry {
+            id,
+            addr: addr.clone(),
+            zone: place.zone.clone(),
+            weight: place.weight,
+            group: group.clone(),
+        }
     };
     layout.nodes().iter().map(node).collect()
 }
@@ -181,6 +201,7 @@ impl View<'_> {
             compared_with: names(&progress.done),
             not_yet_with: names(&progress.missing),
         });
+        let has_groups = epoch.after.iter().chain([&epoch.before]).any(Layout::has_groups);
         Some(wire::LayoutView {
             node: self.node.writer().node.to_string(),
             epoch: epoch.number,
@@ -193,7 +214,11 @@ impl View<'_> {
             may_stop: status.may_stop,
             unconfirmed: names(&status.unconfirmed),
             quorum: sizes(&epoch.before),
-            vnodes: epoch.before.vnodes(),
+            vnodes: match has_groups {
+                true => wire::Vnodes::Notice(GROUPS_NOTICE.to_owned()),
+                false => wire::Vnodes::Count(epoch.before.vnodes()),
+            },
+            group_vnodes: has_groups.then_some(epoch.before.vnodes()),
             spread_zones: epoch.before.spreads_zones(),
             after_spread_zones: epoch.after.as_ref().map(Layout::spreads_zones),
             nodes: nodes(&epoch.before),

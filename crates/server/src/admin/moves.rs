@@ -86,8 +86,13 @@ impl Moves {
         self.copy_bytes.map(|bytes| whole(bytes * share))
     }
 
+    /// An estimate of the memory for a node's keys once it has received `share` of the ring.
+    fn peak_key_memory_bytes(&self, usage: &Usage, share: f64) -> u64 {
+        usage.key_memory_bytes + whole(self.copy_memory_bytes * share)
+    }
+
     /// The moves, for the plan.
-    pub(crate) fn page(&self) -> Vec<wire::Move> {
+    pub(crate) fn page(&self, usages: &BTreeMap<NodeId, Usage>) -> Vec<wire::Move> {
         let moves = self.to.iter().map(|(to, from)| {
             let share: f64 = from.values().sum();
             let bytes = |share: f64| self.copy_bytes.map(|bytes| whole(bytes * share));
@@ -100,6 +105,10 @@ impl Moves {
                 share_of_copies: share / self.owners as f64,
                 bytes: bytes(share),
                 from: from.collect(),
+                peak_bytes: usages.get(to).zip(bytes(share)).map(|(it, new)| it.held_bytes + new),
+                peak_key_memory_bytes: usages
+                    .get(to)
+                    .map(|it| self.peak_key_memory_bytes(it, share)),
             }
         });
         moves.collect()
@@ -122,8 +131,7 @@ impl Moves {
                     size(usage.free_bytes),
                 ));
             }
-            let needed =
-                usage.key_memory_bytes + whole(self.copy_memory_bytes * from.values().sum::<f64>());
+            let needed = self.peak_key_memory_bytes(usage, from.values().sum());
             if let Some(max) = usage.max_key_memory_bytes.filter(|max| needed > *max) {
                 return Err(format!(
                     "{node} would need about {} of memory for its keys, but has only {}: raise its max_memory_bytes, or add more nodes at once",
@@ -210,8 +218,8 @@ mod tests {
 
     #[test]
     fn a_new_node_gets_its_share_from_all_others() {
-        let (moves, _) = one_more(0);
-        let page = json!(moves.page());
+        let (moves, usages) = one_more(0);
+        let page = json!(moves.page(&usages));
         assert_eq!((page.as_array().unwrap().len(), &page[0]["to"]), (1, &json!("n4")));
         let bytes = page[0]["bytes"].as_u64().unwrap();
         assert!((60 * MB..75 * MB).contains(&bytes), "three quarters of one copy: {page}");
@@ -222,6 +230,17 @@ mod tests {
             .map(|it| it["bytes"].as_u64().unwrap())
             .collect();
         assert!(from.len() == 3 && from.iter().sum::<u64>().abs_diff(bytes) < 3, "{page}");
+    }
+
+    #[test]
+    fn a_node_holds_its_old_and_its_new_keys_at_the_peak() {
+        let before = ring(&["a1", "a2", "a3", "b1", "b2", "b3"]);
+        let after = before.clone().with_groups(|id| Some(id.as_str()[..1].into())).unwrap();
+        let usages = before.nodes().iter().map(|it| (it.id, Usage::new(0, 100 * MB))).collect();
+        let page = Moves::between(&before, &after, &BTreeSet::new(), &usages).page(&usages);
+        let has_half_more =
+            |it: &&wire::Move| (140 * MB..160 * MB).contains(&it.peak_bytes.unwrap());
+        assert_eq!(page.iter().filter(has_half_more).count(), 6, "{page:?}");
     }
 
     #[test]

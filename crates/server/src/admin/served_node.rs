@@ -233,6 +233,7 @@ impl ServedNode {
         let (mut plan, moves) = layouts::plan(&status.epoch, &after, &changes.lost, &usages);
         let peers = self.handle.inspect(|node| node.peers().map(|it| (it.id, it.state)).collect());
         plan.warnings = warnings::of_change(&status.epoch, &after, &changes.lost, &peers);
+        plan.warnings.extend(warnings::lost_groups(&status.epoch.before, &after, changes));
         if !changes.is_forced {
             moves.check_room(&usages)?;
         }

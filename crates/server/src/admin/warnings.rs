@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_layout::{Epoch, Layout, Placement};
+use quorate_layout::{Epoch, GroupingError, Layout, Placement};
 use quorate_membership::PeerState;
 use quorate_record::NodeId;
 
 use super::layouts::listed;
+use crate::http::NodeChanges;
 
 /// Returns the warnings for a change from `epoch` to `after`. `peers` has the state of every member
 /// except this node.
@@ -43,6 +44,7 @@ pub(super) fn of_change(
     running
         .chain(down)
         .chain(missing_zones(after))
+        .chain(few_zones_in_groups(after))
         .chain(few_copies(&epoch.before, after))
         .collect()
 }
@@ -66,6 +68,25 @@ fn few_copies(before: &Layout, after: &Layout) -> Option<String> {
     };
     (nodes > before.nodes().len() && after.n() < wanted).then(|| {
         format!("each key will have {consequence}. Adding nodes does not add copies; use --n {wanted}, now or in a later change")
+    })
+}
+
+/// Warns if replica groups that an operator has chosen make the layout less tolerant of zone failures.
+pub(super) fn few_zones_in_groups(layout: &Layout) -> Option<String> {
+    let groups = layout.groups_with_few_zones();
+    (!groups.is_empty()).then(|| {
+        format!("too many replicas of a key can be in one zone in group {}", groups.join(" and "))
+    })
+}
+
+/// Warns if a change ends the replica groups although the operator has not requested that.
+pub(super) fn lost_groups(
+    before: &Layout,
+    after: &Layout,
+    changes: &NodeChanges,
+) -> Option<String> {
+    (before.has_groups() && !after.has_groups() && changes.has_groups.is_none()).then(|| {
+        format!("the new layout has no groups, so most data moves; {}", GroupingError::UnevenZones)
     })
 }
 
@@ -138,6 +159,19 @@ mod tests {
         assert!(warning(sized(2, 2), sized(3, 2)).contains("--n 3"));
         assert_eq!(warning(sized(1, 1), sized(4, 3)), "");
         assert_eq!(warning(sized(4, 1), sized(3, 1)), "");
+    }
+
+    #[test]
+    fn groups_should_span_the_zones_and_end_only_on_request() {
+        let plain = layout("x1=a x2=a x3=b y1=b y2=c y3=d");
+        let ring = plain.ring().with_groups(|id| Some(id.as_str()[..1].into())).unwrap();
+        let grouped = Layout::of_ring(&ring, 2, 2).unwrap();
+        assert!(few_zones_in_groups(&grouped).unwrap().ends_with("in group x"));
+        let warns = |has_groups| {
+            lost_groups(&grouped, &plain, &NodeChanges { has_groups, ..NodeChanges::default() })
+                .is_some()
+        };
+        assert!(warns(None) && !warns(Some(false)));
     }
 
     #[test]

@@ -189,7 +189,11 @@ impl TryFrom<ClusterConfig> for Config {
                 redis_addr,
                 zone,
                 weight,
+                group,
             } = node;
+            if group.is_some() {
+                refuse(format!("nodes[{i}].group"));
+            }
             match addr.ip() {
                 Some(addr) => nodes.push(NodeConfig { id, addr, zone, weight }),
                 None => refuse(format!("nodes[{i}].addr")),

@@ -1,5 +1,6 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
+use quorate_layout::LayoutError;
 use quorate_record::{MAX_VALUE_BYTES, NodeId};
 use quorate_ring::{MAX_NODES, MAX_VNODES, MAX_WEIGHT, MAX_ZONE_BYTES};
 use quorate_transport::{Address, MAX_CLUSTER_NAME_BYTES, Tls, TlsFiles};
@@ -15,7 +16,7 @@ use super::{
     fields::{Bytes, Fields, Millis, Problems, Read, Seconds},
     zones,
 };
-use crate::{http::Access, proxy_protocol::parse_network};
+use crate::{admin::layouts, http::Access, proxy_protocol::parse_network};
 
 /// Every field of a `nodes.json`; `docs/reference/configuration.md` describes them.
 pub(super) const FIELDS: &[&str] = &[
@@ -67,8 +68,17 @@ pub(super) const FIELDS: &[&str] = &[
     "redis_ordered_pipelines",
     "redis_allow_scripts",
 ];
-pub(super) const NODE_FIELDS: &[&str] =
-    &["id", "addr", "peer_addr", "admin_addr", "client_addr", "redis_addr", "zone", "weight"];
+pub(super) const NODE_FIELDS: &[&str] = &[
+    "id",
+    "addr",
+    "peer_addr",
+    "admin_addr",
+    "client_addr",
+    "redis_addr",
+    "zone",
+    "weight",
+    "group",
+];
 pub(super) const TLS_FIELDS: [&str; 3] = ["cert", "key", "ca"];
 
 /// Builds a configuration from the parsed JSON. The result must not be used if anything was added to `problems`.
@@ -97,6 +107,9 @@ pub(super) fn build(
         fits.ok_or(format!("{vnodes} is out of range: 1 to {MAX_VNODES}"))
     });
     fields.set("spread_zones", &mut config.spread_zones, problems, Ok);
+    if let Err(LayoutError::Groups(error)) = layouts::founding(&config) {
+        problems.add("nodes", error.to_string());
+    }
     fields.set("sloppy", &mut config.sloppy, problems, Ok);
     fields.set("consistency", &mut config.is_plain_by_default, problems, |text: String| match text
         .as_str()
@@ -277,10 +290,12 @@ fn node(
             problems.add(field, what);
         }
     }
-    fields.set("zone", &mut node.zone, problems, |zone: String| {
-        let fits = (1..=MAX_ZONE_BYTES).contains(&zone.len());
-        fits.then_some(Some(zone)).ok_or(format!("must be 1 to {MAX_ZONE_BYTES} bytes long"))
-    });
+    let name = |name: String| {
+        let fits = (1..=MAX_ZONE_BYTES).contains(&name.len());
+        fits.then_some(Some(name)).ok_or(format!("must be 1 to {MAX_ZONE_BYTES} bytes long"))
+    };
+    fields.set("zone", &mut node.zone, problems, name);
+    fields.set("group", &mut node.group, problems, name);
     fields.set("weight", &mut node.weight, problems, |weight: f64| {
         let fits = weight > 0.0 && weight <= MAX_WEIGHT;
         fits.then_some(weight).ok_or(format!("must be above 0 and at most {MAX_WEIGHT}"))

@@ -23,6 +23,8 @@ pub struct ClusterNode {
     pub zone: Option<String>,
     /// The node's share of the keys, relative to the other nodes' weights.
     pub weight: f64,
+    /// The node's replica group. Either all nodes have one, or none has.
+    pub group: Option<String>,
 }
 
 impl ClusterNode {
@@ -37,6 +39,7 @@ impl ClusterNode {
             redis_addr: None,
             zone: None,
             weight: 1.0,
+            group: None,
         }
     }
 

@@ -28,6 +28,16 @@ fn problem_of(fields: &str) -> (String, String) {
 }
 
 #[test]
+fn all_nodes_need_a_group_of_n_members_if_one_has_a_group() {
+    let grouped = |count| format!("{{{}}}", NODES.replacen('{', r#"{"group": "a", "#, count));
+    let config = ClusterConfig::parse(&grouped(3)).unwrap();
+    assert_ne!(crate::fingerprint(&config), crate::fingerprint(&with("").unwrap()));
+    assert!(problems(&grouped(2))[0].1.contains(r#"node "n3" has no group"#));
+    let split = grouped(3).replacen(r#""a""#, r#""b""#, 1);
+    assert!(problems(&split)[0].1.contains(r#"group "a" needs 3 members"#));
+}
+
+#[test]
 fn only_nodes_are_required_and_the_rest_has_defaults() {
     let config = with("").unwrap();
     assert_eq!(

@@ -174,6 +174,10 @@ pub struct NodeChanges {
     pub zones: Vec<(NodeId, String)>,
     /// Whether to spread the replicas of each key evenly over the zones. `None` leaves it unchanged.
     pub spread_zones: Option<bool>,
+    /// Whether the new layout has replica groups. `None` leaves it unchanged, unless `groups` lists nodes.
+    pub has_groups: Option<bool>,
+    /// The replica groups of these nodes. Those of the other nodes are chosen automatically.
+    pub groups: Vec<(NodeId, String)>,
     /// The new replication factor: the number of nodes that own each key. `None` leaves it
     /// unchanged.
     pub n: Option<usize>,

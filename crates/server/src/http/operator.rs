@@ -263,23 +263,26 @@ pub(super) async fn execute(service: &Service, command: Command) -> Result<Reply
 }
 
 fn node_changes(query: &str) -> Result<NodeChanges, Problem> {
-    let [epoch, add, remove, lost, weight, zone, spread, n, r, w, force, plan] = params::named(
-        query,
-        [
-            "epoch",
-            "add",
-            "remove",
-            "lost",
-            "weight",
-            "zone",
-            "spread_zones",
-            "n",
-            "r",
-            "w",
-            "force",
-            "plan",
-        ],
-    )?;
+    let [epoch, add, remove, lost, weight, zone, spread, groups, group, n, r, w, force, plan] =
+        params::named(
+            query,
+            [
+                "epoch",
+                "add",
+                "remove",
+                "lost",
+                "weight",
+                "zone",
+                "spread_zones",
+                "groups",
+                "group",
+                "n",
+                "r",
+                "w",
+                "force",
+                "plan",
+            ],
+        )?;
     let size = |name, value: Option<Vec<u8>>| {
         let size = |text: Vec<u8>| number(&text).and_then(|size| usize::try_from(size).ok());
         let size = value.map(|text| size(text).ok_or_else(|| Problem::bad(name, "not a number")));
@@ -321,6 +324,8 @@ fn node_changes(query: &str) -> Result<NodeChanges, Problem> {
         weights: weights.collect::<Result<_, _>>()?,
         zones: pairs("zone", zone)?,
         spread_zones: spread.map(|text| params::flag("spread_zones", &text)).transpose()?,
+        has_groups: groups.map(|text| params::flag("groups", &text)).transpose()?,
+        groups: pairs("group", group)?,
         n: size("n", n)?,
         r: size("r", r)?,
         w: size("w", w)?,

@@ -1,5 +1,5 @@
 use quorate_client::internal::{
-    ClusterView, LayoutEntry, LayoutView, MemberView, PeerView, Quorum, Warning,
+    ClusterView, LayoutEntry, LayoutView, MemberView, PeerView, Quorum, Vnodes, Warning,
 };
 use quorate_ring::{Ring, RingNode};
 
@@ -10,7 +10,12 @@ use crate::ok_to_stop::{selection::Selection, stalls::Stalls, survey::Member};
 fn entries(nodes: &str) -> Vec<LayoutEntry> {
     let entry = |word: &str| {
         let (id, zone) = word.split_once('=').map_or((word, None), |(id, zone)| (id, Some(zone)));
-        LayoutEntry { id: id.into(), zone: zone.map(Into::into), weight: 1.0, addr: None }
+        LayoutEntry {
+            id: id.into(),
+            zone: zone.map(Into::into),
+            weight: 1.0,
+            ..LayoutEntry::default()
+        }
     };
     nodes.split(' ').map(entry).collect()
 }
@@ -26,8 +31,13 @@ fn healthy(nodes: &str, [n, r, w]: [usize; 3]) -> Survey {
         (node.id.clone(), Member { status: Some(status), cluster: None, readiness: Ok(()) })
     };
     let (members, quorum) = (nodes.iter().map(member).collect(), Quorum { n, r, w });
-    let layout =
-        LayoutView { nodes, quorum, vnodes: 16, spread_zones: true, ..LayoutView::default() };
+    let layout = LayoutView {
+        nodes,
+        quorum,
+        vnodes: Vnodes::Count(16),
+        spread_zones: true,
+        ..LayoutView::default()
+    };
     Survey { layout, members, outsiders: [].into() }
 }
 
@@ -169,7 +179,7 @@ fn fallbacks_count_only_toward_sloppy_writes() {
 fn two_nodes_can_be_spared_if_they_share_no_key() {
     let ids: Vec<String> = (1..=12).map(|number| format!("n{number}")).collect();
     let mut survey = healthy(&ids.join(" "), [3, 2, 2]);
-    survey.layout.vnodes = 1;
+    survey.layout.vnodes = Vnodes::Count(1);
     kill(&mut survey, "n1");
     let ring = Ring::new(ids.iter().cloned().map(RingNode::new).collect(), 1, 3).unwrap();
     let spared: Vec<_> = ids[1..].iter().filter(|id| verdict(&survey, id).is_ok()).collect();

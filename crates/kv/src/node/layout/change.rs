@@ -52,6 +52,17 @@ impl LayoutChange {
         self
     }
 
+    /// Sets whether the nodes are divided into replica groups, each of which holds all replicas of its keys.
+    pub fn with_groups(mut self, has_groups: bool) -> Self {
+        self.changes.has_groups = Some(has_groups);
+        self
+    }
+
+    /// Puts a node into a replica group. The groups of the other nodes are chosen automatically.
+    pub fn with_group(self, id: impl AsRef<str>, group: impl Into<String>) -> Self {
+        self.of_node(id.as_ref(), |changes, id| changes.groups.push((id, group.into())))
+    }
+
     /// Sets the number of replicas of each key. Adding nodes does not change it. If it changes, R and W default to a majority.
     pub fn with_n(mut self, n: usize) -> Self {
         self.changes.n = Some(n);

@@ -2,6 +2,7 @@
 
 mod archive;
 mod figures;
+mod groups;
 mod history;
 mod hosts;
 mod purging;
@@ -116,8 +117,9 @@ impl View<'_> {
     fn summary_of(&self, condition: &Condition) -> Summary {
         let zones = self.zones(condition);
         let zone_loss = zones::describe_loss(&zones);
-        let (warnings, archive) = (self.warnings(), self.archive());
-        let mut summary = Summary { warnings, zones, zone_loss, archive, ..condition.summary() };
+        let (warnings, groups, archive) = (self.warnings(), self.groups(), self.archive());
+        let mut summary =
+            Summary { warnings, zones, zone_loss, groups, archive, ..condition.summary() };
         if let Some(outage) = self.space_outage().filter(|_| summary.outage.is_none()) {
             (summary.level, summary.text) = (Severity::Failing, outage.to_owned());
             (summary.health, summary.outage) =
@@ -268,6 +270,7 @@ impl View<'_> {
                 id: id.to_string(),
                 addr: self.served_at(*id),
                 zone: place.and_then(|node| node.zone.clone()),
+                group: ring.group_of(id).map(str::to_owned),
                 weight: place.map(|node| node.weight),
                 share: ring.share(id),
                 state: (*state).into(),

@@ -110,6 +110,7 @@ impl View<'_> {
         for (kind, text) in [
             (WarningKind::FewCopies, self.few_copies()),
             (WarningKind::SharedHost, self.shared_host()),
+            (WarningKind::GroupZones, self.group_zones()),
             (WarningKind::ArchiveStalled, self.stalled_archive()),
             (WarningKind::ArchiveBaseFailing, self.failing_base()),
             (WarningKind::BackupOld, self.old_backup()),

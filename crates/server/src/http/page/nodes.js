@@ -60,7 +60,7 @@ function row(node, columns) {
   const url = node.id !== state.cluster.node && node.state !== 'down' && consoleUrl(node);
   const name = [
     swatch(node.id), url ? h('a', { href: url, title: `Open the console of ${node.id}` }, node.id) : node.id,
-    h('span', { class: 'note sub' }, [node.addr, node.zone].filter(Boolean).join(' · ')),
+    h('span', { class: 'note sub' }, [node.addr, node.zone, node.group && `group ${node.group}`].filter(Boolean).join(' · ')),
   ];
   const status = [
     badge(...stateOf(node)),
@@ -89,4 +89,12 @@ export function zoneTable() {
   ];
   return table([{ name: 'Zone' }, { name: 'Nodes' }, { name: `Round trip from ${node}`, isNumber: true }, { name: 'If it is lost' }],
     summary.zones.map((zone) => ({ id: zone.name, cells: cells(zone) })));
+}
+
+/** The replica groups, or `null` if there are none. */
+export function groupTable() {
+  const { groups } = state.cluster.summary;
+  if (!groups) return null;
+  return table([{ name: 'Group' }, { name: 'Nodes' }, { name: 'Share of the keys', isNumber: true }],
+    groups.map(({ name, nodes, share }) => ({ id: name, cells: [name, nodes.join(', '), percent(share)] })));
 }

@@ -2,7 +2,7 @@
 
 import { card, h, notice, patch } from './dom.js';
 import { count, dateTime, duration, latency, percent, plural, rate, size } from './format.js';
-import { nodeTable, zoneTable } from './nodes.js';
+import { groupTable, nodeTable, zoneTable } from './nodes.js';
 import { ringCard } from './ring.js';
 import { isOffline, needsToken, state, subscribe } from './state.js';
 import { trafficCharts } from './traffic.js';
@@ -95,7 +95,7 @@ export function overviewView(_, signal) {
   subscribe(() => {
     patch(top, summary(), missingStatistics(), totals(), layoutChange());
     details.hidden = !state.cluster;
-    patch(nodes, state.cluster && nodeTable(), state.cluster && zoneTable());
+    patch(nodes, state.cluster && nodeTable(), state.cluster && zoneTable(), state.cluster && groupTable());
   }, signal);
   return [top, details];
 }

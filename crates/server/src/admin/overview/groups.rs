@@ -1,0 +1,28 @@
+//! The replica groups of a cluster.
+
+use std::collections::BTreeMap;
+
+use quorate_client::internal::GroupView;
+
+use crate::admin::{pages::View, warnings::few_zones_in_groups};
+
+impl View<'_> {
+    pub(super) fn groups(&self) -> Vec<GroupView> {
+        let ring = self.node.ring();
+        let mut groups: BTreeMap<&str, GroupView> = BTreeMap::new();
+        for node in ring.nodes() {
+            let Some(name) = ring.group_of(&node.id) else { break };
+            let new = || GroupView { name: name.to_owned(), ..GroupView::default() };
+            let group = groups.entry(name).or_insert_with(new);
+            group.nodes.push(node.id.to_string());
+            group.share += ring.share(&node.id);
+        }
+        groups.into_values().collect()
+    }
+
+    pub(super) fn group_zones(&self) -> Option<String> {
+        let epoch = Some(self.node.layout()?.epoch).filter(|it| !it.is_changing())?;
+        let cause = few_zones_in_groups(&epoch.before)?;
+        Some(format!("The zones are uneven: {cause}. Run `quorate layout change --groups`."))
+    }
+}
