@@ -49,3 +49,21 @@ def test_calls_stay_in_the_zone_until_it_fails(make_client: MakeClient) -> None:
             near.says = answer(503, json.dumps({"outcome": "rejected"}))
             store.put("k", b"v")
             assert (near.requests, far.requests) == (2, 1)
+
+
+def test_calls_keep_to_one_member_of_a_replica_group(make_client: MakeClient) -> None:
+    with Stand(FOUND) as one, Stand(FOUND) as other:
+        stands = {"n1": one, "n2": other}
+        nodes = [
+            {"id": name, "addr": it.addr, "zone": None, "group": "g1", "state": "up"} for name, it in stands.items()
+        ]
+        for name, stand in stands.items():
+            page = json.dumps({"node": name, "nodes": nodes, "fingerprint": "1", "arcs": [[0, [0, 1]], [0.5, [1, 0]]]})
+            stand.says = answer(200, page, "Quorate-Version: 1-n1.1\r\nQuorate-Receipt: r=1/1\r\n")
+        with make_client([one.addr], route_to_owners=True) as store:
+            store.get("k")
+            await_discovery()
+            one.requests = other.requests = 0
+            for i in range(20):
+                store.get(f"k{i}")
+            assert {one.requests, other.requests} == {0, 20}

@@ -41,7 +41,7 @@ pub(crate) const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// delay of one second, the client also discovers the other nodes of the cluster. It then sends
 /// each request directly to an owner of the key, which saves a network hop, and it keeps working
 /// even if all of the initial nodes are lost. It discovers no nodes through a proxy that adds a
-/// `Via` header to its responses.
+/// `Via` header to its responses. In a cluster with replica groups, it keeps to one member of each.
 ///
 /// # Timeouts
 /// While other nodes are left to try, a read attempt may use at most half of the remaining time,

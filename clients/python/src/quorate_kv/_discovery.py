@@ -6,6 +6,7 @@ import contextlib
 import json
 import random
 import threading
+from collections import defaultdict
 from http import HTTPStatus
 from time import monotonic
 from typing import TYPE_CHECKING, Any
@@ -38,6 +39,7 @@ class Discovery:
         self._nodes, self._tls, self._zone = nodes, tls, zone
         self._position = key_hasher() if route_to_owners else None
         self._routes = Routes()
+        self._ranks: dict[str, float] = defaultdict(random.random)
         self._finished_at = -_INTERVAL_S
         self._running = PerProcess(threading.Lock)
 
@@ -80,6 +82,10 @@ class Discovery:
         random.shuffle(near)  # so that the clients of a zone use different nodes
         addresses = {index: reached[node["id"]] for index, node in nodes.items() if node["id"] in reached}
         arcs = sorted((float(start), list(owners)) for start, owners in cluster.get("arcs", []))
+        if any(node.get("group") for node in nodes.values()):
+            # Keep to one member of each replica group, so that calls share that node's batches.
+            for _, owners in arcs:
+                owners.sort(key=lambda index: self._ranks[nodes[index]["id"]])
         return Routes(addresses, near, arcs, self._position)
 
     def _describe(self, pool: Pool, address: Address, *, with_ring: bool) -> dict[str, Any]:
