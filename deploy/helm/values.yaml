@@ -14,6 +14,8 @@ imagePullSecrets: []
 replicas: 3
 # The number of nodes that create the cluster, and are listed in nodes.json. It cannot be changed later. With 1, the cluster cannot grow.
 initialReplicas: 3
+# Whether those nodes form replica groups: see docs/operations/replica-groups.md. It cannot be changed later, except with `quorate layout change`.
+groups: false
 
 # The volume of each node. Kubernetes does not allow changes to these settings.
 storage:

@@ -18,6 +18,15 @@
 
 {{- $config := deepCopy .Values.config -}}
 {{- $_ := set $config "nodes" (include "quorate.nodes" . | fromJsonArray) -}}
+{{- if .Values.groups -}}
+{{- $count := div (len $config.nodes) (int ($config.n | default 3)) -}}
+{{- if lt $count 2 -}}
+{{- fail "groups needs initialReplicas of at least twice config.n, which is 3 by default" -}}
+{{- end -}}
+{{- range $index, $node := $config.nodes -}}
+{{- $_ = set $node "group" (printf "g%d" (add1 (div (mul $index $count) (len $config.nodes)))) -}}
+{{- end -}}
+{{- end -}}
 {{- $_ = set $config "cluster_secret_file" "/etc/quorate-secret/secret" -}}
 
 {{- $name := include "quorate.name" . -}}

@@ -2,7 +2,7 @@
 {{- $config := include "quorate.nodeConfig" . -}}
 {{- with dig "data" "nodes.json" "" (lookup "v1" "ConfigMap" .Release.Namespace (include "quorate.name" .)) -}}
 {{- $installed := fromJson . -}}
-{{- range $field, $value := dict "nodes" "initialReplicas" "n" "config.n" "vnodes" "config.vnodes" "spread_zones" "config.spread_zones" -}}
+{{- range $field, $value := dict "nodes" "groups and initialReplicas" "n" "config.n" "vnodes" "config.vnodes" "spread_zones" "config.spread_zones" -}}
 {{- if ne (get $installed $field | toJson) (get (fromJson $config) $field | toJson) -}}
 {{- fail (printf "%s cannot be changed after the installation; change the layout with `quorate layout change`" $value) -}}
 {{- end -}}
