@@ -7,6 +7,8 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
+pub(crate) mod archive;
+pub(crate) mod stores;
 pub(crate) mod streams;
 
 use quorate_node::{NotReady, Refusal};

@@ -27,7 +27,8 @@ use self::{
 };
 use super::Actor;
 use crate::{
-    CommandResult, Family, Fault, Loss, Random, Scenario, Settings, World, name, network::micros,
+    CommandResult, Family, Fault, Loss, Random, Scenario, Settings, World,
+    exceptions::archive::EndedChain, name, network::micros,
 };
 
 const START_US: u64 = 300_000;
@@ -179,33 +180,30 @@ impl Archiving {
                     self.continue_export(world);
                 }
                 Action::Save(batch) => self.save(&batch, world),
-                Action::Notify(Notice::ChainEnded(why)) if self.may_have_gaps => {
-                    world.remark(|| format!("the chain ends: {why}"));
-                    world.coverage().count("state: chain ended");
-                }
-                // Logs that were unread at its start have gaps, and a node saves its first hold only with the second pass.
-                Action::Notify(Notice::ChainEnded(_))
-                    if self.max_lag.is_none() && self.archive.saved_state().1.is_none() =>
-                {
-                    world
-                        .coverage()
-                        .count("exception in followed: a chain ends before its first base");
-                }
-                // A torn write looks like a corrupt one, so a power failure can start a new incarnation (decision 12).
-                Action::Notify(Notice::ChainEnded(ChainEnd::Gaps(nodes)))
-                    if nodes.iter().all(|it| self.renewed.contains(it)) =>
-                {
-                    world.coverage().count("exception in followed: torn writes end a chain");
-                }
-                Action::Notify(Notice::ChainEnded(why)) => {
-                    world.breaks(format!("[followed] the chain ends without a cause: {why}"));
-                }
+                Action::Notify(Notice::ChainEnded(why)) => self.check_chain_end(&why, world),
                 Action::Notify(Notice::Unread(_) | Notice::HeldBack) => {}
             }
         }
         let wake = self.follower.as_ref().and_then(Follower::next_wake);
         self.wake_us =
             wake.map(|at| world.now_us() + micros(at.saturating_duration_since(world.instant())));
+    }
+
+    fn check_chain_end(&self, why: &ChainEnd, world: &mut World) {
+        if self.may_have_gaps {
+            world.remark(|| format!("the chain ends: {why}"));
+            return world.coverage().count("state: chain ended");
+        }
+        let is_renewed = |node| self.renewed.contains(node);
+        let chain = EndedChain {
+            is_calm: self.max_lag.is_some(),
+            has_base: self.archive.saved_state().1.is_some(),
+            has_only_torn_logs: matches!(why, ChainEnd::Gaps(nodes) if nodes.iter().all(is_renewed)),
+        };
+        match chain.exception() {
+            Some(exception) => world.coverage().count(exception.name()),
+            None => world.breaks(format!("[followed] the chain ends without a cause: {why}")),
+        }
     }
 
     fn send(&mut self, id: u64, node: Option<NodeId>, request: HistoryRequest, world: &mut World) {

@@ -6,7 +6,9 @@ use quorate_node::Command;
 use quorate_record::{Record, Timestamp};
 
 use super::{World, name};
-use crate::{clock::START_MS, expiries::ClockHistory, machine::Machine};
+use crate::{
+    clock::START_MS, exceptions::stores::OnlyOwner, expiries::ClockHistory, machine::Machine,
+};
 
 /// After a restart, a node may resume from its clock's persisted ceiling, which is at most this far ahead of the
 /// versions that it has issued.
@@ -75,10 +77,13 @@ impl World {
 
     /// Treats the time since `since_us` as a clock outage if `node`, a key's only owner, has a wrong clock and no peer to correct it (P3).
     pub(super) fn note_lone_clock(&mut self, node: usize, since_us: u64) {
-        let is_alone =
-            || (0..self.nodes()).all(|it| it == node || !self.are_connected(node, it, since_us));
-        if self.clock_ahead_us(node).unsigned_abs() > RIGHT_WITHIN_US && is_alone() {
-            self.coverage.count("exception in expiry: the only owner is alone with a wrong clock");
+        let owner = OnlyOwner {
+            has_wrong_clock: self.clock_ahead_us(node).unsigned_abs() > RIGHT_WITHIN_US,
+            has_peer: (0..self.nodes())
+                .any(|it| it != node && self.are_connected(node, it, since_us)),
+        };
+        if let Some(exception) = owner.exception() {
+            self.coverage.count(exception.name());
             self.lone_clocks_us.push(since_us..self.now_us);
         }
     }

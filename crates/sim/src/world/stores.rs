@@ -13,6 +13,7 @@ use quorate_storage::{
 use super::{World, agenda::Happening, name};
 use crate::{
     Loss,
+    exceptions::stores::OlderRecord,
     machine::Machine,
     network::micros,
     process::{Process, Which},
@@ -282,11 +283,11 @@ impl World {
             machine.answered_for.remove(&key);
             return;
         }
-        // A new owner accepts records below its horizon, so an older tombstone can follow one that it has purged.
-        let is_changing = process.node.layout().is_some_and(|it| it.epoch.is_changing());
-        if is_purged && holds_tombstone && is_changing && held < before {
+        let has_layout_change = process.node.layout().is_some_and(|it| it.epoch.is_changing());
+        let record = OlderRecord { is_purged, is_tombstone: holds_tombstone, has_layout_change };
+        if let Some(exception) = record.exception().filter(|_| held < before) {
             machine.answered_for.remove(&key);
-            return self.coverage.count("exception in held: a new owner stores an older tombstone");
+            return self.coverage.count(exception.name());
         }
         if held < before || held.is_none() {
             let node = name(node);

@@ -8,7 +8,7 @@ use quorate_history::internal::{
 use quorate_record::{Key, Record, Sibling, Timestamp};
 
 use super::ledger::{self, Ledger};
-use crate::{World, describe::describe_key};
+use crate::{World, describe::describe_key, exceptions::archive::DifferingKey};
 
 /// The values of the keys that have any.
 pub(super) type State = BTreeMap<Key, Vec<Sibling>>;
@@ -125,27 +125,18 @@ impl Archive {
         };
         let keys = restored.keys().chain(exported.keys());
         for key in keys.filter(|key| lasting(&restored, *key) != lasting(exported, *key)) {
-            if may_lose_copies && self.has_lost_write(&plan, key, world) {
-                world.coverage().count("exception in restored: the only copy of a write was lost");
-                continue;
-            }
             let mut missing = lasting(exported, key);
             missing.retain(|it| !lasting(&restored, key).contains(it));
-            let is_older_than_chain = |it: &Sibling| {
-                it.version.timestamp < self.chain_since
-                    && world.last_acknowledged(key) < Some(it.version)
+            let difference = DifferingKey {
+                may_lose_copies,
+                has_lost_write: self.has_lost_write(&plan, key, world),
+                missing: missing.iter().map(|it| it.version).collect(),
+                last_acknowledged: world.last_acknowledged(key),
+                chain_since: self.chain_since,
+                has_only_late_hints: world.has_only_late_hints(key),
             };
-            if !missing.is_empty() && missing.iter().all(is_older_than_chain) {
-                world.coverage().count("exception in restored: a failed write precedes the chain");
-                continue;
-            }
-            if !missing.is_empty()
-                && world.last_acknowledged(key).is_none()
-                && world.has_only_late_hints(key)
-            {
-                world
-                    .coverage()
-                    .count("exception in restored: a failed write surfaces from a late hint");
+            if let Some(exception) = difference.exception() {
+                world.coverage().count(exception.name());
                 continue;
             }
             let versions = |state| {

@@ -16,8 +16,11 @@ use quorate_record::{Key, Version, parse_integer};
 
 use super::archive::Restored;
 use crate::{
-    CommandResult, Deadline, Random, Scenario, Settings, World, actors::Actor,
-    describe::describe_key, network::micros,
+    CommandResult, Deadline, Random, Scenario, Settings, World,
+    actors::Actor,
+    describe::describe_key,
+    exceptions::archive::{ArchiveException, MissingRead, MissingWrite},
+    network::micros,
 };
 
 const CLIENTS: usize = 5;
@@ -253,19 +256,15 @@ fn check_postings(
         let (bit, at_ms) = (1 << number, restored.at_s.map(|at_s| 1_000 * at_s));
         let is_whole =
             (0..ACCOUNTS).all(|it| (balances[it] & bit != 0) == posting.accounts.contains(&it));
-        // The cut has an earlier try of this update, which was outbid. The reply shows only what the last try has read.
-        let is_earlier_try =
-            all & bit != 0 && posting.update.is_some_and(|it| it.timestamp >= restored.cut);
-        if is_earlier_try {
-            world
-                .coverage()
-                .count("exception in restored: the reads of an outbid update are unknown");
+        let lacks_read = all & bit != 0 && posting.seen & !all != 0;
+        let read = MissingRead { update: posting.update.map(|it| it.timestamp), cut: restored.cut };
+        let exception = read.exception().filter(|_| lacks_read);
+        if let Some(exception) = exception {
+            world.coverage().count(exception.name());
         }
         let what = match all & bit != 0 {
             true if !is_whole => "is restored in part",
-            true if posting.seen & !all != 0 && !is_earlier_try => {
-                "is restored without one that it has read"
-            }
+            true if lacks_read && exception.is_none() => "is restored without one that it has read",
             true if at_ms.is_some_and(|ms| posting.times.is_after(ms)) => {
                 "is restored, and began later"
             }
@@ -304,11 +303,12 @@ fn check_notes(
     if is_explained(&|note| note.times.is_before(at_ms)) {
         return Ok(());
     }
-    // The stated limits of sloppy writes: a newer hint replaces an older one, and an export does not read hints.
-    let may_be_missing =
-        |it: &Note| it.is_sloppy && (it.is_replaced || it.times.start_us < restored.chain_us);
+    let may_be_missing = |&Note { is_sloppy, is_replaced, times, .. }: &Note| {
+        let precedes_chain = times.start_us < restored.chain_us;
+        MissingWrite { is_sloppy, is_replaced, precedes_chain }.exception().is_some()
+    };
     if is_explained(&|note| note.times.is_before(at_ms) && !may_be_missing(note)) {
-        world.coverage().count("exception in restored: a hint was replaced, or precedes the chain");
+        world.coverage().count(ArchiveException::UnarchivedHint.name());
         return Ok(());
     }
     Err(format!("{} has note {found:?} of {notes:?}", describe_key(key)))
