@@ -358,6 +358,14 @@ impl File for FaultFile {
         self.fs.world().write(self.inode, offset, bytes)
     }
 
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        let mut world = self.fs.world();
+        let mut bytes =
+            vec![0; usize::try_from(range.end - range.start).map_err(io::Error::other)?];
+        world.inodes[&self.inode].seen.read(&mut bytes, range.start);
+        world.write(self.inode, range.start, &bytes)
+    }
+
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         let mut world = self.fs.world();
         world.begin_plain()?;

@@ -2,6 +2,7 @@
 
 use std::{
     fs, io,
+    ops::Range,
     os::unix::fs::{DirBuilderExt, FileExt},
     path::Path,
     sync::Arc,
@@ -36,6 +37,15 @@ pub trait File: Send + Sync {
     /// # Errors
     /// Any I/O error. Any part of `bytes` may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+
+    /// Allocates disk space for a range within the file, without changing its contents.
+    ///
+    /// # Errors
+    /// Any I/O error. The default implementation returns [`io::ErrorKind::Unsupported`].
+    #[doc(hidden)]
+    fn allocate(&self, _range: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Truncates the file, or extends it with a hole that reads as zeros.
     ///
@@ -241,6 +251,12 @@ impl File for fs::File {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write_all_at(bytes, offset)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        use rustix::fs::{FallocateFlags, fallocate};
+        Ok(fallocate(self, FallocateFlags::empty(), range.start, range.end - range.start)?)
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {

@@ -5,12 +5,16 @@
 //! when their frames are no longer needed. On file systems that overwrite in place, a full disk is detected here,
 //! before any frame is written.
 //!
+//! For a *bulk write*, the zeros would cost more than the metadata. Its space is allocated without them, and few zeros
+//! follow it, because the next write is probably large too.
+//!
 //! [`Space`] opens its own file handles. Linux reports a failed write-back once per open file description, so a sync
 //! on a shared handle could consume the error for a frame that the writer is about to acknowledge.
 
 use std::{
     collections::VecDeque,
     io,
+    ops::Range,
     path::{Path, PathBuf},
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
 };
@@ -117,7 +121,11 @@ struct State {
     next_spare: u64,
     /// Whether the files of released segments are removed even if there are too few spares.
     is_recycling_off: bool,
+    /// The last bulk write, until small writes have used the usual look-ahead after it.
+    bulk: Option<BulkWrite>,
     working: bool,
+    /// Whether the running job writes zeros to the active segment.
+    is_filling_active: bool,
     closed: bool,
     /// A device error from background preallocation that the writer has not seen yet.
     failed: Option<io::Error>,
@@ -131,6 +139,13 @@ struct Ground {
     end: u64,
 }
 
+#[derive(Clone, Copy)]
+struct BulkWrite {
+    /// Its end in the active segment, or the start of that if it was in an earlier one.
+    end: u64,
+    bytes: u64,
+}
+
 /// One step of preallocation.
 enum Job {
     Nothing,
@@ -142,6 +157,11 @@ enum Job {
 /// The maximum size of one write of zeros. Linux keeps the data from one call in one large folio of its page cache,
 /// and accounts the whole folio as rewritten whenever a frame is written into it.
 const MAX_ZEROS_BYTES: u64 = 16 << 10;
+
+/// The minimum size of a bulk write.
+pub(crate) const MIN_BULK_BYTES: u64 = 512 << 10;
+/// The look-ahead just after a bulk write. It grows by the size of the small writes that follow.
+const AHEAD_OF_BULK_BYTES: u64 = 64 << 10;
 
 impl Space {
     pub(crate) fn new(
@@ -185,6 +205,7 @@ impl Space {
     pub(crate) fn set_active(&self, file: Arc<dyn File>, head: u64, ready: u64, end: u64) {
         let mut state = self.lock();
         (state.active, state.is_switching) = (Some(Ground { file, head, ready, end }), false);
+        state.bulk.iter_mut().for_each(|bulk| bulk.end = head);
         drop(state);
         self.changed.notify_all();
     }
@@ -195,6 +216,7 @@ impl Space {
         if let Some(active) = &mut state.active {
             active.head = head;
         }
+        state.bulk.take_if(|bulk| head > bulk.end + self.options.ahead_bytes);
         if self.is_behind(&state) {
             self.changed.notify_all();
         }
@@ -228,6 +250,21 @@ impl Space {
             self.run(state, &Job::Active(file, from, len))?;
             state = self.lock();
         }
+    }
+
+    /// Allocates a range of the active segment for a bulk write. Errors are left to [`Self::reserve`], which then writes
+    /// zeros as usual.
+    pub(crate) fn allocate_bulk(&self, file: &dyn File, range: Range<u64>) {
+        if file.allocate(range.clone()).is_err() {
+            return;
+        }
+        let mut state = self.lock();
+        state.bulk = Some(BulkWrite { end: range.end, bytes: range.end - range.start });
+        // Zeros that are still being written would overwrite the frames.
+        while state.is_filling_active {
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+        state.active.iter_mut().for_each(|active| active.ready = active.ready.max(range.end));
     }
 
     /// Takes the file for the next segment, preallocated to at least `ready` bytes.
@@ -369,18 +406,26 @@ impl Space {
 
     fn job(&self, state: &State) -> Job {
         let Some(active) = &state.active else { return Job::Nothing };
-        let ahead = self.options.ahead_bytes;
-        let target = (active.head + ahead).min(active.end);
-        if active.ready < target {
-            let len = self.options.chunk_bytes.min(active.end - active.ready);
+        let SpaceOptions { ahead_bytes: mut ahead, chunk_bytes: mut chunk, .. } = self.options;
+        if let Some(bulk) = state.bulk {
+            if active.ready < bulk.end {
+                return Job::Nothing;
+            }
+            ahead = ahead.min(AHEAD_OF_BULK_BYTES + active.head.saturating_sub(bulk.end));
+            chunk = chunk.min(2 * ahead);
+        }
+        let head = state.bulk.map_or(active.head, |bulk| bulk.end.max(active.head));
+        if active.ready < (head + ahead).min(active.end) {
+            let len = chunk.min(active.end - active.ready);
             return Job::Active(active.file.clone(), active.ready, len);
         }
-        let missing = (active.head + ahead).saturating_sub(active.end);
+        let expected_bytes = ahead + state.bulk.map_or(0, |bulk| bulk.bytes);
+        let missing = (head + expected_bytes).saturating_sub(active.end).min(ahead);
         match &state.next {
-            _ if missing == 0 || state.is_switching || active.ready < active.end => Job::Nothing,
+            _ if missing == 0 || state.is_switching => Job::Nothing,
             None => Job::Create,
             Some(next) if next.ready < missing.min(next.end) => {
-                let len = self.options.chunk_bytes.min(next.end - next.ready);
+                let len = chunk.min(next.end - next.ready);
                 Job::Next(next.file.clone(), next.ready, len)
             }
             Some(_) => Job::Nothing,
@@ -389,7 +434,7 @@ impl Space {
 
     /// Runs a job, releasing the lock during I/O. Only one job runs at a time.
     fn run<'a>(&'a self, mut state: MutexGuard<'a, State>, job: &Job) -> Result<(), SpaceError> {
-        state.working = true;
+        (state.working, state.is_filling_active) = (true, matches!(job, Job::Active(..)));
         let mut outcome = Ok(());
         let mut created = None;
         match job {
@@ -442,7 +487,7 @@ impl Space {
                 Job::Create => state.next = created,
             }
         }
-        state.working = false;
+        (state.working, state.is_filling_active) = (false, false);
         drop(state);
         self.changed.notify_all();
         outcome

@@ -24,7 +24,7 @@ use crate::{
         queue::{Batch, Counters, LogAddress, LogError, Progress, Shared, SyncsAnswered},
         segment::{DATA_OFFSET, SegmentHeader, epoch, index, segment_path},
         segments::{Segments, Slot},
-        space::{Space, SpaceError, Spare, sync_log_dir},
+        space::{MIN_BULK_BYTES, Space, SpaceError, Spare, sync_log_dir},
     },
 };
 
@@ -247,8 +247,12 @@ impl Writer {
         while offset < bytes.len() {
             let size = index(frames[written].bytes.into());
             let full = |active: &ActiveFile| size as u64 > active.end - active.head;
-            if self.active.as_ref().is_none_or(full) || buggify!(SegmentLeft) {
+            let needs_segment = self.active.as_ref().is_none_or(full) || buggify!(SegmentLeft);
+            if needs_segment {
                 self.switch()?;
+            }
+            if needs_segment || offset == 0 {
+                self.allocate_if_bulk(frames[written..].iter().map(|frame| frame.bytes.into()));
             }
             // Record the segment before writing to it, so that its loss would be detected.
             self.record_newest()?;
@@ -286,6 +290,18 @@ impl Writer {
             self.unsynced_since.get_or_insert(self.now);
         }
         Ok(())
+    }
+
+    /// Allocates the space for as many of these frames as fit in the active segment, if they make a bulk write.
+    fn allocate_if_bulk(&self, sizes: impl Iterator<Item = u64>) {
+        let Some(ActiveFile { file, head, end, .. }) = &self.active else { return };
+        let ends = sizes.scan(*head, |offset, size| {
+            *offset += size;
+            Some(*offset).filter(|offset| offset <= end)
+        });
+        if let Some(last) = ends.last().filter(|last| last - head >= MIN_BULK_BYTES) {
+            self.space.allocate_bulk(&**file, *head..last);
+        }
     }
 
     /// Writes a run of frames at the head. `finished` is the number of frames in the batch up to the end of this run.
