@@ -78,6 +78,11 @@ struct HintForm<'a> {
 
 /// Encodes a record and its key, and appends them to `out`.
 pub fn encode_record(key: &Key, record: &Record, out: &mut Vec<u8>) {
+    const MARGIN_BYTES: usize = 16 << 10;
+    // A large value would fill the buffer exactly, and the next byte would move it to one of twice the size.
+    if let Some(value) = record.value.as_ref().filter(|value| value.len() > MARGIN_BYTES) {
+        out.reserve(value.len() + MARGIN_BYTES);
+    }
     encode(&RecordForm::of(key, record), out);
 }
 

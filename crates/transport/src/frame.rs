@@ -123,12 +123,14 @@ pub fn next_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
 /// Returns how many bytes to read next. This is `chunk`, unless more than that is needed to
 /// complete the frame at the start of `buffer`. `frame_bytes` is the total size of that frame.
 ///
-/// Reads larger than `chunk` are limited to the amount already received, so a peer cannot cause a
-/// large allocation just by declaring a large length. If this is called only after [`next_frame`]
-/// returned `None`, the buffer holds at most one frame plus `chunk` bytes.
+/// Reads larger than `chunk` are limited to a multiple of the amount already received, so a peer cannot
+/// cause a large allocation just by declaring a large length. If this is called only after
+/// [`next_frame`] returned `None`, the buffer holds at most one frame plus `chunk` bytes.
 pub(crate) fn wanted_bytes(buffer: &BytesMut, chunk: usize, frame_bytes: Option<usize>) -> usize {
+    /// Each growth copies the buffer on the event loop. With doubling, a frame would touch up to four times its size.
+    const GROWTH: usize = 16;
     let missing = frame_bytes.unwrap_or(0).saturating_sub(buffer.len());
-    missing.min(buffer.len()).max(chunk)
+    if buffer.len() < chunk { chunk } else { missing.min(GROWTH * buffer.len()).max(chunk) }
 }
 
 /// The total size of the frame at the start of `buffer`, or `None` if its header is incomplete.
@@ -250,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_asked_for_than_has_come() {
+    fn reads_grow_with_the_received_bytes_and_not_with_the_declared_length() {
         const CHUNK: usize = 64;
         let wanted =
             |buffer: &BytesMut| wanted_bytes(buffer, CHUNK, frame_bytes(buffer).ok().flatten());
@@ -260,7 +262,7 @@ mod tests {
         buffer.extend_from_slice(&[0; 4]);
         assert_eq!(wanted(&buffer), CHUNK);
         buffer.extend_from_slice(&[0; 1000]);
-        assert_eq!(wanted(&buffer), 1008);
+        assert_eq!(wanted(&buffer), 16 * 1008);
         buffer.extend_from_slice(&vec![0; MAX_FRAME_BYTES - 1010]);
         assert_eq!(wanted(&buffer), CHUNK);
     }

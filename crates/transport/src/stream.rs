@@ -252,11 +252,14 @@ async fn read(
         if frames.opener.as_ref().is_some_and(|opener| opener.ended) {
             return Err(StreamEnd::ClosedByPeer);
         }
-        let wanted = wanted_bytes(&buffer, READ_BYTES, frames.next_bytes(&buffer)?);
+        let frame_bytes = frames.next_bytes(&buffer)?;
+        let wanted = wanted_bytes(&buffer, READ_BYTES, frame_bytes);
         // Prefer the rest of the current buffer to a new allocation: it is still in the CPU cache,
-        // and most reads are small.
+        // and most reads are small. A frame that fits is never moved.
         let left = buffer.capacity() - buffer.len();
-        let wanted = if (ENOUGH_BYTES..wanted).contains(&left) { left } else { wanted };
+        let is_enough =
+            left >= ENOUGH_BYTES || frame_bytes.is_some_and(|it| it <= buffer.capacity());
+        let wanted = if is_enough { left.min(wanted) } else { wanted };
         buffer.reserve(wanted);
         let mut space = (&mut buffer).limit(wanted);
         let got = unless_silent(&mut silence, pin!(io.read_buf(&mut space))).await?;
