@@ -67,6 +67,9 @@ impl Output {
     pub(super) fn push(&mut self, reply: Reply, protocol: Protocol) {
         let bytes = reply.size_bytes();
         match self.shared.back_mut() {
+            _ if Deferred::is_smaller_encoded(&reply, bytes) => {
+                reply.encode(protocol, &mut self.buffer)
+            }
             Some(Part::Deferred(last))
                 if self.buffer.is_empty() && last.accepts(bytes, protocol) =>
             {

@@ -30,6 +30,12 @@ impl Deferred {
         bytes >= MIN_REPLY_BYTES && encoded_bytes + bytes > CHUNK_BYTES
     }
 
+    /// Whether a reply of this size is a long array of items that are shorter than their slots in it.
+    pub(super) fn is_smaller_encoded(reply: &Reply, bytes: usize) -> bool {
+        bytes > CHUNK_BYTES
+            && matches!(reply, Reply::Array(items) if bytes <= size_of_val(&items[..]))
+    }
+
     pub(super) fn new(reply: Reply, protocol: Protocol) -> Self {
         let size_bytes = reply.size_bytes();
         Self { string: None, is_line_open: false, replies: [reply].into(), size_bytes, protocol }
