@@ -22,6 +22,7 @@ mod run;
 mod serve_config;
 mod size;
 mod stall;
+mod time_slices;
 mod token_slots;
 
 pub use quorate_local as local;

@@ -17,7 +17,6 @@ mod slow_log;
 mod statistics;
 mod stop;
 mod store;
-mod turns;
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -56,7 +55,6 @@ pub(crate) struct Service {
     limits: HttpLimits,
     /// How long an incoming request may wait for buffer memory before it is rejected.
     max_memory_wait: Duration,
-    turns: turns::Turns,
     pipeline_slots: slots::SharedSlots,
     /// A slot for each connection that has sent a token.
     connection_slots: Arc<TokenSlots>,
@@ -107,7 +105,6 @@ impl Service {
             tls: http.tls.clone(),
             limits: http.limits.clone(),
             max_memory_wait: config.timeout * 3 / 4,
-            turns: turns::Turns::default(),
             pipeline_slots: slots::SharedSlots::new(),
             connection_slots: TokenSlots::new(http.max_connections),
             memory_limit: MemoryLimit::of(config),

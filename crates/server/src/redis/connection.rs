@@ -43,7 +43,6 @@ use super::{
     slots::Slots,
     statistics::Call,
     stop::StopSignal,
-    turns::Turn,
 };
 
 /// The size of unsent and waiting replies at which no further command is started.
@@ -81,9 +80,8 @@ struct Connection<'a> {
     client: Client<'a>,
     session: Session,
     input: Input,
-    /// A command that waits for all earlier ones, or for its turn.
+    /// A command that waits for all earlier ones.
     held: Option<Command>,
-    turn: Turn,
     /// A command that all later ones wait for.
     exclusive: Option<(Call, BoxFuture<'a, Finished>)>,
     pipeline: Pipeline<Call>,
@@ -156,7 +154,6 @@ pub(super) async fn serve(
         client: Client::new(service, entry),
         input: Input::new(),
         held: None,
-        turn: Turn::Unneeded,
         exclusive: None,
         pubsub: None,
         pipeline: Pipeline::new(service.orders_pipelines)
@@ -196,10 +193,6 @@ impl<'a> Connection<'a> {
             if self.reserve_operations() && !self.pipeline.is_empty() {
                 self.start_operations(now);
             }
-            if self.turn == Turn::Needed {
-                self.turn = self.service.turns.wait().await;
-                continue;
-            }
             if self.may_start() && self.pipeline.has_reply() {
                 continue;
             }
@@ -228,9 +221,10 @@ impl<'a> Connection<'a> {
                 Event::Read if self.is_replying => {
                     let is_progress = self.is_read_progress();
                     self.stalled_since.take_if(|_| self.input.is_open() && is_progress);
-                    // Skipping a request or queuing a long `MULTI` never blocks, and could starve other connections.
+                    // Receiving a large request or a long `MULTI` rarely blocks, and could starve other connections.
                     if self.input.parser.is_skipping()
-                        || (self.input.is_streaming() && self.session.is_in_multi())
+                        || (self.input.is_streaming()
+                            && (self.is_uploading() || self.session.is_in_multi()))
                     {
                         yield_now().await;
                     }
@@ -434,7 +428,6 @@ impl<'a> Connection<'a> {
             || (!self.pipeline.is_empty()
                 && (self.session.must_wait_at(&command, &self.client)
                     || self.pipeline.must_wait(&command)))
-            || !self.turn.allows(&command)
         {
             self.held = Some(command);
             return None;

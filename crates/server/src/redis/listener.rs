@@ -28,7 +28,7 @@ use super::{
     output::{self, Linger},
     registry::Entry,
 };
-use crate::{listen::Bound, outage::Outage};
+use crate::{listen::Bound, outage::Outage, time_slices::TimeSlices};
 
 /// How often readiness is checked while the node is not ready, and while it is.
 const CHECK_CLOSED_EVERY: Duration = Duration::from_millis(20);
@@ -103,6 +103,7 @@ pub(crate) async fn serve(
 #[derive(Default)]
 struct Connections {
     tasks: JoinSet<()>,
+    slices: TimeSlices,
     /// The connections above the limit, until they have their error.
     rejections: JoinSet<()>,
     last_id: i64,
@@ -206,7 +207,7 @@ impl Connections {
         }
         self.last_id += 1;
         let (id, service, mut stopped) = (self.last_id, Arc::clone(service), self.stop_signal());
-        self.tasks.spawn(async move {
+        self.tasks.spawn(self.slices.run(async move {
             let proxies = service.access.proxies();
             let addr = tokio::select! {
                 biased;
@@ -251,7 +252,7 @@ impl Connections {
                 }
             })
             .await;
-        });
+        }));
     }
 }
 

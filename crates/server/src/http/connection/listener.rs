@@ -25,9 +25,12 @@ use super::{
     stream::{CheckedStream, ReadLimits},
     write_timeout::WriteTimeout,
 };
-use crate::http::{
-    ConnectionSources, HttpLimits, NodeApi, listeners::Scope, routes::Arrival, sender::ADDR,
-    service::Service, usual::Usual, watch::take_events,
+use crate::{
+    http::{
+        ConnectionSources, HttpLimits, NodeApi, listeners::Scope, routes::Arrival, sender::ADDR,
+        service::Service, usual::Usual, watch::take_events,
+    },
+    time_slices::TimeSlices,
 };
 
 /// The maximum size of a request line and its headers.
@@ -161,7 +164,7 @@ async fn serve_from(
     let (stop, stopped) = watch::channel(());
     let served = Served { service: Arc::clone(&service), scope, stopped };
     let max_open = max_connections.saturating_add(limits.max_refusals.max(1));
-    let mut connections = JoinSet::new();
+    let (mut connections, slices) = (JoinSet::new(), TimeSlices::default());
     let mut idle = IdleQueue::new(max_connections);
     let mut shutdown = pin!(shutdown);
     let mut paused_until = None;
@@ -184,7 +187,7 @@ async fn serve_from(
             accepted = accepted, if !is_full => match accepted {
                 Ok(socket) => {
                     paused_until = None;
-                    connections.spawn(connection(socket, idle.register(), served.clone()));
+                    connections.spawn(slices.run(connection(socket, idle.register(), served.clone())));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
@@ -206,7 +209,7 @@ async fn serve_from(
     idle.lift_limit();
     // Linux queues one connection more than the backlog passed to `listen`.
     for socket in backlog::close(listener, listen_backlog(max_connections) + 1).await {
-        connections.spawn(connection(socket, idle.register(), served.clone()));
+        connections.spawn(slices.run(connection(socket, idle.register(), served.clone())));
     }
     drop(stop);
     let drained = timeout(limits.drain, async {

@@ -231,7 +231,7 @@ impl Connection<'_> {
             Some(Upload { final_bytes, deadline: Instant::now() + self.service.max_memory_wait });
     }
 
-    fn is_uploading(&self) -> bool {
+    pub(super) fn is_uploading(&self) -> bool {
         self.buffers.as_ref().is_some_and(|it| it.upload.is_some())
     }
 
