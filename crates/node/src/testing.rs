@@ -96,7 +96,8 @@ impl Surroundings {
             stores_results: false,
             recent_rounds: RecentRounds::new(800 * MS, now.instant),
         };
-        let load = Load { is_overloaded: false, pause: Duration::ZERO, limit: 4_096 };
+        let load =
+            Load { is_overloaded: false, is_slow: false, pause: Duration::ZERO, limit: 4_096 };
         Self { environment, now, is_voting: true, load }
     }
 

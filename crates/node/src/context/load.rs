@@ -7,6 +7,8 @@ use std::time::Duration;
 pub(crate) struct Load {
     /// Whether requests were recently queued or rejected, in which case background work waits.
     pub(crate) is_overloaded: bool,
+    /// Whether recent requests were slow, in which case large transactions run fewer steps at once.
+    pub(crate) is_slow: bool,
     /// How long background work pauses after each batch.
     pub(crate) pause: Duration,
     /// The current limit on concurrent client requests.

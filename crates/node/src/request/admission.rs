@@ -70,6 +70,7 @@ impl Admission {
         Load {
             is_overloaded: self.limiter.is_overloaded(now)
                 && self.background_until.is_none_or(|until| until <= now),
+            is_slow: self.limiter.is_slow(now),
             pause: self.limiter.pause(now),
             limit: self.limiter.limit(),
         }

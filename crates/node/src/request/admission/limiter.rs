@@ -10,6 +10,8 @@ const WINDOW: Duration = Duration::from_millis(100);
 const SERVING_FOR: Duration = Duration::from_millis(100);
 /// Background work stops for this long after a request was not admitted.
 const OVERLOADED_FOR: Duration = Duration::from_millis(200);
+/// Large transactions hold back for this long after the mean latency was above its target.
+const SLOW_FOR: Duration = Duration::from_secs(5);
 /// If the driver's event loop lags by more than this on average, the node admits fewer requests. The lag delays rejections too.
 const MAX_LOOP_DELAY: Duration = Duration::from_millis(15);
 
@@ -38,6 +40,7 @@ pub(super) struct Limiter {
     /// The node counts as overloaded until this time. Comparing instants is much cheaper than subtracting them.
     overloaded_until: Option<Instant>,
     serving_until: Option<Instant>,
+    slow_until: Option<Instant>,
     background: Background,
 }
 
@@ -66,6 +69,7 @@ impl Limiter {
             pace: 0,
             overloaded_until: None,
             serving_until: None,
+            slow_until: None,
             background: Background::new(),
         }
     }
@@ -152,6 +156,11 @@ impl Limiter {
         self.overloaded_until.is_some_and(|until| now < until)
     }
 
+    /// Whether the mean latency was recently above its target.
+    pub(super) fn is_slow(&self, now: Instant) -> bool {
+        self.slow_until.is_some_and(|until| now < until)
+    }
+
     /// The current limit.
     pub(super) fn limit(&self) -> usize {
         self.limit
@@ -172,6 +181,9 @@ impl Limiter {
             self.pace = (3 * before + left).div_ceil(4);
         }
         let is_late = count > 0 && total / count > self.target;
+        if is_late {
+            self.slow_until = Some(end + SLOW_FOR);
+        }
         let is_lagging = loop_delays > 0 && loop_delay / loop_delays > MAX_LOOP_DELAY;
         if is_late || is_lagging {
             let (least, tried) = (self.min.min(self.max), self.limit.min(peak));
@@ -292,5 +304,19 @@ mod tests {
                 limiter.succeeded(MS * 500);
             }
         }
+    }
+
+    #[test]
+    fn a_late_window_counts_as_slow_for_a_while() {
+        let start = origin();
+        let mut limiter = Limiter::new(8, 64, WINDOW);
+        limiter.enter(start);
+        limiter.succeeded(WINDOW);
+        limiter.enter(start + WINDOW);
+        assert!(!limiter.is_slow(start + WINDOW));
+        limiter.succeeded(2 * WINDOW);
+        let end = start + 2 * WINDOW;
+        limiter.enter(end);
+        assert_eq!([end, end + SLOW_FOR].map(|now| limiter.is_slow(now)), [true, false]);
     }
 }

@@ -39,6 +39,8 @@ pub(super) struct Finishing {
     open_writes: usize,
     /// The number of all open unlocks.
     open_unlocks: usize,
+    /// The number of those that have been sent, and have not failed yet.
+    sent_unlocks: usize,
     timeout: Duration,
     /// Whether its commit has been proposed to peers.
     is_proposed: bool,
@@ -97,6 +99,7 @@ impl Runner {
             writes: Default::default(),
             open_writes: 0,
             open_unlocks: 0,
+            sent_unlocks: 0,
             timeout,
             is_proposed: false,
             unsent: None,
@@ -160,8 +163,12 @@ impl Runner {
         cx: &mut Context<'_>,
     ) {
         // An unlock that has to be repeated leaves the window too, so that a key without a majority holds no others back.
-        if matches!(step.step, Step::Unlock { .. }) && step.failures == 0 {
-            self.send_unlocks(id, 1, cx);
+        if matches!(step.step, Step::Unlock { .. })
+            && step.failures == 0
+            && let Some(finishing) = self.finishing.get_mut(&id)
+        {
+            finishing.sent_unlocks -= 1;
+            self.send_unlocks(id, cx);
         }
         match (outcome, &step.step) {
             (Ok(StepReply::Applied(StepResult::Journal(journal))), Step::Commit(_)) => {
@@ -245,19 +252,20 @@ impl Runner {
             commit.writes.into_iter().map(|it| (it.key, it.record)).collect();
         (finishing.open_writes, finishing.open_unlocks) = (writes.len(), finishing.locks.len());
         finishing.writes = (writes, commit.greatest);
-        let count = window_steps(finishing.locks.len(), cx);
         if finishing.locks.is_empty() {
             self.finishing.remove(&id);
         }
-        self.send_unlocks(id, count, cx);
+        self.send_unlocks(id, cx);
         self.dispatch(cx);
     }
 
-    /// Sends up to `count` further unlocks. All of a large attempt at once would stall the node's other clients.
-    fn send_unlocks(&mut self, id: u64, count: usize, cx: &mut Context<'_>) {
-        for _ in 0..count {
-            let Some(finishing) = self.finishing.get_mut(&id) else { return };
-            let Some((key, lock)) = finishing.locks.pop_first() else { return };
+    /// Fills the window of unlocks. All of a large attempt at once would stall the node's other clients.
+    fn send_unlocks(&mut self, id: u64, cx: &mut Context<'_>) {
+        while let Some(finishing) = self.finishing.get_mut(&id)
+            && finishing.sent_unlocks < window_steps(finishing.is_large, cx)
+            && let Some((key, lock)) = finishing.locks.pop_first()
+        {
+            finishing.sent_unlocks += 1;
             let ((writes, above), timeout) = (&mut finishing.writes, finishing.timeout);
             let unlock = Step::Unlock { lock, above: *above, write: writes.remove(&key) };
             self.send(timeout, key, unlock, Purpose::Finish(id), cx);

@@ -30,6 +30,9 @@ const MAX_OPEN_BYTES: usize = 4 << 20;
 const MAX_OPEN_STEPS: usize = 1_024;
 /// The same for a large attempt within one data center. More would only lengthen the queues in which other requests wait.
 const MAX_NEARBY_STEPS: usize = 256;
+/// The limits for a large attempt while other requests are slow, with and without distant peers.
+const MAX_THROTTLED_STEPS: usize = 256;
+const MAX_THROTTLED_NEARBY_STEPS: usize = 32;
 
 /// The locks and reads of an attempt that are open, or wait until fewer are.
 #[derive(Debug, Default)]
@@ -53,7 +56,7 @@ impl StepWindow {
     /// Opens the next step, if there is room for it.
     fn pop(&mut self, keys: usize, cx: &Context<'_>) -> Option<(Key, Step)> {
         self.waiting.front()?;
-        if self.open >= window_steps(keys, cx)
+        if self.open >= window_steps(is_large(keys), cx)
             || self.large.values().sum::<usize>() >= MAX_OPEN_BYTES
         {
             return None;
@@ -84,12 +87,15 @@ pub(super) fn max_open_steps(cx: &Context<'_>) -> usize {
     (cx.memory.capacity_bytes(Share::Readers) / key_bytes(cx)).clamp(2, MAX_OPEN_STEPS)
 }
 
-/// The number of steps that an attempt with this many keys has open at once.
-pub(super) fn window_steps(keys: usize, cx: &Context<'_>) -> usize {
-    match is_large(keys) && cx.distances.are_all_near() {
-        true => max_open_steps(cx).min(MAX_NEARBY_STEPS),
-        false => max_open_steps(cx),
-    }
+/// The number of steps that an attempt has open at once.
+pub(super) fn window_steps(is_large: bool, cx: &Context<'_>) -> usize {
+    let limit = match (is_large, cx.distances.are_all_near(), cx.load.is_slow) {
+        (false, ..) | (true, false, false) => MAX_OPEN_STEPS,
+        (true, false, true) => MAX_THROTTLED_STEPS,
+        (true, true, false) => MAX_NEARBY_STEPS,
+        (true, true, true) => MAX_THROTTLED_NEARBY_STEPS,
+    };
+    max_open_steps(cx).min(limit)
 }
 
 /// The most that the values of this many keys take: those of the open steps, and those that are kept.
