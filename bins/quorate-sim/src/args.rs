@@ -155,6 +155,9 @@ pub(crate) struct RunOptions {
     /// Complete reads late and out of order, as if the data did not fit in memory.
     #[arg(long)]
     pub(crate) late_reads: bool,
+    /// Use replica groups, and enough nodes for two. A profile with layout changes also adopts, splits and drops groups.
+    #[arg(long, conflicts_with = "level")]
+    pub(crate) groups: bool,
     /// The level of the release that created the data directories. The default is the newest, or 1 in the profile `upgrade`.
     #[arg(long, value_parser = parse_level)]
     pub(crate) level: Option<Level>,

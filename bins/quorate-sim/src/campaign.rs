@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_simulator::{Coverage, RunReport, Scenario, internal::Tally};
+use quorate_simulator::{Coverage, RunReport, internal::Tally};
 
 use crate::args::RunOptions;
 
@@ -46,7 +46,7 @@ pub(crate) fn run(seeds: Range<u64>, jobs: usize, options: &RunOptions, terminal
                     if seed >= seeds.end {
                         return;
                     }
-                    let report = options.run(&Scenario::draw(seed, &options.profile), false);
+                    let report = options.run(&options.scenario(seed), false);
                     if sender.send((seed, report)).is_err() {
                         return;
                     }

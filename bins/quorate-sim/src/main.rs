@@ -41,7 +41,7 @@ fn dispatch(command: Command) -> Result<bool> {
             Ok(ended.failed == 0 && is_conclusive && (ended.missed == 0 || !covering))
         }
         Command::Replay { seed, options, changes, brief } => {
-            let scenario = changes.apply(Scenario::draw(seed, &options.profile));
+            let scenario = changes.apply(options.scenario(seed));
             let report = options.run(&scenario, !brief);
             report.log.iter().for_each(|line| println!("{line}"));
             show(&report);
@@ -49,13 +49,13 @@ fn dispatch(command: Command) -> Result<bool> {
         }
         Command::Hashes { seeds, options } => {
             for seed in seeds {
-                let report = options.run(&Scenario::draw(seed, &options.profile), false);
+                let report = options.run(&options.scenario(seed), false);
                 println!("{} {seed} {:016x}", options.profile.name, report.hash);
             }
             Ok(true)
         }
         Command::Shrink { seed, options } => {
-            let scenario = Scenario::draw(seed, &options.profile);
+            let scenario = options.scenario(seed);
             if options.run(&scenario, false).is_ok() {
                 println!("seed {seed} breaks no promise");
                 return Ok(true);
@@ -154,10 +154,20 @@ fn show(report: &RunReport) {
 }
 
 impl RunOptions {
-    fn run(&self, scenario: &Scenario, with_log: bool) -> RunReport {
+    fn settings(&self) -> quorate_simulator::Settings {
         let mut settings = self.profile.settings();
         settings.level = self.level.unwrap_or(settings.level);
         settings.has_late_reads = self.late_reads;
+        settings.has_groups = self.groups;
+        settings
+    }
+
+    fn scenario(&self, seed: u64) -> Scenario {
+        Scenario::draw(seed, &self.profile).with_nodes_for(self.settings())
+    }
+
+    fn run(&self, scenario: &Scenario, with_log: bool) -> RunReport {
+        let settings = self.settings();
         match self.liveness {
             true => quorate_simulator::run_liveness_with(scenario, settings, with_log),
             false => quorate_simulator::run_with(scenario, settings, with_log),
@@ -168,9 +178,10 @@ impl RunOptions {
     fn command(&self, verb: &str, seed: u64) -> String {
         let liveness = if self.liveness { " --liveness" } else { "" };
         let late_reads = if self.late_reads { " --late-reads" } else { "" };
+        let groups = if self.groups { " --groups" } else { "" };
         let level = self.level.map(|level| format!(" --level {level}")).unwrap_or_default();
         format!(
-            "quorate-sim {verb} {seed} --profile {}{level}{liveness}{late_reads}",
+            "quorate-sim {verb} {seed} --profile {}{level}{liveness}{late_reads}{groups}",
             self.profile.name
         )
     }

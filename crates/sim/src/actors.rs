@@ -95,9 +95,7 @@ impl Actors {
             archiving: Archiving::new(scenario, settings, world),
             ledger: Ledger::new(scenario, settings, world),
             connections: Connections::new(scenario, settings, world),
-            layout: settings
-                .layout_changes
-                .map(|mix| LayoutOperator::new(scenario, mix, settings.suspends)),
+            layout: settings.layout_changes.map(|mix| LayoutOperator::new(scenario, mix, settings)),
             absences: settings.suspends.then(|| Absences::new(scenario)),
         }
     }

@@ -12,7 +12,8 @@ use quorate_quorum::{Quorum, Repair};
 use quorate_storage::SyncPolicy;
 
 use crate::{
-    Family, Fault, FileOptions, NetworkOptions, Profile, Random, WorldOptions, profile::layouts,
+    Family, Fault, FileOptions, NetworkOptions, Profile, Random, Settings, WorldOptions,
+    profile::layouts,
 };
 
 /// The full description of one run. A scenario produces the same events on every machine.
@@ -225,6 +226,16 @@ impl Scenario {
         let sites = Site::ALL.iter().copied().filter(armed);
         scenario.sites = sites.filter(|site| !profile.without_sites.contains(site)).collect();
         scenario
+    }
+
+    /// Adds the nodes that `settings` need: enough for two replica groups, or for three if the layout changes.
+    #[must_use]
+    pub fn with_nodes_for(mut self, settings: Settings) -> Self {
+        if settings.has_groups {
+            let groups = if settings.layout_changes.is_some() { 3 } else { 2 };
+            self.nodes = self.nodes.max(groups * self.owners);
+        }
+        self
     }
 
     /// Whether files are corrupted, so that a node may lose data that it has acknowledged.

@@ -37,7 +37,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_layout::Layout;
+use quorate_layout::{Grouping, Layout};
 use quorate_node::{Input, Node, NodeOptions, Now};
 use quorate_quorum::Quorum;
 use quorate_record::{Hint, Key, NodeId, Record, Timestamp, Version};
@@ -161,6 +161,8 @@ pub struct World {
     /// Whether the network never duplicates a request to store a client's write. Atomic requests rely on that (decision
     /// 38).
     pub(crate) writes_arrive_once: bool,
+    /// Whether a founding layout gets replica groups, if its zones allow that.
+    pub(crate) founds_with_groups: bool,
     at_this_time: u32,
     /// The buffer for encoding frames, kept to reuse its allocation.
     encoded: Vec<u8>,
@@ -233,6 +235,7 @@ impl World {
             reviewed_promises: BTreeMap::new(),
             holds_back: None,
             writes_arrive_once: false,
+            founds_with_groups: false,
             at_this_time: 0,
             encoded: Vec::new(),
             options,
@@ -246,7 +249,10 @@ impl World {
         (self.config.requests.quorum, self.config.requests.timeout) = (quorum, timeout);
     }
 
-    fn found(&mut self, founding: Layout) {
+    fn found(&mut self, mut founding: Layout) {
+        if self.founds_with_groups {
+            founding = founding.regrouped(&founding, &Grouping::On([].into())).unwrap_or(founding);
+        }
         let earlier = self.config.requests;
         self.config.requests = ClusterConfig::new(founding.clone()).requests;
         self.config.requests.watch_retention = earlier.watch_retention;

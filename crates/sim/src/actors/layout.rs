@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use quorate_layout::{Layout, LayoutNode, Placement};
+use quorate_layout::{Grouping, Layout, LayoutNode, Placement};
 use quorate_node::LayoutStatus;
 use quorate_quorum::Quorum;
 use quorate_record::NodeId;
 use quorate_ring::RingNode;
 
 use super::Actor;
-use crate::{ElasticMix, Random, Scenario, World, name, network::micros};
+use crate::{ElasticMix, Random, Scenario, Settings, World, name, network::micros};
 
 /// The operator looks at the cluster this often.
 const STEP: Duration = Duration::from_millis(25);
@@ -24,6 +24,8 @@ pub(super) struct LayoutOperator {
     loses_disks: bool,
     /// Whether changes must leave time for suspensions.
     is_slow: bool,
+    /// Whether changes adopt and drop replica groups.
+    has_groups: bool,
     next_us: Option<u64>,
     /// The number of the latest epoch, and its deadline if it is a layout change that moves no data.
     watched: (u64, Option<Duration>),
@@ -62,13 +64,14 @@ impl Actor for LayoutOperator {
 }
 
 impl LayoutOperator {
-    pub(super) fn new(scenario: &Scenario, mix: ElasticMix, is_slow: bool) -> Self {
+    pub(super) fn new(scenario: &Scenario, mix: ElasticMix, settings: Settings) -> Self {
         let random = Random::stream(scenario.seed, "layout operator");
         Self {
             mix,
             random,
             loses_disks: scenario.loses_disks(),
-            is_slow,
+            is_slow: settings.suspends,
+            has_groups: settings.has_groups,
             next_us: Some(0),
             watched: (0, None),
         }
@@ -110,6 +113,8 @@ impl LayoutOperator {
             return;
         }
         let Some(after) = self.draw_layout(&status) else { return };
+        let before = &status.epoch.before;
+        let Ok(after) = after.regrouped(before, &self.draw_grouping(before)) else { return };
         let may_be_lost =
             |&node: &usize| node != asked && !after.has(name(node)) && world.survives_loss_of(node);
         let lost = world.members().into_iter().find(may_be_lost);
@@ -117,10 +122,18 @@ impl LayoutOperator {
         let _ = world.change_layout(asked, after, lost.map(name)); // many are rejected
     }
 
+    fn draw_grouping(&mut self, before: &Layout) -> Grouping {
+        match before.has_groups() {
+            true if self.random.chance(0.1) => Grouping::Off,
+            false if self.has_groups && self.random.chance(0.8) => Grouping::On([].into()),
+            _ => Grouping::Keep,
+        }
+    }
+
     fn draw_layout(&mut self, status: &LayoutStatus) -> Option<Layout> {
         let (before, random) = (&status.epoch.before, &mut self.random);
         let turnover = *random.pick(&[0.0, 0.25, 0.25, 0.6]);
-        let mut nodes = before.nodes().to_vec();
+        let mut nodes: Vec<_> = before.nodes().iter().map(|it| it.clone().in_group(None)).collect();
         nodes.retain(|_| !random.chance(turnover));
         let joining = status.joining.iter().map(|(id, _)| *id);
         let joining: Vec<NodeId> = joining.filter(|_| random.chance(1.5 * turnover)).collect();

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use quorate_layout::LayoutChange;
+use quorate_layout::{Grouping, LayoutChange};
 use quorate_node::{Command, Reply};
 use quorate_quorum::Quorum;
 use quorate_record::Key;
@@ -61,6 +61,8 @@ impl Run {
     /// Requests a layout of `nodes` from the first of them until it accepts.
     fn force(&mut self, nodes: &[usize], lost: &[usize]) {
         let after = layout(nodes.iter().copied(), self.scenario.owners.min(nodes.len()));
+        let before = &self.world.epoch(self.world.latest_epoch()).before;
+        let after = after.regrouped(before, &Grouping::Keep).expect("equal nodes can be grouped");
         let until = self.world.now() + ACCEPTED_WITHIN;
         while self.world.broken().is_empty() {
             let change = LayoutChange::new(self.world.latest_epoch(), after.clone())

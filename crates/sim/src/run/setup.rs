@@ -19,6 +19,9 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
     }
     let mut world = World::before_start(options);
     world.writes_arrive_once = scenario.atomic;
+    world.founds_with_groups = settings.has_groups
+        && (settings.layout_changes.is_none()
+            || Random::stream(scenario.seed, "groups").chance(0.6));
     if with_log {
         world.keep_log();
     }
@@ -83,7 +86,9 @@ fn zone_delays(scenario: &Scenario) -> Vec<Vec<Duration>> {
 fn found_with_spare_machines(scenario: &Scenario, settings: Settings, world: &mut World) {
     let mut random = Random::stream(scenario.seed, "founders");
     let owners = if settings.has_local_quorums { 4 + random.index(3) } else { scenario.owners };
-    let founders = (owners + random.index(3)).min(scenario.nodes);
+    // One node less than two groups need, so that the first group often splits.
+    let fewest = if settings.has_groups { 2 * owners - 1 } else { owners };
+    let founders = (fewest + random.index(3)).min(scenario.nodes);
     match settings.has_local_quorums {
         true => world.found_in_zones(founders, owners, 2, Duration::from_millis(15)),
         false => world.change_layouts(founders, owners),

@@ -53,12 +53,22 @@ impl Decided {
     }
 
     /// Whether a change that only adds a node also moves data to existing nodes.
+    ///
+    /// A node that joins a replica group raises the share of the whole group. With groups, the rule is instead that a node which
+    /// replaces an equal one, in a group of N, moves no data to others.
     fn moves_too_much(&self) -> bool {
         let Epoch { before, after: Some(after), .. } = &*self.epoch else { return false };
         let sizes = |layout: &Layout| (layout.n(), layout.r(), layout.w());
-        let only_adds = after.nodes().len() == before.nodes().len() + 1
-            && before.nodes().iter().all(|node| after.nodes().contains(node))
-            && sizes(before) == sizes(after);
+        let is_minimal = match (&only_in(before, after)[..], &only_in(after, before)[..]) {
+            ([], [_]) => !before.has_groups(),
+            ([old], [new]) => {
+                before.has_groups()
+                    && old.place == RingNode { id: old.place.id, ..new.place.clone() }
+                    && before.nodes().iter().filter(|it| it.group == old.group).count()
+                        == before.n()
+            }
+            _ => false,
+        };
         let (old, new) = (self.placement.before(), self.placement.after());
         let gains = |node| {
             !self
@@ -68,8 +78,29 @@ impl Decided {
                 })
                 .is_empty()
         };
-        only_adds && before.ids().any(gains)
+        is_minimal && sizes(before) == sizes(after) && before.ids().any(gains)
     }
+}
+
+/// The nodes of `layout` that `other` lacks, or has with other settings.
+fn only_in<'a>(layout: &'a Layout, other: &Layout) -> Vec<&'a LayoutNode> {
+    layout.nodes().iter().filter(|node| !other.nodes().contains(node)).collect()
+}
+
+/// The coverage name for the effect of a change on the replica groups.
+fn group_change(before: &Layout, after: &Layout) -> Option<&'static str> {
+    let [old, new] = [before, after]
+        .map(|layout| layout.nodes().iter().flat_map(|it| &it.group).collect::<BTreeSet<_>>());
+    let has_new_name =
+        |id| after.node(id).and_then(|it| it.group.as_ref()).is_some_and(|it| !old.contains(it));
+    Some(match (old.len(), new.len()) {
+        (old, new) if old == new => return None,
+        (0, _) => "state: groups adopted",
+        (_, 0) => "state: groups dropped",
+        (old, new) if new < old => "state: group dissolved",
+        _ if before.ids().any(has_new_name) => "state: group split",
+        _ => "state: group of new nodes",
+    })
 }
 
 impl Layouts {
@@ -365,8 +396,11 @@ impl World {
         }
         if is_new {
             let change = number.checked_sub(1).and_then(|it| self.layouts.decided.get(&it));
-            if change.is_some_and(|it| it.is_completed_by(&epoch)) {
+            if let Some(change) = change.filter(|it| it.is_completed_by(&epoch)) {
                 self.coverage.count(CHANGES_COMPLETED);
+                if let Some(name) = group_change(&change.epoch.before, &epoch.before) {
+                    self.coverage.count(name);
+                }
             }
             for stage in epoch.before.ids().filter_map(|it| epoch.suspension(it)) {
                 self.coverage.count(match stage {
@@ -466,7 +500,11 @@ impl World {
 
 fn describe(epoch: &Epoch) -> String {
     let layouts = [&epoch.before].into_iter().chain(&epoch.after).map(|layout| {
-        let ids: Vec<String> = layout.ids().map(|id| id.to_string()).collect();
+        let id = |node: &LayoutNode| match &node.group {
+            Some(group) => format!("{}:{group}", node.place.id),
+            None => node.place.id.to_string(),
+        };
+        let ids: Vec<String> = layout.nodes().iter().map(id).collect();
         format!("{} n={} r={} w={}", ids.join(","), layout.n(), layout.r(), layout.w())
     });
     let suspensions: Vec<_> =

@@ -51,6 +51,24 @@ fn some_seeds_of_every_profile_have_no_violations() {
 }
 
 #[test]
+fn replica_groups_are_adopted_split_and_dissolved_without_violations() {
+    let profile = Profile::named("layout-calm").unwrap();
+    let mut settings = profile.settings();
+    settings.has_groups = true;
+    let mut missing = vec!["state: groups adopted", "state: group split", "state: group dissolved"];
+    for seed in 0..30 {
+        let report =
+            run_with(&Scenario::draw(seed, &profile).with_nodes_for(settings), settings, false);
+        assert_eq!(report.violations, [""; 0], "seed {seed}");
+        missing.retain(|name| report.coverage.of(name) == 0);
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no seed reaches {missing:?}");
+}
+
+#[test]
 fn a_connected_majority_serves_requests() {
     for seed in 0..5 {
         assert_no_violations(None, "default", seed, true);
