@@ -235,6 +235,13 @@ fn nodes_on_one_host_have_their_own_ports_and_share_its_zone_and_memory() {
 }
 
 #[test]
+fn a_new_cluster_of_six_nodes_has_groups_unless_a_zone_is_too_small() {
+    let groups = |args| node_fields(&Files::new(args), "group");
+    assert_eq!(groups("db1 db2 db3 --nodes-per-host 2"), ["g1", "g2", "g1", "g2", "g1", "g2"]);
+    assert_eq!(groups("db1 db2 db3 db4 db5 db6 --zone a,a,a,b,b,c"), [""; 6]);
+}
+
+#[test]
 fn zones_are_named_by_host_or_in_order_and_stay_text() {
     let [_, files] = ["{copies},\"$(b)", "n2=\"$(b),DB1={copies}"].map(|zones| {
         let files = Files::new(&format!("db1 db2 --zone {zones}"));

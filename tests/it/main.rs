@@ -24,6 +24,7 @@ mod durability;
 mod expired_values;
 mod expiry;
 mod full_disk;
+mod groups;
 mod healing;
 mod hints;
 mod import;

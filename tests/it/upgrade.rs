@@ -17,7 +17,7 @@ const KEYS_OF_A_CLIENT: usize = 50;
 
 /// Writes increasing numbers to the keys of one client and reads each back, until `stop` is set. Returns the last
 /// number of each key.
-async fn count_up(
+pub(crate) async fn count_up(
     client: &Client,
     name: usize,
     stop: &AtomicBool,

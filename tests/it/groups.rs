@@ -1,0 +1,221 @@
+//! Replica groups.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    process::Command,
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
+    thread,
+};
+
+use quorate_client::{Client, ClientOptions, PutOptions};
+use quorate_tests::{Cluster, Node, PATIENCE, earlier_release, eventually, run_in};
+use serde_json::{Value, json};
+use tokio::runtime::{self, Runtime};
+
+use crate::{
+    layout::{change, layout, wait_until_ready_to_join},
+    moves::wait_until_all_are_connected,
+    transactions,
+    upgrade::{StopOnDrop, count_up},
+    warnings::await_warning,
+};
+
+const CLIENTS: usize = 2;
+/// The keys that are written only before the first change, so that no later write can replace a lost one.
+const OLD_KEYS: usize = 100;
+
+fn runtime() -> Runtime {
+    runtime::Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+fn client(cluster: &Cluster) -> Client {
+    Client::new([cluster.node("n1").addr().to_string()], ClientOptions::default()).unwrap()
+}
+
+/// Starts a new cluster with the groups `a` (n1 to n3) and `b` (n4 to n6).
+fn start_grouped() -> Cluster {
+    let mut cluster = Cluster::of(6).lay_out();
+    let path = cluster.folder().join("nodes.json");
+    let mut config: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    (0..6).for_each(|at| config["nodes"][at]["group"] = ["a", "b"][at / 3].into());
+    fs::write(path, config.to_string()).unwrap();
+    cluster.start_all();
+    wait_until_all_are_connected(&cluster);
+    transactions::wait_for_newest_level(&cluster);
+    cluster
+}
+
+/// The lines of `quorate status` about groups.
+fn groups(cluster: &Cluster) -> Vec<String> {
+    let status = run_in(cluster.folder(), &["status"], &[]).stdout;
+    status.lines().filter_map(|line| line.strip_prefix("group ")).map(str::to_owned).collect()
+}
+
+fn group_of(node: &Node, key: &str) -> Value {
+    let page = node.json(&format!("/cluster?key={key}"));
+    let owner = usize::try_from(page["place"]["owners"][0].as_u64().unwrap()).unwrap();
+    page["nodes"][owner]["group"].clone()
+}
+
+/// Changes the layout of six nodes in several steps, and calls `serve` after each.
+fn adopt_grow_and_shrink(cluster: &mut Cluster, serve: impl Fn()) {
+    let plan = layout(cluster.node("n1"), &["change", "--groups", "--yes"]);
+    assert!(plan.contains(r#"n4 (group "g2")"#) && plan.contains("\npeak: "), "{plan}");
+    layout(cluster.node("n1"), &["wait", "--timeout", "2m"]);
+    assert_eq!(
+        groups(cluster),
+        ["g1: n1, n2, n3 (50.0 % of the keys)", "g2: n4, n5, n6 (50.0 % of the keys)"]
+    );
+    serve();
+
+    for id in ["n7", "n8", "n9"] {
+        cluster.start_to_join(id);
+        wait_until_ready_to_join(cluster.node("n1"), id);
+    }
+    // The keys of the new group keep none of their owners.
+    change(cluster.node("n1"), &["--add", "n7,n8,n9"]);
+    assert_eq!(groups(cluster)[2], "g3: n7, n8, n9 (33.3 % of the keys)");
+    serve();
+
+    change(cluster.node("n1"), &["--remove", "n6,n8,n9"]);
+    for id in ["n6", "n8", "n9"] {
+        eventually("a removed node may stop", PATIENCE, || {
+            cluster.node(id).json("/admin/layout")["may_stop"] == true
+        });
+        cluster.stop(id);
+    }
+    assert_eq!(groups(cluster)[1..], ["g2: n4, n5, n7 (50.0 % of the keys)"]);
+    serve();
+
+    change(cluster.node("n1"), &["--no-groups"]);
+    assert_eq!(groups(cluster), [""; 0]);
+    serve();
+}
+
+#[test]
+fn six_nodes_adopt_groups_grow_to_nine_and_shrink_and_no_request_fails() {
+    let mut cluster = transactions::start(Cluster::of(6));
+    for key in 0..OLD_KEYS {
+        cluster.node("n1").put(format!("old/{key}"), key.to_string()).expect_status(204);
+    }
+    let (stop, requests) = (&AtomicBool::new(false), &AtomicUsize::new(0));
+    let may_retry = &AtomicBool::new(false);
+    let acknowledged = thread::scope(|scope| {
+        let stopper = StopOnDrop(stop);
+        let clients: [_; CLIENTS] = std::array::from_fn(|name| {
+            let client = client(&cluster);
+            scope.spawn(move || {
+                runtime().block_on(count_up(&client, name, stop, may_retry, requests))
+            })
+        });
+        adopt_grow_and_shrink(&mut cluster, || {
+            let before = requests.load(Ordering::Relaxed);
+            eventually("clients are served", PATIENCE, || {
+                assert!(!clients.iter().any(|client| client.is_finished()), "a request failed");
+                requests.load(Ordering::Relaxed) > before + 200
+            });
+        });
+        drop(stopper);
+        clients.map(|client| client.join().expect("no request failed"))
+    });
+
+    let read = |key: String| cluster.node("n7").get(key).text();
+    (0..OLD_KEYS).for_each(|key| assert_eq!(read(format!("old/{key}")), key.to_string()));
+    for (name, counts) in acknowledged.iter().enumerate() {
+        for (key, count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
+            assert_eq!(read(format!("client{name}/{key}")), count.to_string());
+        }
+    }
+}
+
+#[test]
+fn a_transaction_on_one_group_commits_while_the_other_is_down() {
+    let mut cluster = start_grouped();
+    ["n4", "n5", "n6"].iter().for_each(|id| cluster.kill(id));
+    let keys =
+        (0..).map(|it| format!("k{it}")).filter(|it| group_of(cluster.node("n1"), it) == "a");
+    let items: Vec<_> = keys.take(3).map(|key| json!({"op": "add", "key": key, "by": 1})).collect();
+    for node in cluster.running() {
+        node.request("POST", "/transaction", json!({ "items": items }).to_string())
+            .expect_status(200);
+    }
+    assert_eq!(cluster.node("n1").get(items[2]["key"].as_str().unwrap()).text(), "3");
+}
+
+#[test]
+fn the_client_keeps_to_one_member_of_each_group() {
+    let cluster = start_grouped();
+    let (client, runtime) = (client(&cluster), runtime());
+    let route = |key: String| {
+        let written = runtime.block_on(client.put(key.as_bytes(), "v", &PutOptions::default()));
+        format!("{} {}", group_of(cluster.node("n1"), &key), written.unwrap().version.writer.node)
+    };
+    eventually("each group has one coordinator, which is its member", PATIENCE, || {
+        let routes: BTreeSet<_> = (0..30).map(|it| route(format!("k{it}"))).collect();
+        (4..=6).any(|it| routes == [r#""a" n1"#.to_owned(), format!(r#""b" n{it}"#)].into())
+    });
+}
+
+#[test]
+fn commands_follow_the_configured_groups() {
+    let mut cluster = start_grouped();
+    let check = |args: &[&str]| run_in(cluster.folder(), &[&["ok-to-stop"], args].concat(), &[]);
+    assert_eq!(check(&["n1,n4", "--wait", "--timeout", "30"]).code, Some(0));
+    let rejected = check(&["n1,n2"]);
+    assert!(
+        rejected.code == Some(1) && rejected.stdout.contains("50 % of the keys"),
+        "{rejected:?}"
+    );
+
+    cluster.start_to_join_at("n7", "n1");
+    let n1 = cluster.node("n1");
+    wait_until_ready_to_join(n1, "n7");
+    change(n1, &["--add", "n7", "--group", "n1=a,n7=b", "--zone", "n1=x,n2=x"]);
+    await_warning(n1, "group_zones", "in group a");
+    let printed = run_in(cluster.folder(), &["layout", "--print-config"], &[]).stdout;
+    let config: Value = serde_json::from_str(&printed).unwrap();
+    assert_eq!((&config["nodes"][6]["group"], &config["vnodes"]), (&json!("b"), &json!(64)));
+}
+
+#[test]
+fn a_forced_change_regroups_the_remaining_nodes() {
+    let mut cluster = start_grouped();
+    let keys = || (0..20).map(|it| format!("k{it}"));
+    for key in keys() {
+        cluster
+            .node("n1")
+            .request("PUT", &format!("/kv/{key}?w=3&sloppy=false"), "v")
+            .expect_status(204);
+    }
+    ["n3", "n5", "n6"].iter().for_each(|id| cluster.kill(id));
+    let n1 = cluster.node("n1");
+    eventually("the lost nodes are down", PATIENCE, || {
+        [2, 4, 5].iter().all(|at| n1.json("/cluster")["nodes"][at]["state"] == "down")
+    });
+    layout(n1, &["force", "--lost", "n3,n5,n6", "--yes"]);
+    layout(n1, &["wait", "--timeout", "2m"]);
+    assert_eq!(groups(&cluster), ["a: n1, n2, n4 (100.0 % of the keys)"]);
+    keys().for_each(|key| assert_eq!(n1.get(key).text(), "v"));
+}
+
+#[test]
+fn an_earlier_release_reads_and_writes_but_does_not_judge_the_wrong_ring() {
+    let Some(earlier) = earlier_release() else { return };
+    let cluster = start_grouped();
+    let run = |args: &[&str]| Command::new(&earlier).args(args).output().unwrap();
+    let node = &format!("--node={}", cluster.node("n1").addr());
+    assert!(run(&["put", "cat", "meow", node]).status.success());
+    assert!(run(&["get", "cat", node]).stdout.starts_with(b"meow"));
+
+    let knows_groups =
+        String::from_utf8_lossy(&run(&["layout", "change", "--help"]).stdout).contains("--groups");
+    if run(&["ok-to-stop", "--help"]).status.success() && !knows_groups {
+        let done = run(&["ok-to-stop", "n1", node]);
+        let error = String::from_utf8_lossy(&done.stderr);
+        assert!(
+            !done.status.success() && error.contains("has replica groups: use quorate"),
+            "{done:?}"
+        );
+    }
+}
