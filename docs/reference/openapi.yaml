@@ -814,6 +814,8 @@ paths:
         - {name: weight, in: query, description: "New weights, like `n1=2,n4=1`.", schema: {type: string}}
         - {name: zone, in: query, description: "New zones, like `n1=a,n4=b`.", schema: {type: string}}
         - {name: spread_zones, in: query, description: Spread replicas evenly over the zones., schema: {$ref: "#/components/schemas/Flag"}}
+        - {name: groups, in: query, description: Whether the new layout has replica groups., schema: {$ref: "#/components/schemas/Flag"}}
+        - {name: group, in: query, description: "The groups of some nodes, like `n1=g1,n4=g2`.", schema: {type: string}}
         - {name: n, in: query, description: The replication factor., schema: {type: integer, minimum: 1}}
         - {name: r, in: query, description: The read quorum., schema: {type: integer, minimum: 1}}
         - {name: w, in: query, description: The write quorum., schema: {type: integer, minimum: 1}}
@@ -1324,6 +1326,7 @@ components:
               state: {type: string}
               membership: {enum: [member, joining, leaving]}
               zone: {type: [string, "null"]}
+              group: {type: string, description: Only in a cluster with replica groups.}
               weight: {type: [number, "null"], description: "`null` for nodes that own no keys yet."}
         n: {type: integer}
         r: {type: integer}
