@@ -52,7 +52,7 @@ fn some_seeds_of_every_profile_have_no_violations() {
 
 #[test]
 fn replica_groups_are_adopted_split_and_dissolved_without_violations() {
-    let profile = Profile::named("layout-calm").unwrap();
+    let profile = Profile { sites: 0.0, ..Profile::named("forced").unwrap() };
     let mut settings = profile.settings();
     settings.has_groups = true;
     let mut missing = vec!["state: groups adopted", "state: group split", "state: group dissolved"];
