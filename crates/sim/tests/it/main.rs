@@ -9,4 +9,5 @@ mod deltas;
 mod disasters;
 mod resources;
 mod runs;
+mod web_clients;
 mod worlds;
