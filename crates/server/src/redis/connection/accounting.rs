@@ -133,8 +133,11 @@ impl Connection<'_> {
     pub(super) fn reserve_operations(&mut self) -> bool {
         let may_start =
             self.may_start() && self.buffers.as_ref().is_none_or(|it| it.allows_operations());
-        let has_room =
-            || may_start && self.service.store.handle.inspect(Node::has_room_for_replies);
+        // All others wait for the connection whose turn it is, so it must not run at the pace of a full node.
+        let has_turn = self.buffers.as_ref().is_some_and(|it| it.has_turn);
+        let has_room = || {
+            may_start && (has_turn || self.service.store.handle.inspect(Node::has_room_for_replies))
+        };
         let count = self.slots.reserve_operations(self.pipeline.running_and_wanted(), has_room);
         self.pipeline.limit_running(count);
         may_start
