@@ -30,7 +30,8 @@ fn runtime() -> Runtime {
 }
 
 fn client(cluster: &Cluster) -> Client {
-    Client::new([cluster.node("n1").addr().to_string()], ClientOptions::default()).unwrap()
+    let options = ClientOptions { timeout: PATIENCE, ..ClientOptions::default() };
+    Client::new([cluster.node("n1").addr().to_string()], options).unwrap()
 }
 
 /// Starts a new cluster with the groups `a` (n1 to n3) and `b` (n4 to n6).
