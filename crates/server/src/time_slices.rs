@@ -21,7 +21,7 @@ use tokio::{task::yield_now, time::Instant};
 const MIN_COUNTED: Duration = Duration::from_micros(50);
 /// The shortest slice. After a longer pause, the slice is as long as that, so that a busy node does not starve its connections.
 const MIN_SLICE: Duration = Duration::from_millis(2);
-const MAX_SLICE: Duration = Duration::from_millis(20);
+const MAX_COUNTED_PAUSE: Duration = Duration::from_millis(20);
 /// How often the sockets are polled in a pause, unless that takes longer than the slice before it. A message needs several tasks to get from its stream to the log.
 const POLLS_PER_PAUSE: usize = 4;
 /// A connection lets later ones go first for this multiple of its recent work, up to [`MAX_PENALTY`].
@@ -44,7 +44,8 @@ struct Shared {
 #[derive(Default)]
 struct State {
     used: Duration,
-    last_pause: Duration,
+    /// The length of the current slice, if that is above [`MIN_SLICE`].
+    slice: Duration,
     /// The connections that were woken during the pause. They continue in the order of these times.
     waiting: Vec<(Instant, Waker)>,
 }
@@ -82,7 +83,7 @@ impl TimeSlices {
     fn count(&self, work: Duration, now: Clock) {
         let mut state = self.lock();
         state.used += work;
-        if state.used >= MIN_SLICE.max(state.last_pause) && !self.0.is_paused.swap(true, Relaxed) {
+        if state.used >= MIN_SLICE.max(state.slice) && !self.0.is_paused.swap(true, Relaxed) {
             tokio::spawn(self.clone().pause(state.used, now));
         }
     }
@@ -97,8 +98,11 @@ impl TimeSlices {
         }
         let mut state = self.lock();
         self.0.is_paused.store(false, Relaxed);
-        (state.used, state.last_pause) = (Duration::ZERO, MAX_SLICE.min(now() - began));
         let mut waiting = mem::take(&mut state.waiting);
+        // All of them are woken, and most queue again. With slices of a fixed length, that cost would be quadratic.
+        let for_waiting = MIN_COUNTED * u32::try_from(waiting.len()).unwrap_or(u32::MAX);
+        state.slice = MAX_COUNTED_PAUSE.min(now() - began) + for_waiting;
+        state.used = Duration::ZERO;
         drop(state);
         waiting.sort_by_key(|(due, _)| *due);
         waiting.into_iter().for_each(|(_, waker)| waker.wake());
@@ -166,8 +170,14 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn many_waiting_connections_need_few_pauses() {
+        let order = schedule(&[('a', 2 * MIN_COUNTED); 2_000], 1, Duration::ZERO).await;
+        assert!(order.matches('.').count() <= 10, "{order}");
+    }
+
+    #[tokio::test]
     async fn a_busy_node_leaves_longer_slices() {
         let connections = ['a', 'b', 'c', 'd'].map(|it| (it, MIN_SLICE));
-        assert_eq!(schedule(&connections, 1, MAX_SLICE).await, "a.bcd.");
+        assert_eq!(schedule(&connections, 1, MAX_COUNTED_PAUSE).await, "a.bcd.");
     }
 }
