@@ -421,9 +421,7 @@ impl Node {
             }
             self.run_layout(now);
             self.run_large_requests(now);
-            while let Some((request, body)) = self.admission.next(context!(self, now)) {
-                self.coordinate(now, |it, cx| it.start(request, body, cx));
-            }
+            self.start_queued(now);
             self.run_issuer(now);
             self.run_membership(now);
             self.run_instances(now);
@@ -493,6 +491,7 @@ impl Node {
                 | Timer::Holds
                 | Timer::Transaction(_)
                 | Timer::Attempts
+                | Timer::Burst
                 | Timer::Step(_)
                 | Timer::LockCheck(_)
                 | Timer::StoredReplies => self.coordinate(now, |it, cx| it.timer_fired(timer, cx)),

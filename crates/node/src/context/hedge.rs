@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_membership::Membership;
+use quorate_membership::{Membership, Reason};
 use quorate_planted::buggify;
 use quorate_record::NodeId;
 
@@ -18,6 +18,36 @@ const FIRST_DELAY: Duration = Duration::from_millis(20);
 /// A read without budget waits this much longer, and then hedges if its replica [hangs](is_hanging).
 pub(crate) const DELAY_WITHOUT_BUDGET: Duration = Duration::from_millis(40);
 
+/// A peer that responds to nothing for less than this may only be overloaded.
+pub(crate) const MAX_BUSY_TIME: Duration = Duration::from_millis(100);
+
+/// How soon a peer is expected to respond. Less is better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Responsiveness {
+    Prompt { rtt: Option<Duration> },
+    Slow { rtt: Duration },
+    Overdue { since_response: Duration },
+}
+
+/// `None` unless the peer is prompt, or may only be [overloaded](MAX_BUSY_TIME).
+pub(crate) fn responsiveness(
+    peers: &Membership<NodeId>,
+    peer: NodeId,
+    now: Instant,
+) -> Option<Responsiveness> {
+    if let Some(rtt) = peers.prompt_rtt(peer) {
+        return Some(Responsiveness::Prompt { rtt });
+    }
+    let (evidence, rtt) = (peers.evidence(peer, now)?, peers.rtt(peer).unwrap_or_default());
+    let since_response = now.saturating_duration_since(evidence.last_answered?);
+    match evidence.reason {
+        _ if since_response.max(rtt) >= MAX_BUSY_TIME => None,
+        Reason::Slow => Some(Responsiveness::Slow { rtt }),
+        Reason::Overdue => Some(Responsiveness::Overdue { since_response }),
+        _ => None,
+    }
+}
+
 /// Whether a peer has recently responded to nothing, although it has a request from the time `asked`. The budget protects replicas
 /// that are slow from overload, and those still respond to something.
 pub(crate) fn is_hanging(
@@ -26,9 +56,19 @@ pub(crate) fn is_hanging(
     asked: Instant,
     now: Instant,
 ) -> bool {
+    unresponsive_for(peers, peer, asked, now) >= DELAY_WITHOUT_BUDGET * 3 / 4
+}
+
+/// How long a peer has responded to nothing, counted from a request at the time `asked`.
+pub(crate) fn unresponsive_for(
+    peers: &Membership<NodeId>,
+    peer: NodeId,
+    asked: Instant,
+    now: Instant,
+) -> Duration {
     let responded =
         peers.evidence(peer, now).map(|it| it.last_answered.map_or(asked, |at| at.max(asked)));
-    responded.is_some_and(|at| now >= at + DELAY_WITHOUT_BUDGET * 3 / 4)
+    responded.map_or(Duration::ZERO, |at| now.saturating_duration_since(at))
 }
 
 /// Decides when reads hedge, and limits how often (Dean and Barroso, "The Tail at Scale", 2013).
@@ -127,6 +167,20 @@ mod tests {
         (0..100)
             .for_each(|number| policy.answered(start + number * took, start + (number + 1) * took));
         start + 100 * took
+    }
+
+    #[test]
+    fn an_overdue_peer_comes_last_and_is_not_used_once_it_has_stopped_responding() {
+        let (ids, start) = (["n2", "n3"].map(crate::testing::id), origin());
+        let mut peers = Membership::new(ids, crate::NodeOptions::default().membership, start);
+        for peer in ids {
+            peers.connected(peer, start);
+            peers.heard(peer, start);
+        }
+        peers.overdue(ids[0], start + MS);
+        let [overdue, prompt] = ids.map(|it| responsiveness(&peers, it, start + 50 * MS).unwrap());
+        assert!(prompt < overdue);
+        assert_eq!(responsiveness(&peers, ids[0], start + MAX_BUSY_TIME), None);
     }
 
     #[test]

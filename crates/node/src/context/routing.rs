@@ -323,6 +323,7 @@ pub(crate) enum Timer {
     StoredReplies,
     Transaction(u64),
     Attempts,
+    Burst,
     Step(u64),
     LockCheck(u64),
     Sweep,

@@ -1,5 +1,6 @@
 //! Connects the [fast path](crate::request::fast) to admission and to the coordinator.
 
+use quorate_quorum::Quorum;
 use quorate_record::Key;
 
 use super::Node;
@@ -8,7 +9,7 @@ use crate::{
     api::read_batch::MAX_BATCHED_READS,
     cluster::founding::Founding,
     request::{
-        KeyRequest, TimeoutScale,
+        Action, KeyRequest, TimeoutScale,
         fast::{Purpose, ReadTerms, step_batches},
     },
 };
@@ -68,13 +69,11 @@ impl Node {
         let (quorum, timeout) =
             (rules.quorum(options, false).ok()?, rules.time_left(options).ok()?);
         let mode = rules.read_mode(options, quorum);
-        let qualifies = self.environment.level >= Level::BATCHED_READS
-            && self.environment.stores_results
-            && options.trace.is_none()
+        let qualifies = options.trace.is_none()
             && !self.startup.is_holding()
             && matches!(self.founding, Founding::Done)
             && (!options.needs_ready_cluster || self.startup.has_had_quorum(quorum.r()))
-            && self.fast.accepts(quorum, fast_context!(self, now));
+            && self.accepts_batch(quorum, now);
         qualifies.then_some(ReadTerms {
             quorum,
             mode,
@@ -83,6 +82,53 @@ impl Node {
             timeout,
             scale: TimeoutScale::of(options),
         })
+    }
+
+    fn accepts_batch(&mut self, quorum: Quorum, now: Now) -> bool {
+        self.environment.level >= Level::BATCHED_READS
+            && self.environment.stores_results
+            && self.fast.accepts(quorum, fast_context!(self, now))
+    }
+
+    /// Starts the queued requests for which slots have become free. Reads that have arrived together still share a batch.
+    pub(super) fn start_queued(&mut self, now: Now) {
+        // A batch frees its slots peer by peer. If they were refilled at once, each batch would be smaller than the one before.
+        while !(self.fast.has_reads() && self.admission.lacks_slots_for_batch()) {
+            let mut reads = Vec::new();
+            while let Some((request, body)) = self.admission.next(context!(self, now)) {
+                if self.may_join_batch(request, &body) {
+                    reads.push((request, body));
+                } else {
+                    self.coordinate(now, |it, cx| it.start(request, body, cx));
+                }
+            }
+            if reads.is_empty() {
+                return;
+            }
+            let terms = |it: &KeyRequest| ReadTerms::of(it, now.instant);
+            let alike = reads.chunk_by(|(_, a), (_, b)| terms(a) == terms(b));
+            for batch in alike.flat_map(|it| it.chunks(MAX_BATCHED_READS)) {
+                self.start_dequeued_reads(batch, terms(&batch[0].1), now);
+            }
+        }
+    }
+
+    fn may_join_batch(&self, request: u64, body: &KeyRequest) -> bool {
+        body.action == Action::Read
+            && body.extras.is_none()
+            && self.environment.routing.trace_of(request).is_none()
+            && !(self.has_large_values() && self.is_large(&body.key))
+    }
+
+    fn start_dequeued_reads(&mut self, reads: &[(u64, KeyRequest)], terms: ReadTerms, now: Now) {
+        if reads.len() > 1 && self.accepts_batch(terms.quorum, now) {
+            let keys = reads.iter().map(|(request, body)| (*request, body.key.clone()));
+            self.fast.begin_reads(keys, terms, fast_context!(self, now));
+            return self.pass_fast_events(now);
+        }
+        for (request, body) in reads {
+            self.coordinate(now, |it, cx| it.start(*request, body.clone(), cx));
+        }
     }
 
     /// Starts the reads that transactions have asked for.

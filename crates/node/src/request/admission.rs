@@ -18,7 +18,7 @@ use self::{
 use crate::{
     Capacity, Limits, NodeOptions, Refusal,
     context::{Context, Load, quorums::Resize, routing::Timer},
-    request::KeyRequest,
+    request::{Action, KeyRequest},
 };
 
 /// A request is rejected immediately if its expected time in the queue exceeds this fraction of its timeout.
@@ -28,6 +28,8 @@ const MAX_WAIT: Fraction = Fraction(6, 8);
 /// The typical request timeout, as a multiple of the target latency. Longer timeouts are capped at this when the
 /// allowed queue time is computed.
 const TIMEOUT_IN_TARGETS: u32 = 4;
+/// Queued reads wait for this many free slots, or for an eighth of the limit if that is less.
+const SLOTS_FOR_BATCH: usize = 64;
 /// Long enough for the exchanges of a purge round.
 const BACKGROUND_RUNS_FOR: Duration = Duration::from_secs(5);
 
@@ -169,6 +171,14 @@ impl Admission {
         let waited =
             self.queue.first().map(|(_, first)| now.saturating_duration_since(first.arrived));
         waited.unwrap_or_default().max(self.limiter.time_for(self.queue.len()))
+    }
+
+    /// Whether a read is next in the queue, and too few slots are free for a batch.
+    pub(crate) fn lacks_slots_for_batch(&self) -> bool {
+        let wanted = SLOTS_FOR_BATCH.min(self.limit() / 8).min(self.queue.len());
+        let free = self.limit().saturating_sub(self.limiter.running());
+        (1..wanted).contains(&free)
+            && self.queue.first().is_some_and(|(_, first)| first.body.action == Action::Read)
     }
 
     /// Dequeues the next request if a slot is free, and subtracts its queue time from its timeout. Rejects requests

@@ -88,16 +88,8 @@ impl FastPath {
         match (is_read, body.mode.is_atomic()) {
             _ if !qualifies => Some(body),
             (true, _) => {
-                let KeyRequest { key, quorum, mode, timeout, scale, .. } = body;
-                let terms = ReadTerms {
-                    quorum,
-                    mode,
-                    purpose: Purpose::Clients,
-                    began: cx.now.instant,
-                    timeout,
-                    scale,
-                };
-                self.begin_reads(iter::once((request, key)), terms, cx);
+                let terms = ReadTerms::of(&body, cx.now.instant);
+                self.begin_reads(iter::once((request, body.key)), terms, cx);
                 None
             }
             (false, false) => self.begin_write(request, body, None, cx.now.instant, cx),
@@ -272,6 +264,11 @@ impl FastPath {
         self.slots.open_requests()
     }
 
+    /// Whether a read is open.
+    pub(crate) const fn has_reads(&self) -> bool {
+        self.slots.has_reads()
+    }
+
     /// The ids of the slots in use, in a fixed order.
     pub(crate) fn ids(&self) -> Vec<u64> {
         self.slots.ids()
@@ -297,18 +294,27 @@ impl FastPath {
 
 /// Whether this node owns a key, and the two nearest other owners that respond promptly and are not [far](MAX_DISTANCE).
 fn nearest_owners(key: &Key, environment: &Environment) -> (bool, [Option<NodeId>; 2]) {
-    let Environment { id, ring, peers, distances, health, .. } = environment;
+    best_owners(key, environment, |owner| environment.peers.prompt_rtt(owner))
+}
+
+/// Whether this node owns a key, and the two other owners with the lowest `rank`, unless they are [far](MAX_DISTANCE).
+fn best_owners<R: Copy + Ord>(
+    key: &Key,
+    environment: &Environment,
+    rank: impl Fn(NodeId) -> Option<R>,
+) -> (bool, [Option<NodeId>; 2]) {
+    let Environment { id, ring, distances, health, .. } = environment;
     let (mut is_owner, mut nearest, mut second) = (false, None, None);
     for owner in ring.owners_of_key(key.as_bytes()) {
         if owner == id {
             is_owner = true;
-        } else if let Some(distance) = peers.prompt_rtt(*owner)
+        } else if let Some(rank) = rank(*owner)
             && !health.is_stalled(*owner)
         {
-            if nearest.is_none_or(|(least, _)| distance < least) {
-                second = nearest.replace((distance, owner));
-            } else if second.is_none_or(|(least, _)| distance < least) {
-                second = Some((distance, owner));
+            if nearest.is_none_or(|(least, _)| rank < least) {
+                second = nearest.replace((rank, owner));
+            } else if second.is_none_or(|(least, _)| rank < least) {
+                second = Some((rank, owner));
             }
         }
     }

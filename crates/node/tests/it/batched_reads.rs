@@ -142,3 +142,31 @@ fn each_read_of_a_batch_counts_toward_the_limit_on_requests() {
     assert_eq!(replies.split_off(30), vec![Refusal::Overloaded.into(); 10]);
     assert_eq!(values(replies), filled_values(30));
 }
+
+#[test]
+fn reads_that_were_queued_still_travel_in_batches() {
+    let (mut world, _) = cluster(3);
+    let keys = fill(&mut world, 160);
+    for _ in 0..2 {
+        read(world.get(id(1), "k0", quorum(false)));
+        world.lag(id(1), Duration::from_millis(100));
+        world.run(Duration::from_millis(150));
+    }
+    assert_eq!(world.node(id(1)).admitted(), 64);
+    take_requests(&mut world);
+    assert_eq!(values(world.get_all(id(1), &keys)), filled_values(160));
+    // The 96 queued reads start at least eight at a time, apart from the last.
+    let (batches, others) = take_requests(&mut world);
+    assert!(batches.len() <= 2 * (1 + 96 / 8) && others <= 1, "{batches:?}, {others}");
+}
+
+#[test]
+fn a_batch_stays_together_while_all_peers_are_briefly_late() {
+    let (mut world, keys) = cluster(3);
+    world.get_all(id(1), &keys);
+    take_requests(&mut world);
+    world.set_link_delay(Duration::from_millis(35));
+    assert_eq!(values(world.get_all(id(1), &keys)), filled_values(40));
+    let (batches, others) = take_requests(&mut world);
+    assert!(batches.len() <= 4 && others == 0, "{batches:?}, {others}");
+}

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The options that all reads of a batch have in common.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReadTerms {
     pub(crate) quorum: Quorum,
     pub(crate) mode: Mode,
@@ -48,7 +48,8 @@ pub(crate) enum Purpose {
 pub(crate) struct ReadBatch {
     pub(crate) terms: ReadTerms,
     pub(crate) hedge_after: Duration,
-    pub(crate) has_hedged: bool,
+    /// The number of the first call that is a hedge.
+    first_hedge: Option<usize>,
     /// `None` once a read has ended.
     reads: Vec<Option<Read>>,
     open: usize,
@@ -109,6 +110,12 @@ pub(crate) enum Progress {
 }
 
 impl ReadTerms {
+    /// The terms of a client's read.
+    pub(crate) const fn of(read: &KeyRequest, began: Instant) -> Self {
+        let KeyRequest { quorum, mode, timeout, scale, .. } = *read;
+        Self { quorum, mode, purpose: Purpose::Clients, began, timeout, scale }
+    }
+
     pub(crate) fn is_step(&self) -> bool {
         self.purpose != Purpose::Clients
     }
@@ -130,7 +137,7 @@ impl ReadTerms {
 impl ReadBatch {
     pub(crate) fn new(terms: ReadTerms, hedge_after: Duration, capacity: usize) -> Self {
         let (reads, calls) = (Vec::with_capacity(capacity), Vec::new());
-        Self { terms, hedge_after, has_hedged: false, reads, open: 0, calls, sent: 0 }
+        Self { terms, hedge_after, first_hedge: None, reads, open: 0, calls, sent: 0 }
     }
 
     pub(crate) fn push(&mut self, request: u64, key: Key, source: NodeId, witness: Option<NodeId>) {
@@ -177,7 +184,7 @@ impl ReadBatch {
     /// Prepares one more lookup for each open read for which `spare` returns another owner, and returns their number. The
     /// earlier calls stay open, and the first result counts.
     pub(crate) fn hedge(&mut self, spare: impl Fn(&Read) -> Option<NodeId>) -> u64 {
-        self.has_hedged = true;
+        self.first_hedge = Some(self.sent);
         let mut hedged = 0;
         for index in 0..self.reads.len() {
             let Some(read) = &self.reads[index] else { continue };
@@ -188,6 +195,18 @@ impl ReadBatch {
             }
         }
         hedged
+    }
+
+    pub(crate) const fn has_hedged(&self) -> bool {
+        self.first_hedge.is_some()
+    }
+
+    /// Whether each open read has a hedge whose response is pending.
+    pub(crate) fn awaits_hedges(&self) -> bool {
+        self.first_hedge.is_some_and(|first| {
+            let parts = self.calls[first..].iter().flat_map(|call| &call.parts);
+            parts.filter(|part| self.reads[part.index].is_some()).count() == self.open
+        })
     }
 
     fn ask(&mut self, to: NodeId, index: usize, role: Role) {

@@ -7,14 +7,18 @@ use quorate_quorum::{GetReceipt, Quorum};
 use quorate_record::{Key, NodeId, Record, Timestamp};
 
 use super::{
-    Event, FastContext, FastPath, MAX_DISTANCE, nearest_owners,
+    Event, FastContext, FastPath, MAX_DISTANCE, best_owners, nearest_owners,
     read_batch::{Part, Progress, Read, ReadBatch, ReadTerms, results_of},
     slots::{call_id, place_of},
 };
 use crate::{
     Now, Output, PeerResponse, ReadReply, Reply,
     api::read_batch::{LookupResult, LookupResults},
-    context::{Environment, hedge::is_hanging, routing::Waiter},
+    context::{
+        Environment,
+        hedge::{MAX_BUSY_TIME, is_hanging, responsiveness, unresponsive_for},
+        routing::Waiter,
+    },
     request::direct::{HandedOverRead, max_wait_for_node},
 };
 
@@ -64,8 +68,16 @@ impl FastPath {
         }
         let (mut batch, mut declined) =
             (ReadBatch::new(terms, hedge_after, reads.len()), Vec::new());
+        let (is_shared, environment, now) = (reads.len() > 1, &*cx.environment, cx.now.instant);
+        let choose = |owners| choose_replicas(owners, terms.quorum.r(), environment.id);
+        let rank = |owner| responsiveness(&environment.peers, owner, now);
         for (request, key) in reads {
-            match choose_replicas(&key, terms.quorum.r(), cx.environment) {
+            let mut replicas = choose(nearest_owners(&key, environment));
+            // Under overload no peer is prompt, and the coordinator would ask the same ones key by key.
+            if replicas.is_none() && is_shared {
+                replicas = choose(best_owners(&key, environment, rank));
+            }
+            match replicas {
                 Some((source, witness)) => batch.push(request, key, source, witness),
                 None => declined.push((request, key)),
             }
@@ -241,8 +253,8 @@ impl FastPath {
 
 /// Late responses.
 impl FastPath {
-    /// Like [`keeps_waiting`](Self::keeps_waiting). A batch of several reads hedges once, and stays on the fast path unless a
-    /// peer hangs.
+    /// Like [`keeps_waiting`](Self::keeps_waiting). A batch of several reads hedges once, even without budget if a peer hangs.
+    /// It then stays on the fast path only while all its reads wait for their hedges, and the peers may just be overloaded.
     pub(super) fn batch_keeps_waiting(
         &mut self,
         id: u64,
@@ -255,11 +267,19 @@ impl FastPath {
         if late.iter().any(|(node, _)| node == own) {
             return false;
         }
-        let (is_single, has_hedged) = (batch.single().is_some(), batch.has_hedged);
+        let (is_single, has_hedged) = (batch.single().is_some(), batch.has_hedged());
         let is_continued = own_record(batch, *own).is_some();
         let until = batch.terms.began + max_wait_for_node(batch.terms.timeout);
-        let needs_coordinator = (is_single && hedge.may_spend())
-            || late.iter().any(|&(peer, sent)| is_hanging(peers, peer, sent, cx.now.instant));
+        let (now, patience) = (cx.now.instant, MAX_BUSY_TIME.min(batch.terms.timeout / 8));
+        let hangs = late.iter().any(|&(peer, sent)| is_hanging(peers, peer, sent, now));
+        let hedge_may_help = || {
+            (!has_hedged || batch.awaits_hedges())
+                && late
+                    .iter()
+                    .all(|&(peer, sent)| unresponsive_for(peers, peer, sent, now) < patience)
+        };
+        let needs_coordinator =
+            if is_single { hangs || hedge.may_spend() } else { hangs && !hedge_may_help() };
         let keeps_waiting = (is_delayed || !needs_coordinator)
             && self.slots.schedule_recheck(id, until, cx.now.instant);
         // A delay of this node says nothing about its peers, and the coordinator itself hedges a read that it continues.
@@ -267,8 +287,9 @@ impl FastPath {
             return keeps_waiting;
         }
         late.into_iter().for_each(|(peer, sent)| peers.overdue(peer, sent));
-        if !has_hedged && hedge.spend() && keeps_waiting {
+        if !has_hedged && (hedge.spend() || hangs) && keeps_waiting {
             self.hedge_batch(id, cx);
+            return !hangs || self.slots.batch(id).is_some_and(|it| it.awaits_hedges());
         }
         keeps_waiting
     }
@@ -281,7 +302,7 @@ impl FastPath {
             let others = owners.filter(|it| *it != read.source && Some(*it) != read.witness);
             others
                 .filter(|it| distances.to(*it) < MAX_DISTANCE && routing.has_room(*it, 0))
-                .filter_map(|it| Some((peers.prompt_rtt(it)?, it)))
+                .filter_map(|it| Some((responsiveness(peers, it, cx.now.instant)?, it)))
                 .min()
                 .map(|(_, spare)| spare)
         });
@@ -317,15 +338,15 @@ impl FastPath {
     }
 }
 
-/// The source and the witness for a key; `None` if the read needs the coordinator.
+/// The source and the witness among a key's [`best_owners`]; `None` if the read needs the coordinator.
 fn choose_replicas(
-    key: &Key,
+    owners: (bool, [Option<NodeId>; 2]),
     r: usize,
-    environment: &Environment,
+    own: NodeId,
 ) -> Option<(NodeId, Option<NodeId>)> {
-    match (nearest_owners(key, environment), r) {
-        ((true, _), 1) => Some((environment.id, None)),
-        ((true, [Some(nearest), _]), 2) => Some((environment.id, Some(nearest))),
+    match (owners, r) {
+        ((true, _), 1) => Some((own, None)),
+        ((true, [Some(nearest), _]), 2) => Some((own, Some(nearest))),
         ((false, [Some(nearest), Some(second)]), 2) => Some((nearest, Some(second))),
         _ => None,
     }

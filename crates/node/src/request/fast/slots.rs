@@ -175,6 +175,10 @@ impl Slots {
         self.slots.len() - self.free.len()
     }
 
+    pub(super) const fn has_reads(&self) -> bool {
+        self.batched_reads > 0
+    }
+
     /// The number of requests in all slots.
     pub(super) fn open_requests(&self) -> usize {
         self.len() - self.batches + self.batched_reads
