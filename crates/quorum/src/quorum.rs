@@ -154,6 +154,7 @@ impl Quorums {
         self.first.sloppy
     }
 
+    #[inline]
     pub(crate) fn iter(&self) -> impl Iterator<Item = (InLayout, Quorum)> + use<> {
         [(InLayout(1), self.first)].into_iter().chain(self.second.map(|it| (InLayout(2), it)))
     }

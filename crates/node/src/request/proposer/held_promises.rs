@@ -44,6 +44,8 @@ struct Hold {
     /// The record that a majority held when it promised; `None` if the promise only awaits its release.
     record: Option<Record>,
     until: Instant,
+    /// Whether the key had a recent round before the one that got this promise.
+    is_key_reused: bool,
 }
 
 impl HeldPromises {
@@ -71,13 +73,14 @@ impl HeldPromises {
         promise: Version,
         record: Record,
         issued: Instant,
+        is_key_reused: bool,
         cx: &mut Context<'_>,
     ) {
         self.remove(key);
         let record = Some(record).filter(|record| self.has_room(record));
         self.record_bytes += record.as_ref().map_or(0, value_bytes);
         let until = issued + hold_time(cx);
-        self.held.insert(key.detached(), Hold { promise, record, until });
+        self.held.insert(key.detached(), Hold { promise, record, until, is_key_reused });
         self.set_timer(cx);
     }
 
@@ -91,19 +94,25 @@ impl HeldPromises {
     ) -> Option<(Version, Record)> {
         // Without a majority, a first phase is rejected, while a write would be indeterminate.
         self.held.get(key)?.record.as_ref().filter(|_| sees_majority(key, cx))?;
-        let (Hold { promise, record, until }, now) = (self.remove(key)?, cx.now.instant);
+        let (Hold { promise, record, until, .. }, now) = (self.remove(key)?, cx.now.instant);
         planted!(
             UsedPromiseReleased,
-            self.held.insert(key.clone(), Hold { promise, record: None, until })
+            self.held
+                .insert(key.clone(), Hold { promise, record: None, until, is_key_reused: true })
         );
         let newest =
             cx.recent_rounds.active_promise(key, now).map_or(from, |it| it.timestamp.max(from));
         (now < until && newest <= promise.timestamp).then_some((promise, record?))
     }
 
+    /// Whether the promise of a key is from its only recent round.
+    pub(super) fn is_from_first_round(&self, key: &Key) -> bool {
+        self.held.get(key).is_some_and(|hold| !hold.is_key_reused)
+    }
+
     /// The lock in the record of the previous round, unless another coordinator may have written since.
     pub(super) fn lock(&self, key: &Key, cx: &Context<'_>) -> Option<Lock> {
-        let Hold { promise, record, until } = self.held.get(key)?;
+        let Hold { promise, record, until, .. } = self.held.get(key)?;
         let lock = record.as_ref()?.lock()?;
         let newest = cx.recent_rounds.active_promise(key, cx.now.instant)?.timestamp;
         (cx.now.instant < *until && newest <= promise.timestamp).then_some(lock)
@@ -115,6 +124,7 @@ impl HeldPromises {
             promise,
             record: None,
             until: cx.now.instant,
+            is_key_reused: true,
         });
         self.set_timer(cx);
     }

@@ -117,7 +117,8 @@ impl Proposer {
         let (key, record) = (&swapping.key, &sent.record);
         cx.note_promise(key, record.version);
         if let Some(next) = sent.next.filter(|_| swapping.swap.has_majority(&sent.promised_by)) {
-            self.held_promises.insert(key, next, record.clone(), sent.at, cx);
+            let is_key_reused = swapping.round().is_some_and(|it| it.is_key_reused);
+            self.held_promises.insert(key, next, record.clone(), sent.at, is_key_reused, cx);
         }
         self.erasures.note_round(key, record, stored_results::has_data(results), cx);
     }

@@ -25,7 +25,7 @@ pub(super) struct Round {
     pub(super) gives_way: bool,
     /// Whether forwarded operations then go back to their senders.
     pub(super) returns_copies: bool,
-    /// Whether the key has had another round within the last second.
+    /// Whether the key has had another round within the last second. A lock and its unlock count as one.
     pub(super) is_key_reused: bool,
     /// Whether all members have left. The swap may still wait for the remaining owners.
     pub(super) has_ended: bool,

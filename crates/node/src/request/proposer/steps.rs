@@ -11,6 +11,7 @@ use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
 use super::{
     Proposer, ReadyKey, Return,
+    locks::Rank,
     memory::AfterGrant,
     results::has_unstored_replies,
     round::{Round, shared_condition},
@@ -72,14 +73,17 @@ impl Proposer {
         let last_above = first_above.map(|it| it.bits().saturating_add(limit as u64));
         let mut arrival = open.clone().map(|it| it.began).max().map(|at| second_of(at, cx));
         planted!(RoundBeforeItsSecond, arrival = None);
+        let ends_first_use = open.clone().all(|it| Rank::of(it) == Rank::Unlock)
+            && self.held_promises.is_from_first_round(&key);
         let from = open.map(PendingOperation::valid_from).next().unwrap_or_default();
         let from = from.max(last_above.map_or(Timestamp::ZERO, Timestamp::from_bits));
         let held = self.held_promises.take(&key, from.max(arrival.unwrap_or_default()), cx);
         let capacity = if expects_more || held.is_some() { limit } else { members.len() };
         let mut round = Round::new(members, capacity, condition);
         round.gives_way = gives_way;
-        round.is_key_reused =
-            expects_more && cx.recent_rounds.active_promise(&key, cx.now.instant).is_some();
+        round.is_key_reused = expects_more
+            && !ends_first_use
+            && cx.recent_rounds.active_promise(&key, cx.now.instant).is_some();
         self.begin_swap(id, key, Purpose::Round(round), held, deadline, cx);
     }
 

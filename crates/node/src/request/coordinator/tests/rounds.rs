@@ -20,6 +20,7 @@ use crate::{
     testing::{MS, START_MS, Surroundings, id, key, version},
 };
 
+mod locks;
 mod redis;
 mod retries;
 
