@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from abc import ABC, abstractmethod
+from contextlib import closing
 
 from grpc_calls import GrpcCodec, field
 from resp import RequestError
@@ -76,11 +77,25 @@ class RespConnection(LoadConnection):
         self.send(*self.pipeline("SET", [key]))
 
     @classmethod
+    def fill(cls, address: str, keys: list[str]) -> None:
+        """Write keys. One goes ahead, because a node's first write has to wait for its clock."""
+        with closing(cls(address)) as connection:
+            for batch in [keys[:1], *(keys[first : first + 100] for first in range(1, len(keys), 100))]:
+                connection.send(*cls.pipeline("SET", batch))
+                connection.finish()
+            if connection.rejected:
+                raise RequestError(f"{address} has rejected {connection.rejected} of {len(keys)} writes")
+
+    @classmethod
     def pipeline(cls, command: str, keys: list[str]) -> tuple[bytes, int]:
-        """Encode a GET or SET of each key. Return that, and the number of replies."""
+        """Encode a GET or SET of each key, or one MSET. Return that, and the number of replies."""
         if command == "GET":
             return b"".join(encode("GET", key) for key in keys), len(keys)
-        return b"".join(encode("SET", key, VALUE) for key in keys) + cls.AFTER_SET, len(keys) + bool(cls.AFTER_SET)
+        if command == "MSET":
+            writes = [encode("MSET", *(it for key in keys for it in (key, VALUE)))]
+        else:
+            writes = [encode("SET", key, VALUE) for key in keys]
+        return b"".join(writes) + cls.AFTER_SET, len(writes) + bool(cls.AFTER_SET)
 
     def send(self, commands: bytes, replies: int) -> None:
         """Send a pipeline."""

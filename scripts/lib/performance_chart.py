@@ -74,7 +74,8 @@ def bars(rows: list[dict[str, str]], column: str, label: str) -> dict[str, dict[
 def chart(page: str) -> str:
     """Return the SVG for the text of the page."""
     costs = [row for row in rows_of(page, "request-costs") if not row["Store"].endswith("HTTP")]
-    growth, latency = rows_of(page, "growth"), rows_of(page, "latency")
+    growth = [row for row in rows_of(page, "growth") if row["Clients"] == "Route each key"]
+    latency = rows_of(page, "latency")
     nodes = max((int(column.split()[0]) for row in growth for column in row if column.endswith("growth")), default=0)
     lines = [
         [
@@ -91,7 +92,7 @@ def chart(page: str) -> str:
         [
             Panel(
                 f"Growth from 3 to {nodes} nodes",
-                f"Throughput with equal CPU per node; linear growth is {nodes // 3}",
+                f"Equal CPU per node, clients route each key; linear is {nodes // 3}",
                 bars(growth, f"{nodes} nodes: growth", "{} times"),
             ),
             Panel(

@@ -1,7 +1,7 @@
 """Run the measurements of docs/performance.md, print their tables, put them into that page, and draw its chart.
 
 It takes about eleven minutes on two idle cores. Each table is saved at once, and a failed measurement does not stop the
-others. Needs Linux, root, wrk, redis-server, valkey-server and etcd.
+others. Needs Linux, root, ss, wrk, redis-benchmark, redis-server, valkey-server and etcd.
 """
 
 from __future__ import annotations
@@ -27,12 +27,13 @@ STORES = {"Redis": "redis-server", "Valkey": "valkey-server", "etcd": "etcd"}
 # The arguments of each measurement, and those that only a full run adds.
 MEASUREMENTS: dict[str, tuple[list[str], list[str]]] = {
     "request-costs": (["redis-server", "valkey-server"], ["--turns", "3"]),
+    "reads": ([], []),
     "several-keys": ([], []),
     "transfers": ([], []),
     "latency": ([], ["--turns", "6"]),
-    "growth": ([], ["--turns", "3"]),
+    "growth": ([], []),
+    "host-growth": ([], []),
     "failover": ([], []),
-    "cluster-costs": ([], []),
 }
 
 
@@ -86,7 +87,7 @@ def main() -> None:
     parser.add_argument("--profile", default="dist", help="the Cargo profile that QUORATE_BIN has; default: dist")
     parser.add_argument("--out", type=Path, metavar="DIR", help="default: docs, or for a small run a temporary one")
     options = parser.parse_args()
-    if missing := [it for it in ("wrk", *STORES.values()) if not shutil.which(it)]:
+    if missing := [it for it in ("ss", "wrk", "redis-benchmark", *STORES.values()) if not shutil.which(it)]:
         sys.exit(f"not on PATH: {', '.join(missing)}")
     binary = default_binary().resolve()
     os.environ["QUORATE_BIN"] = str(binary)

@@ -18,7 +18,7 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from cpu_quota import cpu_seconds
-from load_connections import VALUE, RespConnection, encode
+from load_connections import RespConnection, encode
 from measurement import IS_SMALL, default_binary, median_ratio, print_table, size, take_turns
 from servers import quorate
 
@@ -45,7 +45,7 @@ def workloads() -> dict[str, list[Request]]:
         "`MGET` of 3 keys": [(encode("MGET", *keys), 4) for keys in triples],
         "`MGET` of 100 keys": [(encode("MGET", *random.sample(KEYS, 100)), 101) for _ in triples[::5]],
         "`EXISTS` of 3 keys": [(encode("EXISTS", *keys), 1) for keys in triples],
-        "`MSET` of 3 keys": [(encode("MSET", *(it for key in keys for it in (key, VALUE))), 1) for keys in triples],
+        "`MSET` of 3 keys": [RespConnection.pipeline("MSET", keys) for keys in triples],
         DELETE: [(encode("DEL", *keys), 1) for keys in triples],
         "`MULTI` of 3 `SET`s": [(encode("MULTI") + commands + encode("EXEC"), 8) for commands in sets],
     }
@@ -101,11 +101,15 @@ def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--turns", type=int, default=size(3, 1), help="of each case; default: 3")
+    rows = workloads()
+    commands = {name: name.split("`")[1].lower() for name in rows}
+    choices = sorted(set(commands.values()))
+    parser.add_argument("--requests", nargs="+", choices=choices, default=choices, help="default: all")
     options = parser.parse_args()
     if options.turns < 1:
         parser.error("--turns must be positive")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    binary, rows = default_binary(), workloads()
+    binary, rows = default_binary(), {name: rows[name] for name in rows if commands[name] in options.requests}
     with ExitStack() as stack:
         clusters = {}
         for splits in (False, True):
