@@ -35,6 +35,7 @@ mod export;
 #[cfg(feature = "history")]
 mod history;
 mod import;
+mod key_write;
 mod ledger;
 mod limits;
 mod once;
@@ -43,7 +44,10 @@ mod probe;
 #[cfg(feature = "redis")]
 mod redis;
 mod reference;
+mod retry;
+mod runs;
 mod spool;
+mod tape;
 #[cfg(all(feature = "tls", any(feature = "redis", feature = "s3")))]
 mod trust;
 mod writer;
@@ -66,5 +70,6 @@ pub mod internal {
     pub use crate::{
         ledger::STOPPING_PREFIX,
         once::{OnceMarker, OnceState},
+        retry::Retry,
     };
 }

@@ -1,16 +1,8 @@
-//! Holds a whole input before any of it is imported: an external merge sort by token.
+//! Holds a whole input before any of it is imported, and sorts it by token.
 //!
-//! Sorted runs go to one temporary file, which has no name and is readable only by its owner. An
-//! input that fits in one run never touches the disk.
+//! An input that fits in one run never touches the disk.
 
-use std::{
-    cmp::Reverse,
-    collections::BinaryHeap,
-    fs::{File, Permissions},
-    io::{self, BufWriter, Seek, Write},
-    os::unix::fs::{FileExt, PermissionsExt},
-    path::Path,
-};
+use std::{cmp::Reverse, io};
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_record::{Key, MediaType, Timestamp};
@@ -20,12 +12,13 @@ use crate::{
     buffer::{BATCH_BYTES, BATCH_ENTRIES, Buffer, memory},
     entry::{Rank, WrittenAt, siblings_from_json, siblings_to_json},
     ledger::Id,
+    runs::Runs,
 };
 
-/// The memory use at which the buffered entries are written to the file.
+/// The memory use at which the buffered entries are written as a run.
 const RUN_BYTES: usize = 32 << 20;
-/// The id, the rank and the length of the body, as six numbers.
-const HEAD_BYTES: usize = 6 * 8;
+/// Small, because each run has its own, and a large input has thousands of runs.
+const READ_BUFFER_BYTES: usize = 1 << 10;
 
 const HAS_VALUE: u8 = 1;
 const HAS_EXPIRY: u8 = 2;
@@ -34,26 +27,21 @@ const HAS_SIBLINGS: u8 = 4;
 pub(crate) struct Spool {
     run_bytes: usize,
     buffer: Buffer,
-    file: Option<File>,
-    /// The next entry of each run in the file. Bodies stay on disk, because they can be large.
-    heads: BinaryHeap<Reverse<Head>>,
+    /// `None` as long as all entries fit in the buffer.
+    runs: Option<Runs<Head>>,
     duplicates: u64,
 }
 
-/// An entry in the file. The order of the fields puts the winning entry of each key first.
+/// The sort key of an entry. The order of the fields puts the winning entry of each key first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Head {
     id: Id,
     rank: Reverse<Rank>,
-    body_start: u64,
-    body_bytes: u64,
-    run_end: u64,
 }
 
 impl Default for Spool {
     fn default() -> Self {
-        let (buffer, heads) = Default::default();
-        Self { run_bytes: RUN_BYTES, buffer, file: None, heads, duplicates: 0 }
+        Self { run_bytes: RUN_BYTES, buffer: Buffer::default(), runs: None, duplicates: 0 }
     }
 }
 
@@ -64,7 +52,7 @@ impl Spool {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.buffer.is_empty() && self.heads.is_empty()
+        self.buffer.is_empty() && self.runs.as_ref().is_none_or(Runs::is_empty)
     }
 
     /// The number of entries dropped since the last call because their key has a better one.
@@ -74,53 +62,50 @@ impl Spool {
 
     /// Removes and returns the next batch in token order, with one entry for each key.
     pub(crate) fn take_batch(&mut self) -> io::Result<Vec<(Id, Entry)>> {
-        if self.file.is_some() && !self.buffer.is_empty() {
+        if self.runs.is_some() && !self.buffer.is_empty() {
             self.write_run()?;
         }
-        let Some(file) = &self.file else { return Ok(self.buffer.take_batch()) };
+        let Some(runs) = &mut self.runs else { return Ok(self.buffer.take_batch()) };
+        runs.merge()?;
         let (mut batch, mut bytes) = (Vec::<(Id, Entry)>::new(), 0);
-        while let Some(&Reverse(head)) = self.heads.peek() {
+        while let Some(&head) = runs.peek() {
             if batch.last().is_some_and(|(id, _)| *id == head.id) {
+                runs.pop()?;
                 self.duplicates += 1;
             } else if batch.len() < BATCH_ENTRIES && bytes < BATCH_BYTES {
-                let entry = read_entry(file, &head)?;
+                let entry = decode_entry(head, runs.pop()?)?;
                 bytes += memory(&entry);
                 batch.push((head.id, entry));
             } else {
                 break;
             }
-            self.heads.pop();
-            self.heads.extend(read_head(file, head.body_start + head.body_bytes, head.run_end)?);
         }
         Ok(batch)
     }
 
     fn write_run(&mut self) -> io::Result<()> {
-        let file = match &mut self.file {
-            Some(file) => file,
-            none => none.insert(private_file(&std::env::temp_dir())?),
-        };
-        let start = file.stream_position()?;
-        let mut output = BufWriter::new(&*file);
+        let new = || Runs::new(&std::env::temp_dir(), READ_BUFFER_BYTES, decode_head);
+        let mut run = self.runs.get_or_insert_with(new).start_run();
         for (id, entry) in self.buffer.take_all() {
-            write_entry(&mut output, id, &entry)?;
+            run.push(&encode_head(id, entry.rank()), &encode_body(&entry))?;
         }
-        output.flush()?;
-        drop(output);
-        let end = file.stream_position()?;
-        self.heads.extend(read_head(file, start, end)?);
+        run.finish();
         Ok(())
     }
 }
 
-pub(crate) fn private_file(directory: &Path) -> io::Result<File> {
-    let file = tempfile::tempfile_in(directory)?;
-    file.set_permissions(Permissions::from_mode(0o600))?;
-    Ok(file)
+fn encode_head(id: Id, Rank { at, is_live }: Rank) -> Vec<u8> {
+    let numbers = [id.token, id.check, at.timestamp.bits(), at.ns].map(u64::to_be_bytes);
+    [numbers.as_flattened(), &[is_live.into()]].concat()
 }
 
-fn write_entry(output: &mut impl Write, id: Id, entry: &Entry) -> io::Result<()> {
-    let value = entry.value.as_deref().unwrap_or_default();
+fn decode_head(mut bytes: Bytes) -> Head {
+    let id = Id { token: bytes.get_u64(), check: bytes.get_u64() };
+    let at = WrittenAt { timestamp: Timestamp::from_bits(bytes.get_u64()), ns: bytes.get_u64() };
+    Head { id, rank: Reverse(Rank { at, is_live: bytes.get_u8() != 0 }) }
+}
+
+fn encode_body(entry: &Entry) -> Vec<u8> {
     let mut fields = Vec::new();
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
     fields.put_u8(
@@ -139,34 +124,11 @@ fn write_entry(output: &mut impl Write, id: Id, entry: &Entry) -> io::Result<()>
         fields.put_u64(older.len() as u64);
         fields.put_slice(older.as_bytes());
     }
-    let Rank { at, is_live } = entry.rank();
-    let body_bytes = (fields.len() + value.len()) as u64;
-    for number in [id.token, id.check, at.timestamp.bits(), at.ns, is_live.into(), body_bytes] {
-        output.write_all(&number.to_be_bytes())?;
-    }
-    output.write_all(&fields)?;
-    output.write_all(value)
+    fields.put_slice(entry.value.as_deref().unwrap_or_default());
+    fields
 }
 
-/// Reads the head of the entry at `start`; `None` at the end of the run.
-fn read_head(file: &File, start: u64, run_end: u64) -> io::Result<Option<Reverse<Head>>> {
-    if start == run_end {
-        return Ok(None);
-    }
-    let mut bytes = [0; HEAD_BYTES];
-    file.read_exact_at(&mut bytes, start)?;
-    let mut bytes = &bytes[..];
-    let id = Id { token: bytes.get_u64(), check: bytes.get_u64() };
-    let at = WrittenAt { timestamp: Timestamp::from_bits(bytes.get_u64()), ns: bytes.get_u64() };
-    let rank = Reverse(Rank { at, is_live: bytes.get_u64() != 0 });
-    let (body_start, body_bytes) = (start + HEAD_BYTES as u64, bytes.get_u64());
-    Ok(Some(Reverse(Head { id, rank, body_start, body_bytes, run_end })))
-}
-
-fn read_entry(file: &File, head: &Head) -> io::Result<Entry> {
-    let mut body = vec![0; usize::try_from(head.body_bytes).map_err(io::Error::other)?];
-    file.read_exact_at(&mut body, head.body_start)?;
-    let mut body = Bytes::from(body);
+fn decode_entry(head: Head, mut body: Bytes) -> io::Result<Entry> {
     let (flags, expires_ms) = (body.get_u8(), body.get_u64());
     let mut field = || {
         let len = body.get_u16();
@@ -187,7 +149,7 @@ fn read_entry(file: &File, head: &Head) -> io::Result<Entry> {
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeMap, os::unix::fs::MetadataExt};
+    use std::collections::BTreeMap;
 
     use quorate_record::Sibling;
 
@@ -218,7 +180,7 @@ mod tests {
         for run_bytes in [RUN_BYTES, 100_000] {
             let mut spool = Spool { run_bytes, ..Spool::default() };
             (0..50_000).for_each(|number| spool.insert(entry(number)).unwrap());
-            assert_eq!(spool.file.is_some(), run_bytes < RUN_BYTES);
+            assert_eq!(spool.runs.is_some(), run_bytes < RUN_BYTES);
             let mut taken = Vec::new();
             while !spool.is_empty() {
                 taken.extend(spool.take_batch().unwrap());
@@ -229,10 +191,36 @@ mod tests {
     }
 
     #[test]
-    fn the_file_has_no_name() {
+    fn a_live_entry_beats_an_expired_one_of_the_same_age_in_another_run() {
         let mut spool = Spool { run_bytes: 1, ..Spool::default() };
+        spool.insert(Entry { expires_ms: Some(1), ..entry(1) }).unwrap();
         spool.insert(entry(1)).unwrap();
-        let metadata = spool.file.unwrap().metadata().unwrap();
-        assert_eq!((metadata.nlink(), metadata.mode() & 0o777), (0, 0o600));
+        assert_eq!(spool.take_batch().unwrap(), [(Id::of(&entry(1).key), entry(1))]);
+        assert_eq!(spool.take_duplicates(), 1);
+    }
+
+    #[test]
+    fn entries_can_be_inserted_between_batches() {
+        let mut spool = Spool { run_bytes: 1, ..Spool::default() };
+        for entry in (0..3).map(entry) {
+            spool.insert(entry.clone()).unwrap();
+            assert!(!spool.is_empty());
+            assert_eq!(spool.take_batch().unwrap(), [(Id::of(&entry.key), entry)]);
+            assert!(spool.is_empty());
+        }
+    }
+
+    #[test]
+    fn large_values_come_back_from_the_file_in_batches_of_limited_size() {
+        let value = Bytes::from(vec![7; BATCH_BYTES / 2]);
+        let mut spool = Spool { run_bytes: 1, ..Spool::default() };
+        for number in [1, 2, 3, 1, 2, 3] {
+            spool.insert(Entry { value: Some(value.clone()), ..entry(number) }).unwrap();
+        }
+        for count in [2, 1, 0] {
+            let batch = spool.take_batch().unwrap();
+            assert_eq!((batch.len() as u64, spool.take_duplicates()), (count, count));
+            assert!(batch.iter().all(|(_, entry)| entry.value.as_ref() == Some(&value)));
+        }
     }
 }

@@ -4,10 +4,8 @@ mod siblings;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use quorate_client::{
-    BatchItem, Client, ClientError, Conditional, Consistency, Content, PutOptions,
-};
-use quorate_record::{Key, Sibling, Timestamp, Version};
+use quorate_client::{BatchItem, Client, ClientError, Consistency};
+use quorate_record::{Key, Sibling, Timestamp};
 
 use crate::{
     Entry, TransferError,
@@ -15,13 +13,11 @@ use crate::{
     entry::{combined_digest, sibling_digest},
     error::failed,
     expiry_clock::ExpiryClock,
+    key_write::{Expected, KeyWrite, MAX_GROUPED_BYTES},
     ledger::{Id, Noted, State, is_ledger_data, is_used_by_imports},
     limits::{Verdict, is_rejection},
-    patience::{batch, patiently, read_values, write_options},
+    patience::{batch, patiently, read_values},
 };
-
-/// Larger values are written individually, so that a batch of the others fits in one request.
-pub(crate) const MAX_GROUPED_BYTES: usize = 64 << 10;
 
 /// An entry, and the ledger's record of its key.
 pub(crate) struct Job {
@@ -137,7 +133,8 @@ impl Writer {
                 Action::Put | Action::Delete => single.push(pending),
             }
         }
-        let items = grouped.iter().map(|pending| self.batch_item(pending)).collect();
+        let items =
+            grouped.iter().map(|pending| pending.request(self.writes).into_item()).collect();
         let results = batch(&self.client, items, Consistency::Atomic).await;
         for (result, pending) in results.into_iter().zip(grouped) {
             match result.and_then(|result| result.version) {
@@ -151,20 +148,14 @@ impl Writer {
         Ok(handled)
     }
 
-    fn batch_item(&self, Pending { job, current, .. }: &Pending) -> BatchItem {
-        let item = BatchItem::put(job.entry.key.as_bytes(), job.entry.content());
-        match (self.writes, current) {
-            (Writes::Conditional, Some(current)) => item.if_match(&current.version),
-            (Writes::Conditional, None) => item.if_absent(),
-            _ => item,
-        }
-    }
-
     /// Carries out one write, with retries.
     async fn write(&self, mut pending: Pending) -> Result<Handled, TransferError> {
         loop {
-            match patiently(|| self.try_write(&pending)).await {
-                Ok(Some(state)) => return Ok(pending.done(state)),
+            match patiently(|| pending.request(self.writes).send(&self.client)).await {
+                Ok(Some(version)) if pending.action == Action::Put => {
+                    return Ok(pending.done(State::Written(version.timestamp)));
+                }
+                Ok(Some(_)) => return Ok(pending.done(State::Deleted)),
                 Ok(None) => {}
                 Err(error) => return pending.job.write_failed(error),
             }
@@ -186,30 +177,6 @@ impl Writer {
                 }
             }
         }
-    }
-
-    /// Returns the key's new state, or `None` if the condition failed.
-    async fn try_write(&self, pending: &Pending) -> Result<Option<State>, ClientError> {
-        let (client, entry) = (&self.client, &pending.job.entry);
-        let (key, options) = (entry.key.as_bytes(), write_options(Consistency::Atomic));
-        let content = (pending.action == Action::Put).then(|| entry.content());
-        let written = match self.writes {
-            Writes::Conditional => {
-                let expected = pending.current.map(|current| current.version);
-                match write_if(client, key, expected, content, &options).await? {
-                    Conditional::Written(written) => written,
-                    _ => return Ok(None),
-                }
-            }
-            _ => match content {
-                Some(content) => client.put(key, content, &options).await?,
-                None => client.delete(key, &options).await?,
-            },
-        };
-        Ok(Some(match pending.action {
-            Action::Put => State::Written(written.version.timestamp),
-            _ => State::Deleted,
-        }))
     }
 
     /// Reads the keys of `jobs` in one batch, and individually where that fails.
@@ -250,23 +217,6 @@ impl Writer {
 
     fn skipped(&self, job: &Job, current: Option<Current>, outcome: Outcome) -> Handled {
         job.handled(outcome, job.facts(current).noted_as_skipped(self.policy))
-    }
-}
-
-/// Writes `content`, or deletes the key if it is `None`, provided that the key has the version
-/// `expected`.
-pub(crate) async fn write_if(
-    client: &Client,
-    key: &[u8],
-    expected: Option<Version>,
-    content: Option<Content>,
-    options: &PutOptions,
-) -> Result<Conditional, ClientError> {
-    match (expected, content) {
-        (Some(version), Some(content)) => client.replace(key, &version, content, options).await,
-        (Some(version), None) => client.delete_if(key, &version, options).await,
-        (None, Some(content)) => client.create(key, content, options).await,
-        (None, None) => unreachable!("a key without a value needs no delete"),
     }
 }
 
@@ -325,6 +275,16 @@ impl Job {
 }
 
 impl Pending {
+    fn request(&self, writes: Writes) -> KeyWrite<'_> {
+        let expected = match (writes, self.current) {
+            (Writes::Conditional, Some(current)) => Expected::Version(current.version),
+            (Writes::Conditional, None) => Expected::Absent,
+            _ => Expected::Any,
+        };
+        let content = (self.action == Action::Put).then(|| self.job.entry.content());
+        KeyWrite { key: &self.job.entry.key, content, expected }
+    }
+
     fn done(&self, state: State) -> Handled {
         let noted = Some(self.job.facts(self.current).noted_as(state));
         self.job.handled(self.outcome, noted)

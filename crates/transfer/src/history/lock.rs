@@ -5,13 +5,13 @@ use std::{
     io::{self, ErrorKind},
     os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    thread::sleep,
     time::Duration,
 };
 
 use rustix::fs::{FlockOperation, flock};
 
-use super::{Archive, ArchiveError, files::Name, session::now};
+use super::{Archive, ArchiveError, files::Name};
+use crate::retry::Retry;
 
 pub(super) const LOCK_FILE: &str = "lock";
 /// A follower writes every five seconds. One that has written nothing for this long is taken to have stopped.
@@ -56,9 +56,10 @@ pub(super) fn wait_for_silence(archive: Archive) -> Result<Archive, ArchiveError
     let (Some(last), Some(silence)) = (archive.last_number(), archive.silence()) else {
         return Ok(archive);
     };
-    let (mut quiet_at, mut has_grown) = (now() + MAX_SILENCE.saturating_sub(silence), false);
-    while now() < quiet_at {
-        sleep(POLL_INTERVAL);
+    let mut retry = Retry::start(MAX_SILENCE.saturating_sub(silence), POLL_INTERVAL);
+    let mut has_grown = false;
+    while !retry.is_over() {
+        retry.pause_blocking();
         let next = Name::Changes(last + 1 + u64::from(has_grown));
         match archive
             .store
@@ -69,7 +70,7 @@ pub(super) fn wait_for_silence(archive: Archive) -> Result<Archive, ArchiveError
                 return Err(ArchiveError::Locked(archive.store.location().to_owned()));
             }
             // One file can be the delayed request of a follower that was killed.
-            Some(_) => (quiet_at, has_grown) = (now() + MAX_SILENCE, true),
+            Some(_) => (retry, has_grown) = (Retry::start(MAX_SILENCE, POLL_INTERVAL), true),
             None => {}
         }
     }

@@ -14,9 +14,11 @@ use super::{
     archive::Reader,
     files::Name,
     sorter::{Part, Sorted, Sorter, decode},
+};
+use crate::{
+    ledger::is_ledger_data,
     tape::{Recording, Tape},
 };
-use crate::ledger::is_ledger_data;
 
 /// The keys that a command applies to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

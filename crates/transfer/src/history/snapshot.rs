@@ -17,9 +17,8 @@ use super::{
     ArchiveError, Source,
     replay::{KeyValues, Replay, States, is_live, scratch},
     session::{BaseWriter, Event, ExportError, Session, now},
-    tape::Tape,
 };
-use crate::{Entry, Exported, entry::exported_values};
+use crate::{Entry, Exported, entry::exported_values, tape::Tape};
 
 /// Shorter than for an archive, because a snapshot has to wait for four passes.
 const PASS_INTERVAL: Duration = Duration::from_millis(200);

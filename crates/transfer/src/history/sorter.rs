@@ -1,12 +1,12 @@
-//! An external merge sort of records, by the token of their key. That is the order in which an import is fastest.
+//! Sorts any number of records by the token of their key. That is the order in which an import is fastest.
 
-use std::{cmp::Reverse, collections::BinaryHeap, io, ops::Range, path::Path};
+use std::{io, ops::Range, path::Path};
 
 use bytes::{Buf, Bytes};
 use quorate_history::internal::merge;
 use quorate_record::{Key, Record, decode_record, decode_record_view, encode_record};
 
-use super::tape::{Items, Tape};
+use crate::{runs::Runs, tape::READ_BUFFER_BYTES};
 
 /// The size of the records that are sorted in memory, and then written out as one run.
 const RUN_BYTES: usize = 16 << 20;
@@ -46,24 +46,19 @@ pub(super) struct Sorter {
     encoded: Vec<u8>,
     /// The token and the part of each of those records, and its position in `encoded`.
     entries: Vec<(u64, Part, Range<usize>)>,
-    /// The sorted runs. Each record takes two items: a head with its token, part and key, and then the record itself.
-    /// Merging thus keeps only one head per run in memory, and not one value.
-    tape: Tape,
-    /// The position of each run in `tape`.
-    runs: Vec<Range<u64>>,
+    runs: Runs<Head>,
 }
 
 /// The sorted records.
-pub(super) struct Sorted {
-    runs: Vec<Items>,
-    /// The token, the key and the part of each run's next record, and the index of the run.
-    heads: BinaryHeap<Reverse<(u64, Bytes, Part, usize)>>,
-}
+pub(super) struct Sorted(Runs<Head>);
+
+/// The token, the key and the part of a record.
+type Head = (u64, Bytes, Part);
 
 impl Sorter {
     pub(super) fn new(directory: &Path) -> Self {
-        let (encoded, entries, runs) = Default::default();
-        Self { run_bytes: RUN_BYTES, encoded, entries, tape: Tape::new(directory), runs }
+        let runs = Runs::new(directory, READ_BUFFER_BYTES, decode_head);
+        Self { run_bytes: RUN_BYTES, encoded: Vec::new(), entries: Vec::new(), runs }
     }
 
     pub(super) fn add(&mut self, key: &Key, part: Part, record: &Record) -> io::Result<()> {
@@ -75,11 +70,8 @@ impl Sorter {
 
     pub(super) fn finish(mut self) -> io::Result<Sorted> {
         self.write_run()?;
-        let recording = self.tape.finish()?;
-        let runs: Vec<Items> = self.runs.into_iter().map(|run| recording.items_in(run)).collect();
-        let mut sorted = Sorted { runs, heads: BinaryHeap::new() };
-        (0..sorted.runs.len()).try_for_each(|run| sorted.read_head(run))?;
-        Ok(sorted)
+        self.runs.merge()?;
+        Ok(Sorted(self.runs))
     }
 
     fn write_run(&mut self) -> io::Result<()> {
@@ -90,7 +82,7 @@ impl Sorter {
         self.entries.sort_unstable_by(|one, other| {
             one.0.cmp(&other.0).then_with(|| (key(&one.2), one.1).cmp(&(key(&other.2), other.1)))
         });
-        let (start, mut head, mut merged) = (self.tape.len_bytes(), Vec::new(), Vec::new());
+        let (mut run, mut head, mut merged) = (self.runs.start_run(), Vec::new(), Vec::new());
         let same = self.entries.chunk_by(|one, other| {
             (one.0, one.1) == (other.0, other.1)
                 && matches!(one.1, Part::Below(_))
@@ -101,9 +93,8 @@ impl Sorter {
             head.clear();
             head.extend(token.to_le_bytes().into_iter().chain([part.to_byte()]));
             head.extend_from_slice(key(first));
-            self.tape.push(&head)?;
             if entries.len() == 1 {
-                self.tape.push(&encoded[first.clone()])?;
+                run.push(&head, &encoded[first.clone()])?;
                 continue;
             }
             let (key, mut record) = decode(&encoded.slice(first.clone()))?;
@@ -112,10 +103,10 @@ impl Sorter {
             }
             merged.clear();
             encode_record(&key, &record, &mut merged);
-            self.tape.push(&merged)?;
+            run.push(&head, &merged)?;
         }
         self.entries.clear();
-        self.runs.push(start..self.tape.len_bytes());
+        run.finish();
         Ok(())
     }
 }
@@ -127,26 +118,21 @@ impl Sorted {
         mut each: impl FnMut(Part, Record),
     ) -> io::Result<Option<Key>> {
         let mut current: Option<Key> = None;
-        while let Some(Reverse((_, key, part, run))) = self.heads.peek()
+        while let Some((_, key, part)) = self.0.peek()
             && current.as_ref().is_none_or(|current| current.as_bytes() == key)
         {
-            let (part, run) = (*part, *run);
-            self.heads.pop();
-            let (key, record) = decode(&self.runs[run].next()?.unwrap_or_default())?;
+            let part = *part;
+            let (key, record) = decode(&self.0.pop()?)?;
             each(part, record);
             current.get_or_insert(key);
-            self.read_head(run)?;
         }
         Ok(current)
     }
+}
 
-    fn read_head(&mut self, run: usize) -> io::Result<()> {
-        if let Some(mut head) = self.runs[run].next()? {
-            let (token, part) = (head.get_u64_le(), Part::from_byte(head.get_u8()));
-            self.heads.push(Reverse((token, head, part, run)));
-        }
-        Ok(())
-    }
+fn decode_head(mut head: Bytes) -> Head {
+    let (token, part) = (head.get_u64_le(), Part::from_byte(head.get_u8()));
+    (token, head, part)
 }
 
 pub(super) fn decode(encoded: &Bytes) -> io::Result<(Key, Record)> {
@@ -185,6 +171,20 @@ mod tests {
                 assert_eq!((next.unwrap(), (bases, newest)), (Some(key), parts));
             }
             assert_eq!(sorted.next_key(|_, _| {}).unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn the_records_of_a_key_come_in_the_order_of_their_parts() {
+        let key = Key::new("key").unwrap();
+        let record = Record::live("0000000000000001-n1.1".parse().unwrap(), vec![7]);
+        let parts = [Part::Base, Part::Mark, Part::Below(0), Part::Below(1)];
+        for run_bytes in [RUN_BYTES, 1] {
+            let mut sorter = Sorter { run_bytes, ..Sorter::new(&std::env::temp_dir()) };
+            parts.iter().rev().for_each(|part| sorter.add(&key, *part, &record).unwrap());
+            let mut seen = Vec::new();
+            sorter.finish().unwrap().next_key(|part, _| seen.push(part)).unwrap();
+            assert_eq!(seen, parts);
         }
     }
 }

@@ -23,7 +23,6 @@ use super::{
     Archive, ArchiveError, ReadProgress, Selection,
     replay::{KeyValues, Replay, States, scratch},
     sorter::decode,
-    tape::{Items, Tape},
     versions::each_version,
 };
 use crate::{
@@ -32,6 +31,7 @@ use crate::{
     error::failed,
     expiry_clock::ExpiryClock,
     patience::{at_once, batch_read, patiently, read_values, write_options},
+    tape::{Items, Tape},
 };
 
 /// The keys are read and written in steps of at most this many, or this size. A larger group has a step of its own.

@@ -18,10 +18,10 @@ use self::connection::Connection;
 pub(super) use self::info::Info;
 pub use self::url::{PASSWORD_VARIABLE, RedisUrl, UrlError};
 use super::{
-    clock::now,
     error::{MigrationError, Result},
     report::{Event, Report},
 };
+use crate::retry::Retry;
 
 /// How long to wait for a script to end, or for a replica to reach its primary.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -92,7 +92,7 @@ impl Server {
         database: Option<u32>,
         commands: &[Cmd],
     ) -> Result<Vec<Value>> {
-        let began = now();
+        let retry = Retry::start(PATIENCE, PAUSE);
         loop {
             let replies = match self.try_request(database, commands) {
                 Err(lost @ MigrationError::Interrupted(_)) => {
@@ -109,8 +109,8 @@ impl Server {
             };
             match replies.iter().find(is_outage) {
                 None => return Ok(replies),
-                Some(reply) if error_code(reply) != Some("LOADING") && now() - began < PATIENCE => {
-                    sleep(PAUSE)
+                Some(reply) if error_code(reply) != Some("LOADING") && !retry.is_over() => {
+                    retry.pause_blocking()
                 }
                 Some(reply) => {
                     return Err(MigrationError::Interrupted(format!(

@@ -10,8 +10,9 @@ use super::{STEP_KEYS, UndoneKey, restored_content, spill};
 use crate::{
     error::failed,
     expiry_clock::ExpiryClock,
-    history::{ArchiveError, tape::Recording},
+    history::ArchiveError,
     patience::{batch, patiently, read_values, write_options},
+    tape::{READ_BUFFER_BYTES, Recording},
 };
 
 /// Every release and level accepts a transaction with this many items.
@@ -145,7 +146,7 @@ impl Group {
     }
 
     fn change(&self, range: &Range<u64>) -> Result<KeyChange, ArchiveError> {
-        let change = spill::read(&mut self.changes.items_in(range.clone()))?;
+        let change = spill::read(&mut self.changes.items_in(range.clone(), READ_BUFFER_BYTES))?;
         Ok(change.expect("each range has a change"))
     }
 }

@@ -5,10 +5,12 @@ use std::io;
 use quorate_history::internal::KeyChange;
 use quorate_record::{Key, Record, Sibling, Timestamp, Version, encode_record};
 
-use crate::history::{
-    ArchiveError,
-    replay::{scratch, to_record, to_sibling},
-    sorter::decode,
+use crate::{
+    history::{
+        ArchiveError,
+        replay::{scratch, to_record, to_sibling},
+        sorter::decode,
+    },
     tape::{Items, Tape},
 };
 

@@ -5,8 +5,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_client::{BatchItem, Client, ClientError, Conditional, Consistency};
-use quorate_record::{Key, Version};
+use quorate_client::{Client, ClientError, Consistency};
+use quorate_record::Key;
 use tokio::time::sleep;
 
 use super::{
@@ -19,10 +19,10 @@ use super::{
 use crate::{
     TransferError,
     error::failed,
+    key_write::{Expected, KeyWrite, MAX_GROUPED_BYTES},
     limits::is_rejection,
-    patience::{at_most, at_once, batch, groups, write_options},
+    patience::{at_most, at_once, batch, groups},
     redis::{ClusterClock, RedisUrl, RemoteKey},
-    writer::{MAX_GROUPED_BYTES, write_if},
 };
 
 const ATTEMPTS: u32 = 16;
@@ -60,9 +60,6 @@ struct Write {
     current: Option<Current>,
     verdict: Verdict,
 }
-
-/// The version that was written, or `None` if the key has changed since it was read.
-type Written = Result<Option<Version>, ClientError>;
 
 /// The state of a group of jobs.
 #[derive(Default)]
@@ -156,9 +153,8 @@ impl Writer {
             writes.into_iter().partition(Write::is_special);
         let mut results = Vec::new();
         self.lease.wait().await;
-        let batched =
-            batch(&self.client, grouped.iter().map(Write::item).collect(), Consistency::Atomic)
-                .await;
+        let items = grouped.iter().map(|write| write.request().into_item()).collect();
+        let batched = batch(&self.client, items, Consistency::Atomic).await;
         for (write, result) in grouped.into_iter().zip(batched) {
             match result.filter(|it| it.status == 204).and_then(|it| it.version) {
                 Some(version) => results.push((write, Ok(Some(version)))),
@@ -169,10 +165,11 @@ impl Writer {
             let (client, lease) = (Arc::clone(&self.client), self.lease.clone());
             async move {
                 lease.wait().await;
-                Ok((write.send(&client).await, write))
+                let written = write.request().send(&client).await;
+                Ok((write, written))
             }
         });
-        results.extend(sent.await?.into_iter().map(|(written, write)| (write, written)));
+        results.extend(sent.await?);
         let mut changes = Vec::new();
         for (Write { job, verdict, .. }, written) in results {
             match written {
@@ -219,32 +216,14 @@ impl Write {
                 .is_some_and(|wanted| wanted.entry.value_bytes() > MAX_GROUPED_BYTES)
     }
 
-    fn item(&self) -> BatchItem {
-        let key = self.job.key.as_bytes();
-        let item = match &self.job.wanted {
-            Some(wanted) => BatchItem::put(key, wanted.entry.content()),
-            None => BatchItem::delete(key),
-        };
-        match self.current {
-            Some(current) => item.if_match(&current.version),
-            None => item.if_absent(),
-        }
-    }
-
-    async fn send(&self, client: &Client) -> Written {
-        let (key, options) = (self.job.key.as_bytes(), write_options(Consistency::Atomic));
-        match (self.job.wanted.as_ref().map(|wanted| wanted.entry.content()), self.current) {
+    fn request(&self) -> KeyWrite<'_> {
+        let content = self.job.wanted.as_ref().map(|wanted| wanted.entry.content());
+        let expected = match self.current {
             // No condition matches a key that has siblings.
-            (Some(content), Some(Current { has_siblings: true, .. })) => {
-                client.put(key, content, &options).await.map(|written| Some(written.version))
-            }
-            (content, current) => {
-                match write_if(client, key, current.map(|it| it.version), content, &options).await?
-                {
-                    Conditional::Written(written) => Ok(Some(written.version)),
-                    _ => Ok(None),
-                }
-            }
-        }
+            Some(current) if current.has_siblings && content.is_some() => Expected::Any,
+            Some(current) => Expected::Version(current.version),
+            None => Expected::Absent,
+        };
+        KeyWrite { key: &self.job.key, content, expected }
     }
 }

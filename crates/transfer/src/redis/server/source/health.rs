@@ -1,15 +1,15 @@
 //! Whether a server's data can be trusted, and how much memory it has to spare for replies.
 
-use std::{
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use crate::redis::{
-    clock::now,
-    error::{MigrationError, Result},
-    report::{Event, Report},
-    server::{Info, PATIENCE, PAUSE, Server, says_replica},
+use crate::{
+    redis::{
+        clock::now,
+        error::{MigrationError, Result},
+        report::{Event, Report},
+        server::{Info, PATIENCE, PAUSE, Server, says_replica},
+    },
+    retry::Retry,
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -28,12 +28,12 @@ pub(super) struct Health {
 impl Health {
     /// Waits while the server is a replica that is receiving its data, or has just lost its primary.
     pub(super) fn wait(server: &mut Server, report: &mut Report<'_>) -> Result<Self> {
-        let (mut deadline, mut has_waited) = (now() + PATIENCE, false);
+        let (mut retry, mut has_waited) = (Retry::start(PATIENCE, PAUSE), false);
         let mut info = server.info(&SECTIONS)?;
         while let Some(waiting) = info.as_ref().filter(|info| info.is_cut_off()) {
             if waiting.number("master_sync_in_progress") > 0 {
-                deadline = now() + PATIENCE;
-            } else if now() > deadline {
+                retry = Retry::start(PATIENCE, PAUSE);
+            } else if retry.is_over() {
                 return Err(MigrationError::Interrupted(format!(
                     "{CUT_OFF}; use the primary, or run REPLICAOF NO ONE"
                 )));
@@ -42,7 +42,7 @@ impl Health {
                 report
                     .emit(Event::Notice("waiting until this replica has the data of its primary"));
             }
-            sleep(PAUSE);
+            retry.pause_blocking();
             info = server.info(&SECTIONS)?;
         }
         if info.is_none() && says_replica(&server.call("HELLO", &[b"2"])?) {
