@@ -6,10 +6,8 @@ use std::{
 
 use anyhow::Result;
 use quorate_client::internal::{Convergence, Liveness, PeerComparison, PeerView, get_json};
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep},
-};
+use quorate_transfer::internal::Retry;
+use tokio::task::JoinSet;
 
 use crate::{
     args::ConvergeArgs,
@@ -29,7 +27,7 @@ pub(crate) fn run(args: &ConvergeArgs) -> Result<ExitCode> {
 }
 
 async fn converge(nodes: &Nodes, args: &ConvergeArgs) -> Result<ExitCode> {
-    let end = Instant::now() + args.timeout;
+    let retry = Retry::start(args.timeout, LOOK_EVERY);
     // Without --wait, accept the latest comparison, however old it is.
     let mut watch = Watch { needed: if args.wait { 2 } else { 0 }, ..Watch::default() };
     let mut finder = Finder::new(nodes);
@@ -47,14 +45,14 @@ async fn converge(nodes: &Nodes, args: &ConvergeArgs) -> Result<ExitCode> {
             print("all replicas are equal\n")?;
             return Ok(ExitCode::SUCCESS);
         }
-        if !args.wait || Instant::now() + LOOK_EVERY >= end {
+        if !args.wait || !retry.has_time_for_pauses(1) {
             let after =
                 if args.wait { format!(" after {:?}", args.timeout) } else { String::new() };
             let lines = missing.iter().map(|what| format!("  {what}\n"));
             print(format!("not equal{after}:\n{}", lines.collect::<String>()))?;
             return Ok(ExitCode::FAILURE);
         }
-        sleep(LOOK_EVERY).await;
+        retry.pause().await;
     }
     unreachable!("the loop returns at the timeout")
 }

@@ -10,7 +10,8 @@ use quorate_client::{
     Client,
     internal::{ClusterView, MemberState, get_json},
 };
-use tokio::time::{Instant, sleep, timeout};
+use quorate_transfer::internal::Retry;
+use tokio::time::timeout;
 
 /// The maximum wait. It is reached if clients keep running transactions.
 const MAX_WAIT: Duration = Duration::from_secs(5);
@@ -24,7 +25,7 @@ pub(crate) async fn wait(client: &Client, first: &str) -> bool {
     let others = nodes.into_iter().filter(|it| it.id != node && it.state != MemberState::Down);
     let mut addrs: BTreeSet<String> =
         others.filter_map(|it| it.addr).chain([first.to_owned()]).collect();
-    let deadline = Instant::now() + MAX_WAIT;
+    let retry = Retry::start(MAX_WAIT, POLL_INTERVAL);
     loop {
         let polls = addrs.into_iter().map(|addr| async move {
             Some((view(client, &addr).await?.unfinished_records?, addr))
@@ -32,10 +33,9 @@ pub(crate) async fn wait(client: &Client, first: &str) -> bool {
         let counts: Vec<usize>;
         (counts, addrs) = join_all(polls).await.into_iter().flatten().unzip();
         let is_done = counts.iter().all(|count| *count == 0);
-        if is_done || Instant::now() >= deadline {
+        if is_done || !retry.wait().await {
             return is_done;
         }
-        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use quorate_client::internal::LayoutView;
 use quorate_record::NodeId;
 use quorate_server::config::ClusterConfig;
-use tokio::time::{Instant, sleep};
+use quorate_transfer::internal::Retry;
 
 use super::{members::Members, process::Owner};
 use crate::{
@@ -84,14 +84,13 @@ async fn removal_report(
     process: Option<&Owner>,
     timeout: Duration,
 ) -> String {
-    let until = Instant::now() + timeout;
+    let retry = Retry::start(timeout, ASK_EVERY);
     while process.is_some_and(Owner::exists) || TcpStream::connect(addr).is_ok() {
-        if Instant::now() >= until {
+        if !retry.wait().await {
             return format!(
                 "{id} has left, but is still running at {addr}; if you started it by hand, stop it now\n"
             );
         }
-        sleep(ASK_EVERY).await;
     }
     format!("{id} has left, and is stopped\n")
 }
@@ -103,7 +102,7 @@ async fn wait_for(
     addr: Option<&str>,
     says: impl Fn(&LayoutView) -> bool,
 ) -> Result<()> {
-    let until = Instant::now() + PATIENCE;
+    let retry = Retry::start(PATIENCE, ASK_EVERY);
     loop {
         let asked = match addr {
             Some(addr) => addr,
@@ -113,10 +112,9 @@ async fn wait_for(
         if page.as_ref().is_ok_and(&says) {
             return Ok(());
         }
-        if Instant::now() >= until {
+        if !retry.wait().await {
             bail!("timed out after {PATIENCE:?}");
         }
-        sleep(ASK_EVERY).await;
     }
 }
 

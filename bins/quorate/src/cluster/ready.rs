@@ -3,7 +3,8 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_client::{Client, ClientError, ClientOptions};
 use quorate_server::config::ClusterConfig;
-use tokio::time::{Instant, sleep};
+use quorate_transfer::internal::Retry;
+use tokio::time::sleep;
 
 use super::members::Member;
 use crate::tls::Speaking;
@@ -41,11 +42,11 @@ pub(super) async fn wait_for_one(
     while client.get_text(addr, "/health").await.is_err() {
         sleep(ASK_EVERY).await;
     }
-    let until = Instant::now() + limit;
+    let retry = Retry::start(limit, ASK_EVERY);
     loop {
         match client.get_text(addr, "/ready").await {
             Ok(_) => return Ok(()),
-            Err(_) if Instant::now() < until => sleep(ASK_EVERY).await,
+            Err(_) if !retry.is_over() => retry.pause().await,
             Err(ClientError::Unavailable { detail, .. }) => return Err(detail),
             Err(error) => return Err(error.to_string()),
         }

@@ -7,7 +7,8 @@ use quorate_client::{
     ClientError,
     internal::{LayoutState, LayoutView},
 };
-use tokio::time::{Instant, sleep};
+use quorate_transfer::internal::Retry;
+use tokio::time::Instant;
 
 use super::{epoch_line, look_at};
 use crate::{
@@ -33,12 +34,12 @@ pub(super) fn run(args: &WaitArgs) -> Result<ExitCode> {
 
 /// Prints progress until no change is in progress. Returns `false` on timeout.
 pub(super) async fn until_settled(finder: &mut Finder<'_>, timeout: Duration) -> Result<bool> {
-    let started = Instant::now();
-    let (mut printed, mut again_at, mut is_failing) = (String::new(), started, false);
+    let retry = Retry::start(timeout, POLL_EVERY);
+    let (mut printed, mut again_at, mut is_failing) = (String::new(), Instant::now(), false);
     loop {
         let outcome = latest(finder).await;
         let was_failing = std::mem::replace(&mut is_failing, outcome.is_err());
-        let is_over = started.elapsed() >= timeout;
+        let is_over = retry.is_over();
         match outcome {
             Ok(page) if page.state == LayoutState::Settled => {
                 finder.until_all_have_synced().await;
@@ -64,25 +65,24 @@ pub(super) async fn until_settled(finder: &mut Finder<'_>, timeout: Duration) ->
         if is_over {
             return Ok(false);
         }
-        sleep(POLL_EVERY).await;
+        retry.pause().await;
     }
 }
 
 /// Waits until the cluster has moved past `epoch`, and returns its layout.
 pub(super) async fn until_decided(finder: &mut Finder<'_>, epoch: u64) -> Result<LayoutView> {
-    let until = Instant::now() + DECIDED_WITHIN;
+    let retry = Retry::start(DECIDED_WITHIN, POLL_EVERY);
     loop {
         let state = match latest(finder).await {
             Ok(page) if page.epoch > epoch => return Ok(page),
             Ok(page) => page.summary,
             Err(error) => format!("{error:#}"),
         };
-        if Instant::now() >= until {
+        if !retry.wait().await {
             bail!(
                 "the nodes did not agree on the change within {DECIDED_WITHIN:?}, but may still do so; {state}"
             );
         }
-        sleep(POLL_EVERY).await;
     }
 }
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_client::{ClientError, FoundContent};
 use quorate_record::Version;
-use tokio::time::{Instant, sleep, timeout};
+use quorate_transfer::internal::Retry;
+use tokio::time::timeout;
 
 use super::Nodes;
 
@@ -20,18 +21,17 @@ impl Nodes {
         known: Option<&Version>,
         wait: Duration,
     ) -> Result<Option<FoundContent>, ClientError> {
-        let started = Instant::now();
-        let remaining = || wait.saturating_sub(started.elapsed());
+        let retry = Retry::start(wait, RETRY_AFTER);
         let Ok(Ok(addr)) = timeout(wait, self.first_alive()).await else {
-            return self.client.wait_for_content(key, known, remaining()).await;
+            return self.client.wait_for_content(key, known, retry.time_left()).await;
         };
-        _ = timeout(remaining(), self.client.discover(addr)).await;
+        _ = timeout(retry.time_left(), self.client.discover(addr)).await;
         loop {
-            match self.client.wait_for_content(key, known, remaining()).await {
+            match self.client.wait_for_content(key, known, retry.time_left()).await {
                 Err(ClientError::Unavailable { .. } | ClientError::TimedOut { .. })
-                    if remaining() > RETRY_AFTER =>
+                    if retry.has_time_for_pauses(1) =>
                 {
-                    sleep(RETRY_AFTER).await;
+                    retry.pause().await;
                 }
                 outcome => return outcome,
             }

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{Client, ClientError, internal::needs_upgrade};
-use quorate_transfer::internal::{OnceMarker, OnceState};
-use tokio::time::{Instant, sleep};
+use quorate_transfer::internal::{OnceMarker, OnceState, Retry};
 
 use crate::{
     args::ClientArgs,
@@ -26,18 +25,19 @@ pub(super) const REMEDY: &str = "to run it again, give --once another name";
 /// If that import has begun and not finished. Repeating it could overwrite what clients have written since.
 pub(super) fn is_finished(name: &str, args: &ClientArgs) -> Result<bool> {
     let state = block_on(async {
-        let (marker, started, mut is_first) = (OnceMarker::new(name), Instant::now(), true);
+        let (marker, mut is_first) = (OnceMarker::new(name), true);
+        let retry = Retry::start(CLUSTER_PATIENCE, RETRY_AFTER);
         loop {
             let nodes = Nodes::for_clients(args)?.of_one_cluster(None).await?;
             match marker.state(&nodes.client).await {
-                Err(error) if is_transient(&error) && started.elapsed() < CLUSTER_PATIENCE => {
+                Err(error) if is_transient(&error) && !retry.is_over() => {
                     if std::mem::take(&mut is_first) {
                         note(&format!("waiting for the cluster: {error}\n"));
                     }
                 }
                 outcome => return outcome.context("cannot check --once, so nothing was imported"),
             }
-            sleep(RETRY_AFTER).await;
+            retry.pause().await;
         }
     })?;
     if state == OnceState::Unfinished {
@@ -76,5 +76,18 @@ impl<'a> Once<'a> {
 
     pub(super) async fn finish(&self) -> Result<()> {
         self.marker.finish(self.client).await.context("cannot record the end of the import")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_import_waits_for_a_starting_cluster_but_not_after_a_bad_request() {
+        let bad = |status, detail: &str| ClientError::BadRequest { status, detail: detail.into() };
+        assert!(is_transient(&ClientError::TimedOut { after: RETRY_AFTER }));
+        assert!(is_transient(&bad(400, "run `quorate upgrade finish`")));
+        assert!(!is_transient(&bad(401, "unknown token")));
     }
 }

@@ -12,7 +12,8 @@ use quorate_quorum::Outcome;
 use quorate_record::Key;
 use quorate_runtime::Principal;
 use quorate_server::internal::{self as metrics, Operation};
-use tokio::time::{Instant, sleep};
+use quorate_transfer::internal::Retry;
+use tokio::time::Instant;
 
 use super::{Node, NodeError, error::Cause};
 
@@ -54,12 +55,11 @@ impl Node {
         limit: Duration,
         command: impl Fn(Duration) -> Command,
     ) -> Result<Reply, NodeError> {
-        let started = Instant::now();
-        let time_left = || limit.saturating_sub(started.elapsed());
+        let retry = Retry::start(limit, RETRY_INTERVAL);
         loop {
-            match self.attempt(command(time_left())).await {
-                Err(NodeError::Unavailable(_)) if time_left() > RETRY_INTERVAL => {
-                    sleep(RETRY_INTERVAL).await;
+            match self.attempt(command(retry.time_left())).await {
+                Err(NodeError::Unavailable(_)) if retry.has_time_for_pauses(1) => {
+                    retry.pause().await
                 }
                 result => return result,
             }

@@ -8,7 +8,7 @@ use quorate_client::internal::{LayoutEntry, LayoutView};
 use quorate_layout::ChangeError;
 use quorate_node::{Command, Reply};
 use quorate_record::NodeId;
-use tokio::time::{Instant, sleep};
+use quorate_transfer::internal::Retry;
 
 pub use self::change::LayoutChange;
 use super::{
@@ -153,16 +153,16 @@ impl Node {
 
     /// Retries the rejections that a node gives while it or its cluster is starting.
     async fn propose(&self, command: Command) -> Result<(), LayoutError> {
-        let started = Instant::now();
+        let retry = Retry::start(RETRY_TIME, RETRY_INTERVAL);
         loop {
             let Some(Reply::Layout(outcome)) = self.operate(command.clone()).await else {
                 return Err(LayoutError::NotRunning);
             };
             match outcome {
                 Err(ChangeError::NoVoter | ChangeError::NotUpgraded | ChangeError::NotReady(_))
-                    if started.elapsed() < RETRY_TIME =>
+                    if !retry.is_over() =>
                 {
-                    sleep(RETRY_INTERVAL).await
+                    retry.pause().await
                 }
                 outcome => return outcome.map_err(|it| LayoutError::Rejected(it.to_string())),
             }

@@ -3,7 +3,7 @@
 use quorate_client::{Content, GetOptions, PutOptions};
 use quorate_node::{Command, ReadCommand, WriteCommand};
 use quorate_record::{CausalContext, Sibling};
-use tokio::time::{Instant, sleep};
+use quorate_transfer::internal::Retry;
 
 use super::{
     Node, NodeError, Written,
@@ -112,27 +112,28 @@ impl Node {
         options: &PutOptions,
         mut merge: impl FnMut(&[Sibling]) -> Result<Option<Content>, E>,
     ) -> Result<Written, E> {
-        let (key, started) = (key.as_ref(), Instant::now());
-        let time_left = || options.timeout.unwrap_or(RETRY_TIME).saturating_sub(started.elapsed());
-        let may_retry = || time_left() > 2 * RETRY_INTERVAL;
+        let key = key.as_ref();
+        let retry = Retry::start(options.timeout.unwrap_or(RETRY_TIME), RETRY_INTERVAL);
+        let may_retry = || retry.has_time_for_pauses(2);
         let PutOptions { sloppy, consistency, .. } = *options;
         loop {
-            let read = GetOptions { r: None, sloppy, consistency, timeout: Some(time_left()) };
+            let read =
+                GetOptions { r: None, sloppy, consistency, timeout: Some(retry.time_left()) };
             let read = self.get_siblings(key, &read).await?;
             let write = context_write(key, &read.context, merge(&read.values)?.as_ref())?;
             let send = || {
-                let options = PutOptions { timeout: Some(time_left()), ..*options };
+                let options = PutOptions { timeout: Some(retry.time_left()), ..*options };
                 let write = write.clone();
                 async move { self.write(write, &options).await }
             };
             match send().await {
-                Err(NodeError::TooManySiblings(_)) if may_retry() => sleep(RETRY_INTERVAL).await,
+                Err(NodeError::TooManySiblings(_)) if may_retry() => retry.pause().await,
                 Err(unknown @ NodeError::Indeterminate(_)) => {
                     for _ in 0..MAX_RESENDS {
                         if !may_retry() {
                             break;
                         }
-                        sleep(RETRY_INTERVAL).await;
+                        retry.pause().await;
                         if let done @ (Ok(_) | Err(NodeError::Lacking { .. })) = send().await {
                             return Ok(done?);
                         }
