@@ -184,3 +184,79 @@ pub(crate) async fn read_values(
     (only.media_type, only.expires_ms) = (media_type, expires_ms);
     Ok(vec![only])
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{future::ready, sync::Arc};
+
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    /// The result and the number of attempts of a call that fails `failures` times with `error`.
+    async fn run(error: &ClientError, failures: u32) -> (Result<(), ClientError>, u32) {
+        let mut attempts = 0;
+        let call = || {
+            attempts += 1;
+            ready(if attempts > failures { Ok(()) } else { Err(error.clone()) })
+        };
+        (patiently(call).await, attempts)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn transient_errors_are_retried_until_the_attempts_run_out() {
+        for error in [
+            ClientError::Unavailable { detail: String::new(), acks: None },
+            ClientError::Rejected { detail: String::new(), acks: None },
+            ClientError::Indeterminate { detail: String::new(), acks: None },
+            ClientError::TimedOut { after: CALL_TIMEOUT },
+        ] {
+            assert_eq!(run(&error, 2).await, (Ok(()), 3));
+            assert_eq!(run(&error, ATTEMPTS).await, (Err(error.clone()), ATTEMPTS));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn permanent_errors_are_not_retried() {
+        for error in [
+            ClientError::BadRequest { status: 403, detail: String::new() },
+            ClientError::TooLarge { detail: String::new(), limit_bytes: None },
+            ClientError::Rejected { detail: "run `quorate upgrade finish`".into(), acks: None },
+        ] {
+            assert_eq!(run(&error, 1).await, (Err(error.clone()), 1));
+        }
+    }
+
+    #[tokio::test]
+    async fn every_item_is_called_within_the_concurrency_limit() {
+        let permits = Arc::new(Semaphore::new(3));
+        let call = |item: u32| {
+            let permit = Arc::clone(&permits).try_acquire_owned().unwrap();
+            async move {
+                drop(permit);
+                Ok(item)
+            }
+        };
+        let mut results = at_most(3, 0..10, call).await.unwrap();
+        results.sort_unstable();
+        assert_eq!(results, Vec::from_iter(0..10));
+    }
+
+    #[tokio::test]
+    async fn no_call_starts_after_a_failure() {
+        let mut calls = 0;
+        let call = |_| {
+            calls += 1;
+            ready(Err::<(), _>(TransferError::Ledger(String::new())))
+        };
+        assert!(matches!(at_most(2, 0..10, call).await, Err(TransferError::Ledger(_))));
+        assert_eq!(calls, 2);
+    }
+
+    #[test]
+    fn groups_keep_the_order_and_are_never_empty() {
+        assert!(groups(0..0).is_empty());
+        assert_eq!(groups(0..BATCH_ITEMS).len(), 1);
+        assert_eq!(groups(0..=BATCH_ITEMS), [Vec::from_iter(0..BATCH_ITEMS), vec![BATCH_ITEMS]]);
+    }
+}

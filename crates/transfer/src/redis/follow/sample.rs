@@ -39,3 +39,39 @@ impl Sample {
         keys
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(number: usize) -> RemoteKey {
+        RemoteKey { database: 0, name: number.to_string().into() }
+    }
+
+    #[test]
+    fn a_full_sample_drops_the_key_with_the_highest_hash() {
+        let (mut sample, mut keys) = (Sample::default(), Vec::from_iter((0..=MAX_KEYS).map(key)));
+        keys.iter().for_each(|key| sample.note(key, Some(1)));
+        keys.sort_by_key(hash);
+        keys.pop();
+        keys.sort();
+        assert_eq!((sample.keys(), sample.is_partial), (keys, true));
+    }
+
+    #[test]
+    fn replaced_and_deleted_values_free_their_space() {
+        let mut sample = Sample::default();
+        sample.note(&key(1), Some(MAX_BYTES));
+        sample.note(&key(1), Some(1));
+        sample.note(&key(2), Some(MAX_BYTES - 1));
+        sample.note(&key(2), None);
+        assert_eq!((sample.keys(), sample.bytes, sample.is_partial), (vec![key(1)], 1, false));
+    }
+
+    #[test]
+    fn one_key_stays_however_large_its_value_is() {
+        let mut sample = Sample::default();
+        (0..3).for_each(|number| sample.note(&key(number), Some(MAX_BYTES + 1)));
+        assert_eq!((sample.keys().len(), sample.is_partial), (1, true));
+    }
+}

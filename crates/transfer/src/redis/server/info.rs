@@ -69,3 +69,44 @@ impl Info {
             .sum()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn info(lines: &[&str]) -> Info {
+        Info::from_replies(&[Value::Nil, Value::BulkString(lines.join("\r\n").into())]).unwrap()
+    }
+
+    #[test]
+    fn only_a_replica_without_a_link_is_cut_off() {
+        assert!(!info(&["role:master"]).is_cut_off());
+        assert!(!info(&["role:slave", "master_link_status:up"]).is_cut_off());
+        assert!(info(&["role:slave", "master_link_status:down"]).is_cut_off());
+        assert!(info(&["role:replica"]).is_cut_off());
+    }
+
+    #[test]
+    fn eviction_needs_a_limit_and_a_policy() {
+        let room = |lines: &[&str]| info(lines).bytes_until_eviction();
+        assert_eq!(room(&["used_memory:7"]), None);
+        assert_eq!(room(&["maxmemory:9", "maxmemory_policy:noeviction"]), None);
+        assert_eq!(room(&["maxmemory:9", "used_memory:7", "mem_not_counted_for_evict:1"]), Some(3));
+        assert_eq!(room(&["maxmemory:9", "used_memory:10"]), Some(0));
+    }
+
+    #[test]
+    fn databases_and_commands_are_found_among_other_fields() {
+        let info = info(&[
+            "# Keyspace",
+            "db3:keys=1",
+            "dbfilename:dump",
+            "cmdstat_get:calls=5,usec=1",
+            "cmdstat_set:calls=0,usec=0",
+            "cmdstat_swapdb:calls=2,usec=1",
+        ]);
+        assert_eq!(Vec::from_iter(info.databases()), [3]);
+        assert_eq!(Vec::from_iter(info.calls()), [("get", 5), ("swapdb", 2)]);
+        assert_eq!(info.replacements(), 2);
+    }
+}

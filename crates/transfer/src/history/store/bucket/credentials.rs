@@ -222,3 +222,26 @@ fn checked(response: Response) -> io::Result<Response> {
 fn malformed() -> io::Error {
     permanent("the response has no credentials")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_transient_errors_of_a_provider_are_retried() {
+        for (status, code, kind) in [
+            (200, "", None),
+            (400, "Throttling", Some(ErrorKind::TimedOut)),
+            (400, "IDPCommunicationError", Some(ErrorKind::TimedOut)),
+            (400, "InvalidIdentityToken", Some(ErrorKind::TimedOut)),
+            (429, "", Some(ErrorKind::TimedOut)),
+            (503, "", Some(ErrorKind::TimedOut)),
+            (400, "ExpiredTokenException", Some(ErrorKind::PermissionDenied)),
+            (403, "AccessDenied", Some(ErrorKind::PermissionDenied)),
+        ] {
+            let body = format!("<Error><Code>{code}</Code></Error>").into();
+            let error = checked(Response { status, body, ..Response::default() }).err();
+            assert_eq!(error.map(|it| it.kind()), kind, "{status} {code}");
+        }
+    }
+}

@@ -56,10 +56,7 @@ impl Upload {
     }
 
     fn part_bytes(&self) -> usize {
-        match self.bucket.client.needs_equal_parts() {
-            true => EQUAL_PART_BYTES,
-            false => FIRST_PART_BYTES << (self.etags.len() / 1_000).min(5),
-        }
+        part_bytes(self.etags.len(), self.bucket.client.needs_equal_parts())
     }
 
     fn send_part(&mut self) -> io::Result<()> {
@@ -174,5 +171,24 @@ impl Drop for Upload {
             let call = self.bucket.call(Method::Delete, &self.name).query("uploadId", id);
             drop(self.bucket.send_delete(&Call { patience: Duration::ZERO, ..call }));
         }
+    }
+}
+
+fn part_bytes(parts_sent: usize, needs_equal_parts: bool) -> usize {
+    match needs_equal_parts {
+        true => EQUAL_PART_BYTES,
+        false => FIRST_PART_BYTES << (parts_sent / 1_000).min(5),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_grow_unless_the_store_needs_equal_ones() {
+        let sizes_mib = |equal| [0, 999, 1_000, 5_000, 9_999].map(|it| part_bytes(it, equal) >> 20);
+        assert_eq!(sizes_mib(false), [8, 8, 16, 256, 256]);
+        assert_eq!(sizes_mib(true), [64; 5]);
     }
 }
