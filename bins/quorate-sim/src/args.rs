@@ -158,6 +158,9 @@ pub(crate) struct RunOptions {
     /// Use replica groups, and enough nodes for two. A profile with layout changes also adopts, splits and drops groups.
     #[arg(long, conflicts_with = "level")]
     pub(crate) groups: bool,
+    /// Put the nodes on three hosts, which fail and are suspended as a whole.
+    #[arg(long, requires = "groups")]
+    pub(crate) hosts: bool,
     /// The level of the release that created the data directories. The default is the newest, or 1 in the profile `upgrade`.
     #[arg(long, value_parser = parse_level)]
     pub(crate) level: Option<Level>,

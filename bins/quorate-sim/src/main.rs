@@ -159,6 +159,7 @@ impl RunOptions {
         settings.level = self.level.unwrap_or(settings.level);
         settings.has_late_reads = self.late_reads;
         settings.has_groups = self.groups;
+        settings.has_hosts = self.hosts;
         settings
     }
 
@@ -179,9 +180,10 @@ impl RunOptions {
         let liveness = if self.liveness { " --liveness" } else { "" };
         let late_reads = if self.late_reads { " --late-reads" } else { "" };
         let groups = if self.groups { " --groups" } else { "" };
+        let hosts = if self.hosts { " --hosts" } else { "" };
         let level = self.level.map(|level| format!(" --level {level}")).unwrap_or_default();
         format!(
-            "quorate-sim {verb} {seed} --profile {}{level}{liveness}{late_reads}{groups}",
+            "quorate-sim {verb} {seed} --profile {}{level}{liveness}{late_reads}{groups}{hosts}",
             self.profile.name
         )
     }

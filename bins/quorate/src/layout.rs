@@ -192,13 +192,17 @@ fn suspend(SuspendArgs { id, wait, .. }: &SuspendArgs) -> Result<ExitCode> {
             wait::until_settled(&mut finder, wait.timeout).await?,
             "the suspension has not finished yet; see `quorate layout wait`"
         );
+        let after = look_at(&finder.member().await?).await?;
         ensure!(
-            is_suspended(&look_at(&finder.member().await?).await?),
+            is_suspended(&after),
             "{id} is not suspended: it has returned, or another node needs its data"
         );
-        print(format!(
-            "{id} is suspended. When it starts again, it is rebuilt from the other replicas.\n"
-        ))
+        let is_reported = |it: &&String| *it == id.as_str() || !page.suspended.contains(it);
+        after.suspended.iter().filter(is_reported).try_for_each(|id| {
+            print(format!(
+                "{id} is suspended. When it starts again, it is rebuilt from the other replicas.\n"
+            ))
+        })
     })?;
     Ok(ExitCode::SUCCESS)
 }

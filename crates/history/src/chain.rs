@@ -3,6 +3,8 @@
 //! Every acknowledged write is stored on at least `copies` nodes. Each node has a *bound*: all of its writes below that
 //! timestamp have been archived. Fewer than `copies` nodes have a bound below the `copies`-th lowest one, so every
 //! acknowledged write below it has been archived from some node.
+//!
+//! Nodes that share a failure domain count as one, with the lowest of their bounds.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +13,7 @@ use quorate_planted::planted;
 use quorate_record::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::text;
+use crate::{domains::Domains, text};
 
 /// A node can join and leave again within this many epochs. A follower that has missed them all would not know of its log.
 const UNSEEN_MEMBER_EPOCHS: u64 = 4;
@@ -40,6 +42,12 @@ pub struct Chain {
     copies: usize,
     /// The lower `copies` of an earlier epoch. It applies until `complete` has passed the writes of that epoch.
     earlier_copies: Option<(usize, Pending)>,
+    /// The failure domains of this epoch.
+    #[serde(default, skip_serializing_if = "Domains::is_empty")]
+    domains: Domains,
+    /// The domains that earlier epochs had too. They apply until `complete` has passed the writes of those epochs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    earlier_domains: Option<(Domains, Pending)>,
     #[serde(with = "text")]
     pub(crate) logs: BTreeMap<NodeId, Log>,
     /// The nodes with writes that the follower may have missed: their log has skipped or lost frames, or they have left
@@ -109,6 +117,8 @@ impl Chain {
             ahead_s: 0,
             copies: members.copies,
             earlier_copies: None,
+            domains: Domains(members.domains.clone()),
+            earlier_domains: None,
             logs: active.map(|(node, role)| (*node, log(*role))).collect(),
             gaps: BTreeMap::new(),
         }
@@ -126,11 +136,37 @@ impl Chain {
         self.logs.iter_mut().filter(|(node, _)| !read(**node)).for_each(|(_, it)| it.cursor = None);
     }
 
-    /// The minimum number of nodes that store an acknowledged write which is not complete yet. The follower can miss a
-    /// write only if that many logs are unread.
-    pub(crate) fn copies(&self) -> usize {
+    /// The minimum number of failure domains that store an acknowledged write which is not complete yet.
+    fn copies(&self) -> usize {
         let copies = self.earlier_copies.map_or(self.copies, |(it, _)| it.min(self.copies));
-        copies.clamp(1, self.logs.len().max(1))
+        copies.clamp(1, self.domains().count(self.logs.keys().copied()).max(1))
+    }
+
+    /// The failure domains that hold for all writes which are not complete yet.
+    fn domains(&self) -> &Domains {
+        self.earlier_domains.as_ref().map_or(&self.domains, |(it, _)| it)
+    }
+
+    /// Whether an acknowledged write may be on these nodes only.
+    pub(crate) fn may_have_all_copies(&self, nodes: impl Iterator<Item = NodeId>) -> bool {
+        self.domains().count(nodes) >= self.copies()
+    }
+
+    /// Switches to the failure domains of this epoch or a later one. A node whose domain changes counts by itself for a while.
+    pub(crate) fn adopt_domains(&mut self, members: &Members) {
+        if members.domains == self.domains.0 {
+            return;
+        }
+        // A former member keeps its domain for its gap, unless there was time for one change to move it and another to remove it.
+        let has_just_left = |node: &NodeId| {
+            members.epoch <= self.epoch + 2 && members.nodes.iter().all(|(it, _)| it != node)
+        };
+        let mut common = self.domains().clone();
+        common
+            .0
+            .retain(|node, name| members.domains.get(node) == Some(&*name) || has_just_left(node));
+        self.earlier_domains = Some((common, Pending::default()));
+        self.domains = Domains(members.domains.clone());
     }
 
     /// The last second of Unix time up to which the chain is complete; 0 if there is none.
@@ -148,6 +184,7 @@ impl Chain {
         if members.copies > self.copies() {
             self.earlier_copies = Some((self.copies(), Pending::default()));
         }
+        self.adopt_domains(members);
         let has_missed_epoch = members.epoch > self.epoch + 1;
         (self.epoch, self.copies) = (members.epoch, members.copies);
         let mut earlier = std::mem::take(&mut self.logs);
@@ -176,7 +213,7 @@ impl Chain {
 
     /// Fails if there are so many gaps that all copies of a write may be in them. `complete` would never rise again.
     pub(crate) fn check_gaps(&self) -> Result<(), ChainEnd> {
-        match self.gaps.len() >= self.copies() {
+        match self.may_have_all_copies(self.gaps.keys().copied()) {
             true => Err(ChainEnd::Gaps(self.gaps.keys().copied().collect())),
             false => Ok(()),
         }
@@ -184,7 +221,7 @@ impl Chain {
 
     /// Whether `complete` cannot rise while these logs are unread.
     pub(crate) fn is_blocked_without(&self, unread: impl Iterator<Item = NodeId>) -> bool {
-        unread.filter(|it| !self.gaps.contains_key(it)).count() + self.gaps.len() >= self.copies()
+        self.may_have_all_copies(unread.chain(self.gaps.keys().copied()))
     }
 
     /// Notes that a log was read to its end in the current epoch.
@@ -211,8 +248,7 @@ impl Chain {
         let mut all: BTreeMap<_, _> = self.logs.keys().map(|it| (*it, Timestamp::ZERO)).collect();
         all.extend(bounds);
         all.extend(self.gaps.keys().map(|it| (*it, Timestamp::ZERO)));
-        let mut sorted: Vec<Timestamp> = all.into_values().collect();
-        sorted.sort_unstable();
+        let sorted = self.domains().lowest(all);
         let mut spare = self.copies() - 1;
         planted!(FollowerSparesTooMany, spare = self.copies().min(sorted.len() - 1));
         self.complete = self.complete.max(sorted[spare]);
@@ -225,6 +261,7 @@ impl Chain {
         let lasts = |it: &mut Pending| *it.until.get_or_insert(newest) >= complete;
         self.gaps.retain(|_, gap| lasts(gap));
         self.earlier_copies.take_if(|(_, pending)| !lasts(pending));
+        self.earlier_domains.take_if(|(_, pending)| !lasts(pending));
     }
 }
 
@@ -241,7 +278,13 @@ mod tests {
 
     fn members(epoch: u64, copies: usize, roles: &[MemberRole]) -> Members {
         let nodes = roles.iter().enumerate().map(|(it, role)| (node(it), *role)).collect();
-        Members { cluster: 1, epoch, copies, nodes }
+        Members { cluster: 1, epoch, copies, nodes, domains: BTreeMap::new() }
+    }
+
+    /// Active members whose failure domains are these letters.
+    fn on_hosts(epoch: u64, hosts: &str) -> Members {
+        let domains = hosts.chars().enumerate().map(|(it, host)| (node(it), host.into())).collect();
+        Members { domains, ..members(epoch, 2, &vec![MemberRole::Active; hosts.len()]) }
     }
 
     fn chain(nodes: usize) -> Chain {
@@ -264,6 +307,35 @@ mod tests {
         assert_eq!(advance(&mut chain, &[10, 20, 30]), (10, 20));
         assert_eq!(advance(&mut chain, &[0, 0, 50]), (10, 20));
         assert_eq!(advance(&mut chain, &[0, HOUR_MS + 40, HOUR_MS + 50]), (40, HOUR_MS + 40));
+    }
+
+    #[test]
+    fn the_nodes_of_a_host_count_as_one() {
+        let mut chain = Chain::new(&on_hosts(0, "aabbcc"));
+        assert_eq!(advance(&mut chain, &[0, 0, 30, 20, 40, 40]).1, 20);
+        assert_eq!(advance(&mut chain, &[0, 50, 50, 0, 50, 50]).1, 20);
+        for (gap, lasts) in [(0, true), (1, true), (2, false)] {
+            chain.note_gap(node(gap));
+            assert_eq!(chain.check_gaps().is_ok(), lasts);
+        }
+    }
+
+    #[test]
+    fn new_domains_apply_once_the_earlier_writes_are_complete_and_old_ones_end_at_once() {
+        let mut chain = chain(6);
+        chain.adopt(&on_hosts(2, "aabbcc")).unwrap();
+        assert_eq!(advance(&mut chain, &[10, 10, 20, 20, 20, 20]).1, 10);
+        assert_eq!(advance(&mut chain, &[30, 30, 40, 40, 40, 40]).1, 30);
+        assert_eq!(advance(&mut chain, &[0, 0, 50, 50, 50, 50]).1, 50);
+        chain.adopt(&members(3, 2, &[MemberRole::Active; 6])).unwrap();
+        assert_eq!(advance(&mut chain, &[0, 0, 60, 60, 60, 60]).1, 50);
+    }
+
+    #[test]
+    fn a_lost_host_is_one_gap() {
+        let mut chain = Chain::new(&on_hosts(0, "aabbccdd"));
+        assert_eq!(chain.adopt(&on_hosts(2, "aabbcc")), Ok(()));
+        assert_eq!(advance(&mut chain, &[10, 20, 20, 20, 20, 20]).1, 10);
     }
 
     #[test]

@@ -306,6 +306,10 @@ impl Follower {
         if members.cluster != chain.cluster {
             return Err(ChainEnd::OtherCluster);
         }
+        if members.epoch == chain.epoch {
+            // An earlier release may have saved the chain without them.
+            chain.adopt_domains(members);
+        }
         if members.epoch <= chain.epoch {
             return Ok(());
         }
@@ -395,7 +399,7 @@ impl Follower {
     /// Whether the pass has read at least one copy of every acknowledged write.
     fn has_enough_logs(&self) -> bool {
         let both = self.chain.as_ref().zip(self.pass.as_ref());
-        both.is_some_and(|(chain, pass)| pass.unread(chain).count() < chain.copies())
+        both.is_some_and(|(chain, pass)| !chain.may_have_all_copies(pass.unread(chain)))
     }
 
     /// Whether the unread logs and the gaps together may have all copies of a write, so that `complete` cannot rise.

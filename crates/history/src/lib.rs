@@ -33,6 +33,7 @@ mod catalog;
 mod chain;
 mod commit;
 mod cut;
+mod domains;
 mod follower;
 mod header;
 mod text;

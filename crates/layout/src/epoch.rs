@@ -77,7 +77,7 @@ impl Epoch {
     #[must_use]
     pub fn ended(&self) -> Option<Self> {
         let mut next = self.followed_by(self.after.clone()?, None, BTreeSet::new());
-        next.suspensions.extend(self.fenced().map(|node| (node, Suspension::Sealed)));
+        next.suspensions.extend(self.all_fenced().map(|node| (node, Suspension::Sealed)));
         Some(next)
     }
 

@@ -15,8 +15,8 @@ pub struct Placement {
     after: Option<Ring<NodeId>>,
     /// The nodes that are lost or suspended.
     lost: BTreeSet<NodeId>,
-    fenced: Option<NodeId>,
-    /// Whether N, R or W changes, or a member is suspended. If so, every owner in the new layout must stream data from the
+    fenced: Vec<NodeId>,
+    /// Whether N, R, W or a failure domain changes, or a member is suspended. If so, every owner in the new layout must stream data from the
     /// previous owners.
     is_resized: bool,
     has_zones: bool,
@@ -33,18 +33,24 @@ impl Placement {
         // A write may be on one owner only, and otherwise on a node that is fenced, or that a suspended one replaces.
         let mut has_suspended = epoch.suspended().next().is_some();
         planted!(SealedWithoutExchanges, has_suspended = false);
+        let (before, after) = (epoch.before.ring(), epoch.after.as_ref().map(Layout::ring));
+        // An earlier sloppy write may have two copies in one of the new domains, until its hints are delivered.
+        let changes_domains = after.as_ref().filter(|it| it.has_domains()).is_some_and(|after| {
+            let mut staying = after.nodes().iter().filter(|it| epoch.before.has(it.id));
+            staying.any(|it| before.domain_of(&it.id) != after.domain_of(&it.id))
+        });
         Self {
-            before: epoch.before.ring(),
-            after: epoch.after.as_ref().map(Layout::ring),
+            before,
+            after,
             lost: epoch.lost.iter().copied().chain(epoch.suspended()).collect(),
-            fenced: epoch.fenced(),
+            fenced: epoch.all_fenced().collect(),
             has_zones: epoch
                 .after
                 .iter()
                 .chain([&epoch.before])
                 .flat_map(Layout::nodes)
                 .any(|it| it.place.zone.is_some()),
-            is_resized: is_resized || has_suspended,
+            is_resized: is_resized || has_suspended || changes_domains,
         }
     }
 
@@ -204,7 +210,7 @@ fn ranges_between(ends: Vec<u64>, holds: impl Fn(u64) -> bool) -> Vec<RangeInclu
 #[must_use]
 pub fn gained(node: NodeId, known: &Placement, next: &Placement) -> Vec<RangeInclusive<u64>> {
     let rings = [known, next].into_iter().flat_map(|it| [&it.before].into_iter().chain(&it.after));
-    let mut keeps_data = known.fenced == Some(node);
+    let mut keeps_data = known.fenced.contains(&node);
     planted!(ResumedWithOldRecords, keeps_data |= known.is_lost(node));
     let had = |token| known.owns(node, token) || keeps_data && known.before.owns(&node, token);
     ranges_between(ends(rings), |token| next.owns(node, token) && !had(token))

@@ -34,9 +34,15 @@ impl Epoch {
             .map(|(node, _)| *node)
     }
 
-    /// The member that the change in progress suspends.
+    /// The member that the change in progress suspends; the first one if there are several.
     #[must_use]
     pub fn fenced(&self) -> Option<NodeId> {
-        self.suspended().find(|node| self.suspension(*node) == Some(Suspension::Fenced))
+        self.all_fenced().next()
+    }
+
+    /// The members that the change in progress suspends. They are in one failure domain.
+    #[doc(hidden)]
+    pub fn all_fenced(&self) -> impl Iterator<Item = NodeId> {
+        self.suspended().filter(|node| self.suspension(*node) == Some(Suspension::Fenced))
     }
 }

@@ -190,6 +190,12 @@ impl Context<'_> {
         }
     }
 
+    /// The ring, and during a change also that of the new layout.
+    pub(crate) fn rings(&self) -> impl Iterator<Item = &Ring<NodeId>> {
+        let after = self.epoch.change.as_ref().and_then(|it| it.placement.after());
+        [self.ring].into_iter().chain(after)
+    }
+
     /// The owners of a token. During a change, those of both layouts.
     pub(crate) fn owners(&self, token: u64) -> Vec<NodeId> {
         match &self.epoch.change {
@@ -231,7 +237,7 @@ impl Context<'_> {
 
     /// Whether the data of a node is gone for good: an operator has declared it lost, or its suspension is sealed.
     pub(crate) fn is_lost(&self, node: NodeId) -> bool {
-        let mut is_needed = self.epoch.fenced == Some(node);
+        let mut is_needed = self.epoch.fenced.contains(&node);
         planted!(RebuiltWithoutFenced, is_needed = false);
         let is_absent = self.is_suspended(node)
             || self.epoch.change.as_ref().is_some_and(|change| change.placement.is_lost(node));
@@ -281,7 +287,7 @@ impl Context<'_> {
             .epoch
             .change
             .as_ref()
-            .is_some_and(|it| self.epoch.fenced.is_some() || it.placement.moves(token));
+            .is_some_and(|it| !self.epoch.fenced.is_empty() || it.placement.moves(token));
         (moves || !self.owns_token(target, token)).then(|| self.owners(token))
     }
 

@@ -82,7 +82,25 @@ pub(crate) fn members(cluster: u64, epoch: Option<&Epoch>, cx: &Context<'_>) -> 
         _ => MemberRole::Active,
     };
     let nodes = epoch.map_or_else(fixed, Epoch::members).into_iter().map(|it| (it, role(it)));
-    Members { cluster, epoch: cx.epoch.number, copies, nodes: nodes.collect() }
+    Members {
+        cluster,
+        epoch: cx.epoch.number,
+        copies,
+        nodes: nodes.collect(),
+        domains: domains(cx),
+    }
+}
+
+/// The shared failure domains. During a change, a node is in one only if all layouts that have the node agree.
+fn domains(cx: &Context<'_>) -> BTreeMap<NodeId, String> {
+    let mut domains = BTreeMap::new();
+    for ring in cx.rings() {
+        for node in ring.nodes() {
+            let domain = ring.domain_of(&node.id);
+            domains.entry(node.id).or_insert(domain).take_if(|it| Some(*it) != domain);
+        }
+    }
+    domains.into_iter().filter_map(|(node, it)| Some((node, it?.to_owned()))).collect()
 }
 
 impl HistoryReads {

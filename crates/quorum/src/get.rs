@@ -238,7 +238,7 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         options: ReadOptions,
         now: Instant,
     ) -> Self {
-        let Owners { owners: replicas, fallbacks, quorums } = owners;
+        let Owners { owners: replicas, fallbacks, quorums, .. } = owners;
         let fallbacks = if quorums.sloppy() { fallbacks } else { Vec::new() };
         let with_hints = fallbacks.into_iter().map(|node| (node, Layouts::BOTH, true));
         let all = replicas.iter().map(|(node, layouts)| (node.clone(), *layouts, false));

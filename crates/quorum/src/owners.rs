@@ -11,8 +11,12 @@ use crate::quorum::{Layouts, Quorum, Quorums, are_distinct};
 pub struct Owners<I> {
     pub(crate) owners: Vec<(I, Layouts)>,
     pub(crate) fallbacks: Vec<I>,
+    pub(crate) barred: Barred<I>,
     pub(crate) quorums: Quorums,
 }
+
+/// Pairs of a fallback and an owner for which it must not store a write.
+pub(crate) type Barred<I> = Vec<(I, I)>;
 
 impl<I: Clone + Ord> Owners<I> {
     /// Creates the set of nodes for a request when no membership change is in progress. The first
@@ -22,7 +26,12 @@ impl<I: Clone + Ord> Owners<I> {
     pub fn of_one(nodes: &[I], quorum: Quorum) -> Self {
         let (owners, fallbacks) = nodes.split_at(quorum.n().min(nodes.len()));
         let owners = owners.iter().map(|owner| (owner.clone(), Layouts::FIRST)).collect();
-        Self { owners, fallbacks: fallbacks.to_vec(), quorums: Quorums::one(quorum) }
+        Self {
+            owners,
+            fallbacks: fallbacks.to_vec(),
+            barred: Vec::new(),
+            quorums: Quorums::one(quorum),
+        }
     }
 
     /// Creates the set of nodes for a request during a membership change. `before` and `after` give
@@ -45,7 +54,7 @@ impl<I: Clone + Ord> Owners<I> {
         let later = new.map(|owner| (owner.clone(), Layouts::SECOND));
         let owners = earlier.chain(later).collect();
         let quorums = Quorums::two(before.1, after.1);
-        Self { owners, fallbacks: fallbacks.into_iter().collect(), quorums }
+        Self { owners, fallbacks: fallbacks.into_iter().collect(), barred: Vec::new(), quorums }
     }
 
     /// Iterates over the owners. Unless they have been sorted, those of the old layout come first.
@@ -71,6 +80,16 @@ impl<I: Clone + Ord> Owners<I> {
             }
         }
         self
+    }
+
+    /// Lets a fallback store a write for an owner only if `may_stand_in(fallback, owner)`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_stand_ins(self, may_stand_in: impl Fn(&I, &I) -> bool) -> Self {
+        let pairs = self.fallbacks.iter().flat_map(|it| self.iter().map(move |owner| (it, owner)));
+        let barred = pairs.filter(|(it, owner)| !may_stand_in(it, owner));
+        let barred = barred.map(|(it, owner)| (it.clone(), owner.clone())).collect();
+        Self { barred, ..self }
     }
 
     /// The `w` and `n` that a receipt reports: those of the old layout during a change.

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use quorate_planted::planted;
 
 use crate::error::{Outcome, PutError};
-use crate::owners::Owners;
+use crate::owners::{Barred, Owners};
 use crate::quorum::{InLayout, Layouts, Quorum, Quorums, are_distinct};
 use crate::receipt::PutReceipt;
 pub use event::{Failure, PutAction, PutEvent, Round};
@@ -48,6 +48,7 @@ pub struct Put<I, V> {
     replicas: Vec<Replica<I>>,
     waiting: Vec<Waiting<I>>, // removed on response, so that no response counts twice
     fallbacks: VecDeque<I>,
+    barred: Barred<I>,
     may_be_stored: bool, // some node may have stored the record
     patience: Duration,
     deadline: Instant,
@@ -97,7 +98,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     ) -> Self {
         assert!(are_distinct(nodes), "{TWICE}");
         let (replicas, rest) = nodes.split_at(quorum.n().min(nodes.len()));
-        let nodes = (in_first(replicas), rest.iter().cloned());
+        let nodes = (in_first(replicas), rest.iter().cloned(), Vec::new());
         let times = [patience, timeout];
         Self::begin(Round::First, nodes, down, Quorums::one(quorum), version, times, now)
     }
@@ -124,9 +125,9 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     ) -> Self {
         let round = if is_atomic { Round::Asking } else { Round::First };
         assert!(owners.are_distinct(), "{TWICE}");
-        let Owners { owners, fallbacks, quorums } = owners;
+        let Owners { owners, fallbacks, barred, quorums } = owners;
         assert!(!is_atomic || quorums.iter().all(|(_, it)| is_strict(it)), "{STRICT}");
-        let nodes = (owners.into_iter(), fallbacks.into_iter());
+        let nodes = (owners.into_iter(), fallbacks.into_iter(), barred);
         Self::begin(round, nodes, down, quorums, version, [patience, timeout], now)
     }
 
@@ -176,14 +177,18 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         assert!(is_strict(quorum), "{STRICT}");
         assert!(are_distinct(nodes), "{TWICE}");
         let (replicas, rest) = nodes.split_at(quorum.n().min(nodes.len()));
-        let nodes = (in_first(replicas), rest.iter().cloned());
+        let nodes = (in_first(replicas), rest.iter().cloned(), Vec::new());
         let times = [patience, timeout];
         Self::begin(Round::Asking, nodes, down, Quorums::one(quorum), floor, times, now)
     }
 
     fn begin(
         round: Round,
-        (replicas, rest): (impl Iterator<Item = (I, Layouts)>, impl Iterator<Item = I>),
+        (replicas, rest, barred): (
+            impl Iterator<Item = (I, Layouts)>,
+            impl Iterator<Item = I>,
+            Barred<I>,
+        ),
         down: impl Fn(&I) -> bool,
         quorums: Quorums,
         version: V,
@@ -204,6 +209,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             waiting: Vec::with_capacity(replicas.len()),
             replicas,
             fallbacks: present,
+            barred,
             may_be_stored: false,
             patience,
             deadline: now + timeout,
@@ -232,7 +238,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             if !self.replicas[at].is_down {
                 self.send(self.replicas[at].id.clone(), at, now);
             } else if self.round != Round::Asking
-                && let Some(fallback) = self.fallbacks.pop_front()
+                && let Some(fallback) = self.take_fallback(at)
             {
                 self.send(fallback, at, now);
             }
@@ -255,7 +261,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         assert!(owners.are_distinct(), "{TWICE}");
         self.may_be_stored = !self.is_certainly_not_stored();
         self.waiting.clear();
-        let Owners { owners, fallbacks, mut quorums } = owners;
+        let Owners { owners, fallbacks, barred, mut quorums } = owners;
         if self.atomic && self.quorums.sloppy() {
             quorums.make_sloppy();
         }
@@ -263,7 +269,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         let replica = |(id, layouts)| Replica::new(id, layouts);
         self.replicas = owners.into_iter().map(replica).collect();
         let (absent, present): (VecDeque<I>, VecDeque<I>) = fallbacks.into_iter().partition(&down);
-        self.fallbacks = present;
+        (self.fallbacks, self.barred) = (present, barred);
         self.floor_met = false;
         if self.awaits_version {
             // Register the new owners, so that the next phase sends the record to them.
@@ -464,11 +470,23 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     /// Sends the record to the next fallback for a replica. If no fallback is left, sends it to the
     /// replica itself, unless it has already been tried in this phase.
     fn send_to_fallback(&mut self, replica: usize, now: Instant) {
-        if let Some(fallback) = self.fallbacks.pop_front() {
+        if let Some(fallback) = self.take_fallback(replica) {
             self.send(fallback, replica, now);
         } else if !self.replicas[replica].is_asked {
             self.send(self.replicas[replica].id.clone(), replica, now);
         }
+    }
+
+    /// The index of the first unused fallback that may stand in for a replica.
+    fn next_fallback(&self, replica: &Replica<I>) -> Option<usize> {
+        let is_barred =
+            |node: &I| self.barred.iter().any(|(it, owner)| it == node && *owner == replica.id);
+        self.fallbacks.iter().position(|node| !is_barred(node))
+    }
+
+    fn take_fallback(&mut self, replica: usize) -> Option<I> {
+        let index = self.next_fallback(&self.replicas[replica])?;
+        self.fallbacks.remove(index)
     }
 
     fn start_next_round(&mut self, version: V, now: Instant) {
@@ -490,8 +508,9 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             let members = self.replicas[replica].restart();
             // Skip replicas that are down: a request pending on one would keep an atomic write from
             // retrying with a newer version.
-            let is_skipped =
-                self.atomic && self.replicas[replica].is_down && self.fallbacks.is_empty();
+            let is_skipped = self.atomic
+                && self.replicas[replica].is_down
+                && self.next_fallback(&self.replicas[replica]).is_none();
             if members.is_empty() && !is_skipped {
                 self.send_to_fallback(replica, now);
             }
@@ -613,7 +632,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             self.send(self.replicas[replica].id.clone(), replica, now);
         }
         for replica in fallbacks.into_iter().take(still_missing) {
-            if let Some(fallback) = self.fallbacks.pop_front() {
+            if let Some(fallback) = self.take_fallback(replica) {
                 self.send(fallback, replica, now);
             }
         }
@@ -637,7 +656,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         let expected = (0..self.replicas.len()).filter(is_expected).count();
         let open = self.without_vote(layout).filter(|at| !is_expected(at));
         for replica in open.take(missing.saturating_sub(expected)).collect::<Vec<_>>() {
-            if let Some(fallback) = self.fallbacks.pop_front() {
+            if let Some(fallback) = self.take_fallback(replica) {
                 self.send(fallback, replica, now);
             }
         }
@@ -670,7 +689,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             && self.quorums.sloppy()
             && self.round != Round::Asking
             && !self.replied
-            && !self.fallbacks.is_empty()
+            && self.next_fallback(replica).is_some()
     }
 
     /// Asks the coordinator to store a hint for each replica that neither has the record nor has a
@@ -705,7 +724,8 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         let replaceable = |waiting: &&Waiting<I>| {
             let replica = &self.replicas[waiting.replica];
             self.may_get_vote(replica)
-                || (!replica.is_covered() && (!self.fallbacks.is_empty() || !replica.is_asked))
+                || (!replica.is_covered()
+                    && (self.next_fallback(replica).is_some() || !replica.is_asked))
         };
         let late = self.waiting.iter().filter(replaceable).filter_map(|w| w.late_at).min();
         let deadline = (!self.replied).then_some(self.deadline);

@@ -49,6 +49,7 @@
 //! ring, and the [fingerprint](Ring::fingerprint) distinguishes them.
 
 mod circle;
+mod domains;
 mod fingerprint;
 mod groups;
 mod moves;

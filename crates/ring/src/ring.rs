@@ -4,7 +4,7 @@ use crate::circle::Circle;
 use crate::groups::{self, GroupError, Groups};
 use crate::node::{MAX_ID_BYTES, MAX_WEIGHT, MAX_ZONE_BYTES, RingNode};
 use crate::preference::Preference;
-use crate::{fingerprint, token, vnode_token};
+use crate::{domains, fingerprint, token, vnode_token};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -48,6 +48,8 @@ pub struct Ring<I> {
     spreads_zones: bool,
     /// The group of each node; empty without groups.
     groups: Vec<String>,
+    /// See [`domains::shared`].
+    pub(crate) shares_domain: Vec<bool>,
 }
 
 /// The reason why [`Ring::new`] rejected its input.
@@ -144,6 +146,7 @@ impl<I: AsRef<[u8]>> Ring<I> {
             fingerprint,
             spreads_zones: false,
             groups: Vec::new(),
+            shares_domain: Vec::new(),
         })
     }
 
@@ -195,6 +198,7 @@ impl<I: AsRef<[u8]>> Ring<I> {
         let hash = fingerprint::of(&self.nodes, &groups, self.vnodes, self.owners);
         Ok(Self {
             fingerprint: if spreads_zones { !hash } else { hash },
+            shares_domain: domains::shared(&self.nodes, &groups, self.owners),
             spreads_zones,
             groups,
             ..self

@@ -6,6 +6,8 @@ pub(crate) mod changes;
 pub(crate) mod floors;
 pub(crate) mod history;
 #[cfg(test)]
+mod hosts;
+#[cfg(test)]
 mod large_transactions;
 pub(crate) mod machines;
 pub(crate) mod modes;
@@ -260,6 +262,11 @@ mod tests {
         history::logs_are_due_for_compaction,
         history::unread_node_has_the_last_copy,
         history::write_arrives_after_the_floor,
+        hosts::archive_begins_without_a_host,
+        hosts::fallbacks_stand_in_on_their_hosts,
+        hosts::host_has_both_copies_before_groups,
+        hosts::host_is_suspended_and_returns,
+        hosts::nodes_of_two_hosts_are_absent,
         large_transactions::large_attempt_is_abandoned,
         large_transactions::large_commit_is_awaited,
         large_transactions::large_commit_is_swept,

@@ -55,6 +55,8 @@ pub struct Settings {
     /// Whether the cluster has replica groups, or adopts and drops them if its layout changes. The scenario needs
     /// [enough nodes](crate::Scenario::with_nodes_for).
     pub has_groups: bool,
+    /// Whether the nodes are on three hosts, each of which is a zone. With replica groups, whole hosts fail and are suspended.
+    pub has_hosts: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -95,6 +97,7 @@ impl Default for Settings {
             has_follower: false,
             has_redis_connections: false,
             has_groups: false,
+            has_hosts: false,
         }
     }
 }

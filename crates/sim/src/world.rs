@@ -15,6 +15,7 @@ mod faults;
 mod fences;
 mod handshakes;
 mod health;
+mod hosts;
 mod late_reads;
 pub(crate) mod layouts;
 pub(crate) mod log_reads;
@@ -163,6 +164,8 @@ pub struct World {
     pub(crate) writes_arrive_once: bool,
     /// Whether a founding layout gets replica groups, if its zones allow that.
     pub(crate) founds_with_groups: bool,
+    /// Whether the machines are on three hosts, each of which is a zone.
+    pub(crate) has_hosts: bool,
     at_this_time: u32,
     /// The buffer for encoding frames, kept to reuse its allocation.
     encoded: Vec<u8>,
@@ -236,6 +239,7 @@ impl World {
             holds_back: None,
             writes_arrive_once: false,
             founds_with_groups: false,
+            has_hosts: false,
             at_this_time: 0,
             encoded: Vec::new(),
             options,
@@ -249,7 +253,8 @@ impl World {
         (self.config.requests.quorum, self.config.requests.timeout) = (quorum, timeout);
     }
 
-    fn found(&mut self, mut founding: Layout) {
+    fn found(&mut self, founding: Layout) {
+        let mut founding = self.on_hosts(founding);
         if self.founds_with_groups {
             founding = founding.regrouped(&founding, &Grouping::On([].into())).unwrap_or(founding);
         }

@@ -130,7 +130,7 @@ pub(crate) struct AbortArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SuspendArgs {
-    /// The member to suspend.
+    /// The member to suspend. With replica groups, the other absent nodes of its host or zone are suspended too.
     #[arg(value_name = "ID")]
     pub(crate) id: NodeId,
     /// Accepted for scripts; the command asks no question.

@@ -128,7 +128,8 @@ impl Layout {
         let (n, r, w) = (self.quorum.n(), self.quorum.r(), self.quorum.w());
         let majority = Quorum::majority(n);
         let all_writers = self.ring.nodes().iter().filter(|it| voters.can_write(&it.id)).count();
-        let has_fallbacks = self.quorum.sloppy() && all_writers >= w;
+        // With failure domains, an owner may have no fallback although other nodes are up.
+        let has_fallbacks = self.quorum.sloppy() && !self.ring.has_domains() && all_writers >= w;
         let [mut unreadable, mut unwritable, mut without_majority] = [0; 3];
         for (tokens, owners) in ranges(&self.ring) {
             let readers = owners.iter().filter(|it| voters.can_read(&it.id)).count();

@@ -10,7 +10,8 @@ const fn at(seconds: u64) -> Timestamp {
 /// The file `number` has the changes up to the second `10 * number`, and is complete up to five seconds before that.
 fn batch(number: u64) -> Batch {
     let nodes = vec![("n1".parse().unwrap(), MemberRole::Active)];
-    let mut chain = Chain::new(&Members { cluster: 7, epoch: 0, copies: 1, nodes });
+    let mut chain =
+        Chain::new(&Members { cluster: 7, epoch: 0, copies: 1, nodes, domains: [].into() });
     (chain.complete, chain.newest) = (at(10 * number - 5), at(10 * number));
     let (lowest, highest) = (Some(at(10 * number - 10)), chain.newest);
     Batch {

@@ -1,11 +1,17 @@
 //! Proposes the epochs of a [suspension](crate::Suspension).
 
-use std::{collections::BTreeSet, time::Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use quorate_record::NodeId;
 
 use super::{ChangeError, Epochs, attempt::Aim};
-use crate::{Epoch, Layout, Suspension, vote::majority};
+use crate::{Epoch, Layout, Question, Suspension, vote::majority};
+
+/// How long a sealed member waits in an epoch for the others of its failure domain. It exceeds a pass of the archive's follower.
+const RESUME_TOGETHER_WITHIN: Duration = Duration::from_secs(2);
 
 impl Epochs {
     /// Proposes to suspend a member. `unavailable` lists the members that are down or are being rebuilt.
@@ -15,6 +21,18 @@ impl Epochs {
     pub fn suspend(
         &mut self,
         node: NodeId,
+        unavailable: &[NodeId],
+        now: Instant,
+    ) -> Result<(), ChangeError> {
+        self.suspend_domain(node, &[], unavailable, now)
+    }
+
+    /// Like [`suspend`](Self::suspend), and includes the `absent` members in the failure domain of `node`.
+    #[doc(hidden)]
+    pub fn suspend_domain(
+        &mut self,
+        node: NodeId,
+        absent: &[NodeId],
         unavailable: &[NodeId],
         now: Instant,
     ) -> Result<(), ChangeError> {
@@ -33,10 +51,15 @@ impl Epochs {
         let mut next =
             epoch.followed_by(epoch.before.clone(), Some(epoch.before.clone()), BTreeSet::new());
         next.suspensions.insert(node, Suspension::Fenced);
+        for peer in epoch.before.ring().domain_peers(&node) {
+            if absent.contains(peer) && !is_suspended(*peer) {
+                next.suspensions.insert(*peer, Suspension::Fenced);
+            }
+        }
         check_quorums(&next)?;
-        // A sloppy write can be on any two nodes.
+        // A sloppy write can be in any two failure domains.
         let others: Vec<NodeId> =
-            unavailable.iter().copied().filter(|it| *it != node && !is_suspended(*it)).collect();
+            unavailable.iter().copied().filter(|it| next.suspension(*it).is_none()).collect();
         if !others.is_empty() {
             return Err(ChangeError::Recovering(others));
         }
@@ -48,16 +71,34 @@ impl Epochs {
     /// Proposes to end this node's sealed suspension, unless a layout change is in progress.
     #[doc(hidden)]
     pub fn resume(&mut self, now: Instant) {
+        self.resume_domain(&[], |_| false, now);
+    }
+
+    /// Like [`resume`](Self::resume), and includes the sealed `peers` of its failure domain that are up and know this epoch. One that has
+    /// not seen its seal would keep its data.
+    #[doc(hidden)]
+    pub fn resume_domain(
+        &mut self,
+        peers: &[&NodeId],
+        is_up: impl Fn(NodeId) -> bool,
+        now: Instant,
+    ) {
         let (epoch, node) = (&self.state.epoch, self.own.node);
-        if epoch.suspension(node) == Some(Suspension::Sealed)
-            && !epoch.is_changing()
-            && self.can_propose()
-        {
-            let mut next = epoch.repeated();
-            next.suspensions.insert(node, Suspension::Resumed);
-            self.propose(Aim::Layout(Box::new(next)), now, now);
-            self.save();
+        let is_sealed = |node: &NodeId| epoch.suspension(*node) == Some(Suspension::Sealed);
+        if !is_sealed(&node) || epoch.is_changing() || !self.can_propose() {
+            return;
         }
+        let is_ready = |it: &NodeId| is_up(*it) && self.noted.get(it) == Some(&epoch.number);
+        let (ready, missing): (Vec<NodeId>, Vec<NodeId>) =
+            peers.iter().map(|it| **it).filter(is_sealed).partition(is_ready);
+        if !missing.is_empty() && now < self.adopted_at + RESUME_TOGETHER_WITHIN {
+            return missing.into_iter().for_each(|it| self.ask(it, Question::Latest));
+        }
+        let mut next = epoch.repeated();
+        next.suspensions
+            .extend(ready.into_iter().chain([node]).map(|it| (it, Suspension::Resumed)));
+        self.propose(Aim::Layout(Box::new(next)), now, now);
+        self.save();
     }
 
     /// Whether this node has a vote, no open proposal, and no news of a later epoch.

@@ -160,3 +160,14 @@ fn every_change_between_small_clusters_keeps_sizes_and_zones() {
         }
     }
 }
+
+#[test]
+fn a_change_of_failure_domains_waits_for_the_hints_of_all_nodes() {
+    let receivers = |before: &str, after: &str| {
+        let epoch = Epoch::founding(layout(before, 3));
+        let next = epoch.followed_by(epoch.before.clone(), Some(layout(after, 3)), BTreeSet::new());
+        Placement::new(&next).receivers().len()
+    };
+    assert_eq!(receivers("a1 b1 c1 | a2 b2 c2", "a1 b1 c1 | a2 b2 c3"), 1);
+    assert_eq!(receivers("a1 b1 c1 | a2 b2 d1", "a1 b1 c1 | a2 b2 c2"), 6);
+}

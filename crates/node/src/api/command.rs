@@ -72,6 +72,8 @@ pub enum Command {
     },
     /// Suspends a member that is down, so that the others purge without it. A write that only this member holds is lost. It is
     /// rebuilt from empty when it returns. The reply is [`Reply::Layout`](crate::Reply::Layout).
+    ///
+    /// With replica groups, this includes the other members that are down in its zone, if no key has two owners there.
     Suspend(NodeId),
     /// Replaces this node's monitoring report of a kind. The reply is [`Reply::Done`](crate::Reply::Done).
     #[doc(hidden)]

@@ -2,7 +2,7 @@
 
 mod codec;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use quorate_record::{NodeId, Timestamp};
@@ -125,6 +125,8 @@ pub struct Members {
     pub copies: usize,
     /// The members, in the order of their ids.
     pub nodes: Vec<(NodeId, MemberRole)>,
+    /// The failure domain of each node that shares one. A domain has at most one of the `copies` (decision 69).
+    pub domains: BTreeMap<NodeId, String>,
 }
 
 /// The part that a member has in the writes of an epoch.

@@ -76,14 +76,17 @@ impl Absences {
             && self.down.get(&peer).is_some_and(|it| it.absent_since.is_none())
     }
 
-    /// A peer that should be suspended now, in addition to those that are.
-    pub(crate) fn take_due(&mut self, suspended: &[NodeId], now: Instant) -> Option<NodeId> {
+    /// The peers that should be suspended now, in addition to those that are; `None` if there is none.
+    pub(crate) fn take_due(&mut self, suspended: &[NodeId], now: Instant) -> Option<Vec<NodeId>> {
         let after =
             self.suspend_after.filter(|after| now >= self.paused_at + MAX_PAUSE.min(*after))?;
         let is_due = |it: &Downtime| it.absent_since.is_some_and(|since| now >= since + after);
-        let (&peer, _) =
-            self.down.iter().find(|(peer, it)| !suspended.contains(peer) && is_due(it))?;
+        let due = self.down.iter().filter(|(peer, it)| !suspended.contains(peer) && is_due(it));
+        let due: Vec<NodeId> = due.map(|(peer, _)| *peer).collect();
+        if due.is_empty() {
+            return None;
+        }
         self.paused_at = now;
-        Some(peer)
+        Some(due)
     }
 }

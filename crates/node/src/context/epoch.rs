@@ -18,9 +18,11 @@ pub(crate) struct CurrentEpoch {
     /// Whether this node stays a member whether the change completes or is aborted. Only such a node accepts hints.
     pub(crate) is_keeper: bool,
     pub(crate) change: Option<Change>,
-    /// The members that take no part in requests, and the one among them whose suspension is not sealed yet.
+    /// The members that take no part in requests, and those among them whose suspension is not sealed yet.
     pub(crate) suspended: Vec<NodeId>,
-    pub(crate) fenced: Option<NodeId>,
+    pub(crate) fenced: Vec<NodeId>,
+    /// No key has more suspended owners than this. During a change, it refers to the old layout.
+    pub(crate) max_suspended_owners: usize,
     /// Whether this epoch has ended the suspension of this node, in its current incarnation.
     pub(crate) is_resumed: bool,
 }
@@ -45,7 +47,8 @@ impl Default for CurrentEpoch {
             is_keeper: true,
             change: None,
             suspended: Vec::new(),
-            fenced: None,
+            fenced: Vec::new(),
+            max_suspended_owners: 0,
             is_resumed: false,
         }
     }
@@ -66,13 +69,14 @@ impl CurrentEpoch {
                 is_filled: false,
             }),
             suspended: epoch.suspended().collect(),
-            fenced: epoch.fenced(),
+            fenced: epoch.all_fenced().collect(),
+            max_suspended_owners: placement.before().count_domains(epoch.suspended()),
             is_resumed: epoch.suspension(own.node) == Some(Suspension::Resumed) && epoch.names(own),
         }
     }
 
     /// Whether the cluster no longer needs the data of a suspended member.
     pub(crate) fn is_sealed(&self, node: NodeId) -> bool {
-        self.suspended.contains(&node) && self.fenced != Some(node)
+        self.suspended.contains(&node) && !self.fenced.contains(&node)
     }
 }

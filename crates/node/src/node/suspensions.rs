@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_layout::ChangeError;
+use quorate_membership::PeerState;
 use quorate_planted::planted;
 use quorate_record::{Hint, NodeId};
 
@@ -18,6 +19,20 @@ impl Node {
 
     /// See [`Command::Suspend`](crate::Command::Suspend).
     pub(super) fn suspend(&mut self, node: NodeId, now: Now) -> Result<(), ChangeError> {
+        let peers = self.environment.peers.iter();
+        let down = peers.filter(|(_, state)| *state == PeerState::Down).map(|(peer, _)| peer);
+        let absent: Vec<NodeId> =
+            down.filter(|it| !self.absences.is_only_cut_off(*it, now.instant)).collect();
+        self.suspend_domain(node, &absent, now)
+    }
+
+    /// Proposes to suspend `node`, and the `absent` members in its failure domain.
+    fn suspend_domain(
+        &mut self,
+        node: NodeId,
+        absent: &[NodeId],
+        now: Now,
+    ) -> Result<(), ChangeError> {
         if self.level() < Level::SUSPENSION {
             return Err(ChangeError::NotUpgraded);
         }
@@ -28,8 +43,9 @@ impl Node {
             return Err(ChangeError::NotDown(node));
         }
         let unavailable = self.unavailable_members();
-        self.layout.epochs_mut().ok_or(ChangeError::NotUpgraded)?.suspend(
+        self.layout.epochs_mut().ok_or(ChangeError::NotUpgraded)?.suspend_domain(
             node,
+            absent,
             &unavailable,
             now.instant,
         )
@@ -41,8 +57,8 @@ impl Node {
         if !self.absences.check(peers, is_heard, now.instant) {
             return;
         }
-        let is_needed = self.environment.epoch.fenced.is_some_and(|it| self.is_back_or_needed(it));
-        let Environment { id, epoch, .. } = &self.environment;
+        let is_needed = self.environment.epoch.fenced.iter().any(|it| self.is_back_or_needed(*it));
+        let Environment { id, epoch, ring, .. } = &self.environment;
         let epochs = self
             .layout
             .epochs_mut()
@@ -51,12 +67,12 @@ impl Node {
         // A proposal that is rejected is made again at a later check.
         if is_needed {
             let _ = epochs.abort(epoch.number, now.instant);
-        } else if epoch.fenced.is_some() {
+        } else if !epoch.fenced.is_empty() {
             self.admission.keep_background_running(now.instant);
         } else if epoch.is_sealed(*id) && self.handoff.count() == 0 {
-            epochs.resume(now.instant);
-        } else if let Some(node) = self.absences.take_due(&epoch.suspended, now.instant) {
-            let _ = self.suspend(node, now);
+            epochs.resume_domain(&ring.domain_peers(id), |it| peers.is_up(it), now.instant);
+        } else if let Some(due) = self.absences.take_due(&epoch.suspended, now.instant) {
+            let _ = self.suspend_domain(due[0], &due, now);
         }
     }
 

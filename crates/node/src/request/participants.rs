@@ -14,6 +14,25 @@ pub(super) fn participants(
     is_write: bool,
     cx: &Context<'_>,
 ) -> Owners<NodeId> {
+    let nodes = candidates(key, quorum, is_write, cx);
+    if !is_write || !cx.rings().any(Ring::has_domains) {
+        return nodes;
+    }
+    // If a host is down, so are all fallbacks of its owner. A write that does not need them must not wait for each in turn.
+    let has_quorum = nodes.has_write_quorum(|it| !cx.is_marked_down(*it));
+    nodes.with_stand_ins(|&fallback, &owner| {
+        let is_futile = has_quorum && cx.is_marked_down(owner) && cx.is_marked_down(fallback);
+        !is_futile && may_stand_in(fallback, owner, cx)
+    })
+}
+
+/// Whether a fallback may store a write for an owner. This keeps the copies of a write in different failure domains (decision 69).
+fn may_stand_in(fallback: NodeId, owner: NodeId, cx: &Context<'_>) -> bool {
+    cx.rings().all(|ring| ring.domain_of(&fallback) == ring.domain_of(&owner))
+}
+
+/// The owners and the quorum, with the fallbacks that may stand in for at least one of them.
+fn candidates(key: &Key, quorum: Quorum, is_write: bool, cx: &Context<'_>) -> Owners<NodeId> {
     if quorum.is_local() {
         return cx.local_participants(quorate_ring::token(key.as_bytes()), is_write);
     }
@@ -29,7 +48,10 @@ pub(super) fn participants(
     let rings = [cx.ring, change.placement.after().unwrap_or(cx.ring)];
     let [before, after] = rings.map(owners);
     let is_fallback = |node: &NodeId| {
-        change.keepers.contains(node) && !before.contains(node) && !after.contains(node)
+        change.keepers.contains(node)
+            && !before.contains(node)
+            && !after.contains(node)
+            && before.iter().chain(&after).any(|owner| may_stand_in(*node, *owner, cx))
     };
     let mut ring = cx.ring;
     planted!(JoiningHoldsHints, ring = rings[1]);
@@ -70,7 +92,7 @@ pub(super) fn participants(
 /// would cost more than the request.
 fn preference(key: &Key, cx: &Context<'_>) -> Vec<NodeId> {
     let owners = cx.ring.owners();
-    let mut nodes = Vec::with_capacity(cx.ring.nodes().len().min(3 * owners));
+    let mut nodes: Vec<NodeId> = Vec::with_capacity(cx.ring.nodes().len().min(3 * owners));
     let mut usable = 0;
     for &node in cx.ring.preference_of_key(key.as_bytes()) {
         if usable == 3 * owners {
@@ -82,7 +104,10 @@ fn preference(key: &Key, cx: &Context<'_>) -> Vec<NodeId> {
                 break;
             }
         );
-        if nodes.len() >= owners && cx.is_suspended(node) {
+        let is_fallback = || {
+            !cx.is_suspended(node) && nodes[..owners].iter().any(|it| may_stand_in(node, *it, cx))
+        };
+        if nodes.len() >= owners && !is_fallback() {
             continue;
         }
         usable += usize::from(nodes.len() < owners || !cx.is_marked_down(node));
@@ -106,7 +131,8 @@ pub(crate) fn is_too_far_ahead(key: &Key, quorum: Quorum, cx: &Context<'_>) -> b
         nodes.truncate(quorum.n());
     }
     let accept = |node: &&NodeId| is_up(**node) && !refuses(node);
-    nodes.iter().any(refuses) && nodes.iter().filter(accept).count() < quorum.w()
+    nodes.iter().any(refuses)
+        && cx.ring.count_domains(nodes.iter().filter(accept).copied()) < quorum.w()
 }
 
 /// The quorum of a round.

@@ -936,3 +936,22 @@ fn a_phase_that_begins_late_leaves_time_for_a_fallback() {
     assert!(case.fire_at(TIMEOUT - PATIENCE / 2).contains(&send_hint("d", "a", Second)));
     assert_eq!(is_sloppy(&case.on(stored_second("d"))), Some(true));
 }
+
+#[test]
+fn a_fallback_stands_in_only_for_the_owners_that_it_may() {
+    let mut case = Case::new(&["a", "b", "c"], &[], 2, true);
+    let owners = Owners::of_one(&["a", "b", "c", "a2", "c2"], Quorum::new(3, 2, 2, true).unwrap())
+        .with_stand_ins(|fallback, owner| fallback.starts_with(*owner));
+    let down = |node: &&str| ["b", "c"].contains(node);
+    case.put = Put::start_in(owners, false, down, VERSION, PATIENCE, TIMEOUT, case.start);
+    let sent = |mut actions: Vec<Action>| {
+        actions.retain(|it| matches!(it, PutAction::Send { .. }));
+        actions
+    };
+    assert_eq!(sent(case.actions()), [send("a", First), send_hint("c2", "c", First)]);
+    case.on(stored("a"));
+    let failed = |from| PutEvent::Failed { from, round: First, failure: Failure::Unknown };
+    assert_eq!(sent(case.on(failed("c2"))), [send("c", First)]);
+    assert_eq!(sent(case.on(failed("c"))), [send("b", First)]);
+    assert!(case.on(failed("b")).iter().any(|it| matches!(it, Reply(Err(_)))));
+}

@@ -103,3 +103,34 @@ proptest! {
         }
     }
 }
+
+/// Puts the nodes into these zones, in order. A dot means no zone.
+fn in_zones(sizes: &[usize], zones: &str) -> Ring<String> {
+    let mut nodes = nodes(sizes);
+    for (node, zone) in nodes.iter_mut().zip(zones.chars()) {
+        node.zone = (zone != '.').then(|| zone.into());
+    }
+    group_by_id(Ring::new(nodes, 8, 3).expect("a valid ring")).expect("valid groups")
+}
+
+#[test]
+fn a_failure_domain_needs_groups_and_several_nodes_that_share_no_key() {
+    let domains = |ring: Ring<String>| -> String {
+        ring.nodes().iter().map(|it| ring.domain_of(&it.id).unwrap_or(".")).collect()
+    };
+    assert_eq!(domains(in_zones(&[3, 4], "abcabca")), "abcabca");
+    assert_eq!(domains(in_zones(&[3, 3], "abcaab")), ".b...b");
+    assert_eq!(domains(in_zones(&[3, 3], "abcabc").with_groups(|_| None).unwrap()), "......");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn the_owners_of_a_key_are_in_different_failure_domains(zones in "[a-d.]{9}", spreads: bool) {
+        let ring = in_zones(&[4, 5], &zones).with_spread_zones(spreads);
+        for (_, owners) in ring.arcs() {
+            prop_assert_eq!(ring.count_domains(owners.cloned()), 3);
+        }
+    }
+}

@@ -26,6 +26,7 @@ use crate::{
 const MAX_SHOWN: usize = 5;
 /// See [`wire::Vnodes::Notice`].
 const GROUPS_NOTICE: &str = "this cluster has replica groups: use quorate 0.1.4 or later";
+const PROCESS_NOTICE: &str = "nodes of this cluster share a process: use quorate 0.1.4 or later";
 
 /// The ring entry (id, weight and zone) of a configured node.
 pub(crate) fn place(node: &ClusterNode) -> RingNode<NodeId> {
@@ -202,6 +203,8 @@ impl View<'_> {
             not_yet_with: names(&progress.missing),
         });
         let has_groups = epoch.after.iter().chain([&epoch.before]).any(Layout::has_groups);
+        let shared = self.environment.process.as_ref().map(|_| PROCESS_NOTICE);
+        let notice = has_groups.then_some(GROUPS_NOTICE).or(shared);
         Some(wire::LayoutView {
             node: self.node.writer().node.to_string(),
             epoch: epoch.number,
@@ -214,11 +217,11 @@ impl View<'_> {
             may_stop: status.may_stop,
             unconfirmed: names(&status.unconfirmed),
             quorum: sizes(&epoch.before),
-            vnodes: match has_groups {
-                true => wire::Vnodes::Notice(GROUPS_NOTICE.to_owned()),
-                false => wire::Vnodes::Count(epoch.before.vnodes()),
+            vnodes: match notice {
+                Some(text) => wire::Vnodes::Notice(text.to_owned()),
+                None => wire::Vnodes::Count(epoch.before.vnodes()),
             },
-            group_vnodes: has_groups.then_some(epoch.before.vnodes()),
+            group_vnodes: notice.map(|_| epoch.before.vnodes()),
             spread_zones: epoch.before.spreads_zones(),
             after_spread_zones: epoch.after.as_ref().map(Layout::spreads_zones),
             nodes: nodes(&epoch.before),
@@ -331,9 +334,11 @@ impl View<'_> {
                 None if is_voter => "the change is about to end".to_owned(),
                 None => format!("{id} has its data, and waits for the change to end"),
             };
-            return match status.epoch.fenced() {
-                Some(node) => format!("{node} is being suspended; {state}"),
-                None => state,
+            let fenced: Vec<_> = status.epoch.all_fenced().collect();
+            return match fenced[..] {
+                [] => state,
+                [node] => format!("{node} is being suspended; {state}"),
+                _ => format!("{} are being suspended; {state}", listed(status.epoch.all_fenced())),
             };
         }
         match self.joining(status) {

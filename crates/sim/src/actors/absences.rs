@@ -35,6 +35,8 @@ enum Stage {
     OneLinkCut,
     /// It reaches only its companion.
     Paired { companion: Companion },
+    /// It reaches only the other nodes of its host. All of them are then away until this time.
+    HostCutOff { back_us: u64 },
     /// It is stopped, or cut off from all nodes. The companion loses its disk once it is fenced.
     Away { companion: Option<Companion> },
 }
@@ -61,6 +63,10 @@ impl Absences {
         members.retain(|it| !self.absent.contains_key(it));
         self.random.shuffle(&mut members);
         let [node, other, ..] = members[..] else { return };
+        let host = world.domain_of(node);
+        if host.len() > 1 && self.absent.is_empty() && self.random.chance(0.7) {
+            return self.cut_off_host(&host, world);
+        }
         let absence = match self.random.below(10) {
             0 | 1 => {
                 let until_us = world.now_us() + self.random.within(2_000_000..=3_000_000);
@@ -75,6 +81,17 @@ impl Absences {
             }
         };
         self.absent.insert(node, absence);
+    }
+
+    fn cut_off_host(&mut self, host: &[usize], world: &mut World) {
+        let until_us = world.now_us() + self.random.within(400_000..=1_200_000);
+        let back_us = until_us + self.random.within(500_000..=4_000_000);
+        for &node in host {
+            let cuts =
+                (0..world.nodes()).filter(|it| !host.contains(it)).map(|it| (node, it)).collect();
+            self.absent
+                .insert(node, Absence::begin(Stage::HostCutOff { back_us }, until_us, cuts, world));
+        }
     }
 
     fn pair(&mut self, node: usize, other: usize, world: &mut World) -> Absence {
@@ -115,6 +132,9 @@ impl Absences {
             }
             return match absence.stage {
                 Stage::Paired { companion } => Some(self.take_away(node, Some(companion), world)),
+                Stage::HostCutOff { back_us } => {
+                    Some(Absence { until_us: back_us, ..self.take_away(node, None, world) })
+                }
                 _ => world.start(node).is_err().then_some(absence),
             };
         }

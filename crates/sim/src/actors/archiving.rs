@@ -36,7 +36,7 @@ const PASS_INTERVAL: Duration = Duration::from_millis(250);
 /// A read of a log can be delayed by this long, so that things happen between the reads of one pass.
 const MAX_READ_DELAY: Duration = Duration::from_millis(80);
 const MEAN_TIME_BETWEEN_FAULTS: Duration = Duration::from_millis(1_500);
-/// In a run without faults, a node goes down at this time.
+/// In a run without faults, a node goes down at this time, with the rest of its failure domain.
 const OUTAGE_US: u64 = 5_000_000;
 /// In such a run, `complete` lags by at most the write grace period, the timeout and this. The version of a lock can be a second old
 /// when it is taken, and a sweep can need two more to find it.
@@ -165,7 +165,8 @@ impl Archiving {
             }
             _ => {
                 world.coverage().count("fault: follower cannot read a node");
-                self.unreachable_until_us.insert(name(self.random.index(world.nodes())), until_us);
+                let nodes = world.domain_of(self.random.index(world.nodes()));
+                self.unreachable_until_us.extend(nodes.into_iter().map(|it| (name(it), until_us)));
             }
         }
     }
@@ -270,7 +271,9 @@ impl Actor for Archiving {
     fn act(&mut self, world: &mut World) {
         let now_us = world.now_us();
         if self.outage_us.take_if(|at_us| *at_us <= now_us).is_some() {
-            world.end(self.random.index(world.nodes()), Loss::Process);
+            for node in world.domain_of(self.random.index(world.nodes())) {
+                world.end(node, Loss::Process);
+            }
         }
         if self.next_fault_us.is_some_and(|at_us| at_us <= now_us) {
             self.inject_fault(world);

@@ -6,7 +6,6 @@ use quorate_layout::{Grouping, Layout, LayoutNode, Placement};
 use quorate_node::LayoutStatus;
 use quorate_quorum::Quorum;
 use quorate_record::NodeId;
-use quorate_ring::RingNode;
 
 use super::Actor;
 use crate::{ElasticMix, Random, Scenario, Settings, World, name, network::micros};
@@ -112,7 +111,7 @@ impl LayoutOperator {
         if status.epoch.is_changing() || !status.is_member {
             return;
         }
-        let Some(after) = self.draw_layout(&status) else { return };
+        let Some(after) = self.draw_layout(&status, world) else { return };
         let before = &status.epoch.before;
         let Ok(after) = after.regrouped(before, &self.draw_grouping(before)) else { return };
         let may_be_lost =
@@ -130,14 +129,14 @@ impl LayoutOperator {
         }
     }
 
-    fn draw_layout(&mut self, status: &LayoutStatus) -> Option<Layout> {
+    fn draw_layout(&mut self, status: &LayoutStatus, world: &World) -> Option<Layout> {
         let (before, random) = (&status.epoch.before, &mut self.random);
         let turnover = *random.pick(&[0.0, 0.25, 0.25, 0.6]);
         let mut nodes: Vec<_> = before.nodes().iter().map(|it| it.clone().in_group(None)).collect();
         nodes.retain(|_| !random.chance(turnover));
         let joining = status.joining.iter().map(|(id, _)| *id);
         let joining: Vec<NodeId> = joining.filter(|_| random.chance(1.5 * turnover)).collect();
-        nodes.extend(joining.into_iter().map(|id| LayoutNode::new(RingNode::new(id))));
+        nodes.extend(joining.into_iter().map(|id| LayoutNode::new(world.place_of(id))));
         for node in &mut nodes {
             if random.chance(0.1) {
                 node.place.weight = *random.pick(&[0.5, 1.0, 2.0]);

@@ -19,6 +19,7 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
     }
     let mut world = World::before_start(options);
     world.writes_arrive_once = scenario.atomic;
+    world.has_hosts = settings.has_hosts;
     world.founds_with_groups = settings.has_groups
         && (settings.layout_changes.is_none()
             || Random::stream(scenario.seed, "groups").chance(0.6));

@@ -120,12 +120,12 @@ fn begin_following(cluster: &mut Scripted, members: usize) -> Key {
     plain_keys().find(|key| !cluster.world.owners_of(key).contains(&3)).expect("there is one")
 }
 
-fn follow(cluster: &mut Scripted) {
+pub(super) fn follow(cluster: &mut Scripted) {
     cluster.actors.archiving.begin_script(&mut cluster.world);
     catch_up(cluster);
 }
 
-fn catch_up(cluster: &mut Scripted) {
+pub(super) fn catch_up(cluster: &mut Scripted) {
     let now_ms = cluster.world.true_ms();
     for _ in 0..60 {
         if cluster.actors.archiving.has_reached(now_ms + 1_000) {
@@ -146,13 +146,13 @@ fn finish<const N: usize>(cluster: &mut Scripted, keys: [&Key; N]) -> Vec<(u64, 
     cluster.actors.archiving.found(keys)
 }
 
-fn check_kept(cluster: &mut Scripted, key: &Key, acked_ms: u64) {
+pub(super) fn check_kept(cluster: &mut Scripted, key: &Key, acked_ms: u64) {
     if finish(cluster, [key]).iter().any(|(at_ms, [is_found])| *at_ms > acked_ms && !is_found) {
         cluster.world.breaks("[restored] a second lacks a write that was acknowledged".to_owned());
     }
 }
 
-fn write(key: &Key, bytes: usize, is_sloppy: bool) -> Command {
+pub(super) fn write(key: &Key, bytes: usize, is_sloppy: bool) -> Command {
     let mut write = WriteCommand::new(key.clone(), Some(vec![b'1'; bytes].into()));
     (write.options.sloppy, write.options.timeout) =
         (Some(is_sloppy), Some(Duration::from_secs(20)));
@@ -160,7 +160,7 @@ fn write(key: &Key, bytes: usize, is_sloppy: bool) -> Command {
 }
 
 /// Writes through the first node, and returns the time of the reply.
-fn acknowledge(cluster: &mut Scripted, write: Command) -> u64 {
+pub(super) fn acknowledge(cluster: &mut Scripted, write: Command) -> u64 {
     assert!(matches!(cluster.execute(0, write), Some(Reply::Written(_))), "the write fails");
     cluster.world.true_ms()
 }

@@ -202,7 +202,7 @@ impl Scripted {
         self.wait_ms(2_000);
     }
 
-    fn propose_suspension(&mut self, node: usize) -> Result<(), ChangeError> {
+    pub(super) fn propose_suspension(&mut self, node: usize) -> Result<(), ChangeError> {
         match self.world.execute_now(0, Command::Suspend(name(node))) {
             Ok(Reply::Layout(outcome)) => outcome,
             other => panic!("{other:?}"),

@@ -412,6 +412,9 @@ impl World {
                     _ => "state: member resumed",
                 });
             }
+            if epoch.all_fenced().count() > 1 {
+                self.coverage.count("state: host fenced");
+            }
             self.check_fence(&epoch);
             self.check_epochs();
         }

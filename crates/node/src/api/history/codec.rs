@@ -2,7 +2,7 @@
 //!
 //! A decoder ignores bytes after the fields that it knows, so later releases can append more.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_record::{Key, NodeId, Record, Timestamp, decode_record};
@@ -12,6 +12,9 @@ use super::{
     RecordPage, RecordsRequest,
 };
 use crate::LogCursor;
+
+/// Announces the failure domains at the end of a status. Only a layout with replica groups has any.
+const DOMAINS: u8 = 1;
 
 impl HistoryRequest {
     /// Appends the encoded form to `out`.
@@ -76,6 +79,7 @@ impl HistoryResponse {
                 }
                 out.put_u64_le(status.newest.bits());
                 out.put_i64_le(status.ahead_ms);
+                put_domains(&status.members.domains, out);
             }
             Self::Records(page) => {
                 out.push(1);
@@ -94,14 +98,18 @@ impl HistoryResponse {
     pub fn decode(mut input: Bytes) -> Option<Self> {
         let input = &mut input;
         match input.try_get_u8().ok()? {
-            0 => Some(Self::Status(LogStatus {
-                members: members(input)?,
-                floor: timestamp(input)?,
-                oldest_lock: option(input, timestamp)?,
-                oldest_hints: list(input, |input| Some((node(input)?, timestamp(input)?)))?,
-                newest: timestamp(input)?,
-                ahead_ms: input.try_get_i64_le().ok()?,
-            })),
+            0 => {
+                let mut status = LogStatus {
+                    members: members(input)?,
+                    floor: timestamp(input)?,
+                    oldest_lock: option(input, timestamp)?,
+                    oldest_hints: list(input, |input| Some((node(input)?, timestamp(input)?)))?,
+                    newest: timestamp(input)?,
+                    ahead_ms: input.try_get_i64_le().ok()?,
+                };
+                status.members.domains = domains(input)?;
+                Some(Self::Status(status))
+            }
             1 => Some(Self::Records(RecordPage {
                 cluster: input.try_get_u64_le().ok()?,
                 next: cursor(input)?,
@@ -170,7 +178,30 @@ fn members(input: &mut Bytes) -> Option<Members> {
         epoch: input.try_get_u64_le().ok()?,
         copies: length(input).filter(|copies| *copies > 0)?,
         nodes: list(input, |input| Some((node(input)?, role(input)?)))?,
+        domains: BTreeMap::new(),
     })
+}
+
+fn put_domains(domains: &BTreeMap<NodeId, String>, out: &mut Vec<u8>) {
+    if domains.is_empty() {
+        return;
+    }
+    out.push(DOMAINS);
+    put_length(domains.len(), out);
+    for (node, name) in domains {
+        put_node(*node, out);
+        put_length(name.len(), out);
+        out.extend_from_slice(name.as_bytes());
+    }
+}
+
+fn domains(input: &mut Bytes) -> Option<BTreeMap<NodeId, String>> {
+    if input.try_get_u8().ok() != Some(DOMAINS) {
+        return Some(BTreeMap::new());
+    }
+    let entry =
+        |input: &mut Bytes| Some((node(input)?, String::from_utf8(sized(input)?.to_vec()).ok()?));
+    list(input, entry).map(BTreeMap::from_iter)
 }
 
 fn put_cursor(HistoryCursor { incarnation, mark }: HistoryCursor, out: &mut Vec<u8>) {
@@ -282,11 +313,28 @@ mod tests {
     }
 
     #[test]
+    fn failure_domains_are_appended_to_a_status() {
+        let encoded = |domains| {
+            let members = Members { cluster: 5, epoch: 5, copies: 2, nodes: Vec::new(), domains };
+            let (floor, newest, oldest_hints) = (Timestamp::ZERO, Timestamp::ZERO, Vec::new());
+            let status =
+                LogStatus { members, floor, oldest_lock: None, oldest_hints, newest, ahead_ms: 0 };
+            let (response, mut bytes) = (HistoryResponse::Status(status), Vec::new());
+            response.encode(&mut bytes);
+            assert_eq!(HistoryResponse::decode(bytes.clone().into()), Some(response));
+            bytes
+        };
+        let mut expected = encoded(BTreeMap::new());
+        expected.extend([1, 1, 0, 0, 0, 1, b'n', 1, 0, 0, 0, b'z']);
+        assert_eq!(encoded(BTreeMap::from([(id("n"), "z".to_owned())])), expected);
+    }
+
+    #[test]
     fn responses_have_fixed_bytes_and_are_rejected_when_cut() {
         let at = Timestamp::from_bits(5);
         let nodes = vec![(id("n"), MemberRole::Leaving)];
         let status = LogStatus {
-            members: Members { cluster: 5, epoch: 5, copies: 2, nodes },
+            members: Members { cluster: 5, epoch: 5, copies: 2, nodes, domains: BTreeMap::new() },
             floor: at,
             oldest_lock: Some(at),
             oldest_hints: vec![(id("n"), at)],

@@ -159,7 +159,7 @@ pub(super) fn writable_token(write: &KeyRequest, environment: &Environment) -> O
             || (peers.state(*owner) == Some(PeerState::Up) && routing.has_room(*owner, bytes))
             || epoch.suspended.contains(owner)
     };
-    (write.quorum.w() + epoch.suspended.len() <= ring.owners()
+    (write.quorum.w() + epoch.max_suspended_owners <= ring.owners()
         && ring.owners_of(token).all(is_ready))
     .then_some(token)
 }

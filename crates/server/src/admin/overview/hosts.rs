@@ -35,8 +35,11 @@ fn describe(
     let essential: Vec<&str> = essential_hosts(ring, &hosts).into_iter().collect();
     if essential.is_empty() {
         let (w, has_fallbacks) = (sloppy_w?, hosts.len() > ring.owners());
-        let has_w_nodes = |host: &String| hosts.iter().filter(|it| *it == host).count() >= w;
-        return (w > 1 && has_fallbacks && hosts.iter().any(has_w_nodes)).then(|| {
+        let has_w_domains = |host: &String| {
+            let nodes = ring.nodes().iter().zip(&hosts).filter(|(_, it)| *it == host);
+            ring.count_domains(nodes.map(|(node, _)| node.id)) >= w
+        };
+        return (w > 1 && has_fallbacks && hosts.iter().any(has_w_domains)).then(|| {
             "All copies of a sloppy write can be on one host, and are lost with it. Set \"sloppy\": false on all nodes.".to_owned()
         });
     }

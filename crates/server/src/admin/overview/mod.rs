@@ -162,11 +162,12 @@ impl View<'_> {
         nodes.sort_unstable_by_key(|(id, _)| *id);
         let votes = |id: &NodeId| nodes.contains(&(*id, NodeState::Up));
         let wire::Quorum { r, w, .. } = self.sizes();
-        // A strict quorum needs W of the key's owners. A sloppy quorum can use any W nodes.
+        // A strict quorum needs W of the key's owners. A sloppy quorum needs nodes in W failure domains.
         let voting = nodes.iter().filter(|(id, _)| votes(id)).count();
         let lacking = |ring: &Ring<NodeId>, r, w| {
+            let domains = ring.count_domains(nodes.iter().map(|(id, _)| *id).filter(votes));
             let unwritable = match self.config.sloppy {
-                true => f64::from(u8::from(voting < w)),
+                true => f64::from(u8::from(domains < w)),
                 false => share_with_fewer(ring, w, votes),
             };
             (share_with_fewer(ring, r, votes), unwritable)

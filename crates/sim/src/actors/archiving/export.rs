@@ -36,8 +36,8 @@ impl Export {
         // Some exports take a while, so that keys change between their reads.
         let longest = *random.pick(&[Duration::ZERO, Duration::from_millis(200)]);
         let keys = keys.into_iter().map(|key| (key, random.between(Duration::ZERO, longest)));
-        let is_complete =
-            quorum.is_some_and(|it| absent.len() < it.w().min(Quorum::majority(it.n())));
+        let is_complete = quorum
+            .is_some_and(|it| world.count_domains(&absent) < it.w().min(Quorum::majority(it.n())));
         Self {
             keys: is_complete.then(|| keys.collect()),
             open: BTreeMap::new(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_layout::Layout;
+use quorate_layout::{Epoch, Layout};
 use quorate_node::Resize;
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId};
@@ -72,17 +72,15 @@ impl World {
         // Only an owner can add a value to a sibling set, and no fallback stands in for one that is suspended or lost.
         let is_sloppy = request.is_write && quorum.sloppy() && (usable > 0 || !request.has_context);
         let document = self.epoch(epoch);
-        let has_place = |it: &&NodeId| {
-            !document.lost.contains(*it) && document.suspended().all(|other| other != **it)
-        };
         (is_sloppy
             && self.is_healthy(request.node, request.since_us())
-            && owners.iter().filter(has_place).count() >= needed
+            && owners.iter().filter(|it| has_place(document, **it)).count() >= needed
             && usable + self.fallbacks(epoch, key, &owners, is_usable) >= needed)
             .then_some(Reached::WithFallbacks)
     }
 
-    /// The number of usable fallbacks that are left for `owners`, those of one layout, if the other layout's get theirs first.
+    /// The number of unusable `owners`, those of one layout, for which a usable fallback is left if the other layout's get theirs first.
+    /// A fallback must be in the same failure domain as its owner.
     fn fallbacks(
         &self,
         epoch: u64,
@@ -93,12 +91,25 @@ impl World {
         let rings: Vec<_> = self.rings_in(epoch).map(|(_, ring)| ring).collect();
         let all: BTreeSet<NodeId> =
             rings.iter().flat_map(|it| it.owners_of_key(key.as_bytes())).copied().collect();
-        let others = all.iter().filter(|it| !owners.contains(it) && !is_usable(**it));
-        let candidates = rings[0].preference_of_key(key.as_bytes()).copied();
-        let candidates =
-            candidates.filter(|it| !all.contains(it) && self.epoch(epoch).is_keeper(*it));
-        let usable = candidates.take(2 * rings[0].owners()).filter(|it| is_usable(*it));
-        usable.count().saturating_sub(others.count())
+        let domains = |node: &NodeId| rings.iter().map(|it| it.domain_of(node)).collect::<Vec<_>>();
+        let document = self.epoch(epoch);
+        let candidates = rings[0].preference_of_key(key.as_bytes()).copied().filter(|it| {
+            !all.contains(it)
+                && document.is_keeper(*it)
+                && all.iter().any(|owner| domains(owner) == domains(it))
+        });
+        let mut left: Vec<NodeId> =
+            candidates.take(2 * rings[0].owners()).filter(|it| is_usable(*it)).collect();
+        let mut take = |owner: NodeId| {
+            let index = left.iter().position(|it| domains(it) == domains(&owner));
+            index.map(|it| left.remove(it))
+        };
+        let (own, others): (Vec<NodeId>, Vec<NodeId>) =
+            all.iter().copied().filter(|it| !is_usable(*it)).partition(|it| owners.contains(it));
+        for owner in others {
+            take(owner);
+        }
+        own.into_iter().filter(|it| has_place(document, *it)).filter_map(take).count()
     }
 
     /// The owners of a request's key in all layouts since it began, and its own node. A list involves all nodes.
@@ -137,6 +148,11 @@ impl World {
                 && reached.count() < enough.min(earlier.len())
         })
     }
+}
+
+/// Whether an owner is neither lost nor suspended.
+fn has_place(epoch: &Epoch, owner: NodeId) -> bool {
+    !epoch.lost.contains(&owner) && epoch.suspended().all(|it| it != owner)
 }
 
 fn sizes(layout: &Layout) -> Quorum {

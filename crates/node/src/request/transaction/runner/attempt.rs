@@ -414,7 +414,9 @@ impl Runner {
 fn may_lack_majority(cx: &Context<'_>) -> bool {
     let down = || cx.peers.iter().map(|(peer, _)| peer).filter(|it| !cx.peers.is_up(*it));
     down().any(|it| !cx.is_suspended(it))
-        && down().count() + Quorum::majority(cx.ring.owners()) > cx.ring.owners()
+        && cx.rings().any(|it| {
+            it.count_domains(down()) + Quorum::majority(cx.ring.owners()) > cx.ring.owners()
+        })
 }
 
 impl Running {
