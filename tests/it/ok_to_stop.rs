@@ -1,6 +1,6 @@
 //! `quorate ok-to-stop`. `scripts/check/guide.py` runs it with TLS and tokens.
 
-use std::{fs, thread};
+use std::{fs, process::Command, thread};
 
 use quorate_tests::{
     Cluster, Finished, PATIENCE, earlier_release, eventually, free_ports, run_in, signal,
@@ -104,6 +104,28 @@ fn a_host_with_the_majority_of_a_key_causes_a_warning_and_cannot_be_spared() {
     assert_objects(&cluster, "--host 127.0.0.1", "not ok to stop n1 and n2:");
     assert_objects(&cluster, "n1 --host 127.0.0.2", "not ok to stop n1 and n3:");
     assert_eq!(check(&cluster, "--host 127.0.0.3 --wait").code, Some(2));
+}
+
+#[test]
+fn a_node_is_checked_with_the_others_of_its_process() {
+    let cluster = Cluster::of(6).nodes_per_process(2).start();
+    await_ok(&cluster, "n1");
+    // These two are in different groups, so only their neighbors make the check fail.
+    let text = "not ok to stop n1, n2, n3 and n4:\n  n1 and n2 share a process";
+    assert_objects(&cluster, "n1,n4", text);
+}
+
+#[test]
+fn an_earlier_release_does_not_pass_a_node_whose_process_is_needed() {
+    let Some(earlier) = earlier_release() else { return };
+    let run = |args: &[&str]| Finished::from(Command::new(&earlier).args(args).output().unwrap());
+    if run(&["ok-to-stop", "--help"]).code != Some(0) {
+        return; // this release lacks the command
+    }
+    let cluster = Cluster::of(3).nodes_per_process(3).start();
+    let done = run(&["ok-to-stop", "n1", "--node", &cluster.node("n1").addr().to_string()]);
+    let output = done.stdout + &done.stderr;
+    assert!(done.code == Some(1) && output.contains("share a process"), "{output}");
 }
 
 fn hook(cluster: &Cluster, id: &'static str) -> thread::JoinHandle<Finished> {

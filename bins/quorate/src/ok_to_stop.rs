@@ -3,6 +3,7 @@
 //! The command judges this itself, from pages that earlier releases also serve, because it must guard the upgrade from them.
 
 mod pre_stop;
+mod processes;
 mod quorums;
 mod selection;
 mod stalls;
@@ -13,7 +14,8 @@ use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Error, Result};
 use quorate_client::ClientError;
-use tokio::time::{Instant, sleep};
+use quorate_transfer::internal::Retry;
+use tokio::time::Instant;
 
 use self::{
     selection::Selection,
@@ -45,14 +47,14 @@ pub(crate) fn run(args: &OkToStopArgs) -> Result<ExitCode> {
         let nodes = Nodes::for_operators(&args.operator)?;
         block_on(wait_for_verdict(&nodes, &Selection::new(&args.ids, &args.host), patience))?
     };
-    let names = &verdict.subject;
+    let (names, processes) = (&verdict.subject, indented(&verdict.processes));
     if verdict.is_ok() {
-        print(format!("ok to stop {names}\n{}", indented(&verdict.notes)))?;
+        print(format!("ok to stop {names}\n{processes}{}", indented(&verdict.notes)))?;
         return Ok(ExitCode::SUCCESS);
     }
     let after =
         if args.wait && !args.pre_stop { format!(" after {patience:?}") } else { String::new() };
-    print(format!("not ok to stop {names}{after}:\n{}", indented(&verdict.objections)))?;
+    print(format!("not ok to stop {names}{after}:\n{processes}{}", indented(&verdict.objections)))?;
     Ok(ExitCode::FAILURE)
 }
 
@@ -62,12 +64,12 @@ async fn wait_for_verdict(
     selection: &Selection,
     patience: Duration,
 ) -> Result<Verdict> {
-    let started = Instant::now();
-    let (mut reported, mut reported_at) = (Vec::new(), started);
+    let retry = Retry::start(patience, CHECK_EVERY);
+    let (mut reported, mut reported_at) = (Vec::new(), Instant::now());
     loop {
         let outcome = check(nodes, selection).await;
         let objections = match &outcome {
-            _ if started.elapsed() >= patience => return outcome,
+            _ if retry.is_over() => return outcome,
             Ok(verdict) if !verdict.is_ok() => verdict.objections.clone(),
             Err(error) if !is_permanent(error) => vec![format!("{error:#}")],
             Ok(_) | Err(_) => return outcome,
@@ -76,14 +78,14 @@ async fn wait_for_verdict(
             note(&format!("waiting:\n{}", indented(&objections)));
             (reported, reported_at) = (objections, Instant::now());
         }
-        sleep(CHECK_EVERY).await;
+        retry.pause().await;
     }
 }
 
 /// Judges the cluster. If a member has requests waiting, that takes until it has stored one of them or is known to be stalled.
 async fn check(nodes: &Nodes, selection: &Selection) -> Result<Verdict> {
     let mut survey = Survey::take(nodes, selection).await?;
-    let (ids, until) = (selection.ids(&survey)?, Instant::now() + STALLED_AFTER);
+    let (ids, retry) = (selection.ids(&survey)?, Retry::start(STALLED_AFTER, CHECK_EVERY));
     let ids: &[&str] = &ids.iter().map(String::as_str).collect::<Vec<_>>();
     let mut stalls = Stalls::new(&survey);
     while stalls.has_suspects() {
@@ -91,11 +93,10 @@ async fn check(nodes: &Nodes, selection: &Selection) -> Result<Verdict> {
         if !verdict.is_ok() {
             return Ok(verdict);
         }
-        if Instant::now() >= until {
+        if !retry.wait().await {
             stalls.mark(&mut survey);
             break;
         }
-        sleep(CHECK_EVERY).await;
         survey = Survey::take(nodes, selection).await?;
         stalls.observe(&survey);
     }

@@ -55,7 +55,8 @@ pub(crate) struct StatusArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct OkToStopArgs {
-    /// The nodes that will be stopped at the same time, separated by spaces or commas.
+    /// The nodes that will be stopped at the same time, separated by spaces or commas. Nodes that share a process with them
+    /// are checked too. The id of a host from `quorate init`, such as n1, stands for its nodes n1-1, n1-2 and so on.
     #[arg(required_unless_present_any = ["host", "pre_stop"], value_delimiter = ',', value_name = "ID")]
     pub(crate) ids: Vec<NodeId>,
     /// Also check all nodes on these hosts, which are written as in the nodes' addresses.

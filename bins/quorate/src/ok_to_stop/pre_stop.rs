@@ -9,9 +9,9 @@ use anyhow::Result;
 use futures_util::future::join_all;
 use quorate_client::{Client, Content, GetOptions, PutOptions};
 use quorate_record::NodeId;
-use quorate_transfer::internal::STOPPING_PREFIX;
+use quorate_transfer::internal::{Retry, STOPPING_PREFIX};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{
     check,
@@ -51,7 +51,7 @@ struct Announcement {
 /// Repeats the check until it passes, until `patience` has run out, or until waiting cannot help.
 pub(super) async fn wait(args: &OkToStopArgs, patience: Duration) -> Result<Verdict> {
     let mut hook = Hook { id: own_id(args)?, since_ms: None, others: BTreeMap::new() };
-    let (started, mut futile_since) = (Instant::now(), None);
+    let (retry, mut futile_since) = (Retry::start(patience, CHECK_EVERY), None);
     loop {
         let outcome = hook.check(&args.operator).await;
         let (is_final, is_futile) = match &outcome {
@@ -61,14 +61,14 @@ pub(super) async fn wait(args: &OkToStopArgs, patience: Duration) -> Result<Verd
         };
         futile_since = is_futile.then(|| futile_since.unwrap_or_else(Instant::now));
         let gives_up = futile_since.is_some_and(|since| since.elapsed() >= GIVE_UP_AFTER);
-        if is_final || gives_up || started.elapsed() >= patience {
+        if is_final || gives_up || retry.is_over() {
             let (mut verdict, reason) = outcome?;
             verdict
                 .objections
                 .extend(reason.map(|it| format!("waiting cannot help, because {it}")));
             return Ok(verdict);
         }
-        sleep(CHECK_EVERY).await;
+        retry.pause().await;
     }
 }
 
@@ -128,12 +128,16 @@ impl Hook {
 
     fn futility(&self, survey: &Survey) -> Result<Option<&'static str>> {
         let own = self.id.as_str();
+        let process = Selection::new(&[self.id], &[]).ids(survey)?;
+        let process: Vec<_> = process.iter().map(String::as_str).collect();
+        let announced = self.others.keys().filter_map(|id| id.parse().ok()).chain([self.id]);
+        let stopping = Selection::new(&announced.collect::<Vec<_>>(), &[]).ids(survey)?;
         let mut ready = survey.members.iter().filter(|(_, member)| member.readiness.is_ok());
-        Ok(if judge(survey, &[own])?.has_no_spare {
+        Ok(if judge(survey, &process)?.has_no_spare {
             Some("the cluster can never spare this node")
         } else if survey.members.get(own).is_some_and(|member| member.readiness.is_err()) {
             Some("this node is not ready")
-        } else if ready.all(|(id, _)| id == own || self.others.contains_key(id)) {
+        } else if ready.all(|(id, _)| stopping.contains(id)) {
             Some("all other nodes are down or being stopped")
         } else {
             None

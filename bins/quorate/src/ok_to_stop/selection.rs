@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use quorate_record::NodeId;
 
-use super::survey::Survey;
+use super::{processes, survey::Survey};
 use crate::{Usage, status::listed};
 
 /// Nodes by id, and by the host in their address.
@@ -23,7 +23,7 @@ impl Selection {
         self.ids.contains(id) || self.hosts.contains(&host_of(addr))
     }
 
-    /// The ids of the selected nodes, in order.
+    /// The ids of the selected nodes and of the others in their processes, in order.
     ///
     /// # Errors
     /// If a host has no nodes, so that a misspelled one does not pass the check.
@@ -41,8 +41,14 @@ impl Selection {
             return Err(Usage(format!("no node has the host {host:?}; the cluster has {known}")));
         }
         let selected = addrs.iter().filter(|(id, addr)| self.includes(id, addr)).map(|it| it.0);
-        let ids: BTreeSet<_> = selected.chain(&self.ids).collect();
-        Ok(ids.into_iter().cloned().collect())
+        // Earlier releases do not report the address of every node.
+        let all = survey.members.keys().chain(&layout.joining).map(|id| (id, String::new()));
+        let hosts = all.chain(addrs.iter().map(|(id, addr)| (*id, host_of(addr)))).collect();
+        let named = self.ids.iter().flat_map(|name| processes::named(name, survey, &hosts));
+        let ids: BTreeSet<_> = selected.cloned().chain(named).collect();
+        let neighbors =
+            ids.iter().flat_map(|id| processes::neighbors(id, survey, &hosts)).collect();
+        Ok(ids.union(&neighbors).cloned().collect())
     }
 }
 

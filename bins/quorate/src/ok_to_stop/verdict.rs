@@ -9,6 +9,7 @@ use anyhow::Result;
 use quorate_client::internal::{Liveness, MemberState, NodeStatus, WarningKind};
 
 use super::{
+    processes,
     quorums::{Layouts, Voters},
     survey::{Member, Outsider, Survey},
 };
@@ -18,6 +19,8 @@ use crate::{Usage, status::listed};
 pub(super) struct Verdict {
     /// The nodes that were judged, as text.
     pub(super) subject: String,
+    /// The shared processes among them, as text.
+    pub(super) processes: Vec<String>,
     /// The requests that would fail, and the causes.
     pub(super) objections: Vec<String>,
     /// What the operator should know even if there are no objections.
@@ -39,7 +42,11 @@ impl Verdict {
 pub(super) fn judge(survey: &Survey, stopping: &[&str]) -> Result<Verdict> {
     let layouts = Layouts::new(&survey.layout, statuses(survey).all(|it| it.sloppy))?;
     let members = layouts.ids();
-    let mut verdict = Verdict { subject: listed(stopping, "and"), ..Verdict::default() };
+    let mut verdict = Verdict {
+        subject: listed(stopping, "and"),
+        processes: processes::describe(survey, stopping),
+        ..Verdict::default()
+    };
     for id in stopping.iter().filter(|id| !members.contains(*id)) {
         verdict.objections.extend(objection_to_outsider(survey, id, &members)?);
     }

@@ -51,8 +51,8 @@ pub struct LayoutView {
 #[serde(untagged)]
 pub enum Vnodes {
     Count(u32),
-    /// A layout has replica groups, and the number is in `group_vnodes`. The `ok-to-stop` of release 0.1.3 would ignore the groups,
-    /// and judge the wrong ring. It cannot parse this text, and fails with an error that quotes it.
+    /// A layout has replica groups or the node shares its process, and the number is in `group_vnodes`. The `ok-to-stop` of release 0.1.3
+    /// would judge the wrong ring, or too few nodes. It cannot parse this text, and fails with an error that quotes it.
     Notice(String),
 }
 

@@ -73,6 +73,41 @@ fn assert_objects(survey: &Survey, ids: &str, text: &str) {
     assert!(objections.iter().any(|it| it.contains(text)), "{objections:#?}");
 }
 
+fn selected(survey: &Survey, name: &str) -> String {
+    Selection::new(&[name.parse().unwrap()], &[]).ids(survey).unwrap().join(" ")
+}
+
+#[test]
+fn a_node_stands_for_the_members_of_its_process() {
+    let mut survey = healthy("n1 n2 n3", [3, 2, 2]);
+    status(&mut survey, "n2").process_nodes = ["n1", "n2", "removed"].map(Into::into).into();
+    assert_eq!(["n1", "n2", "n3"].map(|id| selected(&survey, id)), ["n1 n2", "n1 n2", "n3"]);
+    let sentence = "n1, n2 and removed share a process, and stop together";
+    assert_eq!(verdict(&survey, "n1 n2").processes, [sentence]);
+    assert_eq!(verdict(&survey, "n3").processes, [""; 0]);
+    kill(&mut survey, "n1");
+    assert_eq!(selected(&survey, "n1"), "n1 n2");
+}
+
+#[test]
+fn ready_nodes_without_a_status_are_assumed_to_share_a_process_if_others_do() {
+    let mut survey = healthy("n1 n2 n3 n4", [3, 2, 2]);
+    for id in ["n3", "n4"] {
+        survey.members.get_mut(id).unwrap().status = None;
+    }
+    assert_eq!(selected(&survey, "n3"), "n3");
+    status(&mut survey, "n1").process_nodes = vec!["n1".into(), "n2".into()];
+    assert_eq!(selected(&survey, "n3"), "n3 n4");
+}
+
+#[test]
+fn the_id_of_a_host_stands_for_its_nodes_unless_it_may_be_a_node() {
+    let mut survey = healthy("a-1 a-2 a-x ab-1 b b-1 c-2 c-3", [3, 2, 2]);
+    assert_eq!(["a", "b", "c"].map(|id| selected(&survey, id)), ["a-1 a-2", "b", "c"]);
+    status(&mut survey, "c-2").process_nodes = vec!["c-2".into(), "c-3".into()];
+    assert_eq!(selected(&survey, "c"), "c-2 c-3");
+}
+
 #[test]
 fn a_node_whose_log_stands_still_under_writes_does_not_count() {
     for (written, is_stalled) in [("n1 n2", true), ("n1 n2 n3", false), ("", false)] {
