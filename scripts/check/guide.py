@@ -233,28 +233,49 @@ def check_shares(client: Client, host: str, nodes: int) -> None:
         expect(0 < nodes * limit <= os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), expected=True)
 
 
+def services(host: str) -> list[str]:
+    """Return the services that run nodes on a host."""
+    return sorted(it.stem for it in Path(f"hosts/{host}/home").glob("quorate@*.pid"))
+
+
+def move_to_one_process(block: str) -> None:
+    """Give the nodes of the first host a service each, as release 0.1.3 does, and then one process again."""
+    file = Path("cluster/hosts.json")
+    hosts = json.loads(file.read_text())
+    shared = hosts["one_process"]
+    for listed, expected in ((shared[1:], ["quorate@n1-1", "quorate@n1-2"]), (shared, ["quorate@n1"])):
+        file.write_text(json.dumps(hosts | {"one_process": listed}))
+        follow_steps(block)
+        expect(services(NODES[0]), expected)
+
+
 def follow_large_hosts() -> None:
     """Run each shell block of the page about several nodes per host."""
     page = Page("docs/operations/large-hosts.md")
-    page.run("--nodes-per-host 2")
+    # All hosts share this machine, so they get fewer nodes than on the page.
+    expect(shell(page.take("--nodes-per-host 16").replace("per-host 16", "per-host 2")), 0)
+    expect(services(NODES[0]), ["quorate@n1"])
     load = Load()
     eventually("the nodes serve", lambda: all(load.client.redis("SET a 1", 1, it) == "+OK" for it in NODES[:3]))
     check_shares(load.client, NODES[0], 2)
     with running(load):
         before = instances()
-        page.run("ok-to-stop --host")
+        page.run("systemctl restart")
         expect(set(instances()) & {None, *before}, set())
         expect(shell(f"quorate ok-to-stop --host {NODES[0]} n2-1 --config cluster/nodes.json"), 1)
+        verdict = subprocess.check_output(["ssh", f"root@{NODES[0]}", "quorate ok-to-stop n1-2 --wait"], text=True)
+        expect(verdict.splitlines()[0], "ok to stop n1-1 and n1-2")
         follow_steps(page.take("init add 10.0.0.4"))
         check_shares(load.client, NODES[3], 2)
-        follow_steps(page.take("--nodes-per-host 3"))
+        follow_steps(page.take("--nodes-per-host 17").replace("per-host 17", "per-host 3"))
         check_shares(load.client, NODES[0], 3)
-        page.run("--remove n1-3")
+        expect(shell(page.take("--remove n1-17").replace("n1-17", "n1-3").replace(":9017", ":9003")), 0)
         file = Path("cluster/hosts.json")
         hosts = json.loads(file.read_text())
         file.write_text(json.dumps(hosts | {"nodes": [it for it in hosts["nodes"] if it["id"] != "n1-3"]}))
         follow_steps(page.take("init update"))
         expect(len(instances()), 9)
+        move_to_one_process(page.take("init update"))
         expect(shell(f"ssh root@{NODES[0]} systemctl start quorate-backup"), 0)
     expect(page.blocks, [])
 

@@ -108,6 +108,31 @@ impl Files {
         fs::write(self.0.path().join("cluster").join(name), content).unwrap();
     }
 
+    fn edit_json(&self, name: &str, edit: impl FnOnce(&mut serde_json::Value)) {
+        let mut value = serde_json::from_str(&self.read(name)).unwrap();
+        edit(&mut value);
+        self.write(name, value.to_string());
+    }
+
+    /// Gives each node a service, with a `hosts.json` like that of release 0.1.3.
+    fn separate_processes(&self) {
+        self.edit_json("hosts.json", |it| drop(it.as_object_mut().unwrap().remove("one_process")));
+        self.init("update");
+    }
+
+    /// Runs `n1/install` with the shell functions in `mocks`, and with `n1` as the root directory.
+    fn install(&self, mocks: &str) -> Finished {
+        let script = self.read("n1/install").replace("/usr/local/bin/quorate", "quorate");
+        // With relative paths, the script does not see an installation on this machine.
+        let script = format!(
+            "id() {{ echo 0; }}; install() {{ :; }}\n{mocks}\n{}",
+            script.replace(" /", " ./")
+        );
+        let mut command = Command::new("sh");
+        command.args(["-c", &script, "./install"]).current_dir(self.0.path().join("cluster/n1"));
+        command.output().unwrap().into()
+    }
+
     /// Replaces the CA with one that is valid between these days, counted from today.
     fn replace_ca(&self, days: [i64; 2]) -> String {
         let today = i64::try_from(UnixTime::now().as_secs() / 86_400).unwrap();
@@ -227,6 +252,21 @@ fn nodes_on_one_host_have_their_own_ports_and_share_its_zone_and_memory() {
     assert_eq!(node_fields(&files, "zone"), ["db1", "db1", "fd00::2", "fd00::2"]);
     assert!(files.read("nodes.json").contains(r#""sloppy": false"#));
     assert_eq!(files.read("a/ids"), "a-1\na-2\n");
+    let unit = files.read("a/quorate@a.service");
+    for part in [
+        "\nExecStart=/usr/local/bin/quorate serve --id a-1,a-2 ",
+        " --data-dir /var/lib/quorate/{id}\nSyslogIdentifier",
+        "\nRequiresMountsFor=/var/lib/quorate/a-2\n",
+        "\nProtectSystem=strict\n",
+    ] {
+        assert!(unit.contains(part), "{unit}");
+    }
+    let proxy = files.read("proxy/haproxy.cfg");
+    let servers: Vec<_> = proxy.lines().filter_map(|it| it.strip_prefix("    server ")).collect();
+    assert_eq!(servers, ["a db1:9001", "n2 [fd00::2]:9001", "a db1:6379", "n2 [fd00::2]:6379"]);
+
+    files.separate_processes();
+    assert_eq!(files.read("a/process"), "");
     assert!(files.read("a/a-2.env").ends_with("db1:9002\nQUORATE_SERVE_NODES_PER_HOST=2\n"));
     let proxy = files.read("proxy/haproxy.cfg");
     assert!(proxy.contains("a-2 db1:9002\n") && proxy.contains("a-2 db1:6380\n"), "{proxy}");
@@ -239,6 +279,14 @@ fn a_new_cluster_of_six_nodes_has_groups_unless_a_zone_is_too_small() {
     let groups = |args| node_fields(&Files::new(args), "group");
     assert_eq!(groups("db1 db2 db3 --nodes-per-host 2"), ["g1", "g2", "g1", "g2", "g1", "g2"]);
     assert_eq!(groups("db1 db2 db3 db4 db5 db6 --zone a,a,a,b,b,c"), [""; 6]);
+}
+
+#[test]
+fn sloppy_writes_stay_on_only_with_groups_across_three_zones() {
+    assert!(Files::new("db1 db2 --nodes-per-host 3").read("nodes.json").contains("sloppy"));
+    let files = Files::new("db1 db2 db3 --nodes-per-host 2");
+    assert!(!files.read("nodes.json").contains("sloppy"));
+    assert!(!files.init("add db4").stderr.contains("sloppy"));
 }
 
 #[test]
@@ -296,20 +344,75 @@ fn an_added_node_stops_joining_once_the_configuration_lists_it() {
 #[test]
 fn install_reloads_the_other_nodes_and_the_follower_if_one_node_is_broken() {
     const MOCKS: &str = r#"
-        id() { echo 0; }
-        install() { :; }
         systemctl() { echo "$*"; [ "$*" != "reload-or-restart quorate@n1-1" ]; }
     "#;
     let files = Files::new("db1 --nodes-per-host 2");
-    // With relative paths, the script does not see an installation on this machine.
-    let script = MOCKS.to_owned() + &files.read("n1/install").replace(" /", " ./");
-    let mut command = Command::new("sh");
-    command.args(["-c", &script, "./install"]).current_dir(files.0.path().join("cluster/n1"));
-    let Finished { code, stdout, stderr } = command.output().unwrap().into();
+    files.separate_processes();
+    let Finished { code, stdout, stderr } = files.install(MOCKS);
     assert!(code == Some(1) && stderr.contains("cannot start or reload quorate@n1-1;"), "{stderr}");
     for call in ["reload-or-restart quorate@n1-2", "try-restart quorate-archive"] {
         assert!(stdout.contains(call), "{stdout}");
     }
+}
+
+#[test]
+fn install_changes_the_processes_only_if_the_binary_and_the_cluster_allow_it() {
+    let files = Files::new("db1 --nodes-per-host 2");
+    for path in ["etc/systemd/system", "etc/quorate"] {
+        fs::create_dir_all(files.0.path().join("cluster/n1").join(path)).unwrap();
+    }
+    files.write("n1/etc/systemd/system/quorate@.service", "");
+    let install = |failing: &str| {
+        files.install(&format!(
+            r#"systemctl() {{ echo "$*"; }}
+            quorate() {{ case $1 in {failing}) false ;; serve) ./quorate "$@" ;; esac; }}"#
+        ))
+    };
+    for (failing, message) in [("serve", "upgrade it first"), ("ok-to-stop", "must restart")] {
+        let done = install(failing);
+        assert!(done.stderr.contains(message) && !done.stdout.contains("stop"), "{done:?}");
+    }
+    let moved = install("none");
+    let calls = "stop quorate@*\ndisable quorate@n1-1\ndisable quorate@n1-2\ndaemon-reload\nenable quorate@n1\n";
+    assert!(moved.code == Some(0) && moved.stdout.contains(calls), "{moved:?}");
+
+    files.write("n1/etc/quorate/process", files.read("n1/process"));
+    let reloaded = install("ok-to-stop");
+    assert!(reloaded.code == Some(0) && !reloaded.stdout.contains("stop"), "{reloaded:?}");
+
+    files.separate_processes();
+    let calls = "disable quorate@n1\ndaemon-reload\nenable quorate@n1-1\n";
+    assert!(install("none").stdout.contains(calls));
+}
+
+#[test]
+fn new_nodes_of_a_shared_process_join_through_another_host() {
+    Files::new("db1 --nodes-per-host 2")
+        .expect_failure("add db1 --nodes-per-host 3", "through another process");
+
+    let files = Files::new("db1 db2 --nodes-per-host 2");
+    let (hosts, options) = (files.read("hosts.json"), files.read("n1/n1.env"));
+    let steps = files.init("add db1 db3 --nodes-per-host 3").stdout;
+    assert!(steps.contains("quorate@n1, which") && !steps.contains("quorate@n1-"), "{steps}");
+    let joining = "QUORATE_JOIN=db2:9001\nQUORATE_JOIN_AS=db1:9001,db1:9002,db1:9003\n";
+    assert_eq!(files.read("n1/n1.env"), options.clone() + joining);
+    assert!(files.read("n3/quorate@n3.service").contains("REDIS_ADDR=:6379,:6380,:6381\n"));
+
+    files.write("hosts.json", hosts);
+    files.init("update");
+    assert_eq!(files.read("n1/n1.env"), options);
+    assert!(files.init("add db1 --nodes-per-host 3").stdout.contains("--add n1-4 "));
+
+    files.edit_json("hosts.json", |it| it["one_process"] = json!(["db1"]));
+    files.expect_failure("update", "not the id of a host");
+}
+
+#[test]
+fn auto_says_what_it_has_chosen_and_assumed() {
+    let files = Files(tempfile::tempdir().unwrap());
+    let steps = files.init("db1 --nodes-per-host auto").stdout;
+    let count = node_fields(&files, "id").len();
+    assert!(steps.starts_with(&format!("Chose --nodes-per-host {count}, assuming")), "{steps}");
 }
 
 #[test]

@@ -6,7 +6,9 @@ mod certificate;
 mod directory;
 mod haproxy;
 mod hosts;
+mod node_count;
 mod node_options;
+mod services;
 mod steps;
 mod zones;
 
@@ -31,16 +33,18 @@ use crate::{
 
 pub(crate) fn run(args: &InitArgs) -> Result<ExitCode> {
     archive::check(args)?;
-    print(match &args.command {
-        None => create(args)?,
-        Some(command) => change(command, args)?,
-    })?;
+    let (nodes_per_host, assumption) = node_count::resolve(args.nodes_per_host)?;
+    let steps = match &args.command {
+        None => create(args, nodes_per_host.unwrap_or(1))?,
+        Some(command) => change(command, args, nodes_per_host)?,
+    };
+    print(assumption + &steps)?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Writes a new directory, whole or not at all. Returns the remaining steps.
-fn create(args: &InitArgs) -> Result<String> {
-    let (hosts, shown) = (Hosts::new(args)?, quoted(&args.dir));
+fn create(args: &InitArgs, nodes_per_host: usize) -> Result<String> {
+    let (hosts, shown) = (Hosts::new(args, nodes_per_host)?, quoted(&args.dir));
     let zones = Zones::parse(&args.zone, &hosts.names(), &hosts)?.for_new_cluster(&hosts)?;
     let is_free =
         !args.dir.exists() || fs::read_dir(&args.dir).is_ok_and(|mut it| it.next().is_none());
@@ -71,6 +75,7 @@ fn create(args: &InitArgs) -> Result<String> {
     );
     config.warnings.iter().for_each(|text| warn(text));
     steps += steps::weakness(&hosts, &zones);
+    steps += &steps::services(&hosts, &hosts.nodes);
     steps += &bucket_step;
     steps += &steps::open_ports(&hosts, &hosts.nodes);
     steps += &steps::install(&args.dir, &hosts, &hosts.nodes);
@@ -87,7 +92,7 @@ fn create(args: &InitArgs) -> Result<String> {
 }
 
 /// Changes an existing directory. Returns the remaining steps.
-fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
+fn change(command: &InitCommand, args: &InitArgs, nodes_per_host: Option<usize>) -> Result<String> {
     let (directory, shown) = (Directory(args.dir.clone()), quoted(&args.dir));
     let mut hosts = directory.hosts()?;
     directory.hide_from_git()?;
@@ -100,7 +105,7 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
     );
     ensure!(
         matches!(command, InitCommand::Add { .. })
-            || (args.nodes_per_host.is_none() && args.zone.is_empty()),
+            || (nodes_per_host.is_none() && args.zone.is_empty()),
         Usage(
             "--nodes-per-host and --zone apply only to a new cluster and to `quorate init add`"
                 .into()
@@ -119,18 +124,21 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
     let last_step = match command {
         InitCommand::Add { hosts: named } => {
             first_changed = hosts.nodes.len();
-            let count = args.nodes_per_host.map_or(hosts.nodes_per_host(), usize::from);
+            let count = nodes_per_host.unwrap_or(hosts.nodes_per_host());
             let names = named.iter().map(|text| hosts.grow(text, count, &args.dir));
             let names = names.collect::<Result<Vec<_>>>()?;
             let zones =
                 Zones::parse(&args.zone, &names, &hosts)?.for_grown_cluster(&hosts, &config);
+            hosts.check_joins(&config)?;
             let new = &hosts.nodes[first_changed..];
             Authority::load(&directory)?.issue(new, &hosts, args.days)?;
-            if hosts.nodes_per_host() > 1 && config.sloppy {
+            let has_groups = config.nodes.iter().any(|it| it.group.is_some());
+            if config.sloppy && zones.forbid_sloppy(&hosts, has_groups) {
                 warn(&format!(
                     "both copies of a sloppy write can be on one host; first set \"sloppy\": false in {shown}/nodes.json"
                 ));
             }
+            steps += &steps::services(&hosts, new);
             steps += &steps::open_ports(&hosts, new);
             steps::join(&args.dir, &hosts, new, &zones, &config)
         }
@@ -150,7 +158,10 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
             revoke(&directory, *role)?;
             String::new()
         }
-        InitCommand::Update => steps::restart(&hosts),
+        InitCommand::Update => {
+            hosts.check_joins(&config)?;
+            steps::restart(&hosts)
+        }
     };
     steps.insert_str(0, &archive::update(&directory, args)?);
     directory.distribute(&hosts)?;

@@ -25,10 +25,10 @@ pub(crate) struct InitArgs {
     /// How many days new certificates are valid.
     #[arg(long, global = true, env = "QUORATE_INIT_DAYS", default_value_t = 365, value_parser = value_parser!(u16).range(1..=3650))]
     pub(crate) days: u16,
-    /// How many nodes to run on each host, with ids like n1-1 and consecutive ports. Default: 1, and for `add` as many as on
-    /// the other hosts.
-    #[arg(long, global = true, env = "QUORATE_INIT_NODES_PER_HOST", value_name = "COUNT", value_parser = value_parser!(u8).range(1..=64))]
-    pub(crate) nodes_per_host: Option<u8>,
+    /// How many nodes to run on each host, with ids like n1-1 and consecutive ports. On a new host they share a process. `auto`
+    /// assumes that the hosts have the cores and memory of this machine. Default: 1, and for `add` as many as on the other hosts.
+    #[arg(long, global = true, env = "QUORATE_INIT_NODES_PER_HOST", value_name = "COUNT", value_parser = nodes_per_host)]
+    pub(crate) nodes_per_host: Option<NodesPerHost>,
     /// The zones of the hosts, such as db1=a,db2=b,db3=c, or a,b,c in their order. Default: with several nodes per host, each host
     /// is a zone.
     #[arg(
@@ -67,6 +67,22 @@ pub(crate) struct InitArgs {
     pub(crate) redis_port: u16,
     #[command(subcommand)]
     pub(crate) command: Option<InitCommand>,
+}
+
+pub(crate) const MAX_NODES_PER_HOST: usize = 64;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NodesPerHost {
+    Auto,
+    Count(usize),
+}
+
+fn nodes_per_host(text: &str) -> Result<NodesPerHost, String> {
+    match text.parse() {
+        Ok(count @ 1..=MAX_NODES_PER_HOST) => Ok(NodesPerHost::Count(count)),
+        _ if text == "auto" => Ok(NodesPerHost::Auto),
+        _ => Err(format!("expected auto, or a number in 1..={MAX_NODES_PER_HOST}")),
+    }
 }
 
 #[derive(Debug, Subcommand)]

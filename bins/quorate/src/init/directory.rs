@@ -21,13 +21,13 @@ use super::{
     certificate::Certificate,
     haproxy,
     hosts::{Host, Hosts, Node},
-    node_options,
+    services,
 };
 use crate::args::init::Role;
 
 const FIXED_FILES: [(&str, &str); 5] = [
     ("install", include_str!("files/install")),
-    ("quorate@.service", include_str!("files/quorate@.service")),
+    ("quorate@.service", services::TEMPLATE),
     ("quorate-archive.service", include_str!("files/quorate-archive.service")),
     ("quorate-backup.service", include_str!("files/quorate-backup.service")),
     ("quorate-backup.timer", include_str!("files/quorate-backup.timer")),
@@ -65,6 +65,17 @@ impl Directory {
             Ok(file.persist(&path).map(drop)?)
         };
         write().with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// Creates or changes a text file. If its text stays the same, so does its encoding.
+    pub(super) fn update(
+        &self,
+        name: &str,
+        change: impl FnOnce(Option<&str>) -> String,
+    ) -> Result<()> {
+        let old = self.0.join(name).exists().then(|| self.read(name)).transpose()?;
+        let new = change(old.as_deref());
+        if old.as_ref() == Some(&new) { Ok(()) } else { self.write(name, new) }
     }
 
     /// Keeps the whole directory out of an enclosing repository, unless the operator has written other rules.
@@ -135,19 +146,13 @@ impl Directory {
         }
         let binary = fs::read(env::current_exe()?)?;
         let settings = ClusterConfig::fields_of(self.0.join("nodes.json"))?;
-        for Host { directory, nodes, .. } in hosts.by_host() {
+        for host in hosts.by_host() {
+            let Host { directory, nodes, .. } = &host;
             let own = |name: &str| format!("{directory}/{name}");
             shared.iter().try_for_each(|name| self.write(&own(name), self.read_bytes(name)?))?;
             self.write(&own("tls/ca.crt"), &trusted)?;
             FIXED_FILES.iter().try_for_each(|(name, text)| self.write(&own(name), text))?;
-            for node in &nodes {
-                let name = node.options_file();
-                let old = self.0.join(&name).exists().then(|| self.read(&name)).transpose()?;
-                let new = node_options::updated(old.as_deref(), node, hosts, &settings);
-                if old.as_ref() != Some(&new) {
-                    self.write(&name, new)?;
-                }
-            }
+            services::write(self, &host, hosts, &settings)?;
             self.write(
                 &own("ids"),
                 nodes.iter().map(|it| it.id.clone() + "\n").collect::<String>(),

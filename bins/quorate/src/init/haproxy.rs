@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use quorate_server::config::ClusterConfig;
 
-use super::hosts::{Hosts, addr};
+use super::hosts::{Host, Hosts, addr};
 
 const SEND_HEADERS: &str = "send-proxy-v2";
 
@@ -23,9 +23,11 @@ pub(super) fn config(hosts: &Hosts, cluster: &ClusterConfig) -> Option<String> {
         .map(|ip| format!(" source {}", addr(&ip.to_string(), 0)));
     let sending = format!(" {SEND_HEADERS}{}", source.unwrap_or_default());
     let mut text = include_str!("files/haproxy.cfg").to_owned();
+    // A process spreads the connections to one address over all of its nodes.
+    let services: Vec<_> = hosts.by_host().iter().flat_map(Host::services).collect();
     for (name, port) in [("http", hosts.port), ("redis", hosts.redis_port)] {
         let lines = |suffix: &str, options: &str| -> String {
-            let servers = hosts.nodes.iter().map(|node| (&node.id, node.addr(port)));
+            let servers = services.iter().map(|(id, node)| (id, node.addr(port)));
             servers.map(|(id, addr)| format!("    server {id}{suffix} {addr}{options}\n")).collect()
         };
         let servers = match cluster.has_trusted_proxies() {

@@ -22,6 +22,9 @@ const RESERVED_IDS: [&str; 5] = ["ca", "client", "proxy", "secret", "tls"];
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Hosts {
     pub(super) nodes: Vec<Node>,
+    /// The ids of the hosts whose nodes share a process. The other hosts have a service for each node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    one_process: Vec<String>,
     pub(super) proxy: Option<String>,
     /// The ports of the proxy, and of the first node on each host.
     pub(super) port: u16,
@@ -53,6 +56,17 @@ pub(super) struct Host<'a> {
     pub(super) name: &'a str,
     pub(super) directory: &'a str,
     pub(super) nodes: Vec<&'a Node>,
+    pub(super) is_one_process: bool,
+}
+
+impl<'a> Host<'a> {
+    /// The instance name and the first node of each of its services.
+    pub(super) fn services(&self) -> Vec<(&'a str, &'a Node)> {
+        match self.is_one_process {
+            true => vec![(self.directory, self.nodes[0])],
+            false => self.nodes.iter().map(|&node| (node.id.as_str(), node)).collect(),
+        }
+    }
 }
 
 impl Node {
@@ -97,9 +111,10 @@ impl Node {
 }
 
 impl Hosts {
-    pub(super) fn new(args: &InitArgs) -> Result<Self> {
+    pub(super) fn new(args: &InitArgs, nodes_per_host: usize) -> Result<Self> {
         let mut hosts = Self {
             nodes: Vec::new(),
+            one_process: Vec::new(),
             proxy: None,
             port: args.port,
             redis_port: args.redis_port,
@@ -107,7 +122,7 @@ impl Hosts {
             origin: super::random_token()?.trim().to_owned(),
         };
         for host in &args.hosts {
-            hosts.add_host(host, args.nodes_per_host.map_or(1, usize::from), false)?;
+            hosts.add_host(host, nodes_per_host, false)?;
         }
         hosts.set_proxy(args.proxy.as_deref())?;
         Ok(hosts)
@@ -129,6 +144,13 @@ impl Hosts {
             let mut hosts = Self { nodes: Vec::new(), proxy: None, ..listed };
             listed.nodes.into_iter().try_for_each(|node| hosts.push(node))?;
             hosts.set_proxy(listed.proxy.as_deref())?;
+            for id in &hosts.one_process {
+                ensure!(
+                    hosts.nodes.iter().any(|it| it.directory() == id),
+                    "one_process lists {id:?}, which is not the id of a host, like {:?}",
+                    hosts.nodes[0].directory()
+                );
+            }
             Ok(hosts)
         };
         check().with_context(|| format!("{} is invalid", path.display()))
@@ -144,10 +166,32 @@ impl Hosts {
                     name: &node.host,
                     directory: node.directory(),
                     nodes: vec![node],
+                    is_one_process: self.is_in_shared_process(node),
                 }),
             }
         }
         hosts
+    }
+
+    pub(super) fn is_in_shared_process(&self, node: &Node) -> bool {
+        self.one_process.iter().any(|it| it == node.directory())
+    }
+
+    /// Fails if a new node has no member outside its own process to join through.
+    pub(super) fn check_joins(&self, config: &ClusterConfig) -> Result<()> {
+        let is_member = |node: &Node| node.entry_in(config).is_some();
+        for node in self.nodes.iter().filter(|it| it.joins && !is_member(it)) {
+            ensure!(
+                !self.is_in_shared_process(node)
+                    || self.nodes.iter().any(|it| it.host != node.host && is_member(it)),
+                Usage(format!(
+                    "{} must join through another process; add another host first, or take {} out of one_process in hosts.json until it has joined",
+                    node.id,
+                    node.directory()
+                ))
+            );
+        }
+        Ok(())
     }
 
     pub(super) fn names(&self) -> Vec<String> {
@@ -183,8 +227,10 @@ impl Hosts {
         );
         let further =
             (last.port(0)..u16::MAX).map(|it| Node::numbered(directory, &host, it + 1, true));
-        // A removed node has left its file behind, and its id must not be used again.
-        let unused = further.filter(|node| !root.join(node.options_file()).exists());
+        // A removed node has left its files behind, and its id must not be used again.
+        let unused = further.filter(|node| {
+            ![node.options_file(), node.tls_file("crt")].iter().any(|it| root.join(it).exists())
+        });
         unused.take(count - present.len()).try_for_each(|node| self.push(node))?;
         Ok(host)
     }
@@ -199,6 +245,7 @@ impl Hosts {
             self.push(Node { id: id.to_owned(), host, joins, directory: None, port_offset: None })?;
         } else {
             (0..).take(count).try_for_each(|it| self.push(Node::numbered(id, &host, it, joins)))?;
+            self.one_process.push(id.to_owned());
         }
         Ok(id.to_owned())
     }
@@ -274,8 +321,11 @@ impl Hosts {
         // The name of a proxy does not show from which address it connects.
         let proxy_ip = self.proxy.as_ref().filter(|host| host.parse::<IpAddr>().is_ok());
         let trusted = proxy_ip.map(|ip| format!("  \"trusted_proxies\": [\"{ip}\"],\n"));
-        // A fallback could be on the same host as the other copy of a write.
-        let sloppy = if self.nodes_per_host() > 1 { "  \"sloppy\": false,\n" } else { "" };
+        let sloppy = if zones.forbid_sloppy(self, !groups.is_empty()) {
+            "  \"sloppy\": false,\n"
+        } else {
+            ""
+        };
         include_str!("files/nodes.json.in")
             .replace("{sloppy}\n", sloppy)
             .replace("{trusted_proxies}\n", &trusted.unwrap_or_default())

@@ -1,10 +1,12 @@
-//! The file `ID.env`, with the options of one node.
+//! The file `ID.env`, with the options of one node, or of a host whose nodes share a process.
 
 use quorate_server::config::addr_beside;
 use serde_json::{Map, Value};
 
-use super::hosts::{Hosts, Node};
+use super::hosts::{Host, Hosts, Node};
 
+const JOIN: &str = "QUORATE_JOIN";
+const JOIN_AS: &str = "QUORATE_JOIN_AS";
 const NODES_PER_HOST: &str = "QUORATE_SERVE_NODES_PER_HOST";
 const REDIS_ADDR: &str = "QUORATE_SERVE_REDIS_ADDR";
 
@@ -18,7 +20,7 @@ pub(super) fn updated(
     let mut text = old.map_or_else(|| initial(node, hosts), str::to_owned);
     // A member that waited for another one could not start a new cluster for a restore.
     if entry(node, settings).is_some() {
-        text = with_variable(with_variable(text, "QUORATE_JOIN", None), "QUORATE_JOIN_AS", None);
+        text = with_variable(with_variable(text, JOIN, None), JOIN_AS, None);
     }
     let count = hosts.nodes.iter().filter(|it| it.host == node.host).count();
     let text = with_variable(text, NODES_PER_HOST, (count > 1).then(|| count.to_string()));
@@ -26,6 +28,44 @@ pub(super) fn updated(
         0 => text,
         _ => with_variable(text, REDIS_ADDR, redis_addr(node, hosts, settings)),
     }
+}
+
+/// The text of the file for a shared process. An `old` one keeps the operator's variables, and the member to join through.
+pub(super) fn updated_for_host(
+    old: Option<&str>,
+    host: &Host<'_>,
+    hosts: &Hosts,
+    settings: &Map<String, Value>,
+) -> String {
+    let listed_addr = |node: &Node| Some(entry(node, settings)?["addr"].as_str()?.to_owned());
+    let addr = |node: &&Node| listed_addr(node).unwrap_or_else(|| node.addr(hosts.port));
+    let addrs: Vec<_> = host.nodes.iter().map(addr).collect();
+    let joins = host.nodes.iter().any(|it| it.joins && entry(it, settings).is_none());
+
+    let mut text = old.unwrap_or("# The options of all nodes of this host.\n").to_owned();
+    text = with_variable(text, "QUORATE_PROBE_NODE", addrs.first().cloned());
+    text = with_variable(text, NODES_PER_HOST, None);
+    if !joins {
+        text = with_variable(text, JOIN, None);
+    } else if !text.lines().any(|line| sets(line, JOIN)) {
+        let member = hosts.nodes.iter().filter(|it| it.host != host.name).find_map(listed_addr);
+        text = with_variable(text, JOIN, member);
+    }
+    with_variable(text, JOIN_AS, joins.then(|| addrs.join(",")))
+}
+
+/// The assignment of the Redis addresses of a shared process, unless `nodes.json` gives each node the right one.
+pub(super) fn redis_variable(
+    host: &Host<'_>,
+    hosts: &Hosts,
+    settings: &Map<String, Value>,
+) -> Option<String> {
+    let derived = |node: &Node| redis_addr(node, hosts, settings);
+    let listed = |node: &Node| Some(entry(node, settings)?["redis_addr"].as_str()?.to_owned());
+    let addrs = host.nodes.iter().map(|it| listed(it).or_else(|| derived(it)));
+    let addrs = addrs.collect::<Option<Vec<_>>>()?;
+    let is_needed = host.nodes.iter().any(|it| it.port(0) > 0 && listed(it).is_none());
+    is_needed.then(|| format!("{REDIS_ADDR}={}", addrs.join(",")))
 }
 
 fn initial(node: &Node, hosts: &Hosts) -> String {
@@ -53,9 +93,13 @@ fn redis_addr(node: &Node, hosts: &Hosts, settings: &Map<String, Value>) -> Opti
     Some(format!("{}:{}", default.rsplit_once(':')?.0, node.port(first_port)))
 }
 
+fn sets(line: &str, name: &str) -> bool {
+    line.split_once('=').is_some_and(|(it, _)| it.trim() == name)
+}
+
 /// Sets or removes a variable.
 pub(super) fn with_variable(text: String, name: &str, value: Option<String>) -> String {
-    let is_setting = |line: &&str| line.split_once('=').is_some_and(|(it, _)| it.trim() == name);
+    let is_setting = |line: &&str| sets(line, name);
     let wanted = value.map(|value| format!("{name}={value}"));
     if text.lines().filter(is_setting).eq(wanted.as_deref()) {
         return text;

@@ -16,7 +16,7 @@ pub(super) fn weakness(hosts: &Hosts, zones: &Zones) -> &'static str {
     if hosts.nodes.len() < TOLERANT_FROM {
         "With fewer than three nodes, the cluster does not tolerate a failure.\n\n"
     } else if hosts.by_host().len() < TOLERANT_FROM {
-        "With fewer than three hosts, the cluster tolerates the failure of a node, but not of a host.\n\n"
+        "With fewer than three hosts, the cluster does not tolerate the failure of a host, or a restart of its process.\n\n"
     } else if !(1..TOLERANT_FROM).contains(&zones.count()) {
         ""
     } else if shares_hosts {
@@ -25,6 +25,28 @@ pub(super) fn weakness(hosts: &Hosts, zones: &Zones) -> &'static str {
     } else {
         "With fewer than three zones, the cluster does not tolerate the failure of a zone.\n\n"
     }
+}
+
+/// Says how the hosts of the `new` nodes run them, if they have several.
+pub(super) fn services(hosts: &Hosts, new: &[Node]) -> String {
+    let line = |Host { name, directory, nodes, is_one_process }| {
+        let (count, added) = (nodes.len(), new.iter().filter(|it| it.host == name).count());
+        let how = match (is_one_process, added == count) {
+            (true, true) => format!("in the service quorate@{directory}"),
+            (true, false) => {
+                format!(
+                    "in the service quorate@{directory}, which `install` restarts once that is safe"
+                )
+            }
+            (false, _) => {
+                "in a service each; see \"Move to one process\" in docs/operations/large-hosts.md"
+                    .to_owned()
+            }
+        };
+        (count > 1 && added > 0).then(|| format!("{name} runs {count} nodes {how}.\n"))
+    };
+    let lines: String = hosts.by_host().into_iter().filter_map(line).collect();
+    if lines.is_empty() { lines } else { lines + "\n" }
 }
 
 /// Names the ports of the hosts of `nodes`.
@@ -90,7 +112,11 @@ Update the list of members:
         listed(&ids, "and"),
         ids.join(",")
     );
-    let shares_more = |it: &&Node| !new.contains(it) && new.iter().any(|new| new.host == it.host);
+    let shares_more = |it: &&Node| {
+        !new.contains(it)
+            && !hosts.is_in_shared_process(it)
+            && new.iter().any(|new| new.host == it.host)
+    };
     let restart = |Node { id, host, .. }: &Node| {
         format!(
             "  ssh root@{host} 'quorate ok-to-stop {id} --wait && systemctl restart quorate@{id}'\n"
@@ -107,8 +133,9 @@ Update the list of members:
 
 /// Restarts the nodes after a change of settings.
 pub(super) fn restart(hosts: &Hosts) -> String {
+    let has_shared_process = hosts.by_host().iter().any(|it| it.is_one_process);
     let (unit, command) = match hosts.by_host().len() {
-        count if count < hosts.nodes.len() && count >= TOLERANT_FROM => (
+        count if has_shared_process || (TOLERANT_FROM..hosts.nodes.len()).contains(&count) => (
             "on one host",
             "quorate ok-to-stop --host HOST --wait && systemctl restart 'quorate@*'",
         ),
