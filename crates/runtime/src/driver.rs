@@ -4,6 +4,7 @@ mod batch;
 mod blocking;
 mod connections;
 mod disk_reads;
+mod handover;
 mod job_batches;
 mod links;
 mod members;
@@ -37,7 +38,7 @@ use tokio::{
 pub(crate) use self::connections::random;
 use self::{
     batch::Batch, blocking::Lanes, connections::Connections, disk_reads::DiskReads,
-    memory::Releases, workers::Workers,
+    handover::Handover, memory::Releases, workers::Workers,
 };
 pub use self::{connections::this_process, members::ready_to_join, memory::SMALL_VALUE_BYTES};
 use crate::{Stopped, addresses::AddressBook, clock::now, mailbox::ReplyTo, scrub::Scrub};
@@ -101,6 +102,8 @@ struct State {
     /// The receivers of the grants that buffers wait for, by the id of the buffer.
     grants: IdMap<oneshot::Sender<usize>>,
     disk_reads: DiskReads,
+    /// `None` if the node is alone in its process.
+    handover: Option<Box<Handover>>,
     is_shut_down: bool,
 }
 
@@ -132,6 +135,7 @@ impl Driver {
             batch: Batch::default(),
             grants: IdMap::default(),
             disk_reads: DiskReads::default(),
+            handover: None,
             is_shut_down: false,
         };
         let (lanes, files, scans) = Lanes::new();
@@ -199,6 +203,9 @@ impl Driver {
         let state = &mut *self.lock();
         state.is_shut_down = true;
         state.grants.clear();
+        if let Some(mut handover) = state.handover.take() {
+            handover.shut_down(&state.node);
+        }
         #[expect(clippy::iter_over_hash_type, reason = "clients cannot tell the order")]
         for (_, reply_to) in state.replies.drain() {
             reply_to.send(Err(Stopped), None);
@@ -284,6 +291,8 @@ impl Driver {
             .then(|| Box::new(self.guard(Buffer::Replies, request)));
         if let Some(reply_to) = state.replies.remove(&request) {
             reply_to.send(Ok(reply), guard);
+        } else if let Some(handover) = &mut state.handover {
+            handover.reply(request, reply, guard);
         }
     }
 

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use crate::{
     NodeAddresses, Principal, ScrubStatus, backups,
     driver::Driver,
-    mailbox::{ReplyGuard, ReplyTo},
+    mailbox::{ChannelReply, ReplyGuard, ReplyTo},
 };
 
 /// A handle through which front ends use a running node. It is cheap to clone, and can be used from
@@ -40,10 +40,11 @@ pub struct PendingReply {
     /// cancel it.
     poll: Option<(Weak<Driver>, u64)>,
     guard: ReplyGuard,
+    coordinator: Option<NodeId>,
 }
 
 enum Receiver {
-    Node(oneshot::Receiver<(Box<Reply>, ReplyGuard)>),
+    Node(oneshot::Receiver<ChannelReply>),
     Other(oneshot::Receiver<Box<Reply>>),
 }
 
@@ -64,7 +65,7 @@ impl Handle {
         let (sender, receiver) = oneshot::channel();
         let request = self.0.submit(principal.sender, command, ReplyTo::Channel(sender));
         let poll = is_poll.then(|| (Arc::downgrade(&self.0), request));
-        PendingReply { receiver: Receiver::Node(receiver), poll, guard: None }
+        PendingReply { receiver: Receiver::Node(receiver), poll, guard: None, coordinator: None }
     }
 
     /// Reads the state of the node. The node is locked meanwhile, so `inspect` must be quick and must not execute commands.
@@ -142,6 +143,7 @@ impl Handle {
 
     /// Ends all long polls and watches, because the node will stop soon. Other commands are still executed.
     pub fn announce_stop(&self) {
+        self.0.stop_accepting();
         self.0.report(Input::Stopping);
     }
 
@@ -177,21 +179,30 @@ impl PendingReply {
         poll_fn(|cx| self.poll_boxed(cx))
     }
 
+    /// The node that has replied, if the command was handed over to another node of the process.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn coordinator(&self) -> Option<NodeId> {
+        self.coordinator
+    }
+
     fn poll_boxed(&mut self, cx: &mut Context<'_>) -> Poll<Result<Box<Reply>, Stopped>> {
         let received = match &mut self.receiver {
             Receiver::Node(receiver) => ready!(Pin::new(receiver).poll(cx)),
-            Receiver::Other(receiver) => ready!(Pin::new(receiver).poll(cx)).map(|it| (it, None)),
+            Receiver::Other(receiver) => {
+                ready!(Pin::new(receiver).poll(cx)).map(|it| (it, None, None))
+            }
         };
         self.poll = None;
-        let (reply, guard) = received.map_err(|_| Stopped)?;
-        self.guard = guard;
+        let (reply, guard, coordinator) = received.map_err(|_| Stopped)?;
+        (self.guard, self.coordinator) = (guard, coordinator);
         Poll::Ready(Ok(reply))
     }
 }
 
 impl From<oneshot::Receiver<Box<Reply>>> for PendingReply {
     fn from(receiver: oneshot::Receiver<Box<Reply>>) -> Self {
-        Self { receiver: Receiver::Other(receiver), poll: None, guard: None }
+        Self { receiver: Receiver::Other(receiver), poll: None, guard: None, coordinator: None }
     }
 }
 

@@ -10,7 +10,9 @@ mod handle;
 mod housekeeping;
 mod mailbox;
 mod principal;
+mod process;
 mod redis;
+mod routes;
 mod runtime;
 mod scrub;
 
@@ -35,5 +37,7 @@ pub mod internal {
             pubsub::PubSubClient,
         },
         mailbox::{Mailbox, TaggedReply},
+        process::ProcessMember,
+        routes::KeyCounts,
     };
 }

@@ -7,13 +7,16 @@ use std::{
 };
 
 use quorate_node::{Command, Rejection, Reply, RequestOptions, Scope, internal::Sender};
-use quorate_record::Key;
+use quorate_record::{Key, NodeId};
 use tokio::sync::oneshot;
 
 use crate::{Handle, Principal, Stopped, driver::memory::MemoryGuard};
 
 /// Counts a large reply in the node's ledger. Its receiver drops this once it has reported what it keeps of the reply.
 pub(crate) type ReplyGuard = Option<Box<MemoryGuard>>;
+
+/// A reply, its guard, and its coordinator if that is another node of the process.
+pub(crate) type ChannelReply = (Box<Reply>, ReplyGuard, Option<NodeId>);
 
 /// A reply with the tag of its command.
 pub type TaggedReply = (usize, Result<Box<Reply>, Stopped>);
@@ -40,7 +43,7 @@ struct Contents {
 
 /// The receiver of a command's reply.
 pub(crate) enum ReplyTo {
-    Channel(oneshot::Sender<(Box<Reply>, ReplyGuard)>),
+    Channel(oneshot::Sender<ChannelReply>),
     Inbox { inbox: Arc<Inbox>, tag: usize },
 }
 
@@ -119,8 +122,20 @@ impl Inbox {
 
 impl ReplyTo {
     pub(crate) fn send(self, reply: Result<Box<Reply>, Stopped>, guard: ReplyGuard) {
+        self.send_from(None, reply, guard);
+    }
+
+    /// Like [`send`](Self::send), for a command that `neighbor` has coordinated.
+    pub(crate) fn send_from(
+        self,
+        neighbor: Option<&NodeId>,
+        reply: Result<Box<Reply>, Stopped>,
+        guard: ReplyGuard,
+    ) {
         match (self, reply) {
-            (Self::Channel(sender), Ok(reply)) => _ = sender.send((reply, guard)), // the client may have gone
+            (Self::Channel(sender), Ok(reply)) => {
+                let _ = sender.send((reply, guard, neighbor.copied())); // the client may have gone
+            }
             (Self::Channel(_), Err(Stopped)) => {}
             (Self::Inbox { inbox, tag }, reply) => {
                 let contents = &mut *inbox.lock();

@@ -19,6 +19,7 @@ use crate::{
     clock::now,
     driver::{Driver, Renewal, Settings, random},
     housekeeping,
+    process::ProcessMember,
     scrub::{self, Scrub},
 };
 
@@ -47,6 +48,9 @@ pub struct RuntimeConfig {
     /// The memory for the large values that the node holds for reads, in bytes. It is a quarter of
     /// [`Limits::request_bytes`](quorate_node::Limits::request_bytes), which any other value than the default replaces.
     pub max_read_bytes: usize,
+    /// The queues to the other nodes of the process, if it has several.
+    #[doc(hidden)]
+    pub process: Option<ProcessMember>,
 }
 
 /// A running node. Dropping it stops the node without a final snapshot.
@@ -93,6 +97,7 @@ impl RuntimeConfig {
             scrub_interval: None,
             scripts: None,
             max_read_bytes: default_read_bytes(),
+            process: None,
         }
     }
 }
@@ -142,6 +147,9 @@ impl Runtime {
         dialer.resolver = config.resolver;
         driver.connect(&dialer);
         tasks.spawn(Arc::clone(&driver).follow_members(dialer, saved));
+        if let Some(member) = config.process {
+            driver.start_handover(member, &mut tasks);
+        }
         let maintenance = [
             tasks.spawn(scrub::run(Arc::clone(&driver))),
             tasks.spawn(housekeeping::run(Arc::clone(&driver), config.snapshot_interval)),
@@ -192,12 +200,16 @@ impl Runtime {
     }
 
     async fn finish_forwarded_operations(&self) {
-        const LONGEST: Duration = Duration::from_secs(1);
+        const FOR_PEERS: Duration = Duration::from_secs(1);
+        /// The commands of neighbors cannot be retried elsewhere. They normally end long before this, at their timeouts.
+        const FOR_NEIGHBORS: Duration = Duration::from_secs(10);
         const CHECK_EVERY: Duration = Duration::from_millis(10);
         self.handle.announce_stop();
-        let deadline = now().instant + LONGEST;
-        while self.handle.inspect(|node| node.coordinates_for_peers(now()))
-            && now().instant < deadline
+        let began = now().instant;
+        let is_within = |limit| now().instant < began + limit;
+        while (is_within(FOR_PEERS)
+            && self.handle.inspect(|node| node.coordinates_for_peers(now())))
+            || (is_within(FOR_NEIGHBORS) && self.handle.0.coordinates_for_neighbors())
         {
             tokio::time::sleep(CHECK_EVERY).await;
         }

@@ -14,7 +14,12 @@ use quorate_node::{
 use quorate_record::Key;
 
 use super::{Driver, State};
-use crate::{Stopped, mailbox::ReplyTo};
+use crate::{
+    Stopped,
+    mailbox::ReplyTo,
+    process::{Request, Work},
+    routes::routing_key,
+};
 
 /// The maximum number of commands that are started while holding the node's lock once. They share
 /// one reading of the clock.
@@ -79,7 +84,7 @@ impl Arrived {
 }
 
 impl Driver {
-    /// Adds a command to the batch, and returns its id.
+    /// Adds a command to the batch, or hands it over to a neighbor. Returns the id with which a long poll is cancelled.
     pub(crate) fn submit(&self, sender: Sender, command: Box<Command>, reply_to: ReplyTo) -> u64 {
         let state = &mut *self.lock();
         let request = sender.id(state.fresh_id());
@@ -87,15 +92,36 @@ impl Driver {
             reply_to.send(Err(Stopped), None);
             return request;
         }
+        if let Some(handover) = &mut state.handover
+            && let Some(to) = routing_key(&command).and_then(|key| handover.neighbor_for(key))
+        {
+            handover.submit(to, Request { sender, work: Work::Command(command), reply_to });
+            return request;
+        }
         state.replies.insert(request, reply_to);
+        self.add_command(&mut state.batch, request, command);
+        request
+    }
+
+    pub(super) fn add_work(&self, batch: &mut Batch, request: u64, work: Work) {
+        match work {
+            Work::Command(command) => self.add_command(batch, request, command),
+            Work::Read(key, options) => {
+                batch.reads_with(&options).push((request, key));
+                self.add_to(batch, 1);
+            }
+        }
+    }
+
+    #[inline]
+    fn add_command(&self, batch: &mut Batch, request: u64, command: Box<Command>) {
         match *command {
             Command::Read(ReadCommand { key, siblings: false, ref options, .. }) => {
-                state.batch.reads_with(options).push((request, key));
+                batch.reads_with(options).push((request, key));
             }
-            _ => state.batch.arrived.push(Arrived { request, command }),
+            _ => batch.arrived.push(Arrived { request, command }),
         }
-        self.add_to(&mut state.batch, 1);
-        request
+        self.add_to(batch, 1);
     }
 
     /// Like [`submit`](Self::submit), for several reads.
@@ -105,10 +131,19 @@ impl Driver {
         reads: impl Iterator<Item = (ReplyTo, Key)>,
         options: &RequestOptions,
     ) {
-        let State { batch, replies, last_id, is_shut_down, .. } = &mut *self.lock();
+        let State { batch, replies, last_id, handover, is_shut_down, .. } = &mut *self.lock();
         if *is_shut_down {
             return reads.for_each(|(reply_to, _)| reply_to.send(Err(Stopped), None));
         }
+        let reads = reads.filter_map(|(reply_to, key)| {
+            if let Some(handover) = handover.as_deref_mut()
+                && let Some(to) = handover.neighbor_for(&key)
+            {
+                handover.submit(to, Request { sender, work: Work::Read(key, *options), reply_to });
+                return None;
+            }
+            Some((reply_to, key))
+        });
         let (mut reads, mut count) = (reads.peekable(), 0);
         while reads.peek().is_some() {
             let group = batch.reads_with(options);
@@ -132,7 +167,7 @@ impl Driver {
 
     fn add_to(&self, batch: &mut Batch, count: usize) {
         batch.size += count;
-        if batch.size == count {
+        if batch.size == count && count > 0 {
             self.batch_opened.notify_one();
         }
     }

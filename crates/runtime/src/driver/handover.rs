@@ -1,0 +1,224 @@
+//! Hands commands over to the nodes of this process that own their keys, and runs theirs (decision 68).
+
+use std::{mem, sync::Arc, time::Duration};
+
+use quorate_node::{Command, IdMap, Node, Now, Reply, internal::ReadyFor};
+use quorate_record::Key;
+use tokio::{sync::Notify, task::JoinSet};
+
+use super::{Driver, State};
+use crate::{
+    Stopped,
+    clock::now,
+    mailbox::{ReplyGuard, ReplyTo},
+    process::{Origin, Parcel, ProcessMember, Request, Work},
+    routes::{Routes, routing_key},
+};
+
+/// How often a node reports its readiness, and reads that of its neighbors.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The state of a node that has neighbors.
+pub(super) struct Handover {
+    member: ProcessMember,
+    routes: Routes,
+    /// The next parcel for each node of the process.
+    outgoing: Vec<Parcel>,
+    has_outgoing: bool,
+    /// Wakes the task that sends the parcels. It runs after the tasks that are ready now.
+    parcel_opened: Arc<Notify>,
+    /// The neighbor and the client of each accepted command, by request id.
+    accepted: IdMap<(usize, ReplyTo)>,
+    /// The epoch in which this node has last found itself ready.
+    ready_in_epoch: Option<u64>,
+    is_stopping: bool,
+}
+
+impl Handover {
+    pub(super) fn neighbor_for(&self, key: &Key) -> Option<usize> {
+        self.routes.neighbor_for(key, self.member.index())
+    }
+
+    pub(super) fn submit(&mut self, to: usize, request: Request) {
+        self.parcel_for(to).requests.push(request);
+    }
+
+    /// Returns a reply to the neighbor that has submitted its command, if one has.
+    pub(super) fn reply(&mut self, request: u64, reply: Box<Reply>, guard: ReplyGuard) {
+        if let Some((to, reply_to)) = self.accepted.remove(&request) {
+            self.parcel_for(to).replies.push((reply_to, reply, guard));
+        }
+    }
+
+    /// Declines the queued requests of the neighbors, and ends all other commands.
+    pub(super) fn shut_down(&mut self, node: &Node) {
+        for (Origin { index, .. }, parcel) in self.member.close() {
+            self.outgoing[index].declined.extend(parcel.undeliverable(self.member.id_of(index)));
+        }
+        let unsent = self.send_parcels(node).into_iter().map(|it| it.reply_to);
+        for reply_to in unsent.chain(self.accepted.drain().map(|(_, (_, reply_to))| reply_to)) {
+            reply_to.send(Err(Stopped), None);
+        }
+    }
+
+    fn parcel_for(&mut self, to: usize) -> &mut Parcel {
+        if !mem::replace(&mut self.has_outgoing, true) {
+            self.parcel_opened.notify_one();
+        }
+        &mut self.outgoing[to]
+    }
+
+    /// Returns the requests for neighbors that do not run.
+    fn send_parcels(&mut self, node: &Node) -> Vec<Request> {
+        self.has_outgoing = false;
+        let mut unsent = Vec::new();
+        for (to, parcel) in self.outgoing.iter_mut().enumerate().filter(|it| !it.1.is_empty()) {
+            if let Err(parcel) = self.member.send(to, node.level(), mem::take(parcel)) {
+                unsent.extend(parcel.undeliverable(node.writer().node));
+            }
+        }
+        unsent
+    }
+}
+
+impl Driver {
+    /// Connects the node to its neighbors, and spawns the tasks for that into `tasks`.
+    pub(crate) fn start_handover(self: &Arc<Self>, member: ProcessMember, tasks: &mut JoinSet<()>) {
+        let parcel_opened = Arc::new(Notify::new());
+        self.lock().handover = Some(Box::new(Handover {
+            member: member.clone(),
+            routes: Routes::default(),
+            outgoing: member.ids().map(|_| Parcel::default()).collect(),
+            has_outgoing: false,
+            parcel_opened: Arc::clone(&parcel_opened),
+            accepted: IdMap::default(),
+            ready_in_epoch: None,
+            is_stopping: false,
+        }));
+        member.open();
+        tasks.spawn(Arc::clone(self).send_parcels(parcel_opened));
+        tasks.spawn(Arc::clone(self).receive_parcels(member));
+        tasks.spawn(Arc::clone(self).follow_neighbors());
+    }
+
+    /// Declines all further requests of the neighbors.
+    pub(crate) fn stop_accepting(&self) {
+        let state = &mut *self.lock();
+        if let Some(handover) = &mut state.handover {
+            handover.is_stopping = true;
+            self.refresh_routes(state, now());
+        }
+    }
+
+    pub(crate) fn coordinates_for_neighbors(&self) -> bool {
+        self.lock().handover.as_ref().is_some_and(|it| !it.accepted.is_empty())
+    }
+
+    async fn send_parcels(self: Arc<Self>, parcel_opened: Arc<Notify>) {
+        loop {
+            parcel_opened.notified().await;
+            let state = &mut *self.lock();
+            let Some(handover) = &mut state.handover else { return };
+            let unsent = handover.send_parcels(&state.node);
+            self.run_here(state, unsent);
+        }
+    }
+
+    async fn receive_parcels(self: Arc<Self>, member: ProcessMember) {
+        let mut received = Vec::new();
+        loop {
+            member.receive(&mut received).await;
+            let state = &mut *self.lock();
+            for (origin, mut parcel) in received.drain(..) {
+                parcel.deliver_replies(member.id_of(origin.index));
+                self.run_here(state, parcel.declined);
+                self.accept(state, origin, parcel.requests);
+            }
+        }
+    }
+
+    /// Adds requests of this node's own clients to its batch.
+    fn run_here(&self, state: &mut State, requests: Vec<Request>) {
+        for Request { sender, work, reply_to } in requests {
+            let request = sender.id(state.fresh_id());
+            state.replies.insert(request, reply_to);
+            self.add_work(&mut state.batch, request, work);
+        }
+    }
+
+    /// Adds the requests of a neighbor to the batch, or declines them. A stale route must not make a request fail.
+    fn accept(&self, state: &mut State, origin: Origin, requests: Vec<Request>) {
+        let State { node, batch, last_id, handover: Some(handover), .. } = state else {
+            return requests.into_iter().for_each(|it| it.reply_to.send(Err(Stopped), None));
+        };
+        let is_ready =
+            handover.ready_in_epoch == Some(node.epoch()) && node.level() >= origin.level;
+        let first_id = *last_id;
+        for request in requests {
+            if !is_ready || reads_large_value(node, &request.work) {
+                handover.parcel_for(origin.index).declined.push(request);
+                continue;
+            }
+            *last_id += 1;
+            let id = request.sender.id(*last_id);
+            handover.accepted.insert(id, (origin.index, request.reply_to));
+            self.add_work(batch, id, request.work);
+        }
+        handover.member.count_accepted(*last_id - first_id);
+    }
+
+    async fn follow_neighbors(self: Arc<Self>) {
+        loop {
+            self.refresh_routes(&mut self.lock(), now());
+            tokio::time::sleep(REFRESH_INTERVAL).await;
+        }
+    }
+
+    fn refresh_routes(&self, state: &mut State, now: Now) {
+        let (node, Some(handover)) = (&state.node, state.handover.as_deref_mut()) else { return };
+        let is_ready = !handover.is_stopping
+            && self.data_dir.store().poisoned().is_none()
+            && node.readiness_for(ReadyFor::AtomicRequests, now).is_ok()
+            && !is_leaving(node);
+        handover.ready_in_epoch = is_ready.then(|| node.epoch());
+        let member = &handover.member;
+        member.report_ready(is_ready, now.instant);
+
+        let ready: Vec<_> = member
+            .ids()
+            .enumerate()
+            .map(|(index, id)| member.is_ready(index).then_some(id))
+            .collect();
+        // A neighbor whose thread is blocked cannot decline.
+        let not_ready = (0..ready.len()).filter(|index| ready[*index].is_none());
+        let taken_back = not_ready.flat_map(|index| member.take_back(index)).collect();
+        handover.routes.update(node.ring(), node.writer().node, member.index(), ready);
+        self.run_here(state, taken_back);
+    }
+}
+
+/// Whether the layout change in progress removes the node, which rejects all requests from the moment that it ends.
+fn is_leaving(node: &Node) -> bool {
+    let Some(status) = node.is_changing_layout().then(|| node.layout()).flatten() else {
+        return false;
+    };
+    let id = node.writer().node;
+    status
+        .epoch
+        .after
+        .as_ref()
+        .is_some_and(|after| after.nodes().iter().all(|it| it.place.id != id))
+}
+
+/// Such work stays with its connection's node. Only the ledger there has the replies that the client has not read, and can hold
+/// back the next value for them. A connection runs one transaction at a time, so those need no such limit.
+fn reads_large_value(node: &Node, work: &Work) -> bool {
+    node.has_large_values()
+        && match work {
+            Work::Read(key, _) => node.is_large(key),
+            Work::Command(command) => {
+                matches!(**command, Command::Read(_) | Command::Update(_))
+                    && routing_key(command).is_some_and(|key| node.is_large(key))
+            }
+        }
+}
