@@ -77,7 +77,8 @@ pub fn main() -> ExitCode {
     let matches = environment::apply(Cli::command()).try_get_matches_from(&line);
     let matches = matches.unwrap_or_else(|error| redact::exit(&error, &line));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let Ok(_log) = log::start(cli.log) else {
+    let has_several_nodes = matches!(&cli.command, Command::Serve(args) if args.id.len() > 1);
+    let Ok(_log) = log::start(cli.log, has_several_nodes) else {
         terminal::note("quorate: cannot start the logging thread\n");
         return ExitCode::FAILURE;
     };

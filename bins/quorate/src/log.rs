@@ -34,14 +34,16 @@ impl Drop for Log {
     }
 }
 
-/// Starts logging events of `level` and above, and installs the panic hook.
-pub(crate) fn start(level: LevelFilter) -> io::Result<Log> {
+/// Starts logging events of `level` and above, and installs the panic hook. With several nodes, each line has the name of its
+/// thread, which includes the id of the node.
+pub(crate) fn start(level: LevelFilter, has_several_nodes: bool) -> io::Result<Log> {
     // Duplicate the descriptor, because a blocked write would hold the lock of `io::stderr` indefinitely.
     let stderr = File::from(io::stderr().as_fd().try_clone_to_owned()?);
     let queue = LogQueue::start(stderr, MAX_QUEUED_BYTES)?;
     let queue = QUEUE.get_or_init(|| queue);
     tracing_subscriber::fmt()
         .with_max_level(level)
+        .with_thread_names(has_several_nodes)
         .with_writer(|| queue.clone())
         .with_ansi(terminal::has_colours(&io::stderr()))
         .log_internal_errors(false)

@@ -1,5 +1,7 @@
+mod node_args;
 mod notify;
 mod reload;
+mod threads;
 
 use std::{
     io::{self, Write},
@@ -19,7 +21,10 @@ use quorate_server::{
 use quorate_storage::RealFs;
 use tokio::sync::oneshot;
 
-use self::reload::{Reload, TokenFiles, stop_asked, watch_certificates};
+use self::{
+    node_args::NodeArgs,
+    reload::{Reload, TokenFiles, stop_asked, watch_certificates},
+};
 use crate::{
     Usage,
     args::ServeArgs,
@@ -29,36 +34,46 @@ use crate::{
     signals::Signals,
 };
 
-/// Runs `quorate serve`: runs one node until it is signaled to stop.
+/// Runs `quorate serve`: runs its nodes until the process is signaled to stop.
 pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
-    let signals = Signals::handle()?;
+    let node_args = node_args::split(args)?;
+    let signals = Signals::handle(node_args.len())?;
     if args.exit_with_stdin {
         signals.stop_with_stdin()?;
     }
     files::raise_limit();
     #[cfg(feature = "test-clock")]
     quorate_server::set_clock_offset_ms(args.test_clock_offset_ms);
-    let ignores_new_cluster = args.new_cluster && !declare_new_cluster(&data_dir(args))?;
     let source = ConfigSource {
         file: args.config.clone().or_else(nodes::usual_config),
         overrides: args.overrides.clone().into(),
         is_to_join: args.join.is_some(),
     };
-    let mut tokens = TokenFiles::watch(&source);
+    match &node_args[..] {
+        [node] => run_node(node, &source, &signals)?,
+        _ => threads::run(node_args, &source, &signals)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs one node, and restarts it whenever it needs a new incarnation.
+fn run_node(args: &NodeArgs, source: &ConfigSource, signals: &Signals) -> Result<()> {
+    let ignores_new_cluster = args.new_cluster && !declare_new_cluster(&args.data_dir)?;
+    let mut tokens = TokenFiles::watch(source);
     let mut config = source.load()?;
     loop {
         let access = LiveAccess::new(config.access.clone());
         let ended =
-            serve(args, &source, config, tokens, access.clone(), &signals, ignores_new_cluster)?;
+            serve(args, source, config, tokens, access.clone(), signals, ignores_new_cluster)?;
         let may_restart = signals.may_restart();
         match ended {
             Ended::ToBeginAnew(why) if may_restart => {
                 tracing::warn!("starts a new incarnation: {why}");
-                tokens = TokenFiles::watch(&source);
+                tokens = TokenFiles::watch(source);
                 // A role whose tokens were all revoked must stay closed.
                 config = source.reload(&access.current())?;
             }
-            Ended::ToBeginAnew(_) | Ended::Stopped => return Ok(ExitCode::SUCCESS),
+            Ended::ToBeginAnew(_) | Ended::Stopped => return Ok(()),
         }
     }
 }
@@ -98,12 +113,8 @@ impl ConfigSource {
     }
 }
 
-fn data_dir(args: &ServeArgs) -> PathBuf {
-    args.data_dir.clone().unwrap_or_else(|| PathBuf::from("data").join(args.id.as_str()))
-}
-
-fn has_data(args: &ServeArgs) -> bool {
-    data_dir(args).join("meta").exists()
+fn has_data(args: &NodeArgs) -> bool {
+    args.data_dir.join("meta").exists()
 }
 
 /// Records in an empty data directory that the cluster is new. Returns `false` if the directory already has data.
@@ -122,7 +133,7 @@ fn declare_new_cluster(data_dir: &Path) -> Result<bool> {
 
 /// Runs the node once: opens its files, serves requests, and closes them.
 fn serve(
-    args: &ServeArgs,
+    args: &NodeArgs,
     source: &ConfigSource,
     config: ClusterConfig,
     tokens: TokenFiles,
@@ -150,7 +161,7 @@ fn serve(
     let certificates = watch_certificates(&config, id);
     let tls = config.load_tls(id, file)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
-    let data_dir = data_dir(args);
+    let data_dir = args.data_dir.clone();
     let (required_auth, probe) = match cluster_auth(args, &known, join.as_ref())? {
         ClusterAuth::Reported(required) => (Some(required), None),
         ClusterAuth::NotNeeded => (None, None),
@@ -182,14 +193,16 @@ fn serve(
     options.required_auth = required_auth;
     options.tls = tls;
     options.access = Some(access);
+    options.process = args.process.clone();
     options.threads = args.threads;
     options.config.nodes_per_host = args.nodes_per_host;
     options.ignores_new_cluster = ignores_new_cluster;
     let hurried = signals.clone();
     options.hurry = Box::pin(async move { hurried.hurried().await });
     options.on_listening = Box::new(move |addr| {
-        serving.serving();
-        notify::started();
+        if serving.serving() {
+            notify::started();
+        }
         announce(format!("{id} listening on {scheme}://{addr}\n"));
     });
     let (fail, mut failure) = oneshot::channel();
@@ -207,7 +220,7 @@ fn serve(
 }
 
 /// Returns the address that this node advertises, if it is joining a cluster.
-fn join_as(args: &ServeArgs, config: &ClusterConfig) -> Result<Option<Address>> {
+fn join_as(args: &NodeArgs, config: &ClusterConfig) -> Result<Option<Address>> {
     if args.join_as.is_some() || args.join.is_none() {
         return Ok(args.join_as.clone());
     }
@@ -220,10 +233,9 @@ fn join_as(args: &ServeArgs, config: &ClusterConfig) -> Result<Option<Address>> 
 }
 
 /// Returns the cluster information saved in the data directory, or else fetches it from `member`.
-fn join_info(member: &str, args: &ServeArgs, config: &ClusterConfig) -> Result<Option<JoinInfo>> {
-    let dir = data_dir(args);
+fn join_info(member: &str, args: &NodeArgs, config: &ClusterConfig) -> Result<Option<JoinInfo>> {
     nodes::block_on(async {
-        let mut info = JoinInfo::for_start(&dir, member, args.id, config).await;
+        let mut info = JoinInfo::for_start(&args.data_dir, member, args.id, config).await;
         // That member may have left since this node first joined.
         let has_joined = config.node(args.id).is_some();
         for other in config.nodes.iter().filter(|it| has_joined && it.id != args.id) {
@@ -255,11 +267,11 @@ enum ClusterAuth {
 
 /// Finds out which callers the cluster authenticates, if this node joins it or has joined it.
 fn cluster_auth(
-    args: &ServeArgs,
+    args: &NodeArgs,
     config: &ClusterConfig,
     join: Option<&JoinInfo>,
 ) -> Result<ClusterAuth> {
-    let stored = RequiredAuth::stored(&data_dir(args));
+    let stored = RequiredAuth::stored(&args.data_dir);
     if args.join.is_none() && config.node(args.id).is_some() && stored.is_none() {
         return Ok(ClusterAuth::NotNeeded);
     }
@@ -314,7 +326,7 @@ fn own_node(
     known: &ClusterConfig,
     file: &Path,
     join_as: Option<&Address>,
-    args: &ServeArgs,
+    args: &NodeArgs,
 ) -> Result<ClusterNode> {
     let (id, file) = (args.id, file.display());
     match (join_as, known.node(id)) {

@@ -108,6 +108,8 @@ pub struct ClusterConfig {
     /// The number of nodes that share the machine's memory, from `quorate serve --nodes-per-host`.
     #[doc(hidden)]
     pub nodes_per_host: NonZeroU16,
+    /// The number of nodes that share the memory and the open files of this process.
+    pub(crate) nodes_per_process: NonZeroU16,
     /// How long a member may be down before the others suspend it; `None` for never.
     pub suspend_after: Option<Duration>,
     /// How far a version's timestamp may be ahead of a node's clock, in milliseconds.
@@ -245,6 +247,7 @@ impl ClusterConfig {
             max_promises: DEFAULT_MAX_PROMISES,
             max_memory_bytes: None,
             nodes_per_host: NonZeroU16::MIN,
+            nodes_per_process: NonZeroU16::MIN,
             suspend_after: None,
             idle_timeout: Duration::from_secs(75),
             shutdown_delay: Duration::ZERO,

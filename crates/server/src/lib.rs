@@ -14,6 +14,7 @@ mod memory;
 mod open_files;
 mod outage;
 mod own_addresses;
+mod process;
 mod proxy_protocol;
 #[cfg(feature = "redis")]
 mod redis;
@@ -44,4 +45,5 @@ pub use size::size;
 pub mod internal {
     pub use crate::admin::{Operation, Outcome};
     pub use crate::config::snapshot::ConfigSnapshot;
+    pub use crate::process::SharedProcess;
 }

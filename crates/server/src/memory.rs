@@ -46,7 +46,8 @@ impl MemoryLimit {
 }
 
 fn available_to(config: &ClusterConfig) -> Option<Available> {
-    available(Path::new("/"), config.nodes_per_host)
+    let in_process = config.nodes_per_process;
+    available(Path::new("/"), config.nodes_per_host.max(in_process), in_process)
 }
 
 /// Logs the node's limit and where it comes from.

@@ -34,20 +34,21 @@ pub(crate) struct FileBudget {
 }
 
 impl FileBudget {
-    /// Divides the process's current limit for a node with `count` listeners, and logs a warning if
+    /// Divides a node's share of the process's limit, given its `count` listeners. Logs a warning if
     /// it is too low for `max_connections`.
     pub(crate) fn of_process(config: &ClusterConfig, count: usize) -> Self {
         let limit = getrlimit(Resource::Nofile).current;
         let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         let wanted = Self::wanted(config.max_connections);
-        let budget = wanted.within(limit, config.nodes.len(), count);
+        let shares = usize::from(config.nodes_per_process.get());
+        let budget = wanted.within(limit / shares, config.nodes.len(), count);
         if budget.connections < wanted.connections {
             tracing::warn!(
                 "the limit of {limit} open files allows {} connections, not {} (max_connections); raise it to {} with \
                  `ulimit -n` or `LimitNOFILE=`",
                 budget.connections,
                 wanted.connections,
-                wanted.needed_limit(config.nodes.len(), count),
+                wanted.needed_limit(config.nodes.len(), count).saturating_mul(shares),
             );
         }
         budget

@@ -20,6 +20,7 @@ mod stop;
 mod store;
 
 use std::{
+    num::NonZeroU16,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -41,6 +42,7 @@ use crate::{
     config::ClusterConfig,
     http::{HttpLimits, HttpSettings},
     memory::MemoryLimit,
+    process::Threads,
     token_slots::TokenSlots,
 };
 
@@ -60,6 +62,9 @@ pub(crate) struct Service {
     /// A slot for each connection that has sent a token.
     connection_slots: Arc<TokenSlots>,
     memory_limit: MemoryLimit,
+    nodes_per_process: NonZeroU16,
+    /// `None` if the node is alone in its process.
+    threads: Option<Threads<Self>>,
     statistics: Statistics,
     census: Census,
     cursors: Cursors,
@@ -109,6 +114,8 @@ impl Service {
             pipeline_slots: slots::SharedSlots::new(),
             connection_slots: TokenSlots::new(http.max_connections),
             memory_limit: MemoryLimit::of(config),
+            nodes_per_process: config.nodes_per_process,
+            threads: environment.process.as_ref().map(|it| it.redis.clone()),
             statistics: Statistics::new(),
             census: Census::default(),
             cursors: Cursors::default(),

@@ -3,6 +3,7 @@
 use std::{
     io,
     net::SocketAddr,
+    num::NonZeroU16,
     panic::resume_unwind,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
@@ -120,6 +121,9 @@ pub(crate) fn run_with_handle(
             builder
         }
     };
+    if options.process.is_some() {
+        builder.thread_name(format!("work-{}", options.id)); // log lines show it
+    }
     let runtime = builder.enable_all().build().map_err(ServeError::Runtime)?;
     runtime.block_on(serve(options, shutdown, on_started))
 }
@@ -133,6 +137,10 @@ async fn serve(
     if !serves_clients {
         // This also obliges joining nodes to require tokens.
         options.config.access.clients = Some(Vec::new());
+    }
+    if let Some(process) = &options.process {
+        let count = u16::try_from(process.member.ids().len()).ok().and_then(NonZeroU16::new);
+        options.config.nodes_per_process = count.unwrap_or(NonZeroU16::MAX);
     }
     let empty_start = EmptyStart::of(&options);
     let founding = complete_config(&mut options)?;
@@ -190,6 +198,7 @@ async fn serve(
     (runtime.trust, runtime.resolver) = (trust.clone(), resolver);
     runtime.cluster_name = config.cluster.clone();
     runtime.snapshot_interval = config.snapshot_interval;
+    runtime.process = options.process.as_ref().map(|it| it.member.clone());
     runtime.scrub_interval = config.scrub_interval;
     #[cfg(feature = "scripting")]
     if config.redis_allow_scripts {
@@ -236,6 +245,7 @@ async fn serve(
         last_backup: LastBackup::load(&data_dir),
         redis: redis_status,
         serves_clients,
+        process: options.process,
     };
     let settings = HttpSettings { tls, ..http_settings(&config, id, files) };
     let (handle, shutdown_delay) = (runtime.handle().clone(), config.shutdown_delay);

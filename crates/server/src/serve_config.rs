@@ -3,7 +3,7 @@ use std::{future::pending, net::SocketAddr, path::PathBuf, pin::Pin, sync::Arc};
 use quorate_record::NodeId;
 use quorate_transport::{Address, Resolver, SystemResolver, Tls};
 
-use crate::{JoinInfo, LiveAccess, RequiredAuth, config::ClusterConfig};
+use crate::{JoinInfo, LiveAccess, RequiredAuth, config::ClusterConfig, process::SharedProcess};
 
 /// The options for running one node of a cluster with [`run`](crate::run()).
 #[non_exhaustive]
@@ -64,6 +64,9 @@ pub struct ServeConfig {
     /// Whether the node can never have peers, and so needs no port for them.
     #[doc(hidden)]
     pub is_standalone: bool,
+    /// The other nodes of the process, if it runs several.
+    #[doc(hidden)]
+    pub process: Option<SharedProcess>,
 }
 
 impl ServeConfig {
@@ -93,6 +96,7 @@ impl ServeConfig {
             ignores_new_cluster: false,
             serves_clients: true,
             is_standalone: false,
+            process: None,
         }
     }
 }

@@ -13,13 +13,14 @@ use super::SecretArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeArgs {
-    /// This node's id.
-    #[arg(long, env = "QUORATE_ID")]
-    pub(crate) id: NodeId,
+    /// This node's id. Several ids, separated by commas, run in one process with a thread each. The options for a node's own
+    /// addresses then take one value per id.
+    #[arg(long, env = "QUORATE_ID", required = true, value_delimiter = ',')]
+    pub(crate) id: Vec<NodeId>,
     /// The cluster's nodes.json. Default: ./nodes.json, then data/nodes.json.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// The node's data directory. Default: data/ID.
+    /// The node's data directory, in which {id} stands for its id. Default: data/ID.
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Start a new cluster as soon as a quorum of nodes is up, without waiting for all of them. Takes effect only if
@@ -27,28 +28,28 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "QUORATE_NEW_CLUSTER", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) new_cluster: bool,
     /// Listen on this address instead of the configured one. Port 0 picks a free port.
-    #[arg(long, env = "QUORATE_LISTEN", value_parser = parse_listen_addr, value_name = "ADDR")]
-    pub(crate) listen: Option<SocketAddr>,
+    #[arg(long, env = "QUORATE_LISTEN", value_parser = parse_listen_addr, value_delimiter = ',', value_name = "ADDR")]
+    pub(crate) listen: Vec<SocketAddr>,
     /// Join a cluster through the member with this address (its peer_addr or admin_addr, if it has one). The configuration then needs no `nodes`.
     #[arg(long, env = "QUORATE_JOIN", value_name = "ADDR", conflicts_with = "new_cluster")]
     pub(crate) join: Option<String>,
     /// The address that this node advertises to the cluster that it joins. Default with --join: the value of
     /// --listen.
-    #[arg(long, env = "QUORATE_JOIN_AS", value_name = "ADDR")]
-    pub(crate) join_as: Option<Address>,
+    #[arg(long, env = "QUORATE_JOIN_AS", value_delimiter = ',', value_name = "ADDR")]
+    pub(crate) join_as: Vec<Address>,
     /// Serve peers at this address, such as 10.0.0.4:9101, or :9101 for the node's own host. Overrides peer_addr in the
     /// configuration.
-    #[arg(long, env = "QUORATE_SERVE_PEER_ADDR", value_name = "ADDR")]
-    pub(crate) peer_addr: Option<String>,
+    #[arg(long, env = "QUORATE_SERVE_PEER_ADDR", value_delimiter = ',', value_name = "ADDR")]
+    pub(crate) peer_addr: Vec<String>,
     /// Serve operators at this address. Overrides admin_addr in the configuration.
-    #[arg(long, env = "QUORATE_SERVE_ADMIN_ADDR", value_name = "ADDR")]
-    pub(crate) admin_addr: Option<String>,
+    #[arg(long, env = "QUORATE_SERVE_ADMIN_ADDR", value_delimiter = ',', value_name = "ADDR")]
+    pub(crate) admin_addr: Vec<String>,
     /// Advertise this address to clients. Overrides client_addr in the configuration.
-    #[arg(long, env = "QUORATE_SERVE_CLIENT_ADDR", value_name = "ADDR")]
-    pub(crate) client_addr: Option<String>,
+    #[arg(long, env = "QUORATE_SERVE_CLIENT_ADDR", value_delimiter = ',', value_name = "ADDR")]
+    pub(crate) client_addr: Vec<String>,
     /// Serve the Redis protocol at this address, such as :6379. Overrides redis_addr in the configuration.
-    #[arg(long, env = "QUORATE_SERVE_REDIS_ADDR", value_name = "ADDR")]
-    pub(crate) redis_addr: Option<String>,
+    #[arg(long, env = "QUORATE_SERVE_REDIS_ADDR", value_delimiter = ',', value_name = "ADDR")]
+    pub(crate) redis_addr: Vec<String>,
     /// The number of threads that serve requests.
     #[arg(long, env = "QUORATE_THREADS", default_value_t = 1, value_parser = threads)]
     pub(crate) threads: usize,

@@ -2,7 +2,7 @@
 
 use std::{env, ffi::OsStr, io, os::unix::net::UnixDatagram};
 
-/// Tells the service manager, if there is one, that the node accepts requests.
+/// Tells the service manager, if there is one, that all nodes accept requests.
 ///
 /// This does not wait for `/ready`, which may depend on nodes that are only started afterward.
 pub(super) fn started() {

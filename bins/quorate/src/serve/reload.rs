@@ -21,8 +21,9 @@ use crate::{
 pub(super) async fn stop_asked(signals: Signals, reload: Reload) {
     let (request, requests) = mpsc::sync_channel(1);
     // Use a detached thread: a file on an unreachable network mount must not block shutdown.
+    let name = format!("reload-{}", reload.id); // the log lines of several nodes show it
     let run = move || reload.run(&requests);
-    if let Err(error) = thread::Builder::new().name("reload".into()).spawn(run) {
+    if let Err(error) = thread::Builder::new().name(name).spawn(run) {
         tracing::error!(%error, "cannot start the reload thread; new credentials need a restart");
     }
     loop {

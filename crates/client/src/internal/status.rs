@@ -13,6 +13,9 @@ pub struct NodeStatus {
     pub node: String,
     pub incarnation: u64,
     pub instance: Option<String>,
+    /// The ids of all nodes in this node's process; empty if it is alone there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub process_nodes: Vec<String>,
     pub cluster_id: Option<String>,
     pub cluster_id_confirmed: Option<bool>,
     pub addr: String,

@@ -1,6 +1,6 @@
 //! Disk, memory, CPU and file descriptor usage of this process.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, num::NonZeroU16, path::Path, time::Duration};
 
 use rustix::{
     fs::{StatVfs, statvfs},
@@ -47,8 +47,13 @@ fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
+/// The resident memory of one of the process's `nodes`. They share an allocator, so each is assumed to use an equal part.
+pub(crate) fn resident_share(nodes: NonZeroU16) -> Option<u64> {
+    Some(resident_bytes()? / u64::from(nodes.get()))
+}
+
 /// Reads the resident set size, which is the second field of `statm`, in pages (proc(5)).
-pub(crate) fn resident_bytes() -> Option<u64> {
+fn resident_bytes() -> Option<u64> {
     let sizes = fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = sizes.split(' ').nth(1)?.parse().ok()?;
     Some(pages * page_size() as u64)

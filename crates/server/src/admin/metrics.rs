@@ -101,6 +101,11 @@ fn counters(view: &View<'_>, registry: &mut Registry) {
         "Operations sent to the preferred coordinator of their key",
         rounds.forwarded,
     );
+    add(
+        "handed_over_commands",
+        "Commands coordinated for the connections of other nodes in this process",
+        view.environment.process.as_ref().map_or(0, |it| it.member.accepted_commands()),
+    );
     let transactions = view.node.transaction_counters();
     for (name, help, value) in [
         ("transactions_committed", "Transactions that have succeeded", transactions.committed),
@@ -191,6 +196,11 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
         gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
         registry.register(name, help, gauge);
     };
+    add(
+        "spread_connections",
+        "Connections that this process has assigned to this node's thread",
+        view.environment.process.as_ref().map_or(0, |it| it.spread_connections() as u64),
+    );
     let hints = view.node.hints().stats(view.now.wall_ms);
     add(
         "hints",

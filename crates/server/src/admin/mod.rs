@@ -20,7 +20,7 @@ mod warnings;
 pub(crate) use empty_start::EmptyStart;
 pub(crate) use events::Events;
 #[cfg(feature = "redis")]
-pub(crate) use host::resident_bytes;
+pub(crate) use host::resident_share;
 pub(crate) use last_backup::LastBackup;
 #[cfg(feature = "redis")]
 pub(crate) use overview::RequestTimes;

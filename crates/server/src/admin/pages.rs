@@ -259,11 +259,13 @@ impl View<'_> {
         let store = self.data_dir.store().stats();
         let counters = self.node.counters();
         let (ready, auth) = (self.ready(ReadyFor::Requests), self.required_auth());
+        let process_nodes = self.environment.process.iter().flat_map(|it| it.member.ids());
         wire::NodeStatus {
             node: writer.node.to_string(),
             incarnation: writer.incarnation,
             instance: self.node.process().map(|process| process.instance().to_string()),
             cluster_id: self.node.cluster_id().map(|id| format!("{:016x}", id.number())),
+            process_nodes: process_nodes.map(|id| id.to_string()).collect(),
             cluster_id_confirmed: self.node.cluster_id().map(ClusterId::is_confirmed),
             addr: self.environment.addr.to_string(),
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),

@@ -25,7 +25,7 @@ use tokio::sync::{Mutex, Semaphore, oneshot};
 
 use super::{
     EmptyStart, Events, LastBackup, RedisStatus, addresses,
-    host::{Host, resident_bytes},
+    host::{Host, resident_share},
     last_backup::is_in_future,
     layouts, metrics,
     overview::{Figures, MemoryUse, Observed, RequestTimes, SAMPLE_EVERY, SetupReport},
@@ -41,6 +41,7 @@ use crate::{
         self, Answer, DebugPage, Elsewhere, HttpSettings, KeysPage, NoBackup, NodeApi, NodeChanges,
     },
     memory::MemoryLimit,
+    process::SharedProcess,
 };
 
 /// The approximate limit on log bytes read for one page of keys. The scan blocks other requests.
@@ -67,6 +68,8 @@ pub(crate) struct Environment {
     /// `None` if the node has no Redis listener.
     pub(crate) redis: Option<Arc<RedisStatus>>,
     pub(crate) serves_clients: bool,
+    /// `None` if the node is alone in its process.
+    pub(crate) process: Option<SharedProcess>,
 }
 
 pub(crate) struct ServedNode {
@@ -197,7 +200,10 @@ impl ServedNode {
     }
 
     fn memory(&self) -> MemoryUse {
-        MemoryUse { resident_bytes: resident_bytes(), max_bytes: self.memory_limit.bytes() }
+        MemoryUse {
+            resident_bytes: resident_share(self.config.nodes_per_process),
+            max_bytes: self.memory_limit.bytes(),
+        }
     }
 
     fn unix_ms(&self) -> u64 {

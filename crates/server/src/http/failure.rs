@@ -7,7 +7,7 @@ use quorate_node::{
     UpdateReply, WriteReply,
 };
 use quorate_quorum::{GetError, Outcome, PutError};
-use quorate_record::Version;
+use quorate_record::{NodeId, Version};
 use quorate_runtime::{PendingReply, Principal, Stopped};
 
 use super::{NodeApi, problem::Problem, receipt, sender::Observed, service::Service, update};
@@ -16,7 +16,11 @@ pub(super) const NO_MATCH: &str =
     "the value's version is not among those in If-Match, or the key has siblings";
 
 /// The reply to a read or a write that has succeeded.
-pub(super) struct Success(Box<Reply>);
+pub(super) struct Success {
+    reply: Box<Reply>,
+    /// Set if another node of the process has coordinated the request.
+    pub(super) coordinator: Option<NodeId>,
+}
 
 /// The contents of a [`Success`].
 #[derive(Clone, Copy)]
@@ -28,7 +32,7 @@ pub(super) enum SuccessRef<'a> {
 
 impl Success {
     pub(super) fn contents(&self) -> SuccessRef<'_> {
-        match &*self.0 {
+        match &*self.reply {
             Reply::Read(read) => SuccessRef::Read(read),
             Reply::Written(written) => SuccessRef::Written(written),
             Reply::Updated(updated) => SuccessRef::Updated(updated),
@@ -75,7 +79,7 @@ impl Submitted {
         match reply {
             Ok(reply) => match (&*reply, self.request.is_write) {
                 (Reply::Read(_), false) | (Reply::Written(_) | Reply::Updated(_), true) => {
-                    Ok(Success(reply))
+                    Ok(Success { reply, coordinator: self.reply.coordinator() })
                 }
                 _ => Err(self.request.failed(*reply, service)),
             },

@@ -131,6 +131,7 @@ pub(super) fn response(
     this: NodeId,
     has_waited: bool,
 ) -> Result<Answer, Problem> {
+    let this = success.coordinator.unwrap_or(this);
     match success.contents() {
         SuccessRef::Written(written) => write_response(written, this, has_waited),
         SuccessRef::Updated(updated) => update_response(updated, this),

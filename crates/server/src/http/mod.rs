@@ -73,6 +73,7 @@ pub use listeners::Listeners;
 pub(crate) use node_api::NodeApi;
 pub use node_api::{DebugPage, Elsewhere, KeysPage, NoBackup, NodeChanges};
 pub use quorate_runtime::{Access, ClientToken};
+pub(crate) use service::Service;
 pub use settings::{HttpLimits, HttpSettings};
 pub(crate) use throttle::Throttle;
 

@@ -15,7 +15,9 @@ use super::{
     body::Upload,
     cluster, conditions,
     connection::{Ambiguity, Pace},
-    exposition, history, index, internal, kv,
+    exposition, history,
+    hosts::Hosts,
+    index, internal, kv,
     listeners::Scope,
     lists, operator, page,
     problem::Problem,
@@ -25,12 +27,14 @@ use super::{
 };
 
 /// Information about a request that comes from its connection.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Arrival {
+#[derive(Clone, Copy)]
+pub(super) struct Arrival<'a> {
     /// The part of the request that is ambiguous, if any.
     pub(super) ambiguity: Option<Ambiguity>,
     /// The paths that its listener serves.
     pub(super) scope: Scope,
+    /// The names of the node that the client has connected to.
+    pub(super) hosts: &'a Hosts,
     /// `false` if `max_connections` other connections are busy.
     pub(super) has_slot: bool,
 }
@@ -117,11 +121,11 @@ impl Service {
     pub(super) async fn answer(
         &self,
         request: Request<Incoming>,
-        Arrival { ambiguity, scope, has_slot }: Arrival,
+        Arrival { ambiguity, scope, hosts, has_slot }: Arrival<'_>,
         pace: &Pace,
     ) -> Answer {
         let (parts, incoming) = request.into_parts();
-        let opened = self.open(&parts, ambiguity, scope);
+        let opened = self.open(&parts, ambiguity, scope, hosts);
         if let Ok(Route::Stream) = opened {
             return with_challenge(self.node().accept_stream(Request::from_parts(parts, incoming)));
         }
@@ -144,6 +148,7 @@ impl Service {
         parts: &'a Parts,
         ambiguity: Option<Ambiguity>,
         scope: Scope,
+        hosts: &Hosts,
     ) -> Result<Route<'a>, Problem> {
         if let Some(ambiguity) = ambiguity {
             return Err(ambiguous(ambiguity));
@@ -153,7 +158,7 @@ impl Service {
         let class = route.as_ref().map_or(Class::Operator, Route::class);
         let has_tls = self.settings().tls.is_some();
         let needs_known_host = admit::needs_known_host(class, parts, &access, has_tls);
-        admit::check_head(parts, self.hosts(), needs_known_host)?;
+        admit::check_head(parts, hosts, needs_known_host)?;
         let route = route.ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "no such path"))?;
         if !scope.serves(class) {
             let detail = "this path is served on another address of this node";
@@ -325,6 +330,14 @@ impl Service {
         trace::log(parts, status_of(result.as_ref()), took);
         result
     }
+}
+
+/// Whether a path reads or writes keys, so that any node can serve it. All other paths describe or change the addressed node.
+pub(super) fn is_for_any_node(path: &str) -> bool {
+    matches!(
+        Route::of(path),
+        Some(Route::Kv { .. } | Route::Batch | Route::Transaction | Route::KeyList | Route::Watch)
+    )
 }
 
 /// Adds the `WWW-Authenticate` header, which every `401` must have (RFC 9110 §15.5.2), if it is

@@ -31,11 +31,12 @@ use super::{
 };
 use crate::{
     outage::Outage,
+    process::Threads,
     token_slots::{NoSlot, TokenSlot, TokenSlots},
 };
 
 /// The state that all connections share.
-pub(super) struct Service {
+pub(crate) struct Service {
     node: Arc<dyn NodeApi>,
     hosts: Hosts,
     requests: Budget,
@@ -96,6 +97,11 @@ impl Service {
 
     pub(super) fn settings(&self) -> &HttpSettings {
         self.node.settings()
+    }
+
+    /// `None` if the node is alone in its process.
+    pub(super) fn threads(&self) -> Option<&Threads<Self>> {
+        Some(&self.node.environment()?.process.as_ref()?.http)
     }
 
     pub(super) fn is_stopping(&self) -> bool {

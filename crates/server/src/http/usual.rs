@@ -21,16 +21,17 @@ use hyper::{
 use quorate_node::{
     Command, Condition, Expiry, ReadCommand, ReadReply, RequestOptions, WriteCommand, WriteReply,
 };
-use quorate_record::{Key, MediaType, Version};
+use quorate_record::{Key, MediaType, NodeId, Version};
 use quorate_runtime::Principal;
 
 use super::{
-    Answer, HttpSettings,
+    Answer,
     admit::{self, Class},
     body::Upload,
     conditions,
     connection::{ConnectionState, Pace},
     failure::SuccessRef,
+    hosts::Hosts,
     kv,
     listeners::Scope,
     params::{self, KeyParams},
@@ -92,6 +93,7 @@ impl Usual {
         body: &Incoming,
         service: &Service,
         scope: Scope,
+        allowed_hosts: &Hosts,
         connection_state: &ConnectionState,
     ) -> Option<Self> {
         let is_put = match parts.method {
@@ -109,7 +111,7 @@ impl Usual {
         let (mut content_type, mut has_extras) = (None, path.query().is_some());
         for (name, text) in &parts.headers {
             match *name {
-                HOST if connection_state.knows_host(text, service.hosts()) => hosts += 1,
+                HOST if connection_state.knows_host(text, allowed_hosts) => hosts += 1,
                 CONTENT_LENGTH => lengths += 1,
                 AUTHORIZATION => tokens += 1,
                 USER_AGENT | ACCEPT | ACCEPT_ENCODING | ACCEPT_LANGUAGE | CONNECTION => {}
@@ -160,7 +162,8 @@ impl Usual {
             Ok(success)
                 if connection_state.takes_fields() && has_usual_fields(success.contents()) =>
             {
-                let mut answer = whole(success.contents(), settings, connection_state);
+                let coordinator = success.coordinator.unwrap_or(settings.node);
+                let mut answer = whole(success.contents(), coordinator, connection_state);
                 *answer.headers_mut() = self.headers;
                 if service.is_stopping() {
                     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -223,14 +226,14 @@ fn has_usual_fields(success: SuccessRef<'_>) -> bool {
 /// Builds a response without headers, and queues its preformatted headers for insertion when it is written.
 fn whole(
     success: SuccessRef<'_>,
-    settings: &HttpSettings,
+    coordinator: NodeId,
     connection_state: &ConnectionState,
 ) -> Answer {
     let mut fields = Vec::with_capacity(USUAL_BYTES);
     let (status, value) = match success {
         SuccessRef::Written(reply @ WriteReply { receipt, expires_ms, .. }) => {
             add_version(&receipt.version, &mut fields);
-            receipt::add_written(reply, settings.node, false, &mut fields);
+            receipt::add_written(reply, coordinator, false, &mut fields);
             add_expiry(*expires_ms, &mut fields);
             fields.extend_from_slice(COMMON_FIELDS);
             (StatusCode::NO_CONTENT, Bytes::new())

@@ -58,10 +58,15 @@ impl fmt::Display for Available {
 }
 
 /// The lowest of the machine's memory and the limits of the process's cgroup and its ancestors; `None` except on Linux. `root` is
-/// the root of the file system. The machine's `nodes` share all of these, except for a cgroup like that of one systemd service.
-pub(super) fn available(root: &Path, nodes: NonZeroU16) -> Option<Available> {
+/// the root of the file system. The machine's `nodes` share all of these, except for a cgroup like that of one systemd service,
+/// which only the nodes `in_process` share.
+pub(super) fn available(
+    root: &Path,
+    nodes: NonZeroU16,
+    in_process: NonZeroU16,
+) -> Option<Available> {
     let machine = machine(root).and_then(|it| it.share(nodes));
-    machine.into_iter().chain(cgroup_limits(root, nodes)).min_by_key(|it| it.bytes)
+    machine.into_iter().chain(cgroup_limits(root, nodes, in_process)).min_by_key(|it| it.bytes)
 }
 
 fn machine(root: &Path) -> Option<Available> {
@@ -77,14 +82,14 @@ fn machine(root: &Path) -> Option<Available> {
     Some(Available::new(bytes, source))
 }
 
-fn cgroup_limits(root: &Path, nodes: NonZeroU16) -> Vec<Available> {
+fn cgroup_limits(root: &Path, nodes: NonZeroU16, in_process: NonZeroU16) -> Vec<Available> {
     let memberships = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let mut limits = Vec::new();
     for (hierarchy, group) in memberships.lines().filter_map(memory_group) {
         // A container may have its own group mounted as the root, which is the last ancestor.
         for ancestor in group.ancestors() {
             let is_own = ancestor == group && ancestor.parent().is_some();
-            let shares = if is_own { NonZeroU16::MIN } else { nodes };
+            let shares = if is_own { in_process } else { nodes };
             limits.extend(hierarchy.files.iter().filter_map(|(file, label)| {
                 let source = root.join(hierarchy.mount).join(ancestor).join(file);
                 Available::new(number_after(label, &source)?, source).share(shares)
@@ -115,17 +120,18 @@ mod tests {
 
     /// Adds the files one by one, and checks the limit after each.
     fn assert_limits(files: &[(&str, &str, Option<u64>)]) {
-        assert_shares(1, files);
+        assert_shares(1, 1, files);
     }
 
-    fn assert_shares(nodes: u16, files: &[(&str, &str, Option<u64>)]) {
+    fn assert_shares(nodes: u16, in_process: u16, files: &[(&str, &str, Option<u64>)]) {
         let root = tempfile::tempdir().unwrap();
         for (name, text, expected) in files {
             let path = root.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
             assert_eq!(
-                available(root.path(), nodes.try_into().unwrap()).map(|it| it.bytes),
+                available(root.path(), nodes.try_into().unwrap(), in_process.try_into().unwrap())
+                    .map(|it| it.bytes),
                 *expected,
                 "{name}"
             );
@@ -148,6 +154,7 @@ mod tests {
     fn nodes_share_every_limit_but_that_of_their_own_service() {
         assert_shares(
             4,
+            1,
             &[
                 ("proc/self/cgroup", "0::/a.slice/b.service\n", None),
                 ("sys/fs/cgroup/memory.high", "9223372036854771712\n", None),
@@ -156,6 +163,19 @@ mod tests {
                 ("sys/fs/cgroup/a.slice/memory.max", "6000\n", Some(1_500)),
                 ("sys/fs/cgroup/memory.max", "4000\n", Some(1_000)),
                 ("proc/self/cgroup", "0::/\n", Some(1_000)),
+            ],
+        );
+    }
+
+    #[test]
+    fn the_nodes_of_a_process_share_the_limit_of_its_service() {
+        assert_shares(
+            4,
+            2,
+            &[
+                ("proc/self/cgroup", "0::/b.service\n", None),
+                ("proc/meminfo", "MemTotal:       8 kB\n", Some(2_048)),
+                ("sys/fs/cgroup/b.service/memory.max", "2000\n", Some(1_000)),
             ],
         );
     }

@@ -19,7 +19,10 @@ use crate::{
 
 /// An open connection, which the metrics count.
 pub(super) struct Client<'a> {
-    service: &'a Service,
+    /// The service of the node that the client has connected to, which lists, counts and limits the connection.
+    addressed: &'a Service,
+    /// The service of the node on whose thread the connection runs.
+    pub(super) service: &'a Service,
     pub(super) entry: Arc<Entry>,
     /// The tokens from which `principal` was derived.
     access: Arc<Access>,
@@ -35,7 +38,8 @@ impl<'a> Client<'a> {
         service.status.connections.inc();
         service.statistics.connections.fetch_add(1, Ordering::Relaxed);
         let access = service.access.current();
-        Self { service, entry, principal: access.client(None), access, password: None, slot: None }
+        let principal = access.client(None);
+        Self { addressed: service, service, entry, principal, access, password: None, slot: None }
     }
 
     pub(super) const fn principal(&self) -> &Principal {
@@ -70,7 +74,7 @@ impl<'a> Client<'a> {
     pub(super) fn record(&self, request: &Request<'_>) {
         self.service.traffic.record(request, || self.entry.describe());
         if request.took >= SLOW {
-            lock(&self.service.slow_log).add(request, &self.entry);
+            lock(&self.addressed.slow_log).add(request, &self.entry);
         }
     }
 
@@ -91,8 +95,8 @@ impl<'a> Client<'a> {
 
 impl Drop for Client<'_> {
     fn drop(&mut self) {
-        self.service.status.connections.dec();
-        self.service.registry.remove(self.entry.id);
+        self.addressed.status.connections.dec();
+        self.addressed.registry.remove(self.entry.id);
     }
 }
 
@@ -113,7 +117,7 @@ impl Host for Client<'_> {
             (self.principal, self.password) = (principal, password.cloned());
             self.slot = None; // it must not count against the new one
             self.slot =
-                password.map(|it| self.service.connection_slots.take(Some(it), &self.access));
+                password.map(|it| self.addressed.connection_slots.take(Some(it), &self.access));
         } else {
             self.service
                 .events
@@ -136,7 +140,7 @@ impl Host for Client<'_> {
     }
 
     fn administer(&mut self, command: AdminCommand) -> Reply {
-        let Service { registry, slow_log, .. } = self.service;
+        let Service { registry, slow_log, .. } = self.addressed;
         match command {
             AdminCommand::List(filters) => Reply::Verbatim(registry.list(&filters).into()),
             AdminCommand::Kill(filters) => Reply::count(registry.kill(&filters)),
@@ -181,7 +185,7 @@ impl Host for Client<'_> {
             (env!("CARGO_PKG_VERSION"), service.node.to_string(), self.entry.port);
         info.uptime_s = (now.instant - service.started).as_secs();
         info.now_us = service.store.handle.redis_time_us();
-        info.connections = usize::try_from(service.status.connections.get()).unwrap_or(0);
+        info.connections = usize::try_from(self.addressed.status.connections.get()).unwrap_or(0);
         info.max_connections = service.max_connections;
         info.max_value_bytes = rules.settings().max_value_bytes;
         info.max_memory_bytes = service.memory_limit.bytes().unwrap_or(0);

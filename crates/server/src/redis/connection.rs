@@ -14,6 +14,7 @@ use std::{
     future::poll_fn,
     io, mem,
     pin::Pin,
+    ptr,
     sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
@@ -46,6 +47,7 @@ use super::{
     statistics::Call,
     stop::StopSignal,
 };
+use crate::process::Placement;
 
 /// The size of unsent and waiting replies at which no further command is started.
 const MAX_OUTPUT_BYTES: usize = 32 << 20;
@@ -78,7 +80,9 @@ enum Cause {
 }
 
 struct Connection<'a> {
+    /// The service of the node on whose thread the connection runs.
     service: &'a Service,
+    placement: &'a Placement<Service>,
     client: Client<'a>,
     session: Session,
     input: Input,
@@ -147,11 +151,13 @@ pub(super) async fn serve(
     mut socket: impl AsyncRead + AsyncWrite + Unpin + Send,
     entry: Arc<Entry>,
     service: &Service,
+    placement: &Placement<Service>,
     stopped: watch::Receiver<()>,
 ) {
     entry.task.register(&poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
     let mut connection = Connection {
         service,
+        placement,
         session: Session::new(entry.id),
         client: Client::new(service, entry),
         input: Input::new(),
@@ -191,8 +197,9 @@ impl<'a> Connection<'a> {
             let time = mem::take(&mut clock);
             let now = || *time.get_or_init(Instant::now);
             self.advance(socket, now);
+            let has_arrived = self.follow_move();
             self.account();
-            if self.reserve_operations() && !self.pipeline.is_empty() {
+            if self.reserve_operations() && has_arrived && !self.pipeline.is_empty() {
                 self.start_operations(now);
             }
             if self.may_start() && self.pipeline.has_reply() {
@@ -254,6 +261,19 @@ impl<'a> Connection<'a> {
                 Event::DrainTimedOut => self.stop_reading(),
             }
         }
+    }
+
+    /// Switches to the node whose thread the connection has moved to. Returns `false` while operations still run at the previous
+    /// node, whose ledger must see the buffers that their replies fill.
+    fn follow_move(&mut self) -> bool {
+        let moved_to = self.placement.moved_to().filter(|it| !ptr::eq(*it, self.service));
+        let Some(service) = moved_to else { return true };
+        if !self.operations.move_to(&service.store) {
+            return false;
+        }
+        (self.service, self.client.service) = (service, service);
+        (self.slots, self.buffers) = (service.pipeline_slots.for_pipeline(), None);
+        true
     }
 
     /// Polls everything except the running operations.

@@ -15,6 +15,7 @@ use std::{
 };
 
 use quorate_redis::Reply;
+use quorate_transport::Tls;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -28,7 +29,12 @@ use super::{
     output::{self, Linger},
     registry::Entry,
 };
-use crate::{listen::Bound, outage::Outage, time_slices::TimeSlices};
+use crate::{
+    listen::Bound,
+    outage::Outage,
+    process::{MovableSocket, Placement},
+    time_slices::TimeSlices,
+};
 
 /// How often readiness is checked while the node is not ready, and while it is.
 const CHECK_CLOSED_EVERY: Duration = Duration::from_millis(20);
@@ -56,9 +62,24 @@ pub(crate) async fn serve(
     bound: Bound,
     service: Service,
     is_ready: impl Fn() -> bool,
+    shutdown: impl Future<Output = ()> + Clone,
+) {
+    let service = Arc::new(service);
+    let serve_moved = async {
+        if let Some(threads) = &service.threads {
+            threads.offer(Arc::clone(&service), service.limits.drain, shutdown.clone()).await;
+        }
+    };
+    tokio::join!(listen(bound, &service, is_ready, shutdown.clone()), serve_moved);
+}
+
+async fn listen(
+    bound: Bound,
+    service: &Arc<Service>,
+    is_ready: impl Fn() -> bool,
     shutdown: impl Future<Output = ()>,
 ) {
-    let (service, addr) = (Arc::new(service), bound.addr);
+    let addr = bound.addr;
     let mut connections = Connections::default();
     let accepting = async {
         let mut bound = Ok(bound);
@@ -77,7 +98,7 @@ pub(crate) async fn serve(
                 Ok(listener) => {
                     service.status.is_listening.store(true, Ordering::Relaxed);
                     tracing::info!(%addr, "accepting Redis connections");
-                    connections.accept(listener, addr, &service, &is_ready).await;
+                    connections.accept(listener, addr, service, &is_ready).await;
                     service.status.is_listening.store(false, Ordering::Relaxed);
                     tracing::info!(%addr, "refusing Redis connections, because the node is not ready");
                 }
@@ -118,12 +139,14 @@ impl Connections {
     }
 
     /// The signal for a new connection to drain.
-    fn stop_signal(&self) -> watch::Receiver<()> {
+    fn stop_signal(&self, placement: &Placement<Service>) -> watch::Receiver<()> {
         let (mut all, (own, stopped)) = (self.stop.subscribe(), watch::channel(()));
         let earliest = Instant::now() + MIN_AGE_TO_DRAIN;
+        let dismissed = placement.dismissed();
         tokio::spawn(async move {
             tokio::select! {
                 () = own.closed() => {}
+                () = dismissed => {}
                 _ = all.changed() => if Instant::now() < earliest { sleep_until(earliest).await },
             }
         });
@@ -206,8 +229,10 @@ impl Connections {
             return self.reject(socket, service);
         }
         self.last_id += 1;
-        let (id, service, mut stopped) = (self.last_id, Arc::clone(service), self.stop_signal());
-        self.tasks.spawn(self.slices.run(async move {
+        let (id, service) = (self.last_id, Arc::clone(service));
+        let placement = Placement::new(service.threads.as_ref());
+        let mut stopped = self.stop_signal(&placement);
+        self.tasks.spawn(self.slices.run(placement.clone().run(async move {
             let proxies = service.access.proxies();
             let addr = tokio::select! {
                 biased;
@@ -238,7 +263,8 @@ impl Connections {
                     )
                     .await;
                 }
-                return connection::serve(socket, entry, &service, stopped).await;
+                let socket = MovableSocket::plain(socket, &placement);
+                return connection::serve(socket, entry, &service, &placement, stopped).await;
             };
             // Boxed, so that plaintext connections do not pay for the size of the TLS future.
             Box::pin(async {
@@ -247,12 +273,15 @@ impl Connections {
                     _ = stopped.changed() => return,
                 };
                 match accepted {
-                    Ok((stream, _)) => connection::serve(stream, entry, &service, stopped).await,
+                    Ok((stream, _)) => {
+                        let stream = MovableSocket::new(stream, Tls::socket_of, &placement);
+                        connection::serve(stream, entry, &service, &placement, stopped).await;
+                    }
                     Err(error) => crate::handshakes::log_failure(&error, Some(addr)),
                 }
             })
             .await;
-        }));
+        })));
     }
 }
 

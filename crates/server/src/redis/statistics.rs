@@ -6,7 +6,7 @@ use quorate_redis::{CommandSpec, Reply};
 use tokio::time::Instant;
 
 use super::Service;
-use crate::admin::resident_bytes;
+use crate::admin::resident_share;
 
 /// A command that has no reply yet.
 #[derive(Clone, Copy)]
@@ -106,7 +106,8 @@ impl Service {
     pub(super) fn info_fields(&self, with_keys: bool) -> Vec<(&'static str, String)> {
         let mut fields = self.statistics.fields();
         fields.push(("Clients", "blocked_clients:0".to_owned()));
-        let (used, limit) = (resident_bytes().unwrap_or(0), self.memory_limit.bytes().unwrap_or(0));
+        let used = resident_share(self.nodes_per_process).unwrap_or(0);
+        let limit = self.memory_limit.bytes().unwrap_or(0);
         let human = |bytes| format!("{:.2}M", bytes as f64 / f64::from(1 << 20));
         for name in ["used_memory", "used_memory_rss"] {
             fields.push(("Memory", format!("{name}:{used} {name}_human:{}", human(used))));

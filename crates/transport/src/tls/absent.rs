@@ -61,6 +61,11 @@ impl Tls {
         match *self {}
     }
 
+    #[doc(hidden)]
+    pub fn socket_of(stream: &mut TcpStream) -> &mut TcpStream {
+        stream
+    }
+
     pub(crate) fn allows_plaintext(&self) -> bool {
         match *self {}
     }

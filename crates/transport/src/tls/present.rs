@@ -151,6 +151,12 @@ impl Tls {
         self.allows_plaintext() && matches!(cause, None | Some(rustls::Error::InvalidMessage(_)))
     }
 
+    /// The socket of a stream from [`accept`](Self::accept).
+    #[doc(hidden)]
+    pub fn socket_of(stream: &mut server::TlsStream<TcpStream>) -> &mut TcpStream {
+        stream.get_mut().0
+    }
+
     /// Performs the TLS handshake with a client, with a timeout of five seconds. Returns the
     /// encrypted stream and the client's certificate, if it presented one.
     ///

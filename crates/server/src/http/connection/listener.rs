@@ -4,7 +4,11 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http_body_util::Either;
 use hyper::{
-    Request, StatusCode, body::Incoming, server::conn::http1, service::service_fn,
+    Request, StatusCode,
+    body::Incoming,
+    header::{CONNECTION, HeaderValue},
+    server::conn::http1,
+    service::service_fn,
     upgrade::Upgraded,
 };
 use hyper_util::rt::TokioIo;
@@ -27,9 +31,15 @@ use super::{
 };
 use crate::{
     http::{
-        ConnectionSources, HttpLimits, NodeApi, listeners::Scope, routes::Arrival, sender::ADDR,
-        service::Service, usual::Usual, watch::take_events,
+        ConnectionSources, HttpLimits, NodeApi,
+        listeners::Scope,
+        routes::{Arrival, is_for_any_node},
+        sender::ADDR,
+        service::Service,
+        usual::Usual,
+        watch::take_events,
     },
+    process::{MovableSocket, Placement},
     time_slices::TimeSlices,
 };
 
@@ -84,6 +94,14 @@ pub(crate) async fn serve_node(
         service: Arc::clone(&service),
         scope: Scope::InProcess,
         stopped: stopping.clone(),
+        placement: Placement::new(None),
+    };
+    let mut stopped = stopping.clone();
+    let serve_moved = async {
+        if let Some(threads) = service.threads() {
+            let stopped = async { drop(stopped.changed().await) };
+            threads.offer(Arc::clone(&service), service.settings().limits.drain, stopped).await;
+        }
     };
     let stopping = async move {
         shutdown.await;
@@ -95,6 +113,7 @@ pub(crate) async fn serve_node(
         serve_on(peers, Scope::Peers),
         serve_on(operators, Scope::Operators),
         serve_in_process(in_process, served),
+        serve_moved,
     );
 }
 
@@ -118,12 +137,13 @@ async fn serve_in_process(mut pipes: mpsc::UnboundedReceiver<DuplexStream>, mut 
     connections.shutdown().await;
 }
 
-/// The state shared by the connections of one listener.
+/// The state that a connection gets from its listener.
 #[derive(Clone)]
 struct Served {
     service: Arc<Service>,
     scope: Scope,
     stopped: watch::Receiver<()>,
+    placement: Placement<Service>,
 }
 
 /// How the listener ends a connection.
@@ -162,7 +182,8 @@ async fn serve_from(
     let max_connections = service.settings().max_connections;
     let limits = service.settings().limits.clone();
     let (stop, stopped) = watch::channel(());
-    let served = Served { service: Arc::clone(&service), scope, stopped };
+    let served =
+        Served { service: Arc::clone(&service), scope, stopped, placement: Placement::new(None) };
     let max_open = max_connections.saturating_add(limits.max_refusals.max(1));
     let (mut connections, slices) = (JoinSet::new(), TimeSlices::default());
     let mut idle = IdleQueue::new(max_connections);
@@ -187,7 +208,7 @@ async fn serve_from(
             accepted = accepted, if !is_full => match accepted {
                 Ok(socket) => {
                     paused_until = None;
-                    connections.spawn(slices.run(connection(socket, idle.register(), served.clone())));
+                    connections.spawn(slices.run(placed_connection(socket, idle.register(), &served)));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
@@ -209,7 +230,7 @@ async fn serve_from(
     idle.lift_limit();
     // Linux queues one connection more than the backlog passed to `listen`.
     for socket in backlog::close(listener, listen_backlog(max_connections) + 1).await {
-        connections.spawn(slices.run(connection(socket, idle.register(), served.clone())));
+        connections.spawn(slices.run(placed_connection(socket, idle.register(), &served)));
     }
     drop(stop);
     let drained = timeout(limits.drain, async {
@@ -239,6 +260,17 @@ fn report(ended: Result<(), JoinError>) {
     }
 }
 
+/// Serves a connection, which may move to the thread of another node in the process.
+fn placed_connection(
+    socket: TcpStream,
+    registered: Registered,
+    served: &Served,
+) -> impl Future<Output = ()> + use<> {
+    let placement = Placement::new(served.service.threads());
+    let served = Served { placement: placement.clone(), ..served.clone() };
+    placement.run(connection(socket, registered, served))
+}
+
 async fn connection(mut socket: TcpStream, registered: Registered, mut served: Served) {
     let tuned = tune(&socket, served.service.settings().limits.write_timeout);
     if let Err(error) = tuned.and_then(|()| crate::stall::limit_unsent(&socket)) {
@@ -258,7 +290,10 @@ async fn connection(mut socket: TcpStream, registered: Registered, mut served: S
         },
     };
     match served.service.settings().tls.clone() {
-        None => ADDR.scope(addr, serve_connection(socket, opened, registered, None, served)).await,
+        None => {
+            let socket = MovableSocket::plain(socket, &served.placement);
+            ADDR.scope(addr, serve_connection(socket, opened, registered, None, served)).await
+        }
         // Boxed, so that plaintext connections do not pay for the size of the TLS future.
         Some(tls) => {
             ADDR.scope(addr, Box::pin(encrypted(tls, socket, opened, registered, served))).await
@@ -275,6 +310,7 @@ async fn encrypted(
 ) {
     let linger = served.service.settings().limits.linger;
     if tls.is_plaintext(&socket).await {
+        let socket = MovableSocket::plain(socket, &served.placement);
         return serve_connection(socket, opened, registered, None, served).await;
     }
     let accepted = tokio::select! {
@@ -284,7 +320,10 @@ async fn encrypted(
         _ = eviction(&registered.0, opened, linger, || true) => return,
     };
     match accepted {
-        Ok((stream, shown)) => serve_connection(stream, opened, registered, shown, served).await,
+        Ok((stream, shown)) => {
+            let stream = MovableSocket::new(stream, Tls::socket_of, &served.placement);
+            serve_connection(stream, opened, registered, shown, served).await;
+        }
         Err(error) => crate::handshakes::log_failure(&error, ADDR.get()),
     }
 }
@@ -296,7 +335,7 @@ async fn serve_connection(
     shown: Option<PeerCertificate>,
     served: Served,
 ) {
-    let Served { service, scope, mut stopped } = served;
+    let Served { service, scope, mut stopped, ref placement } = served;
     let HttpLimits {
         head_timeout,
         idle_timeout,
@@ -320,8 +359,13 @@ async fn serve_connection(
         let ambiguity = connection_state.ambiguity(number);
         let (mut parts, body) = request.into_parts();
         let has_slot = activity.is_busy();
+        let moved_to = placement.moved_to().filter(|_| is_for_any_node(parts.uri.path()));
+        let (addressed, service) = (service, moved_to.unwrap_or(service));
+        let hosts = addressed.hosts();
         let usual = match ambiguity {
-            None if has_slot => Usual::of(&mut parts, &body, service, scope, connection_state),
+            None if has_slot => {
+                Usual::of(&mut parts, &body, service, scope, hosts, connection_state)
+            }
             _ => None,
         };
         // A fast-path request is dropped before this closure returns, so that hyper can reuse its
@@ -342,11 +386,15 @@ async fn serve_connection(
                         {
                             ambiguity = Some(Ambiguity::Body);
                         }
-                        service.answer(*request, Arrival { ambiguity, scope, has_slot }, pace).await
+                        let arrival = Arrival { ambiguity, scope, hosts, has_slot };
+                        service.answer(*request, arrival, pace).await
                     };
                     Box::pin(answer).await
                 }
             };
+            if moved_to.is_some() && (addressed.is_stopping() || placement.is_dismissed()) {
+                answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
             if let Some(held) = answer.extensions_mut().remove() {
                 connection_state.hold(held);
             }
@@ -373,7 +421,12 @@ async fn serve_connection(
     let mut connection = pin!(connection);
     let is_unused = || !connection_state.has_requests();
     let asked_to_end = async {
+        let dismissed = async {
+            placement.dismissed().await;
+            Box::pin(sleep(LAST_CALL)).await;
+        };
         tokio::select! {
+            () = dismissed => End::Gracefully { evicted_at: None },
             () = last_call(&mut stopped, opened, is_unused) => End::Gracefully { evicted_at: None },
             at = eviction(activity, opened, linger, is_unused) => End::Gracefully { evicted_at: Some(at) },
             () = connection_state.stalled_with_memory() => {
@@ -466,8 +519,9 @@ async fn last_call(
 /// # Errors
 /// Returns the connection unchanged if it uses TLS, since that layer cannot be removed.
 pub(crate) fn bare_socket(upgraded: Upgraded) -> Result<(TcpStream, Bytes), Upgraded> {
-    let parts = upgraded.downcast::<TokioIo<WriteTimeout<CheckedStream<TcpStream>>>>()?;
-    Ok((parts.io.into_inner().into_inner().into_inner(), parts.read_buf))
+    type Socket = MovableSocket<TcpStream, Service>;
+    let parts = upgraded.downcast::<TokioIo<WriteTimeout<CheckedStream<Socket>>>>()?;
+    Ok((parts.io.into_inner().into_inner().into_inner().into_inner(), parts.read_buf))
 }
 
 #[cfg(test)]

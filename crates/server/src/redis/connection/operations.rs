@@ -96,6 +96,15 @@ impl Operations<'_> {
         self.mailbox.poll_with_guards(cx, &mut self.replies, &mut self.guards)
     }
 
+    /// Submits all further commands to another node. Returns `false`, and changes nothing, if a command is running.
+    pub(super) fn move_to(&mut self, store: &Store) -> bool {
+        let is_idle = self.free_tags.len() == self.started.len();
+        if is_idle {
+            self.mailbox = Mailbox::new(store.handle.clone(), Principal::client());
+        }
+        is_idle
+    }
+
     pub(super) fn release_replies(&mut self) {
         self.guards.clear();
     }

@@ -15,6 +15,7 @@ impl Connection<'_> {
         if is_deferred(&reply, &call)
             || self.pubsub.as_ref().is_some_and(|it| it.has_replies() || it.backlog_bytes() > 0)
         {
+            self.placement.pin(); // subscriptions and the order of messages belong to one node
             let new = || Box::new(PubSub::new(self.service.store.handle.clone()));
             let is_last = self.pipeline.is_empty() && !self.has_unplanned_commands();
             self.pubsub.get_or_insert_with(new).push(reply, protocol, call, is_last, &self.client);

@@ -1,0 +1,43 @@
+//! Runs several nodes, each on its own thread.
+
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    sync::mpsc,
+    thread,
+};
+
+use anyhow::{Context, Result};
+
+use super::{ConfigSource, NodeArgs, run_node};
+use crate::signals::Signals;
+
+/// The usual size for a main thread, on which a single node runs.
+const STACK_BYTES: usize = 8 << 20;
+
+/// Returns when the nodes have stopped. If one fails, the others stop too, so that the service manager sees the failure.
+pub(super) fn run(nodes: Vec<NodeArgs>, source: &ConfigSource, signals: &Signals) -> Result<()> {
+    let (report, reports) = mpsc::channel();
+    for (index, node) in nodes.into_iter().enumerate() {
+        let (report, source, signals) = (report.clone(), source.clone(), signals.of_node(index));
+        let thread = thread::Builder::new().name(format!("node-{}", node.id));
+        let run = move || {
+            let ended = catch_unwind(AssertUnwindSafe(|| run_node(&node, &source, &signals)));
+            let _ = report.send((node.id, signals, ended)); // the process may be exiting
+        };
+        thread.stack_size(STACK_BYTES).spawn(run).context("cannot start the thread of a node")?;
+    }
+    drop(report);
+    let mut first_failure = None;
+    for (id, signals, ended) in reports {
+        if !matches!(ended, Ok(Ok(()))) {
+            tracing::error!("stopping all nodes of this process, because {id} has failed");
+            signals.failed();
+            first_failure.get_or_insert(ended);
+        }
+        // A node ends only when all must stop. One that is still opening its files is safe to interrupt.
+        if !signals.is_any_serving() {
+            break;
+        }
+    }
+    first_failure.map_or(Ok(()), |ended| ended.unwrap_or_else(|panic| resume_unwind(panic)))
+}
