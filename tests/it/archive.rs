@@ -27,10 +27,10 @@ use crate::import::quorate;
 const ARCHIVED_WITHIN: Duration = Duration::from_secs(120);
 
 /// A follower that writes to `archive` in the cluster's directory, and is killed when it is dropped.
-struct Follower(Child);
+pub(crate) struct Follower(Child);
 
 impl Follower {
-    fn start(cluster: &Cluster) -> Self {
+    pub(crate) fn start(cluster: &Cluster) -> Self {
         Self::with(cluster, &["archive"], &[])
     }
 
@@ -45,7 +45,7 @@ impl Follower {
         Self(command.stdin(Stdio::null()).spawn().unwrap())
     }
 
-    fn stop(mut self) {
+    pub(crate) fn stop(mut self) {
         assert!(signal(self.0.id(), Signal::TERM));
         assert_eq!(self.0.wait().unwrap().code(), Some(0));
     }
@@ -68,7 +68,7 @@ fn now_s() -> u64 {
 }
 
 /// Waits for the next second. The writes so far precede it, and later ones follow it.
-fn next_second() -> u64 {
+pub(crate) fn next_second() -> u64 {
     let next = now_s() + 1;
     eventually("the next second", ARCHIVED_WITHIN, || now_s() >= next);
     next
@@ -81,7 +81,7 @@ fn spans(cluster: &Cluster) -> Vec<(u64, u64)> {
     spans.map(|span| (span["from"].as_u64().unwrap(), span["to"].as_u64().unwrap())).collect()
 }
 
-fn wait_for_archive(cluster: &Cluster, at_s: u64) {
+pub(crate) fn wait_for_archive(cluster: &Cluster, at_s: u64) {
     eventually("the archive reaches the time", ARCHIVED_WITHIN, || {
         thread::sleep(Duration::from_millis(200));
         spans(cluster).last().is_some_and(|(_, to_s)| *to_s >= at_s)

@@ -67,6 +67,7 @@ mod scripts;
 mod secrets;
 mod separate_addrs;
 mod service_manager;
+mod shared_process;
 mod siblings;
 mod signals;
 mod snapshots;

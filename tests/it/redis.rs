@@ -25,7 +25,7 @@ fn cluster_of(nodes: usize) -> Builder {
 
 /// The value of the metric with this name and these labels.
 #[track_caller]
-fn metric(node: &Node, series: &str) -> u64 {
+pub(crate) fn metric(node: &Node, series: &str) -> u64 {
     let page = node.request("GET", "/metrics", "").expect_status(200).text();
     let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     value.unwrap_or_else(|| panic!("no {series} in {page}")).parse().unwrap()

@@ -26,6 +26,7 @@ pub struct Cluster {
 #[derive(Clone, Debug)]
 pub struct Builder {
     nodes: usize,
+    nodes_per_process: usize,
     fields: Map<String, Value>,
     options: Vec<String>,
     secret: Option<String>,
@@ -43,6 +44,7 @@ impl Cluster {
         let (fields, options) = (Map::new(), Vec::new());
         let builder = Builder {
             nodes,
+            nodes_per_process: 1,
             fields,
             options,
             secret: None,
@@ -247,7 +249,8 @@ impl Cluster {
     }
 
     fn try_start_all(&mut self) -> io::Result<()> {
-        self.nodes.iter_mut().filter(|node| !node.is_running()).for_each(Node::spawn);
+        let down = self.nodes.iter_mut().filter(|it| it.has_own_process() && !it.is_running());
+        down.for_each(Node::spawn);
         let ids: Vec<_> = self.nodes.iter().map(|node| node.id().to_owned()).collect();
         ids.iter().try_for_each(|id| self.wait_until_ready(id))
     }
@@ -318,6 +321,14 @@ impl Builder {
         self.field("timeout_ms", 3_000)
     }
 
+    /// Runs `count` consecutive nodes in each process. The first of them stands for the process: it is started and stopped, and
+    /// has the log. Several processes are zones, and the nodes at the same position in them form a replica group.
+    #[must_use]
+    pub fn nodes_per_process(mut self, count: usize) -> Self {
+        self.nodes_per_process = count;
+        self
+    }
+
     /// Gives each node a `redis_addr` on a free port.
     #[must_use]
     pub fn redis(mut self) -> Self {
@@ -376,7 +387,11 @@ impl Builder {
             }
             nodes.push(node);
         }
-        let listed = nodes.iter_mut().map(|node| {
+        let per_process = self.nodes_per_process;
+        for (first, others) in nodes.chunks_mut(per_process).filter_map(<[_]>::split_first_mut) {
+            others.iter_mut().for_each(|other| first.host(other));
+        }
+        let listed = nodes.iter_mut().enumerate().map(|(i, node)| {
             let mut listed = json!({ "id": node.id(), "addr": node.addr().to_string() });
             if self.has_separate_addrs {
                 listed["peer_addr"] = node.peer_addr().to_string().into();
@@ -384,6 +399,10 @@ impl Builder {
             }
             if self.has_redis {
                 listed["redis_addr"] = node.choose_redis_addr().to_string().into();
+            }
+            if (2..self.nodes).contains(&per_process) {
+                listed["zone"] = format!("host{}", i / per_process + 1).into();
+                listed["group"] = format!("g{}", i % per_process + 1).into();
             }
             listed
         });

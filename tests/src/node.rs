@@ -31,6 +31,8 @@ pub struct Node {
     own_options: Vec<String>,
     secret: Option<String>,
     launcher: Vec<String>,
+    /// The nodes that its process runs. Empty if it runs in the process of another node.
+    process_nodes: Vec<String>,
     child: Option<Child>,
 }
 
@@ -48,6 +50,7 @@ impl Node {
             own_options: Vec::new(),
             secret: None,
             launcher: Vec::new(),
+            process_nodes: vec![id.to_owned()],
             child: None,
         }
     }
@@ -159,6 +162,15 @@ impl Node {
     /// Sets command-line options for this node only.
     pub(crate) fn give_options(&mut self, options: &[String]) {
         self.own_options = options.to_vec();
+    }
+
+    /// Makes `other` run in the process of this node.
+    pub(crate) fn host(&mut self, other: &mut Self) {
+        self.process_nodes.append(&mut other.process_nodes);
+    }
+
+    pub(crate) const fn has_own_process(&self) -> bool {
+        !self.process_nodes.is_empty()
     }
 
     /// Sets a wrapper command that starts the node.
@@ -331,6 +343,7 @@ impl Node {
             own_options: vec!["--listen".to_owned(), addr.to_string()],
             secret: self.secret.clone(),
             launcher: Vec::new(),
+            process_nodes: vec![self.id.clone()],
             child: None,
         };
         second.spawn();
@@ -367,11 +380,15 @@ impl Node {
                 command
             }
         };
+        let data_dir = match self.process_nodes.len() {
+            1 => self.data_dir.clone(),
+            _ => self.data_dir.with_file_name("{id}"),
+        };
         let child = command
-            .args(["serve", "--exit-with-stdin", "--id", &self.id, "--config"])
+            .args(["serve", "--exit-with-stdin", "--id", &self.process_nodes.join(","), "--config"])
             .arg(&self.config)
             .arg("--data-dir")
-            .arg(&self.data_dir)
+            .arg(data_dir)
             .args(&self.options)
             .args(&self.own_options)
             .envs(self.secret.iter().map(|secret| ("QUORATE_CLUSTER_SECRET", secret)))
