@@ -34,8 +34,8 @@ pub(crate) struct State {
 struct Active {
     held: Option<(Hint, Spot)>,
     writes: usize,
-    /// The removals in flight, in order. Compaction must not rewrite a hint that they remove: the new copy would
-    /// follow the removal in the log, and reappear after a restart.
+    /// The removals in flight, logged or not, in order. Reads must not return a hint that they remove, because the caller would
+    /// subtract it from its count twice. Nor may compaction rewrite it: the new copy would reappear after a restart.
     removals: VecDeque<Version>,
 }
 
@@ -127,7 +127,7 @@ impl State {
 
     /// Applies a removal that could not be logged, after all writes that are already in flight.
     pub(crate) fn remove_unlogged(&mut self, removal: Removal, held: Option<(Hint, Spot)>) {
-        self.activate(removal.slot.clone(), held);
+        self.activate(removal.slot.clone(), held).removals.push_back(removal.version);
         match self.in_flight.last_mut() {
             Some(write) => write.then.push(removal),
             None => self.remove(&removal),
@@ -154,12 +154,7 @@ impl State {
                     self.ready.push(Completion { id, outcome: outcome.map(drop) });
                 }
                 // Remove the hint even if the removal could not be written: it is no longer needed.
-                What::Remove(removal) => {
-                    if let Some(active) = self.active.get_mut(&removal.slot) {
-                        active.removals.pop_front();
-                    }
-                    self.remove(&removal);
-                }
+                What::Remove(removal) => self.remove(&removal),
                 What::Move(slot, from) => {
                     self.moving -= 1;
                     let held = self.active.get_mut(&slot).and_then(|active| active.held.as_mut());
@@ -233,10 +228,11 @@ impl State {
     }
 
     fn remove(&mut self, removal: &Removal) {
-        if let Some(active) = self.active.get_mut(&removal.slot)
-            && let Some((hint, spot)) = active.held.take_if(|(hint, _)| removal.removes(hint))
-        {
-            self.held.remove(&hint.key, spot.place);
+        if let Some(active) = self.active.get_mut(&removal.slot) {
+            active.removals.pop_front();
+            if let Some((hint, spot)) = active.held.take_if(|(hint, _)| removal.removes(hint)) {
+                self.held.remove(&hint.key, spot.place);
+            }
         }
         self.ended(removal.slot.clone());
     }

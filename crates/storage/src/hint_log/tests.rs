@@ -141,6 +141,22 @@ fn a_hint_is_not_written_again_behind_its_removal() {
 }
 
 #[test]
+fn a_hint_is_gone_at_once_if_the_log_is_too_busy_for_its_removal() {
+    let mut options = options();
+    options.log.queue_bytes = 1;
+    let fs = Arc::new(FaultFs::new());
+    let (log, _) = HintLog::open(fs, DIR.as_ref(), &options, Box::new(|| {})).unwrap();
+    let (removed, other) = (hint(1, 5), hint(2, 5));
+    add(&log, &removed);
+    log.add(1, &other).unwrap();
+    while log.add(2, &other).is_ok() {}
+    log.remove(removed.target, &removed.key, removed.record.version);
+    assert_eq!(held(&log), []);
+    turn(&log);
+    assert_eq!(held(&log), [other]);
+}
+
+#[test]
 fn an_owed_hint_stays_owed_when_it_was_just_being_written_again() {
     let (fs, log) = hints();
     let best_effort = |number| Hint { kind: HintKind::BEST_EFFORT, ..hint(number, 1) };
