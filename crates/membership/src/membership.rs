@@ -641,6 +641,17 @@ mod tests {
     }
 
     #[test]
+    fn a_delayed_first_ping_is_corrected_before_the_peer_rests() {
+        let (mut peers, start) = watch(&[2]);
+        peers.set_least_rest(ms(20_000), start);
+        peers.connected(2, start);
+        let (rtt, end) = (|at| ms(if at == start { 300 } else { 1 }), start + ms(1_500));
+        answer_pings(&mut peers, &[2], rtt, end);
+        assert!(peers.evidence(2, end).unwrap().usual_rtt.unwrap() < ms(20));
+        assert!(peers.next_wake() > Some(start + ms(10_000)));
+    }
+
+    #[test]
     fn many_peers_are_pinged_seldom_and_in_small_groups() {
         let (mut peers, start) = crowd();
         let all: Vec<u8> = (0..100).collect();

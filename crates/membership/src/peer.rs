@@ -32,6 +32,8 @@ impl fmt::Display for PeerState {
 const SLOW_FACTOR: u32 = 4;
 /// Shorter round trips are never slow, because they vary by chance on a busy machine.
 const MIN_SLOW_RTT: Duration = Duration::from_millis(50);
+/// A peer that seems distant rests only after this many pings, because a pause of either node may have delayed the first ones.
+const PINGS_FOR_DISTANCE: u8 = 8;
 
 /// The period since a connected peer last responded.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +70,7 @@ pub(crate) struct Peer {
     heartbeats: Heartbeats,
     rtt: Option<Duration>,
     usual_rtt: Option<Duration>,
+    samples: u8,
     slow: bool,
     overdue: bool,
     doubted: bool, // unresponsive long enough to be down, but so are most other peers
@@ -92,6 +95,7 @@ impl Peer {
             heartbeats: Heartbeats::new(options),
             rtt: None,
             usual_rtt: None,
+            samples: 0,
             slow: false,
             overdue: false,
             doubted: false,
@@ -210,7 +214,10 @@ impl Peer {
             // them.
             self.heartbeats.interrupt();
         }
-        if !self.rest.is_zero() && !self.is_wanted {
+        // After a pause of the peer the round trip would measure the pause.
+        self.measure(now.saturating_duration_since(sent_at).min(options.ping_every * 2));
+        let is_measured = self.samples >= PINGS_FOR_DISTANCE || self.usual_rtt < Some(MIN_SLOW_RTT);
+        if !self.rest.is_zero() && !self.is_wanted && is_measured {
             let (earliest, interval) =
                 (sent_at + options.ping_every, options.ping_every + self.rest);
             let since_turn = earliest.saturating_duration_since(self.turn).as_micros();
@@ -219,8 +226,10 @@ impl Peer {
             self.next_ping = self.next_ping.max(earliest + rest);
         }
         self.heartbeats.record(sent_at, now, options);
-        // After a pause of the peer the round trip would measure the pause.
-        let sample = now.saturating_duration_since(sent_at).min(options.ping_every * 2);
+    }
+
+    fn measure(&mut self, sample: Duration) {
+        self.samples = self.samples.saturating_add(1);
         let rtt = average(self.rtt, sample, 8);
         let usual = self.usual_rtt.unwrap_or(sample);
         let usual = average(Some(usual), sample, if sample < usual { 8 } else { 256 });
