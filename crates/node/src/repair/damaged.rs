@@ -123,9 +123,9 @@ impl Repair {
         }
     }
 
-    /// Starts queued repairs, unless the node is overloaded.
+    /// Starts queued repairs. An overloaded node runs one at a time, because clients and pending writes wait for them.
     pub(crate) fn run(&mut self, cx: &mut Context<'_>) {
-        while !cx.load.is_overloaded
+        while (!cx.load.is_overloaded || self.requested.is_empty())
             && let Some(token) = self.next(cx)
         {
             let mut others = cx.owners(token);
@@ -251,6 +251,15 @@ mod tests {
         assert_eq!(repair.len(), 1, "n3 may have a later record");
         repair.answered(token, Err(Failure::Unknown), &mut surroundings.context());
         assert_eq!((repair.len(), repair.missed.len()), (0, 0));
+    }
+
+    #[test]
+    fn an_overloaded_node_repairs_one_record_at_a_time() {
+        let (mut repair, mut surroundings) = (Repair::default(), Surroundings::new(3));
+        surroundings.load.is_overloaded = true;
+        repair.add(0..3, &mut surroundings.context());
+        repair.run(&mut surroundings.context());
+        assert_eq!((repair.requested.len(), repair.waiting.len()), (1, 2));
     }
 
     #[test]

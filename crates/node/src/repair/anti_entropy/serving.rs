@@ -31,7 +31,9 @@ impl AntiEntropy {
         if !is_within_limits(&body) {
             return cx.respond(origin, PeerResponse::Refused(Refusal::Malformed));
         }
-        if cx.load.is_overloaded {
+        // The repair of a damaged record asks for one token.
+        let is_repair = matches!(&body, PeerRequest::Fetch { tokens } if tokens.len() == 1);
+        if cx.load.is_overloaded && !is_repair {
             return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
         }
         let Some(shared) = self.shared_with(origin) else {
