@@ -139,6 +139,11 @@ impl Surroundings {
         (self.environment.level, self.environment.stores_results) = (Level::STORED_RESULTS, true);
     }
 
+    pub(crate) fn enable_pending_writes(&mut self) {
+        self.enable_stored_results();
+        self.environment.level = Level::PENDING_WRITES;
+    }
+
     /// A peer reports the same wall clock as this node has.
     pub(crate) fn hear_wall_clock(&mut self, peer: &str) {
         let (Environment { clock, peers, .. }, now) = (&mut self.environment, self.now);

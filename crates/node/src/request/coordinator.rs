@@ -22,7 +22,7 @@ use quorate_record::{Key, MAX_EXPIRY_MS, NodeId, Record, Timestamp, Version, int
 use self::version_wait::{VersionWait, VersionWaits};
 use super::{
     Action, KeyRequest,
-    delivery::Deliveries,
+    delivery::{Deliveries, early_delivery},
     direct::{self, Direct, Entry},
     evaluation::WorkResult,
     fallback::skips_atomic_write,
@@ -229,6 +229,12 @@ impl Coordinator {
         match event {
             direct::Event::NeedsRound(operation, earlier) => {
                 self.forwarder.submit(*operation, earlier, &mut self.proposer, cx);
+            }
+            direct::Event::NeedsDelivery { key, write } => {
+                self.transaction_event(
+                    transaction::Event::Step(early_delivery(key, write, cx)),
+                    cx,
+                );
             }
             direct::Event::VersionTooLow(write) => {
                 self.start_write(*write, Entry::AnnouncedAgain, cx);

@@ -20,9 +20,9 @@ use super::{
     transaction::{OpenStep, StepFailure, StepOutcome, StepReply, Steps},
 };
 use crate::{
-    PendingWriteStatus, Refusal,
+    PeerRequest, PendingWriteStatus, Refusal,
     api::step::{Step, StepResult},
-    context::Context,
+    context::{Context, routing::Waiter},
 };
 
 /// A key that stays damaged for this long with all owners up has no good copy: its repair has been tried three times.
@@ -80,6 +80,9 @@ impl Deliveries {
         let damaged_since = self.damaged.remove(&key).unwrap_or(cx.now.instant);
         match outcome {
             Ok(StepReply::Found(found)) => {
+                if found.as_ref().is_none_or(|it| it.version < write.version) {
+                    offer_to_owners(&key, &write, cx);
+                }
                 let mut value_version = found.as_ref().map(Record::name);
                 planted!(DeliveryComparesBallot, value_version = found.map(|it| it.version));
                 if value_version < Some(write.version) {
@@ -134,6 +137,28 @@ impl Deliveries {
     }
 }
 
+/// Sends the owners the original record of a write that no round has hidden. The round of its delivery would supersede its hints, and
+/// an archive would then date the write by that round.
+fn offer_to_owners(key: &Key, write: &Record, cx: &mut Context<'_>) {
+    for owner in cx.owners(quorate_ring::token(key.as_bytes())) {
+        if !cx.is_marked_down(owner) {
+            let body = PeerRequest::Merge { records: vec![(key.clone(), write.clone())] };
+            cx.call_within(cx.requests.timeout, owner, body, Waiter::Nothing);
+        }
+    }
+}
+
+/// The step that delivers a write ahead of its holder. Nothing waits for its outcome.
+pub(super) fn early_delivery(
+    key: Key,
+    write: Record,
+    cx: &mut Context<'_>,
+) -> Box<ClientOperation> {
+    let mut steps = Steps::default();
+    steps.send(key, Step::Deliver(write), (), cx);
+    steps.poll().expect("it was just sent")
+}
+
 /// Whether this node is leaving, and the key cannot have a majority until it has left, because owners are lost or suspended.
 fn blocks_leaving(key: &Key, cx: &Context<'_>) -> bool {
     let may_vote = |owner: &_| !cx.epoch.suspended.contains(owner);
@@ -169,6 +194,19 @@ mod tests {
         }
         std::iter::from_fn(|| deliveries.poll_report())
             .any(|it| matches!(it, Report::Confirmed { .. }))
+    }
+
+    #[test]
+    fn the_owners_get_the_original_record_unless_they_have_a_later_one() {
+        for (found, offers) in [(None, 3), (Some(record(1)), 3), (Some(record(3)), 0)] {
+            let (mut node, mut deliveries) = (Surroundings::new(3), Deliveries::default());
+            let (writes, cx) = (vec![(key("cat"), record(2))], &mut node.context());
+            deliveries.start(0, writes.clone(), &BTreeSet::new(), cx);
+            let step = deliveries.poll_step().unwrap().header.request;
+            deliveries.step_ended(step, Ok(StepReply::Found(found)), cx);
+            let sent = Vec::from_iter(node.requests().into_iter().map(|(_, body)| body));
+            assert_eq!(sent, vec![PeerRequest::Merge { records: writes }; offers]);
+        }
     }
 
     #[test]

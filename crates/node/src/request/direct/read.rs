@@ -1,6 +1,8 @@
 //! Coordinates reads.
 
 mod memory;
+#[cfg(test)]
+mod tests;
 
 use std::{
     mem,
@@ -346,6 +348,7 @@ impl Direct {
     /// Continues an atomic read as part of a round, instead of waiting for a replica that may never respond.
     pub(crate) fn blocked_read_timed_out(&mut self, id: u64, cx: &Context<'_>) {
         if let Some(read) = self.reads.get_mut(&id).filter(|read| !read.has_replied) {
+            self.events.extend(read.delivery(cx));
             self.events.push_back(read.continue_in_round(cx));
         }
     }
@@ -449,6 +452,7 @@ impl Direct {
                     self.reply_as_fallback(read.header.request, read.reply_with(receipt, cx), cx);
                 }
                 GetAction::Reply(Err(GetError::TooFewReplicas { .. })) if continues_as_swap => {
+                    self.events.extend(read.delivery(cx));
                     self.events.push_back(read.continue_in_round(cx));
                 }
                 // The holder of a lock may have taken effect already. A step leaves the lock and the expiry to its transaction.
@@ -540,6 +544,18 @@ impl Read {
             && !quorum.is_local()
             && !record.is_sibling_set()
             && self.get.unrepaired_receipt().is_some_and(|it| !it.sloppy)
+    }
+
+    /// Asks for the delivery of a plain write that cannot be written back, if R is large enough to promise the writes of a minority.
+    fn delivery(&self, cx: &Context<'_>) -> Option<Event> {
+        let quorum = self.header.quorum;
+        let is_plain = |it: &&Record| {
+            it.name() == it.version
+                && !(it.version.is_atomic() || it.version.is_buried() || it.is_sibling_set())
+        };
+        let write = self.written_back.as_ref().filter(is_plain)?;
+        (cx.has_pending_writes && quorum.r() > Quorum::majority(quorum.n()))
+            .then(|| Event::NeedsDelivery { key: self.header.key.clone(), write: write.clone() })
     }
 
     /// Passes this read to a round, which determines the current value despite promises.

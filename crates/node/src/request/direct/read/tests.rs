@@ -1,0 +1,49 @@
+use super::*;
+use crate::{
+    request::TimeoutScale,
+    testing::{MS, Surroundings, id, key, record},
+};
+
+/// The events of an atomic read that finds the newest record only here, and whose write-backs have this outcome.
+fn events(r: usize, is_step: bool, outcome: &PutOutcome) -> Vec<Event> {
+    let (mut node, mut direct) = (Surroundings::new(3), Direct::default());
+    node.enable_pending_writes();
+    let cx = &mut node.context();
+    let began = cx.now.instant;
+    let header = Header {
+        request: 7,
+        key: key("cat"),
+        quorum: Quorum::new(3, r, 2, false).unwrap(),
+        mode: Mode::Atomic,
+        began,
+        deadline: began + 800 * MS,
+        scale: TimeoutScale::FIXED,
+    };
+    let read = direct.start_any_read(header, is_step, cx);
+    for (from, ms) in [("n1", 2), ("n2", 1), ("n3", 1)] {
+        direct.read_responded(read, id(from), began, Ok(PeerResponse::Found(Some(record(ms)))), cx);
+    }
+    for from in ["n2", "n3"] {
+        direct.read_repair_responded(read, id(from), &Ok(PeerResponse::Put(outcome.clone())), cx);
+    }
+    if direct.reads.get(&read).is_some_and(|it| it.blocked_until.is_some()) {
+        direct.blocked_read_timed_out(read, cx);
+    }
+    direct.events.into()
+}
+
+#[test]
+fn only_a_read_of_more_than_a_majority_delivers_the_plain_write_that_its_round_may_miss() {
+    let promised = PutOutcome::Below(record(3).version.timestamp);
+    assert!(matches!(events(2, false, &promised)[..], [Event::NeedsRound(..)]));
+    assert!(matches!(
+        &events(3, false, &promised)[..],
+        [Event::NeedsDelivery { write, .. }, Event::NeedsRound(..)] if *write == record(2)
+    ));
+}
+
+#[test]
+fn a_step_continues_in_a_round_if_a_full_disk_rejects_its_write_back() {
+    let full = PutOutcome::Refused(Refusal::DiskFull);
+    assert!(matches!(events(2, true, &full)[..], [Event::NeedsRound(..)]));
+}
