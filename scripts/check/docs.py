@@ -92,7 +92,7 @@ def markdown_files() -> Iterator[Path]:
 
 
 def anchors(page: Path) -> set[str]:
-    """Return the anchors that GitHub generates for the headings of a page."""
+    """Return the anchors that GitHub generates for the headings of a page, and those of its `<a id>` elements."""
     found: set[str] = set()
     seen: Counter[str] = Counter()
     for _, language, text in markdown_lines(page):
@@ -101,6 +101,8 @@ def anchors(page: Path) -> set[str]:
             slug = re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-")
             found.add(f"{slug}-{seen[slug]}" if seen[slug] else slug)
             seen[slug] += 1
+        elif language is None:
+            found.update(re.findall(r'<a id="([^"]+)">', CODE_SPAN.sub("", text)))
     return found
 
 
@@ -165,7 +167,7 @@ def read_examples(page: Path, base_port: int) -> list[Example]:
                 raise ExampleError(f"line {number}: output without a command")
             examples[-1].output.append(text)
     for example in examples:
-        example.command = example.command.replace("cargo run --release --", "quorate")
+        example.command = example.command.replace("cargo run --", "quorate")
     return [example for example in examples if not example.command.startswith("cargo ")]
 
 
