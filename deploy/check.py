@@ -86,10 +86,10 @@ def check_metrics() -> None:
 
 
 def check_alert_docs() -> None:
-    """Check that the monitoring guide describes every alert."""
-    guide = (FOLDER.parent / "docs" / "operations" / "monitoring.md").read_text()
+    """Check that the reference lists every alert."""
+    reference = (FOLDER.parent / "docs" / "reference" / "metrics.md").read_text()
     for alert in re.findall(r"- alert: (\w+)", (FOLDER / "alerts.yaml").read_text()):
-        assert f"| `{alert}` |" in guide, f"monitoring.md lacks {alert}"
+        assert f"| `{alert}` |" in reference, f"metrics.md lacks {alert}"
 
 
 def manifest() -> list[dict[str, Any]]:

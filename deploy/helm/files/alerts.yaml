@@ -1,4 +1,4 @@
-# Prometheus alerting rules, described in docs/operations/monitoring.md. Load them with:
+# Prometheus alerting rules, listed in docs/reference/metrics.md. Load them with:
 #
 #   rule_files: [/etc/prometheus/quorate/alerts.yaml]
 #
