@@ -262,7 +262,7 @@ impl Direct {
             }
             Ok(PeerResponse::Merged(outcomes)) if outcomes.len() == 1 => outcomes.first(),
             Ok(PeerResponse::Put(outcome)) => {
-                if read.is_blocked_by(outcome) {
+                if read.is_blocked_by(outcome, cx) {
                     read.is_blocked = true;
                     return self.read_event(id, GetEvent::RepairFailed { from }, cx);
                 }
@@ -529,6 +529,14 @@ fn has_expired(receipt: &GetReceipt<NodeId, Record>, cx: &Context<'_>) -> Option
     }
 }
 
+/// Whether this is certainly the original record of a plain put or delete. At lower levels, a round may not have marked its version.
+fn is_plain_write(record: &Record, cx: &Context<'_>) -> bool {
+    cx.has_pending_writes
+        && record.name() == record.version
+        && !(record.version.is_atomic() || record.version.is_buried() || record.is_sibling_set())
+        && record.results().is_none()
+}
+
 impl Read {
     /// Whether the repair must show that no round will pass over the record. A merge would accept any newer record as proof, also
     /// one in which a round has stored the previous value again.
@@ -549,12 +557,8 @@ impl Read {
     /// Asks for the delivery of a plain write that cannot be written back, if R is large enough to promise the writes of a minority.
     fn delivery(&self, cx: &Context<'_>) -> Option<Event> {
         let quorum = self.header.quorum;
-        let is_plain = |it: &&Record| {
-            it.name() == it.version
-                && !(it.version.is_atomic() || it.version.is_buried() || it.is_sibling_set())
-        };
-        let write = self.written_back.as_ref().filter(is_plain)?;
-        (cx.has_pending_writes && quorum.r() > Quorum::majority(quorum.n()))
+        let write = self.written_back.as_ref().filter(|it| is_plain_write(it, cx))?;
+        (quorum.r() > Quorum::majority(quorum.n()))
             .then(|| Event::NeedsDelivery { key: self.header.key.clone(), write: write.clone() })
     }
 
@@ -665,12 +669,14 @@ impl Read {
     ///
     /// A write that is superseded can be ordered just before the newer one, because it began before that one ended. The record of
     /// a round cannot: an operation may have joined the round after the newer write was acknowledged.
-    fn is_blocked_by(&self, outcome: &PutOutcome) -> bool {
+    fn is_blocked_by(&self, outcome: &PutOutcome, cx: &Context<'_>) -> bool {
         match outcome {
             PutOutcome::Below(_) => true,
             PutOutcome::Superseded(_) => {
                 planted!(NewerRecordAcksWriteBack, return false);
-                self.written_back.as_ref().is_some_and(may_be_from_round)
+                self.written_back
+                    .as_ref()
+                    .is_some_and(|it| may_be_from_round(it) && !is_plain_write(it, cx))
             }
             PutOutcome::Stored | PutOutcome::Refused(_) => false,
         }

@@ -5,7 +5,7 @@ use crate::{
 };
 
 /// The events of an atomic read that finds the newest record only here, and whose write-backs have this outcome.
-fn events(r: usize, is_step: bool, outcome: &PutOutcome) -> Vec<Event> {
+fn events(newest: Record, r: usize, is_step: bool, outcome: &PutOutcome) -> Vec<Event> {
     let (mut node, mut direct) = (Surroundings::new(3), Direct::default());
     node.enable_pending_writes();
     let cx = &mut node.context();
@@ -20,8 +20,8 @@ fn events(r: usize, is_step: bool, outcome: &PutOutcome) -> Vec<Event> {
         scale: TimeoutScale::FIXED,
     };
     let read = direct.start_any_read(header, is_step, cx);
-    for (from, ms) in [("n1", 2), ("n2", 1), ("n3", 1)] {
-        direct.read_responded(read, id(from), began, Ok(PeerResponse::Found(Some(record(ms)))), cx);
+    for (from, found) in [("n1", newest), ("n2", record(1)), ("n3", record(1))] {
+        direct.read_responded(read, id(from), began, Ok(PeerResponse::Found(Some(found))), cx);
     }
     for from in ["n2", "n3"] {
         direct.read_repair_responded(read, id(from), &Ok(PeerResponse::Put(outcome.clone())), cx);
@@ -35,9 +35,9 @@ fn events(r: usize, is_step: bool, outcome: &PutOutcome) -> Vec<Event> {
 #[test]
 fn only_a_read_of_more_than_a_majority_delivers_the_plain_write_that_its_round_may_miss() {
     let promised = PutOutcome::Below(record(3).version.timestamp);
-    assert!(matches!(events(2, false, &promised)[..], [Event::NeedsRound(..)]));
+    assert!(matches!(events(record(2), 2, false, &promised)[..], [Event::NeedsRound(..)]));
     assert!(matches!(
-        &events(3, false, &promised)[..],
+        &events(record(2), 3, false, &promised)[..],
         [Event::NeedsDelivery { write, .. }, Event::NeedsRound(..)] if *write == record(2)
     ));
 }
@@ -45,5 +45,13 @@ fn only_a_read_of_more_than_a_majority_delivers_the_plain_write_that_its_round_m
 #[test]
 fn a_step_continues_in_a_round_if_a_full_disk_rejects_its_write_back() {
     let full = PutOutcome::Refused(Refusal::DiskFull);
-    assert!(matches!(events(2, true, &full)[..], [Event::NeedsRound(..)]));
+    assert!(matches!(events(record(2), 2, true, &full)[..], [Event::NeedsRound(..)]));
+}
+
+#[test]
+fn a_plain_delete_that_is_overwritten_starts_no_round_which_could_hide_other_writes() {
+    let (version, newer) = (record(2).version, PutOutcome::Superseded(record(3).version));
+    assert!(events(Record::tombstone(version), 3, false, &newer).is_empty());
+    let of_round = Record::tombstone(version.to_atomic());
+    assert!(matches!(events(of_round, 3, false, &newer)[..], [Event::NeedsRound(..)]));
 }
