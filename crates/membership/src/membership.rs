@@ -641,12 +641,13 @@ mod tests {
     }
 
     #[test]
-    fn a_delayed_first_ping_is_corrected_before_the_peer_rests() {
+    fn delayed_first_pings_are_corrected_before_the_peer_rests() {
         let (mut peers, start) = watch(&[2]);
         peers.set_least_rest(ms(20_000), start);
         peers.connected(2, start);
-        let (rtt, end) = (|at| ms(if at == start { 300 } else { 1 }), start + ms(1_500));
-        answer_pings(&mut peers, &[2], rtt, end);
+        (0..10).for_each(|ping| peers.ponged(2, start + ms(ping), start + ms(300)));
+        let end = start + ms(1_500);
+        answer_pings(&mut peers, &[2], |_| ms(1), end);
         assert!(peers.evidence(2, end).unwrap().usual_rtt.unwrap() < ms(20));
         assert!(peers.next_wake() > Some(start + ms(10_000)));
     }

@@ -70,6 +70,7 @@ pub(crate) struct Peer {
     heartbeats: Heartbeats,
     rtt: Option<Duration>,
     usual_rtt: Option<Duration>,
+    ponged_at: Option<Instant>,
     samples: u8,
     slow: bool,
     overdue: bool,
@@ -95,6 +96,7 @@ impl Peer {
             heartbeats: Heartbeats::new(options),
             rtt: None,
             usual_rtt: None,
+            ponged_at: None,
             samples: 0,
             slow: false,
             overdue: false,
@@ -216,6 +218,9 @@ impl Peer {
         }
         // After a pause of the peer the round trip would measure the pause.
         self.measure(now.saturating_duration_since(sent_at).min(options.ping_every * 2));
+        // Pings that were in flight together have met the same delay.
+        let is_independent = self.ponged_at.replace(now).is_none_or(|at| at <= sent_at);
+        self.samples = self.samples.saturating_add(is_independent.into());
         let is_measured = self.samples >= PINGS_FOR_DISTANCE || self.usual_rtt < Some(MIN_SLOW_RTT);
         if !self.rest.is_zero() && !self.is_wanted && is_measured {
             let (earliest, interval) =
@@ -229,7 +234,6 @@ impl Peer {
     }
 
     fn measure(&mut self, sample: Duration) {
-        self.samples = self.samples.saturating_add(1);
         let rtt = average(self.rtt, sample, 8);
         let usual = self.usual_rtt.unwrap_or(sample);
         let usual = average(Some(usual), sample, if sample < usual { 8 } else { 256 });
