@@ -2,7 +2,7 @@ use std::{convert::Infallible, io, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use http_body_util::Either;
+use http_body_util::{BodyExt, BodyStream, Either, StreamBody};
 use hyper::{
     Request, StatusCode,
     body::Incoming,
@@ -37,7 +37,7 @@ use crate::{
         sender::ADDR,
         service::Service,
         usual::Usual,
-        watch::take_events,
+        watch::{EventBody, take_events},
     },
     process::{MovableSocket, Placement},
     time_slices::TimeSlices,
@@ -351,6 +351,7 @@ async fn serve_connection(
         CheckedStream::new(socket, read_limits, Arc::clone(&registered.0));
     let socket = WriteTimeout::new(socket, write_timeout);
     let (service, connection_state, activity) = (&*service, &*connection_state, &*registered.0);
+    let listener_stopped = &stopped.clone();
     let handler = service_fn(move |mut request: Request<Incoming>| {
         if let Some(shown) = &shown {
             request.extensions_mut().insert(shown.clone());
@@ -399,7 +400,10 @@ async fn serve_connection(
                 connection_state.hold(held);
             }
             // A stream does not count as answered, so its connection is never idle.
-            if let Some(events) = take_events(&mut answer) {
+            if let Some(mut events) = take_events(&mut answer) {
+                if moved_to.is_some() {
+                    events = until_drain(events, listener_stopped.clone(), placement.dismissed());
+                }
                 return Ok(answer.map(|_| Either::Right(events)));
             }
             connection_state.answered();
@@ -455,6 +459,21 @@ async fn serve_connection(
     if let Err(error) = ended {
         tracing::debug!(%error, "a connection ended early");
     }
+}
+
+/// Ends the stream of a moved connection when that drains. The node that produces the events ends it only if it stops itself.
+fn until_drain(
+    events: EventBody,
+    mut stopped: watch::Receiver<()>,
+    dismissed: impl Future<Output = ()> + Send + 'static,
+) -> EventBody {
+    let draining = async move {
+        tokio::select! {
+            _ = stopped.changed() => {}
+            () = dismissed => {}
+        }
+    };
+    StreamBody::new(BodyStream::new(events).take_until(draining)).boxed_unsync()
 }
 
 /// Completes when an evicted connection has to close, and returns the time of the eviction. A
@@ -528,6 +547,8 @@ pub(crate) fn bare_socket(upgraded: Upgraded) -> Result<(TcpStream, Bytes), Upgr
 mod tests {
     use std::collections::VecDeque;
 
+    use futures_util::{FutureExt, stream};
+    use hyper::body::Frame;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
@@ -549,6 +570,21 @@ mod tests {
 
         fn into_listener(self) -> TcpListener {
             self.listener
+        }
+    }
+
+    #[tokio::test]
+    async fn a_moved_stream_ends_when_its_listener_stops_or_it_is_dismissed() {
+        for is_dismissed in [false, true] {
+            let (stop, stopped) = watch::channel(());
+            let (dismiss, mut dismissal) = watch::channel(());
+            let dismissed = async move { drop(dismissal.changed().await) };
+            let endless = stream::pending::<Result<Frame<Bytes>, Infallible>>();
+            let mut events =
+                until_drain(StreamBody::new(endless).boxed_unsync(), stopped, dismissed);
+            assert!(events.frame().now_or_never().is_none());
+            drop(if is_dismissed { dismiss } else { stop });
+            assert!(matches!(events.frame().now_or_never(), Some(None)));
         }
     }
 
