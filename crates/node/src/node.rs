@@ -491,7 +491,6 @@ impl Node {
                 | Timer::Holds
                 | Timer::Transaction(_)
                 | Timer::Attempts
-                | Timer::Burst
                 | Timer::Step(_)
                 | Timer::LockCheck(_)
                 | Timer::StoredReplies => self.coordinate(now, |it, cx| it.timer_fired(timer, cx)),

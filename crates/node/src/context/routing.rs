@@ -323,7 +323,6 @@ pub(crate) enum Timer {
     StoredReplies,
     Transaction(u64),
     Attempts,
-    Burst,
     Step(u64),
     LockCheck(u64),
     Sweep,

@@ -114,7 +114,6 @@ impl Transactions {
     ) {
         match timer {
             Timer::Transaction(request) => self.runner.timed_out(request, &self.resolver, cx),
-            Timer::Burst => self.runner.end_burst(cx),
             Timer::Step(id) => self.runner.repeat_step(id, cx),
             Timer::LockCheck(id) => self.resolver.timer_fired(id, proposer, preference, cx),
             Timer::Sweep => {

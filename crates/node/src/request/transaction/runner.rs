@@ -1,7 +1,6 @@
 //! Runs the transactions of this node's clients, in attempts that several of them share.
 
 mod attempt;
-mod burst;
 mod commit;
 mod conflicts;
 mod delegation;
@@ -84,8 +83,6 @@ pub(crate) struct Runner {
     steps: Steps<Purpose>,
     last_age: Timestamp,
     review_at: Option<Instant>,
-    /// When the waiting transactions of a [burst] start at the latest.
-    burst_until: Option<Instant>,
     counters: TransactionCounters,
     reports: Reports,
 }
@@ -123,7 +120,9 @@ impl Runner {
     ) {
         let member = self.add_member(request, program, timeout, scale, cx);
         if member.needs_locks() {
-            self.start_writer(request, cx);
+            let age = member.age;
+            self.wait(request, cx);
+            self.start_attempt(age, cx);
         } else {
             self.start_reader(request, cx);
         }
@@ -173,9 +172,6 @@ impl Runner {
 
     /// Starts an attempt if one is possible, after keys or a journal have become free.
     fn dispatch(&mut self, cx: &mut Context<'_>) {
-        if let Some(at) = self.burst_until.take() {
-            cx.clear_timer(at, Timer::Burst);
-        }
         let running = self.locking.values().map(|id| &self.running[id].keys);
         let running = running.filter(|keys| !is_large(keys.len())).flat_map(BTreeMap::keys);
         let committing =
