@@ -4,6 +4,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::mpsc,
     thread,
+    time::Duration,
 };
 
 use anyhow::{Context, Result};
@@ -13,6 +14,9 @@ use crate::signals::Signals;
 
 /// The usual size for a main thread, on which a single node runs.
 const STACK_BYTES: usize = 8 << 20;
+/// After a failure, the process exits if no further node stops for this long. A service manager has no timeout for a stop that it
+/// has not asked for, so a hung disk would prevent the restart.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns when the nodes have stopped. If one fails, the others stop too, so that the service manager sees the failure.
 pub(super) fn run(nodes: Vec<NodeArgs>, source: &ConfigSource, signals: &Signals) -> Result<()> {
@@ -27,12 +31,16 @@ pub(super) fn run(nodes: Vec<NodeArgs>, source: &ConfigSource, signals: &Signals
         thread.stack_size(STACK_BYTES).spawn(run).context("cannot start the thread of a node")?;
     }
     drop(report);
-    let mut first_failure = None;
-    for (id, signals, ended) in reports {
+    let (mut first_failure, mut timeout) = (None, Duration::MAX);
+    while let Ok((id, signals, ended)) = reports.recv_timeout(timeout) {
+        if let (Some(_), Ok(Err(error))) = (&first_failure, &ended) {
+            tracing::error!("{id}: {error:#}");
+        }
         if !matches!(ended, Ok(Ok(()))) {
             tracing::error!("stopping all nodes of this process, because {id} has failed");
             signals.failed();
             first_failure.get_or_insert(ended);
+            timeout = STOP_TIMEOUT;
         }
         // A node ends only when all must stop. One that is still opening its files is safe to interrupt.
         if !signals.is_any_serving() {
