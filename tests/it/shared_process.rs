@@ -300,8 +300,10 @@ fn kill_under_load(cluster: &mut Cluster, keys: &[String]) {
         let _stop = StopOnDrop(&stop);
         scope.spawn(|| {
             for key in keys.iter().cycle().take_while(|_| !stop.load(Relaxed)) {
-                let value = writes.fetch_add(1, Relaxed).to_string();
-                redis.expect(&format!("SET {key} {value}"), "+OK");
+                let before = writes.fetch_add(1, Relaxed);
+                let value = (before + 1).to_string();
+                redis.expect(&format!("SET {key} {before}"), "+OK");
+                redis.expect(&format!("INCR {key}"), &format!(":{value}"));
                 assert_eq!(send(&http, &format!("GET /kv/{key}"), "").text(), value);
             }
         });
