@@ -59,6 +59,8 @@ pub(crate) struct Parcel {
     pub(crate) requests: Vec<Request>,
     /// Requests of the neighbor that have not been started, and that it must run itself.
     pub(crate) declined: Vec<Request>,
+    /// The sizes of the large values that those requests read. The neighbor does not store them.
+    pub(crate) sizes: Vec<(Key, usize)>,
     pub(crate) replies: Vec<(ReplyTo, Box<Reply>, ReplyGuard)>,
 }
 

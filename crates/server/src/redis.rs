@@ -12,6 +12,7 @@ mod pubsub;
 mod random_key;
 mod registry;
 mod rename;
+mod reply_sizes;
 mod scripts;
 mod slots;
 mod slow_log;

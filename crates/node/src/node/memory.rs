@@ -35,6 +35,18 @@ impl Node {
         self.environment.memory.sizes.large_bytes(key, self.now.instant) > 0
     }
 
+    /// The size of a key's value if that is known to be large, and otherwise 0.
+    #[must_use]
+    pub fn large_bytes(&self, key: &Key) -> usize {
+        self.environment.memory.sizes.large_bytes(key, self.now.instant)
+    }
+
+    /// Makes the next requests for a key reserve memory as if a replica had just sent a value of this size.
+    pub fn expect_size(&mut self, key: &Key, bytes: usize, now: Now) {
+        let cx = context!(self, now);
+        cx.learn_size(key, bytes);
+    }
+
     /// Whether the reply to this request stays in the ledger, as one of the [`Buffer::Replies`] with the same id.
     #[must_use]
     pub fn counts_reply(&self, request: u64) -> bool {

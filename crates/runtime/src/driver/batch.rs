@@ -13,7 +13,7 @@ use quorate_node::{
 };
 use quorate_record::Key;
 
-use super::{Driver, State};
+use super::{Driver, State, handover::large_key};
 use crate::{
     Stopped,
     mailbox::ReplyTo,
@@ -94,6 +94,7 @@ impl Driver {
         }
         if let Some(handover) = &mut state.handover
             && let Some(to) = routing_key(&command).and_then(|key| handover.neighbor_for(key))
+            && large_key(&state.node, &command).is_none()
         {
             handover.submit(to, Request { sender, work: Work::Command(command), reply_to });
             return request;

@@ -1,5 +1,8 @@
 //! Hands commands over to the nodes of this process that own their keys, and runs theirs (decision 68).
 
+#[cfg(test)]
+mod tests;
+
 use std::{mem, sync::Arc, time::Duration};
 
 use quorate_node::{Command, IdMap, Node, Now, Reply, internal::ReadyFor};
@@ -131,6 +134,9 @@ impl Driver {
             let state = &mut *self.lock();
             for (origin, mut parcel) in received.drain(..) {
                 parcel.deliver_replies(member.id_of(origin.index));
+                for (key, bytes) in &parcel.sizes {
+                    state.node.expect_size(key, *bytes, now());
+                }
                 self.run_here(state, parcel.declined);
                 self.accept(state, origin, parcel.requests);
             }
@@ -155,8 +161,14 @@ impl Driver {
             handover.ready_in_epoch == Some(node.epoch()) && node.level() >= origin.level;
         let first_id = *last_id;
         for request in requests {
-            if !is_ready || reads_large_value(node, &request.work) {
-                handover.parcel_for(origin.index).declined.push(request);
+            let large = match &request.work {
+                Work::Read(key, _) => Some(key).filter(|key| node.is_large(key)),
+                Work::Command(command) => large_key(node, command),
+            };
+            if !is_ready || large.is_some() {
+                let parcel = handover.parcel_for(origin.index);
+                parcel.sizes.extend(large.map(|key| (key.clone(), node.large_bytes(key))));
+                parcel.declined.push(request);
                 continue;
             }
             *last_id += 1;
@@ -210,15 +222,12 @@ fn is_leaving(node: &Node) -> bool {
         .is_some_and(|after| after.nodes().iter().all(|it| it.place.id != id))
 }
 
+/// The key of a command that reads or updates a large value.
+///
 /// Such work stays with its connection's node. Only the ledger there has the replies that the client has not read, and can hold
 /// back the next value for them. A connection runs one transaction at a time, so those need no such limit.
-fn reads_large_value(node: &Node, work: &Work) -> bool {
-    node.has_large_values()
-        && match work {
-            Work::Read(key, _) => node.is_large(key),
-            Work::Command(command) => {
-                matches!(**command, Command::Read(_) | Command::Update(_))
-                    && routing_key(command).is_some_and(|key| node.is_large(key))
-            }
-        }
+pub(super) fn large_key<'a>(node: &Node, command: &'a Command) -> Option<&'a Key> {
+    routing_key(command).filter(|key| {
+        matches!(command, Command::Read(_) | Command::Update(_)) && node.is_large(key)
+    })
 }

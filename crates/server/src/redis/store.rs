@@ -15,6 +15,7 @@ use quorate_record::{Key, RESERVED_PREFIX};
 use quorate_redis::{Reply, Watch};
 use quorate_runtime::{Handle, Principal, Stopped, now};
 
+use super::reply_sizes::ReplySizes;
 use crate::admin::RequestTimes;
 
 /// The number of watched keys that are read at a time.
@@ -26,6 +27,7 @@ pub(super) struct Store {
     pub(super) handle: Handle,
     pub(super) times: Arc<RequestTimes>,
     pub(super) max_value_bytes: usize,
+    pub(super) reply_sizes: Arc<ReplySizes>,
     /// Set once the cluster has been seen to have transactions.
     has_transactions: Arc<AtomicBool>,
 }
@@ -33,7 +35,13 @@ pub(super) struct Store {
 impl Store {
     pub(super) fn new(handle: Handle, times: Arc<RequestTimes>) -> Self {
         let max_value_bytes = handle.inspect(|node| node.rules().settings().max_value_bytes);
-        Self { handle, times, max_value_bytes, has_transactions: Arc::default() }
+        Self {
+            handle,
+            times,
+            max_value_bytes,
+            reply_sizes: Arc::default(),
+            has_transactions: Arc::default(),
+        }
     }
 
     pub(super) fn has_transactions(&self) -> bool {
