@@ -165,3 +165,42 @@ fn a_hook_gives_up_if_its_node_can_never_be_spared() {
     assert_gives_up(hook(&cluster, "n1"), "can never spare");
     assert_eq!(check(&cluster, "n1 n2 --pre-stop").code, Some(2));
 }
+
+/// Checks that every report shows the fault of n3's disk.
+fn assert_n3_stores_nothing(mut cluster: Cluster, cause: &str) {
+    await_warning(cluster.node("n1"), "disk_failed", cause);
+    assert!(!cluster.node("n3").is_ready());
+    assert_objects(&cluster, "n2", cause);
+    cluster.kill("n2");
+    eventually("status reports the outage", PATIENCE, || {
+        let done = run_in(cluster.folder(), &["status", "--check"], &[]);
+        done.code == Some(1) && (done.stdout + &done.stderr).contains("no key can be written")
+    });
+}
+
+#[test]
+fn a_node_whose_data_directory_is_deleted_does_not_count() {
+    let cluster = Cluster::of(3).start();
+    await_ok(&cluster, "n2");
+    eventually("the directory is deleted", PATIENCE, || {
+        fs::remove_dir_all(cluster.node("n3").data_dir()).is_ok()
+    });
+    assert_n3_stores_nothing(cluster, "has been deleted");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_node_whose_log_has_failed_does_not_count() {
+    let mut cluster = Cluster::of(3).lay_out();
+    let launcher = ["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"];
+    cluster.launch_by("n3", launcher.map(str::to_owned).into());
+    cluster.start_all();
+    await_ok(&cluster, "n2");
+    let pid = format!("--pid={}", cluster.node("n3").pid());
+    assert!(Command::new("prlimit").args([&pid, "--fsize=1"]).status().unwrap().success());
+    eventually("the log has failed", PATIENCE, || {
+        let _ = cluster.node("n3").request("PUT", "/kv/cat", "black");
+        !cluster.node("n3").is_ready()
+    });
+    assert_n3_stores_nothing(cluster, "(os error 27)");
+}

@@ -184,6 +184,16 @@ fn suspend(SuspendArgs { id, wait, .. }: &SuspendArgs) -> Result<ExitCode> {
         let mut finder = Finder::new(&nodes);
         let contact = finder.member().await?;
         let page = look_at(&contact).await?;
+        let is_on_host =
+            |node: &str| node.rsplit_once('-').is_some_and(|(host, _)| host == id.as_str());
+        if page.nodes.iter().all(|it| it.id != id.as_str())
+            && let Some(node) = page.nodes.iter().find(|it| is_on_host(&it.id))
+        {
+            anyhow::bail!(
+                "{id} is not a member. To suspend that host, name one of its nodes: `quorate layout suspend {}`. With replica groups, that includes its other absent nodes",
+                node.id
+            );
+        }
         if !is_suspended(&page) {
             contact.client.suspend(&contact.addr, *id).await.context("nothing was suspended")?;
             wait::until_decided(&mut finder, page.epoch).await?;

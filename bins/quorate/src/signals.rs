@@ -112,6 +112,10 @@ impl Signals {
         self.shared.nodes.iter().all(|it| it.is_serving.load(SeqCst))
     }
 
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.shared.stop.borrow().is_some()
+    }
+
     pub(crate) fn is_any_serving(&self) -> bool {
         self.shared.nodes.iter().any(|it| it.is_serving.load(SeqCst))
     }

@@ -15,7 +15,8 @@ use quorate_storage::{
 };
 
 use crate::{
-    Local, execute::rejection, level_file, log_holds::LogHolds, purges::Purges, space::Space,
+    Local, disk_fault::FaultWatch, execute::rejection, level_file, log_holds::LogHolds,
+    purges::Purges, space::Space,
 };
 
 /// The open data directory of a running node, which executes its [`StoreOp`]s.
@@ -30,6 +31,7 @@ pub struct DataDir {
     pub(crate) purges: Mutex<Purges>,
     pub(crate) log_holds: Mutex<LogHolds>,
     pub(crate) space: Mutex<Space>,
+    pub(crate) fault_watch: Mutex<FaultWatch>,
 }
 
 /// The kind of thread on which a driver with an event loop should [execute](DataDir::execute) a
@@ -81,6 +83,7 @@ impl DataDir {
             purges: Mutex::default(),
             log_holds: Mutex::default(),
             space: Mutex::default(),
+            fault_watch: Mutex::default(),
         }
     }
 
@@ -194,7 +197,8 @@ impl DataDir {
 
     /// The ids and results of the writes that have completed since the last call.
     pub fn completions(&self) -> impl Iterator<Item = (u64, StoreResult)> + use<> {
-        self.local.completions().map(|(id, outcome)| (id, StoreResult::Written(outcome)))
+        let completions = self.local.completions(&|error| self.fault_watch().write_failed(error));
+        completions.map(|(id, outcome)| (id, StoreResult::Written(outcome)))
     }
 
     fn forget(&self, ranges: &[RangeInclusive<u64>], limit: usize) -> StoreResult {

@@ -148,11 +148,15 @@ impl Local {
         })
     }
 
-    /// The ids and outcomes of the writes that have completed since the last call.
-    pub(crate) fn completions(&self) -> impl Iterator<Item = (u64, PutOutcome)> + use<> {
+    /// The ids and outcomes of the writes that have completed since the last call. `on_failure` gets the errors of the record log.
+    pub(crate) fn completions(
+        &self,
+        on_failure: &dyn Fn(&LogError),
+    ) -> impl Iterator<Item = (u64, PutOutcome)> + use<> {
         let (mut records, mut hints) = (Vec::new(), Vec::new());
         self.store.take_completions(&mut records);
         self.hints.take_completions(&mut hints);
+        records.iter().filter_map(|it| it.outcome.as_ref().err()).for_each(on_failure);
         let hints = hints.into_iter().map(|Completion { id, outcome }| {
             (id, outcome.map_err(|error| refusal(&error)).into())
         });

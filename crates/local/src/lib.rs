@@ -6,6 +6,7 @@ mod backup;
 mod changes;
 mod compat;
 mod data_dir;
+mod disk_fault;
 mod disk_read;
 mod execute;
 mod history;
@@ -27,6 +28,12 @@ use quorate_record::MAX_NODE_ID_BYTES;
 use quorate_ring::MAX_NODES;
 use quorate_storage::{HintLog, MAX_NOTES_BYTES, Store};
 pub use start::{StartConfig, StartError, Started, start};
+
+/// Items for the other crates of Quorate. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::disk_fault::DiskFault;
+}
 
 /// The records and the hint queue of a node.
 pub struct Local {

@@ -10,7 +10,10 @@ use std::{
 
 use quorate_node::{Fullness, Refusal, Shortage, StoreOp, Usage};
 use quorate_record::{HintKind, Key, Record};
-use quorate_storage::{fs::Fs, internal::DiskPressure};
+use quorate_storage::{
+    fs::{DiskSpace, Fs},
+    internal::DiskPressure,
+};
 
 use crate::{DataDir, LocalOptions};
 
@@ -36,6 +39,9 @@ pub(crate) struct Space {
     has_room_to_finish: bool,
     is_memory_closed: bool,
     written_bytes: u64,
+    measurements: u64,
+    /// `None` if the file system did not report its size at the last measurement.
+    total_bytes: Option<u64>,
     /// The state that the driver has seen.
     reported: Shortage,
 }
@@ -45,9 +51,16 @@ impl DataDir {
     /// second.
     #[must_use]
     pub fn usage(&self) -> Usage {
+        self.measure(&mut self.space());
+        self.last_usage()
+    }
+
+    /// Like [`usage`](Self::usage), but from the last measurement, so it never blocks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_usage(&self) -> Usage {
         let held_bytes = self.store().stats().live_bytes;
         let mut space = self.space();
-        self.measure(&mut space);
         (space.usage.held_bytes, space.reported) = (held_bytes, space.usage.shortage);
         space.usage
     }
@@ -141,16 +154,52 @@ impl DataDir {
         self.space.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The file system's size and free space at the last measurement.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disk_space(&self) -> Option<DiskSpace> {
+        let space = self.space();
+        Some(DiskSpace { total_bytes: space.total_bytes?, free_bytes: space.usage.free_bytes })
+    }
+
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.space().usage.shortage.disk >= Fullness::Full
+    }
+
+    /// Measures without making writes wait for the file system.
+    pub(crate) fn measure_unlocked(&self) {
+        let (measurements, written_bytes) = {
+            let space = self.space();
+            (space.measurements, space.written_bytes)
+        };
+        let preallocated_bytes = self.store().footprint().preallocated_bytes;
+        let disk = self.fs.space(self.path());
+        let mut space = self.space();
+        // A later measurement wins, and the writes since the start count toward the next one.
+        if space.measurements == measurements {
+            space.written_bytes -= written_bytes;
+            self.judge(&mut space, disk, preallocated_bytes);
+        }
+    }
+
     fn measure(&self, space: &mut Space) {
-        let (store, usage) = (self.store().footprint(), &mut space.usage);
+        let preallocated_bytes = self.store().footprint().preallocated_bytes;
         space.written_bytes = 0;
+        self.judge(space, self.fs.space(self.path()), preallocated_bytes);
+    }
+
+    /// `preallocated_bytes` must be read before `disk`, or space that is allocated in between counts twice.
+    fn judge(&self, space: &mut Space, disk: Option<DiskSpace>, preallocated_bytes: u64) {
+        let (store, usage) = (self.store().footprint(), &mut space.usage);
+        space.measurements += 1;
+        space.total_bytes = disk.as_ref().map(|it| it.total_bytes);
         (usage.free_bytes, space.has_room_to_finish) = (u64::MAX, true);
-        if let Some(disk) = self.fs.space(self.path()) {
+        if let Some(disk) = disk {
             // Compaction copies up to a segment and writes a snapshot before it frees anything. Deletes and repair need room meanwhile.
             let reserve = (4 * store.segment_bytes + 3 * store.snapshot_bytes)
                 .max(MIN_RESERVE_BYTES)
                 .min(disk.total_bytes / 3);
-            let free = disk.free_bytes.saturating_add(store.preallocated_bytes);
+            let free = disk.free_bytes.saturating_add(preallocated_bytes);
             let (fullness, pressure) = match free {
                 _ if free < reserve * 3 / 4 => (Fullness::Exhausted, DiskPressure::Full),
                 _ if free < reserve => (Fullness::Full, DiskPressure::Full),

@@ -111,7 +111,11 @@ fn fault(survey: &Survey, id: &str) -> Option<String> {
         _ if survey.views_of(id).any(|view| view.disputed) => {
             Some("is run by two processes".to_owned())
         }
-        Some(Ok(())) => None,
+        // A node with a faulty disk stays ready if the others cannot do without it.
+        Some(Ok(())) => statuses(survey)
+            .flat_map(|status| &status.summary.warnings)
+            .any(|it| it.node == id && it.kind.is_disk_fault())
+            .then(|| "has a disk that does not store writes".to_owned()),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    sync::mpsc,
+    sync::mpsc::{self, RecvTimeoutError},
     thread,
     time::Duration,
 };
@@ -17,10 +17,13 @@ const STACK_BYTES: usize = 8 << 20;
 /// After a failure, the process exits if no further node stops for this long. A service manager has no timeout for a stop that it
 /// has not asked for, so a hung disk would prevent the restart.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a stopping process logs the nodes that it waits for.
+const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// Returns when the nodes have stopped. If one fails, the others stop too, so that the service manager sees the failure.
 pub(super) fn run(nodes: Vec<NodeArgs>, source: &ConfigSource, signals: &Signals) -> Result<()> {
     let (report, reports) = mpsc::channel();
+    let mut running: Vec<_> = nodes.iter().map(|it| it.id.to_string()).collect();
     for (index, node) in nodes.into_iter().enumerate() {
         let (report, source, signals) = (report.clone(), source.clone(), signals.of_node(index));
         let thread = thread::Builder::new().name(format!("node-{}", node.id));
@@ -31,8 +34,24 @@ pub(super) fn run(nodes: Vec<NodeArgs>, source: &ConfigSource, signals: &Signals
         thread.stack_size(STACK_BYTES).spawn(run).context("cannot start the thread of a node")?;
     }
     drop(report);
-    let (mut first_failure, mut timeout) = (None, Duration::MAX);
-    while let Ok((id, signals, ended)) = reports.recv_timeout(timeout) {
+    let (mut first_failure, mut timeout) = (None, LOG_EVERY);
+    loop {
+        let (id, signals, ended) = match reports.recv_timeout(timeout) {
+            Ok(report) => report,
+            Err(RecvTimeoutError::Disconnected) => break,
+            Err(RecvTimeoutError::Timeout) if first_failure.is_some() => {
+                tracing::warn!("exiting without waiting for {}", running.join(", "));
+                break;
+            }
+            Err(RecvTimeoutError::Timeout) => {
+                // This is no failure: the final snapshot of a large node takes long.
+                if signals.is_stopping() {
+                    tracing::info!("waiting for {} to stop", running.join(", "));
+                }
+                continue;
+            }
+        };
+        running.retain(|it| it != id.as_str());
         if let (Some(_), Ok(Err(error))) = (&first_failure, &ended) {
             tracing::error!("{id}: {error:#}");
         }

@@ -142,7 +142,7 @@ pub struct ZoneView {
     pub nodes: Vec<String>,
     /// The shortest usual round trip from the reporting node. `None` if it reaches no peer there.
     pub rtt_ms: Option<f64>,
-    /// Whether some keys would have no quorum without the zone, given the nodes that are down now.
+    /// Whether some keys would have no quorum without the zone, given the nodes that are down or store no writes now.
     pub is_essential: bool,
 }
 
@@ -161,6 +161,7 @@ pub struct Warning {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WarningKind {
+    DiskFailed,
     DiskHung,
     DiskFull,
     MemoryFull,
@@ -192,12 +193,22 @@ pub enum WarningKind {
 }
 
 impl WarningKind {
+    /// Whether the disk of the warning's node does not store writes, for a reason other than being full.
+    #[must_use]
+    pub const fn is_disk_fault(self) -> bool {
+        matches!(self, Self::DiskFailed | Self::DiskHung)
+    }
+
     /// Whether it makes `status --check` fail: a node cannot store writes, or a follower cannot store its bases.
     #[must_use]
     pub const fn is_failure(self) -> bool {
         matches!(
             self,
-            Self::DiskHung | Self::DiskFull | Self::MemoryFull | Self::ArchiveBaseFailing
+            Self::DiskFailed
+                | Self::DiskHung
+                | Self::DiskFull
+                | Self::MemoryFull
+                | Self::ArchiveBaseFailing
         )
     }
 }
@@ -222,7 +233,7 @@ impl From<String> for Sentence {
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     Ok,
-    /// All requests can be served, but a node is down, rebuilding or disputed.
+    /// All requests can be served, but a node is down, rebuilding or disputed, or stores no writes.
     Degraded,
     /// Some requests cannot be served.
     Failing,

@@ -97,7 +97,7 @@ impl Local {
             };
             (id & !(PERSISTS | EXTENDS), reply)
         };
-        self.completions().map(reply).collect()
+        self.completions(&|_| {}).map(reply).collect()
     }
 }
 

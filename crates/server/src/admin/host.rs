@@ -1,9 +1,9 @@
 //! Disk, memory, CPU and file descriptor usage of this process.
 
-use std::{fs, num::NonZeroU16, path::Path, time::Duration};
+use std::{fs, num::NonZeroU16, time::Duration};
 
+use quorate_storage::fs::DiskSpace;
 use rustix::{
-    fs::{StatVfs, statvfs},
     param::page_size,
     process::{Resource, getrlimit},
     time::{ClockId, clock_gettime},
@@ -23,13 +23,12 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Samples this process and the file system that contains `dir`.
-    pub(crate) fn look(dir: &Path) -> Self {
-        let disk = statvfs(dir).ok();
+    /// Samples this process. It takes the last measurement of the disk, because a new one could block.
+    pub(crate) fn look(disk: Option<DiskSpace>) -> Self {
         let open_files = fs::read_dir("/proc/self/fd").ok();
         Self {
-            disk_free_bytes: disk.as_ref().map(free),
-            disk_size_bytes: disk.as_ref().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize)),
+            disk_free_bytes: disk.as_ref().map(|disk| disk.free_bytes),
+            disk_size_bytes: disk.as_ref().map(|disk| disk.total_bytes),
             // Exclude the descriptor used to list the directory.
             open_files: open_files.map(|files| (files.count() as u64).saturating_sub(1)),
             max_open_files: getrlimit(Resource::Nofile).current,
@@ -37,10 +36,6 @@ impl Host {
             resident_bytes: resident_bytes(),
         }
     }
-}
-
-const fn free(disk: &StatVfs) -> u64 {
-    disk.f_bavail.saturating_mul(disk.f_frsize)
 }
 
 fn cpu_time() -> Duration {
@@ -65,14 +60,13 @@ mod tests {
 
     #[test]
     fn a_machine_says_what_is_left() {
-        let folder = tempfile::tempdir().unwrap();
-        let host = Host::look(folder.path());
-        assert!(host.disk_free_bytes.unwrap() <= host.disk_size_bytes.unwrap());
+        let host = Host::look(Some(DiskSpace { total_bytes: 5, free_bytes: 2 }));
+        assert_eq!((host.disk_free_bytes, host.disk_size_bytes), (Some(2), Some(5)));
         if cfg!(target_os = "linux") {
             assert!((1..host.max_open_files.unwrap()).contains(&host.open_files.unwrap()));
             assert!(host.resident_bytes.unwrap() > 100_000);
         }
         assert!(host.cpu_seconds > 0.0);
-        assert!(Host::look("/there/is/no/such/folder".as_ref()).disk_free_bytes.is_none());
+        assert!(Host::look(None).disk_free_bytes.is_none());
     }
 }

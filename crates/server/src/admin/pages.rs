@@ -398,9 +398,7 @@ impl View<'_> {
 
     /// Whether this node is ready for these requests, or else the reason for operators.
     pub(crate) fn ready(&self, requests: ReadyFor) -> Result<(), String> {
-        if let Some(why) = self.data_dir.store().poisoned() {
-            return Err(why.to_string());
-        }
+        self.disk_readiness()?;
         self.node.readiness_for(requests, self.now).map_err(|reason| match reason {
             NotReady::NotAMember => {
                 let Some(members) = self.elsewhere().map(|it| it.members.join(", ")) else {

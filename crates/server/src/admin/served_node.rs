@@ -148,9 +148,9 @@ impl ServedNode {
     /// Samples the history that the web page shows.
     async fn keep_history(&self) {
         wire::Top::default().publish(&self.handle);
-        let (mut contention, mut disk_hangs) = (Contention::default(), false);
+        let (mut contention, mut disk_fault) = (Contention::default(), None);
         loop {
-            disk_hangs = self.log_disk_change(disk_hangs);
+            disk_fault = self.log_disk_change(disk_fault.as_deref());
             let memory = self.memory();
             self.view(|view| view.setup_report(memory)).publish(&self.handle);
             self.report_activity();
@@ -169,17 +169,15 @@ impl ServedNode {
         }
     }
 
-    /// Returns whether the disk hangs now.
-    fn log_disk_change(&self, has_hung: bool) -> bool {
-        let hangs = self.handle.inspect(quorate_node::Node::disk_hangs);
-        match (has_hung, hangs) {
-            (false, true) => {
-                tracing::error!("the disk hangs: an operation has taken more than 5 s")
-            }
-            (true, false) => tracing::info!("the disk works again"),
-            _ => {}
+    /// Returns the disk's current fault.
+    fn log_disk_change(&self, logged: Option<&str>) -> Option<String> {
+        let fault = self.view(|view| view.disk_warning()).map(|it| it.text);
+        match fault.as_deref() {
+            same if same == logged => {}
+            Some(text) => tracing::error!("{text}"),
+            None => tracing::info!("the disk works again"),
         }
-        hangs
+        fault
     }
 
     /// Gives the node the statistics that its peers may request. This sends no message.
@@ -368,7 +366,7 @@ impl NodeApi for ServedNode {
     }
 
     fn metrics(&self) -> String {
-        let host = Host::look(self.handle.data_dir().path());
+        let host = Host::look(self.handle.data_dir().disk_space());
         self.view(|view| metrics::text(view, &host))
     }
 

@@ -1,6 +1,7 @@
 //! The cluster overview: `/cluster` for clients, and `/admin/overview` with node details for operators.
 
 mod archive;
+mod disks;
 mod figures;
 mod groups;
 mod history;
@@ -161,20 +162,22 @@ impl View<'_> {
         }
         nodes.sort_unstable_by_key(|(id, _)| *id);
         let votes = |id: &NodeId| nodes.contains(&(*id, NodeState::Up));
+        let faulty_disks = self.faulty_disks();
+        let stores = |id: &NodeId| votes(id) && !faulty_disks.contains(id);
         let wire::Quorum { r, w, .. } = self.sizes();
         // A strict quorum needs W of the key's owners. A sloppy quorum needs nodes in W failure domains.
-        let voting = nodes.iter().filter(|(id, _)| votes(id)).count();
+        let storing = nodes.iter().filter(|(id, _)| stores(id)).count();
         let lacking = |ring: &Ring<NodeId>, r, w| {
-            let domains = ring.count_domains(nodes.iter().map(|(id, _)| *id).filter(votes));
+            let domains = ring.count_domains(nodes.iter().map(|(id, _)| *id).filter(stores));
             let unwritable = match self.config.sloppy {
                 true => f64::from(u8::from(domains < w)),
-                false => share_with_fewer(ring, w, votes),
+                false => share_with_fewer(ring, w, stores),
             };
             (share_with_fewer(ring, r, votes), unwritable)
         };
         let (mut unreadable, mut unwritable) = lacking(self.node.ring(), r, w);
         // During a change, a request also needs a quorum of the new owners.
-        if voting < nodes.len()
+        if storing < nodes.len()
             && let Some(status) = self.node.layout()
             && let Some(after) = &status.epoch.after
         {
@@ -190,7 +193,7 @@ impl View<'_> {
         let (joining, leaving) = (those(Membership::Joining), those(Membership::Leaving));
         // New owners differ from the others until they have received their data, which is not a fault.
         let compared = self.compared().filter(|_| !epoch.is_some_and(|it| it.is_changing()));
-        Condition { nodes, joining, leaving, unreadable, unwritable, hints, compared }
+        Condition { nodes, faulty_disks, joining, leaving, unreadable, unwritable, hints, compared }
     }
 
     fn state_of(&self, peer: &PeerStatus) -> NodeState {

@@ -46,6 +46,12 @@ impl Report for SetupReport {
     const KIND: u8 = 0;
 }
 
+impl SetupReport {
+    pub(super) fn has_disk_fault(&self) -> bool {
+        self.warnings.iter().any(|it| it.kind.is_disk_fault())
+    }
+}
+
 impl View<'_> {
     pub(crate) fn setup_report(&self, memory: MemoryUse) -> SetupReport {
         let (own, reload) = (self.node.writer().node, self.environment.access.last_reload());
@@ -68,7 +74,6 @@ impl View<'_> {
         let has_peers = self.node.ring().nodes().iter().any(|node| node.id != own);
         let empty_start = self.environment.empty_start.warning(own, reload.lists_peers);
         let texts = [
-            (WarningKind::DiskHung, self.hung_disk()),
             (WarningKind::DamagedRecords, self.damaged_records()),
             (WarningKind::StuckLock, self.stuck_locks()),
             (WarningKind::UnprotectedWrites, self.unprotected_writes()),
@@ -87,6 +92,7 @@ impl View<'_> {
             warnings: texts
                 .into_iter()
                 .filter_map(|(kind, text)| Some(warning(kind, own, text?)))
+                .chain(self.disk_warning())
                 .collect(),
             settings,
             last_backup_s: self.last_backup_s(),

@@ -47,6 +47,8 @@ impl From<NodeState> for MemberState {
 pub(crate) struct Condition {
     /// All nodes of the cluster, sorted by id.
     pub(crate) nodes: Vec<(NodeId, NodeState)>,
+    /// The nodes whose disks hang or have failed.
+    pub(crate) faulty_disks: Vec<NodeId>,
     /// The nodes that the current layout change adds.
     pub(crate) joining: Vec<NodeId>,
     /// The nodes that the current layout change removes.
@@ -67,7 +69,7 @@ impl Condition {
         let recovering = self.those(|state| matches!(state, NodeState::Recovering));
         let disputed = self.those(|state| matches!(state, NodeState::Disputed));
         let outage = (self.unwritable.max(self.unreadable) > 0.0).then(|| self.outage());
-        let (level, health): (_, Sentence) = if let Some(outage) = &outage {
+        let (mut level, mut health): (_, Sentence) = if let Some(outage) = &outage {
             (Severity::Failing, Self::with_remedy(outage, &down, &recovering, &disputed).into())
         } else if !disputed.is_empty() {
             (
@@ -86,6 +88,11 @@ impl Condition {
         } else {
             (Severity::Ok, self.all_up().into())
         };
+        if !self.faulty_disks.is_empty() {
+            let note = format!(" {} not storing writes.", are(&self.faulty_disks));
+            health = Sentence { text: health.text + &note, brief: health.brief + &note };
+            level = level.max(Severity::Degraded);
+        }
         Summary {
             level,
             text: health.text.clone(),
@@ -264,6 +271,13 @@ mod tests {
         let filled = condition(&[NodeState::Up, NodeState::Up, NodeState::Recovering]);
         let text = "n3 is being rebuilt from the other replicas: reads and writes continue.";
         says(&filled, Severity::Degraded, text);
+    }
+
+    #[test]
+    fn a_faulty_disk_is_named() {
+        let mut faulty = condition(&[NodeState::Up; 3]);
+        faulty.faulty_disks = vec![faulty.nodes[2].0];
+        says(&faulty, Severity::Degraded, "All 3 nodes are up. n3 is not storing writes.");
     }
 
     #[test]

@@ -37,9 +37,8 @@ impl View<'_> {
 
     /// The writes that are rejected for lack of space, if there are any.
     pub(super) fn space_outage(&self) -> Option<&'static str> {
-        let with_disk: Vec<NodeId> =
-            self.reachable().filter(|it| self.node.shortage(*it).disk < Fullness::Full).collect();
-        if with_disk.len() < self.reachable().count()
+        let with_disk = self.storing_nodes();
+        if self.reachable().any(|it| self.is_disk_full(it))
             && share_with_fewer(self.node.ring(), self.sizes().w, |it| with_disk.contains(it)) > 0.0
         {
             return Some(
@@ -86,15 +85,6 @@ impl View<'_> {
                 "raise max_memory_bytes",
             ),
         ]
-    }
-
-    pub(super) fn hung_disk(&self) -> Option<String> {
-        let own = self.node.writer().node;
-        self.node.disk_hangs().then(|| {
-            format!(
-                "The disk of {own} hangs. Check the device and the kernel log, or replace the node."
-            )
-        })
     }
 
     /// The text of the warning about records that are still damaged after an attempt to repair them.

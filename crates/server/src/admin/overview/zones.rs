@@ -23,8 +23,10 @@ impl View<'_> {
         }
         let is_up = |id: NodeId| condition.nodes.contains(&(id, NodeState::Up));
         let Quorum { n, r, w } = self.sizes();
+        let storing = self.storing_nodes();
+        let stores = |id| is_up(id) && storing.contains(&id);
         let essential =
-            essential_zones(ring, quorate_quorum::Quorum::majority(n).max(r).max(w), is_up);
+            essential_zones(ring, quorate_quorum::Quorum::majority(n).max(r).max(w), stores);
         let views = zones.into_iter().map(|(name, nodes)| {
             let reachable = nodes.iter().filter(|it| is_up(**it));
             let rtt = reachable.filter_map(|it| self.node.evidence(*it, self.now)?.usual_rtt).min();
@@ -52,6 +54,10 @@ fn essential_zones(
         zones.extend(
             owners.places().filter(|it| are_up[*it]).map(|it| ring.nodes()[it].zone.as_deref()),
         );
+        if zones.len() < needed {
+            // These keys have no quorum, whichever zone is lost.
+            return ring.nodes().iter().filter_map(|node| node.zone.as_deref()).collect();
+        }
         let left_without = |zone| zones.iter().filter(|it| **it != Some(zone)).count();
         essential
             .extend(zones.iter().flatten().copied().filter(|zone| left_without(*zone) < needed));
@@ -90,6 +96,11 @@ mod tests {
     fn five_replicas_survive_a_zone_only_if_they_are_spread() {
         assert_eq!(essential_zones(&ring(5), 3, |_| true), ["a", "b", "c"].into());
         assert!(essential_zones(&ring(5).with_spread_zones(true), 3, |_| true).is_empty());
+    }
+
+    #[test]
+    fn no_zone_can_be_lost_if_keys_have_no_quorum() {
+        assert_eq!(essential_zones(&ring(3), 2, |_| false), ["a", "b", "c"].into());
     }
 
     #[test]

@@ -1,0 +1,131 @@
+//! Detects that the disk does not store writes, and why (decision 64). No store operation depends on the result.
+
+use std::{
+    error::Error,
+    io::ErrorKind,
+    sync::{MutexGuard, PoisonError},
+};
+
+use quorate_storage::LogError;
+
+use crate::DataDir;
+
+/// Writes count as rejected once this many checks have found failures, and nothing was stored meanwhile.
+const FAILED_CHECKS: u8 = 2;
+
+/// Why a node's disk does not store writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DiskFault {
+    /// The log has failed with this error, and takes no writes until it is reopened.
+    LogFailed(String),
+    /// The log's directory is gone, so its open files do not survive the process.
+    Deleted,
+    /// An operation does not finish.
+    Hung,
+    /// Writes keep failing with this error, although the file system reports free space.
+    Rejecting(String),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct FaultWatch {
+    /// The error of a write since the last check.
+    failure: Option<String>,
+    failed_checks: u8,
+    last_seq: u64,
+    rejecting: Option<String>,
+    /// A directory on a simulated file system is never seen.
+    has_seen_directory: bool,
+    is_deleted: bool,
+}
+
+impl FaultWatch {
+    pub(crate) fn write_failed(&mut self, error: &LogError) {
+        match error {
+            LogError::Busy { .. } | LogError::TooLarge { .. } | LogError::Closed => {}
+            // This is one damaged record.
+            LogError::Exhausted { cause } if cause.kind() == ErrorKind::InvalidData => {}
+            _ => _ = self.failure.get_or_insert_with(|| cause_of(error)),
+        }
+    }
+
+    fn check_writes(&mut self, last_seq: u64, is_full: bool) {
+        let has_stored = std::mem::replace(&mut self.last_seq, last_seq) != last_seq;
+        let failure = self.failure.take();
+        // A full disk has its own warning, and its node must stay ready for deletes.
+        if is_full || (has_stored && failure.is_none()) {
+            (self.failed_checks, self.rejecting) = (0, None);
+        } else if failure.is_some() {
+            self.failed_checks = if has_stored { 1 } else { self.failed_checks.saturating_add(1) };
+            if self.failed_checks >= FAILED_CHECKS && self.rejecting.is_none() {
+                self.rejecting = failure;
+            }
+        }
+    }
+}
+
+fn cause_of(error: &LogError) -> String {
+    error.source().map_or_else(|| error.to_string(), ToString::to_string)
+}
+
+impl DataDir {
+    /// Measures the disk and looks for faults. This can block. A driver calls it about once a second.
+    #[doc(hidden)]
+    pub fn check_disk(&self) {
+        self.measure_unlocked();
+        let exists = self.store().stats().log_dir.try_exists();
+        let (last_seq, is_full) = (self.store().last_seq(), self.is_disk_full());
+        let mut watch = self.fault_watch();
+        watch.check_writes(last_seq, is_full);
+        if let Ok(exists) = exists {
+            watch.has_seen_directory |= exists;
+            watch.is_deleted = watch.has_seen_directory && !exists;
+        }
+    }
+
+    /// The most severe fault of the disk, given whether the node finds that it `hangs`. This never blocks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disk_fault(&self, hangs: bool) -> Option<DiskFault> {
+        let poison = self.store().poisoned();
+        let watch = self.fault_watch();
+        match poison {
+            _ if watch.is_deleted => Some(DiskFault::Deleted),
+            Some(error) => Some(DiskFault::LogFailed(cause_of(&error))),
+            None if hangs => Some(DiskFault::Hung),
+            None => watch.rejecting.clone().map(DiskFault::Rejecting),
+        }
+    }
+
+    pub(crate) fn fault_watch(&self) -> MutexGuard<'_, FaultWatch> {
+        self.fault_watch.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether writes count as rejected after each check, given whether one has failed and the log's last sequence number.
+    fn verdicts<const N: usize>(is_full: bool, checks: [(bool, u64); N]) -> [bool; N] {
+        let mut watch = FaultWatch::default();
+        checks.map(|(has_failed, last_seq)| {
+            if has_failed {
+                watch.write_failed(&LogError::NoSpace);
+            }
+            watch.check_writes(last_seq, is_full);
+            watch.rejecting.is_some()
+        })
+    }
+
+    #[test]
+    fn repeated_failures_are_a_fault_until_writes_succeed() {
+        let checks = [(true, 1), (true, 1), (false, 1), (true, 2), (false, 3)];
+        assert_eq!(verdicts(false, checks), [false, true, true, true, false]);
+    }
+
+    #[test]
+    fn single_failures_and_a_full_disk_are_no_fault() {
+        assert_eq!(verdicts(false, [(true, 1), (false, 1), (true, 2), (true, 3)]), [false; 4]);
+        assert_eq!(verdicts(true, [(true, 1); 4]), [false; 4]);
+    }
+}
