@@ -128,7 +128,8 @@ fn a_peer_gets_only_what_both_nodes_own_and_nothing_malformed() {
     assert_eq!(serve(unknown, &mut surroundings), Some(Refusal::Malformed));
     assert_eq!(serve(PeerRequest::Fetch { tokens: vec![1] }, &mut surroundings), None);
     surroundings.load.is_overloaded = true;
-    let fetch = PeerRequest::Fetch { tokens: vec![1] };
+    assert_eq!(serve(PeerRequest::Fetch { tokens: vec![1] }, &mut surroundings), None, "a repair");
+    let fetch = PeerRequest::Fetch { tokens: vec![1, 2] };
     assert_eq!(serve(fetch, &mut surroundings), Some(Refusal::Overloaded));
 }
 

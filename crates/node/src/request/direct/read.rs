@@ -226,7 +226,10 @@ impl Direct {
                 GetEvent::Answer { from, found }
             }
             Ok(PeerResponse::Refused(why)) => {
-                if let Some(read) = self.reads.get_mut(&id) {
+                // A fallback is asked only because the owners have failed, so their reason stays.
+                if let Some(read) = self.reads.get_mut(&id)
+                    && (read.reason.is_none() || cx.owns(from, &read.header.key))
+                {
                     read.reason = Some(why);
                 }
                 GetEvent::Failed { from }

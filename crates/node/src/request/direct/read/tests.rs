@@ -4,21 +4,18 @@ use crate::{
     testing::{MS, Surroundings, id, key, record},
 };
 
+fn header(quorum: Quorum, mode: Mode, began: Instant) -> Header {
+    let (deadline, scale) = (began + 800 * MS, TimeoutScale::FIXED);
+    Header { request: 7, key: key("cat"), quorum, mode, began, deadline, scale }
+}
+
 /// The events of an atomic read that finds the newest record only here, and whose write-backs have this outcome.
 fn events(newest: Record, r: usize, is_step: bool, outcome: &PutOutcome) -> Vec<Event> {
     let (mut node, mut direct) = (Surroundings::new(3), Direct::default());
     node.enable_pending_writes();
     let cx = &mut node.context();
     let began = cx.now.instant;
-    let header = Header {
-        request: 7,
-        key: key("cat"),
-        quorum: Quorum::new(3, r, 2, false).unwrap(),
-        mode: Mode::Atomic,
-        began,
-        deadline: began + 800 * MS,
-        scale: TimeoutScale::FIXED,
-    };
+    let header = header(Quorum::new(3, r, 2, false).unwrap(), Mode::Atomic, began);
     let read = direct.start_any_read(header, is_step, cx);
     for (from, found) in [("n1", newest), ("n2", record(1)), ("n3", record(1))] {
         direct.read_responded(read, id(from), began, Ok(PeerResponse::Found(Some(found))), cx);
@@ -54,4 +51,18 @@ fn a_plain_delete_that_is_overwritten_starts_no_round_which_could_hide_other_wri
     assert!(events(Record::tombstone(version), 3, false, &newer).is_empty());
     let of_round = Record::tombstone(version.to_atomic());
     assert!(matches!(events(of_round, 3, false, &newer)[..], [Event::NeedsRound(..)]));
+}
+
+#[test]
+fn the_rejection_of_a_fallback_does_not_replace_that_of_an_owner() {
+    let (mut node, mut direct) = (Surroundings::new(4), Direct::default());
+    let cx = &mut node.context();
+    let began = cx.now.instant;
+    let read =
+        direct.start_read(header(Quorum::new(3, 1, 3, true).unwrap(), Mode::Plain, began), cx);
+    for (is_owner, why) in [(true, Refusal::Overloaded), (false, Refusal::Damaged)] {
+        let from = cx.active_members().find(|it| cx.owns(*it, &key("cat")) == is_owner).unwrap();
+        direct.read_responded(read, from, began, Ok(PeerResponse::Refused(why)), cx);
+    }
+    assert_eq!(direct.reads[&read].reason, Some(Refusal::Overloaded));
 }
