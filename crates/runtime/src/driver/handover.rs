@@ -189,7 +189,7 @@ impl Driver {
     fn refresh_routes(&self, state: &mut State, now: Now) {
         let (node, Some(handover)) = (&state.node, state.handover.as_deref_mut()) else { return };
         let is_ready = !handover.is_stopping
-            && self.data_dir.store().poisoned().is_none()
+            && self.data_dir.disk_fault(false).is_none()
             && node.readiness_for(ReadyFor::AtomicRequests, now).is_ok()
             && !is_leaving(node);
         handover.ready_in_epoch = is_ready.then(|| node.epoch());
