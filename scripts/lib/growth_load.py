@@ -13,6 +13,7 @@ from itertools import cycle, islice
 from typing import TYPE_CHECKING
 
 from cpu_quota import cpu_seconds
+from growth_clients import at_any_host
 from servers import COPIES
 
 if TYPE_CHECKING:
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
     from load_connections import RespConnection
 
 WARM_UP_SECONDS = 0.25
+# After this many commands, a connection to a shared process has moved to its final thread.
+COMMANDS_TO_SETTLE = 24
 REPLY_WITHIN_SECONDS = 30
 REQUESTS_PER_CLIENT = 500
 
@@ -69,6 +72,13 @@ class _Load:
         self._connections = {it.fileno(): (it, client) for client in self._clients for it in client.connections}
         for descriptor in self._connections:
             self._poll.register(descriptor, select.EPOLLIN)
+
+    def settle(self, keys: list[str]) -> None:
+        """Read some keys on each connection."""
+        for connection, _ in self._connections.values():
+            connection.send(*connection.pipeline("GET", random.sample(keys, COMMANDS_TO_SETTLE)))
+        for connection, _ in self._connections.values():
+            connection.finish()
 
     def start(self) -> None:
         for client in self._clients:
@@ -137,6 +147,8 @@ def drive(
         _write_at_each_node(clusters)
     with ExitStack() as stack:
         load = _Load(stack, clusters, routing, request)
+        if routing is at_any_host:
+            load.settle([key for group in clusters[0].groups for key in group.keys])
 
         def counters() -> list[float]:
             return [time.monotonic(), load.succeeded(), sum(map(cpu_seconds, pids)), *(clock() for clock in clocks)]
