@@ -55,14 +55,13 @@ fn a_plain_delete_that_is_overwritten_starts_no_round_which_could_hide_other_wri
 
 #[test]
 fn the_rejection_of_a_fallback_does_not_replace_that_of_an_owner() {
-    let (mut node, mut direct) = (Surroundings::new(4), Direct::default());
+    let (mut node, mut direct) = (Surroundings::new(3), Direct::default());
     let cx = &mut node.context();
     let began = cx.now.instant;
     let read =
         direct.start_read(header(Quorum::new(3, 1, 3, true).unwrap(), Mode::Plain, began), cx);
-    for (is_owner, why) in [(true, Refusal::Overloaded), (false, Refusal::Damaged)] {
-        let from = cx.active_members().find(|it| cx.owns(*it, &key("cat")) == is_owner).unwrap();
-        direct.read_responded(read, from, began, Ok(PeerResponse::Refused(why)), cx);
+    for (from, why) in [("n2", Refusal::Overloaded), ("n4", Refusal::Damaged)] {
+        direct.read_responded(read, id(from), began, Ok(PeerResponse::Refused(why)), cx);
     }
     assert_eq!(direct.reads[&read].reason, Some(Refusal::Overloaded));
 }
