@@ -9,7 +9,9 @@ use quorate_storage::Store;
 
 /// Never waits for the disk. A key that causes an error is skipped, and the error is reported when the key is read alone.
 pub(crate) fn read_batch(store: &Store, lookups: &[Lookup]) -> StoreResult {
-    store.prefetch(lookups.iter().map(|lookup| &lookup.key));
+    let wants_record = |lookup: &&Lookup| matches!(lookup.wanted, Wanted::Record);
+    store.prefetch_records(lookups.iter().filter(wants_record).map(|lookup| &lookup.key));
+    store.prefetch(lookups.iter().filter(|it| !wants_record(it)).map(|lookup| &lookup.key));
     let mut room_bytes = MAX_BATCH_BYTES;
     let look_up = |Lookup { key, wanted }: &Lookup| match wanted {
         Wanted::Comparison(stamp) if store.holds(key, stamp) => LookupResult::Same,

@@ -716,6 +716,13 @@ impl Store {
         self.core.shards.prefetch(keys.into_iter().map(|key| self.token(key)));
     }
 
+    /// Like [`prefetch`](Self::prefetch), for keys whose records will be read. A read of a cached record does not use the index.
+    #[doc(hidden)]
+    pub fn prefetch_records<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) {
+        let positions = keys.into_iter().map(|key| self.core.position(key.as_bytes()));
+        self.core.shards.prefetch_records(positions);
+    }
+
     /// Returns the token of a key (its position on the hash ring), as computed by
     /// [`StoreOptions::token_of`].
     #[must_use]

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{HashMap, VecDeque},
+    hint::black_box,
     num::Wrapping,
 };
 
@@ -57,6 +58,15 @@ impl Cache {
         let cached = self.frames.get_mut(&position)?;
         cached.is_used = true;
         Some(&cached.payload)
+    }
+
+    /// Prefetches a frame into the CPU cache, and returns whether there is one. This does not count as a read.
+    #[inline]
+    pub(super) fn touch(&self, position: Position) -> bool {
+        let Some(Cached { payload, .. }) = self.frames.get(&position) else { return false };
+        let bytes = [payload.first(), payload.get(payload.len() / 2), payload.last()];
+        black_box(bytes.map(|byte| byte.copied()));
+        true
     }
 
     /// Replaces the cached frame for a position. The new payload is stored only if it [fits](Self::takes).
@@ -125,6 +135,15 @@ mod tests {
         }
         assert_eq!(cache.get(position(99)), Some(&99_u64.to_le_bytes()[..]));
         assert_eq!(cache.get(position(50)), None);
+    }
+
+    #[test]
+    fn prefetching_does_not_protect_a_frame_from_eviction() {
+        let mut cache = Cache::new(2 * OVERHEAD_BYTES);
+        (0..2).for_each(|number| cache.insert(position(number), &[]));
+        assert!(cache.touch(position(0)));
+        cache.insert(position(2), &[]);
+        assert_eq!([0, 1, 2].map(|number| cache.touch(position(number))), [false, true, true]);
     }
 
     #[test]

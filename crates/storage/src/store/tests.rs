@@ -273,6 +273,7 @@ fn prefetching_takes_any_keys_and_waits_for_no_lock() {
     let keys: Vec<Key> = (2..100).map(|number| key(number / 2)).collect();
     let locked = store.core.shards.part(crate::store::index::shard_of(store.token(&keys[0])));
     (0..keys.len()).for_each(|count| store.prefetch(&keys[..count]));
+    (0..keys.len()).for_each(|count| store.prefetch_records(&keys[..count]));
     drop(locked);
     assert_eq!(contents(&store), before);
 }

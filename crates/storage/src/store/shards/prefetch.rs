@@ -13,20 +13,21 @@ pub(super) const AT_ONCE: usize = 16;
 
 impl Shards {
     /// Prefetches the index entries for these tokens.
-    pub(crate) fn prefetch(&self, mut tokens: impl Iterator<Item = u64>) {
-        let mut next = [0; AT_ONCE];
-        loop {
-            let mut count = 0;
-            for token in tokens.by_ref().take(AT_ONCE) {
-                next[count] = token;
-                count += 1;
-            }
-            let numbers = next[..count].iter().map(|token| shard_of(*token));
-            self.prefetch_parts(numbers, |at, _| Some(next[at]));
-            if count < AT_ONCE {
-                return;
-            }
-        }
+    pub(crate) fn prefetch(&self, tokens: impl Iterator<Item = u64>) {
+        for_each_chunk(tokens, |tokens| {
+            let numbers = tokens.iter().map(|token| shard_of(*token));
+            self.prefetch_parts(numbers, |at, _| Some(tokens[at]));
+        });
+    }
+
+    /// Prefetches the cached records at these positions, and the index entries of those that are not cached.
+    pub(crate) fn prefetch_records(&self, positions: impl Iterator<Item = Position>) {
+        for_each_chunk(positions, |positions| {
+            let numbers = positions.iter().map(|position| shard_of(position.token));
+            self.prefetch_parts(numbers, |at, part| {
+                (!part.cache.touch(positions[at])).then_some(positions[at].token)
+            });
+        });
     }
 
     /// Prefetches what is needed to complete the oldest write in flight of each of up to [`AT_ONCE`] shards.
@@ -68,5 +69,18 @@ impl Shards {
         for ((leaf, guess), position) in leaves.into_iter().map_while(|leaf| leaf) {
             leaf.touch_entry(position, guess);
         }
+    }
+}
+
+/// Passes the items to `visit`, up to [`AT_ONCE`] at a time.
+fn for_each_chunk<T: Copy>(items: impl Iterator<Item = T>, visit: impl Fn(&[T])) {
+    let mut items = items.fuse();
+    while let Some(first) = items.next() {
+        let (mut chunk, mut count) = ([first; AT_ONCE], 1);
+        for item in items.by_ref().take(AT_ONCE - 1) {
+            chunk[count] = item;
+            count += 1;
+        }
+        visit(&chunk[..count]);
     }
 }
