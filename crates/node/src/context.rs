@@ -185,7 +185,8 @@ impl Context<'_> {
     /// Whether a node owns a token. During a change, either layout counts.
     pub(crate) fn owns_token(&self, node: NodeId, token: u64) -> bool {
         match &self.epoch.change {
-            None => self.ring.owns(&node, token) && !self.is_suspended(node),
+            // `Ring::owns` compares ids as text, which is slower.
+            None => self.ring.owners_of(token).any(|it| *it == node) && !self.is_suspended(node),
             Some(change) => change.placement.owns(node, token),
         }
     }

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use crate::{
-    Attributes, Record,
+    Attributes, MAX_ATTRIBUTE_BYTES, Record,
     attributes::TIME_BITS,
     lock::{LOCKED, Lock, is_locked},
 };
@@ -58,10 +58,11 @@ impl Record {
     ) -> Self {
         assert!(results.len() <= MAX_RESULTS_BYTES, "the results were not trimmed");
         let value = self.value.as_deref().unwrap_or_default();
-        let mut bytes = Vec::new();
-        attributes.encode(&mut bytes);
-        lock.into_iter().for_each(|lock| lock.encode(&mut bytes));
-        bytes.reserve_exact(2 + results.len() + value.len());
+        let mut front = Vec::with_capacity(MAX_ATTRIBUTE_BYTES);
+        attributes.encode(&mut front);
+        lock.into_iter().for_each(|lock| lock.encode(&mut front));
+        let mut bytes = Vec::with_capacity(front.len() + 2 + results.len() + value.len());
+        bytes.extend_from_slice(&front);
         bytes.extend(u16::try_from(results.len()).expect("the limit fits").to_le_bytes());
         bytes.extend_from_slice(results);
         bytes.extend_from_slice(value);

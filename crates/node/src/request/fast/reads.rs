@@ -186,7 +186,10 @@ impl FastPath {
             }
             let Some(read) = self.slots.remove_read(call, part.index) else { continue };
             match progress {
-                Progress::Agreed if terms.is_step() => rest.steps.push(read),
+                Progress::Agreed if terms.is_step() => {
+                    rest.steps.reserve(1 + rest.parts.len());
+                    rest.steps.push(read);
+                }
                 Progress::Agreed if holds_value(&read, cx) => {
                     self.reply_with_record(read, terms.quorum, took, cx)
                 }

@@ -37,7 +37,9 @@ pub(super) struct Waiting {
     /// The ids of the requests, by age.
     requests: BTreeSet<(Timestamp, u64)>,
     /// The keys of the running attempts and of the waiting transactions. It can also have keys that have become free.
-    busy: BTreeSet<Key>,
+    ///
+    /// The set is rebuilt often, so it holds hashes. A collision only makes a transaction wait as if it shared a key.
+    busy: BTreeSet<u64>,
     /// The large transactions whose keys are busy too. Copying their keys would slow down every other transaction.
     large: Vec<u64>,
     /// Keys whose steps do not respond. Their transactions wait without holding others back.
@@ -73,7 +75,7 @@ impl Waiting {
 
     /// Forgets the keys that have become free, given those of the running attempts that are not [large](is_large).
     pub(super) fn reset<'a>(&mut self, running: impl Iterator<Item = &'a Key>) {
-        (self.busy, self.lacks_room) = (running.cloned().collect(), false);
+        (self.busy, self.lacks_room) = (running.map(hash).collect(), false);
         self.large.clear();
     }
 
@@ -116,7 +118,7 @@ impl Waiting {
                     && keys.len() + new_keys() <= MAX_SHARED_KEYS);
             let is_busy = |key| {
                 let mut large = self.large.iter().filter_map(|it| members.get(it));
-                self.busy.contains(key)
+                self.busy.contains(&hash(key))
                     || is_in_large_attempt(key)
                     || large.any(|it| it.keys.contains_key(key))
             };
@@ -130,7 +132,7 @@ impl Waiting {
             } else if is_ready && has_room {
                 keys.extend(member.keys.keys());
             } else {
-                self.busy.extend(member.keys.keys().cloned());
+                self.busy.extend(member.keys.keys().map(hash));
             }
             if is_ready && has_room {
                 chosen.push(request);
@@ -140,9 +142,13 @@ impl Waiting {
                 is_full = runs_alone || chosen.len() == MAX_MEMBERS;
             }
         }
-        self.busy.extend(keys.into_iter().cloned());
+        self.busy.extend(keys.into_iter().map(hash));
         chosen
     }
+}
+
+fn hash(key: &Key) -> u64 {
+    quorate_ring::token(key.as_bytes())
 }
 
 #[cfg(test)]
