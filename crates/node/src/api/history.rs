@@ -106,7 +106,7 @@ pub struct LogStatus {
     pub floor: Timestamp,
     /// The version of the oldest lock in its store.
     pub oldest_lock: Option<Timestamp>,
-    /// Lower bounds for the hints that it holds. A target can appear more than once.
+    /// Lower bounds for the hints that it holds, or that its running writes may leave. A target can appear more than once.
     pub oldest_hints: Vec<(NodeId, Timestamp)>,
     /// The node has issued and stored no version above this, unless the others reject that as too far ahead.
     pub newest: Timestamp,

@@ -49,8 +49,15 @@ impl Node {
 
     /// Continues a status with the durable write floor. If the disk is full, that is an earlier one.
     pub(super) fn continue_history_status(&mut self, id: u64, now: Now) {
-        let (floor, hints) =
-            (self.incarnations.durable_floor(), self.handoff.book().oldest_pending());
-        self.history.floor_persisted(id, floor, hints, context!(self, now));
+        let (floor, cx) = (self.incarnations.durable_floor(), context!(self, now));
+        let mut hints = self.handoff.book().oldest_pending();
+        // The floor does not stop a coordinator's own hints, and the follower would skip a record that arrives below all bounds.
+        hints.extend(self.coordinator.possible_hints(floor, cx));
+        for (token, timestamp) in self.fast.issued_writes().filter(|(_, it)| *it < floor) {
+            hints.extend(cx.owners(token).into_iter().map(|owner| (owner, timestamp)));
+        }
+        hints.sort_unstable();
+        hints.dedup_by_key(|(target, _)| *target);
+        self.history.floor_persisted(id, floor, hints, cx);
     }
 }

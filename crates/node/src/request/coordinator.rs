@@ -419,6 +419,16 @@ impl Coordinator {
         status
     }
 
+    /// The targets and timestamps of the hints below `floor` that writes may still leave. Rounds are omitted, because they leave
+    /// hints only for records that a majority has stored.
+    pub(crate) fn possible_hints(
+        &self,
+        floor: Timestamp,
+        cx: &Context<'_>,
+    ) -> Vec<(NodeId, Timestamp)> {
+        self.direct.possible_hints(floor, cx)
+    }
+
     pub(crate) fn round_counters(&self) -> RoundCounters {
         RoundCounters { forwarded: self.forwarder.forwarded(), ..self.proposer.counters() }
     }

@@ -30,7 +30,7 @@ use std::{
 use quorate_membership::PeerState;
 use quorate_planted::planted;
 use quorate_quorum::Quorum;
-use quorate_record::{Key, NodeId};
+use quorate_record::{Key, NodeId, Timestamp};
 
 pub(crate) use self::{
     context::FastContext,
@@ -262,6 +262,11 @@ impl FastPath {
     /// The number of open requests, including those that are still finishing after their reply.
     pub(crate) fn open_requests(&self) -> usize {
         self.slots.open_requests()
+    }
+
+    /// The token and the timestamp of each open write that has issued its version.
+    pub(crate) fn issued_writes(&self) -> impl Iterator<Item = (u64, Timestamp)> {
+        self.slots.issued_writes()
     }
 
     /// Whether a read is open.

@@ -305,6 +305,21 @@ impl Direct {
         PutEvent::Failed { from, round: phase, failure }
     }
 
+    /// The hints that running writes below `floor` may still leave: their targets and timestamps, in no particular order.
+    pub(crate) fn possible_hints(
+        &self,
+        floor: Timestamp,
+        cx: &Context<'_>,
+    ) -> Vec<(NodeId, Timestamp)> {
+        let late = self.writes.values().filter(|it| it.record.version.timestamp < floor);
+        late.flat_map(|write| {
+            let owners = cx.owners(quorate_ring::token(write.header.key.as_bytes())).into_iter();
+            let lacking = owners.filter(move |it| !write.put.is_confirmed_by(it));
+            lacking.map(move |owner| (owner, write.record.version.timestamp))
+        })
+        .collect()
+    }
+
     /// Handles the outcome of storing a hint for a write.
     pub(crate) fn hint_completed(
         &mut self,

@@ -268,6 +268,17 @@ impl Slots {
         used.map(|slot| slot.id).collect()
     }
 
+    /// The token and the timestamp of each write that has issued its version.
+    pub(super) fn issued_writes(&self) -> impl Iterator<Item = (u64, Timestamp)> {
+        let token = |write: &KeyRequest| quorate_ring::token(write.key.as_bytes());
+        self.slots.iter().filter_map(move |slot| match slot.request.as_ref()? {
+            FastRequest::Reads(_) => None,
+            FastRequest::Query(it) => Some((token(&it.write), it.compared.as_ref()?.announced?)),
+            FastRequest::Remote(it) => Some((token(&it.write), it.announced)),
+            FastRequest::Write(it) => Some((it.token, it.record.version.timestamp)),
+        })
+    }
+
     /// The deadline that a new read would get if it may hedge at this time.
     pub(super) fn read_due(&self, hedge_at: Instant) -> Instant {
         self.reads.in_order(hedge_at)

@@ -442,3 +442,23 @@ fn a_read_retries_a_congested_replica_although_it_has_seen_no_large_value() {
     coordinator.respond(waiter(), congested, Ok(found), &mut surroundings.context());
     assert!(matches!(reply(&mut surroundings), Some(Reply::Read(_))));
 }
+
+#[test]
+fn a_write_below_the_floor_is_a_possible_hint_for_each_owner_until_that_has_stored_it() {
+    let mut surroundings = Surroundings::new(3);
+    let mut coordinator = start(&mut surroundings, request(Action::Put("meow".into())));
+    let sent = match &surroundings.requests()[0].1 {
+        PeerRequest::Put { record, .. } => record.version.timestamp,
+        other => panic!("{other:?}"),
+    };
+    let (write, cx) = (only(coordinator.direct.write_ids()), &mut surroundings.context());
+    assert_eq!(coordinator.possible_hints(sent, cx), []);
+    let lacking = ["n1", "n2", "n3"].map(|owner| (id(owner), sent));
+    for (acks, (owner, _)) in lacking.iter().enumerate() {
+        let mut hints = coordinator.possible_hints(sent.next(), cx);
+        hints.sort_unstable();
+        assert_eq!(hints, lacking[acks..]);
+        coordinator.write_responded(write, *owner, Round::First, stored(), cx);
+    }
+    assert_eq!(coordinator.possible_hints(sent.next(), cx), []);
+}
