@@ -3,6 +3,7 @@
 mod access;
 mod availability;
 mod backup;
+mod built_replies;
 mod commands;
 mod connections;
 mod databases;

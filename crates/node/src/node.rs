@@ -58,7 +58,7 @@ use crate::{
         coordinator::Coordinator,
         fast::FastPath,
         lists::Lists,
-        memory::{LargeRequests, Need, change_buffer},
+        memory::{LargeRequests, change_buffer},
         report::Report,
     },
     watch::{LogReads, Streams, waits::Waits},
@@ -534,8 +534,7 @@ impl Node {
                 Report::NeedsMemory { request, body, bytes } => {
                     self.admission.left();
                     let cx = context!(self, now);
-                    let need = Need::with_values(&body, bytes, cx);
-                    self.large_requests.push(request, *body, need, cx);
+                    self.large_requests.restart(request, *body, bytes, cx);
                 }
                 Report::Succeeded { took } => self.admission.succeeded(took),
                 Report::TimedOut => self.admission.timed_out(&self.environment.peers),

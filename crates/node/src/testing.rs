@@ -139,6 +139,10 @@ impl Surroundings {
         (self.environment.level, self.environment.stores_results) = (Level::STORED_RESULTS, true);
     }
 
+    pub(crate) fn enable_scripts(&mut self) {
+        self.environment.requests.runs_scripts = true;
+    }
+
     pub(crate) fn enable_pending_writes(&mut self) {
         self.enable_stored_results();
         self.environment.level = Level::PENDING_WRITES;

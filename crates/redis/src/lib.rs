@@ -30,6 +30,7 @@
 //! assert_eq!(response, b":5\r\n");
 //! ```
 
+mod built_reply;
 mod collection;
 mod command;
 mod completion_codec;
@@ -77,6 +78,7 @@ pub use value::{Value, ValueType};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        built_reply::{is_large_built_reply, may_build_reply},
         collection::{MAX_COLLECTION_BYTES, element_count},
         completion_codec::{decode_completion, encode_completion},
         dump::{deserialize as from_dump, sealed as seal_dump, serialize as to_dump},

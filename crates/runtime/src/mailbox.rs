@@ -59,11 +59,6 @@ impl Mailbox {
         self.principal.sender = sender;
     }
 
-    /// Makes the next commands for a key wait for memory as if its value had this size.
-    pub fn expect_size(&self, key: &Key, bytes: usize) {
-        self.handle.0.expect_size(key, bytes);
-    }
-
     /// Starts a command.
     pub fn execute(&self, tag: usize, command: Box<Command>) {
         if let Some(reply_to) = self.authorize(tag, command.scope()) {

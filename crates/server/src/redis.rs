@@ -12,7 +12,6 @@ mod pubsub;
 mod random_key;
 mod registry;
 mod rename;
-mod reply_sizes;
 mod scripts;
 mod slots;
 mod slow_log;

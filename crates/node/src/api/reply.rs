@@ -78,6 +78,7 @@ pub enum Reply {
     #[doc(hidden)]
     ScriptsChanged { is_supported: bool },
     /// A request of a pipeline has not started, because its connection holds many replies. The pipeline submits it again in turn.
+    /// Also the reply to a command that goes [back to a neighbor](crate::Node::mark_for_neighbor).
     #[doc(hidden)]
     Postponed,
 }

@@ -210,6 +210,16 @@ impl Context<'_> {
         has_room
     }
 
+    /// Notes that the connection of a request belongs to another node of the process.
+    pub(crate) fn mark_for_neighbor(&mut self, request: u64) {
+        self.routing.delivery(request).is_for_neighbor = true;
+    }
+
+    /// Whether this ledger counts the reply to a request until its client has read it.
+    pub(crate) fn can_hold_reply(&self, request: u64) -> bool {
+        !self.routing.is_for_neighbor(request)
+    }
+
     /// Like [`hold_values`](Self::hold_values), for the one value that a client's read has found.
     #[inline]
     pub(crate) fn hold_value(&mut self, request: u64, key: &Key, bytes: usize) -> bool {

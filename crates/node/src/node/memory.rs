@@ -47,6 +47,13 @@ impl Node {
         cx.learn_size(key, bytes);
     }
 
+    /// Notes that the next command with this id comes from another node of the process. If it builds a large reply, or has to start
+    /// again for lack of memory, it has no effect and gets [`Reply::Postponed`](crate::Reply::Postponed).
+    pub fn mark_for_neighbor(&mut self, request: u64) {
+        let cx = context!(self, self.now);
+        cx.mark_for_neighbor(request);
+    }
+
     /// Whether the reply to this request stays in the ledger, as one of the [`Buffer::Replies`] with the same id.
     #[must_use]
     pub fn counts_reply(&self, request: u64) -> bool {

@@ -16,7 +16,10 @@ mod take_back;
 use std::{collections::VecDeque, time::Instant};
 
 use quorate_planted::{buggify, planted};
-use quorate_quorum::internal::{Ticket, Tickets};
+use quorate_quorum::{
+    Repair,
+    internal::{Ticket, Tickets},
+};
 use quorate_record::{Key, MAX_VALUE_BYTES, NodeId, Version};
 
 use self::{
@@ -50,7 +53,7 @@ pub(crate) struct Forwarder {
     /// The operations that wait for the response of a preferred coordinator, by the id of their copy.
     sent: IdMap<SentOperation>,
     taken_back: TakenBack,
-    /// The writes that need more than a majority, by client request id.
+    /// The requests that need more than a majority, by client request id.
     extra_owners: IdMap<ExtraOwners>,
     /// The default requests, by their ids.
     fallbacks: IdMap<Fallback>,
@@ -163,6 +166,12 @@ impl Forwarder {
         {
             self.extra_owners.insert(request, extra);
         }
+        if matches!(earlier, Earlier::Read(_))
+            && cx.options.read_repair == Repair::Blocking
+            && let Some(extra) = ExtraOwners::of_read(quorum)
+        {
+            self.extra_owners.insert(request, extra);
+        }
         let sender = match operation.step() {
             Some(_) => Sender::Step { id: request },
             None => Sender::Client { request },
@@ -195,7 +204,11 @@ impl Forwarder {
             (_, Return::Outdated { since }) => {
                 self.hand_back(&pending, PeerResponse::Below(since), cx);
             }
-            (_, Return::NeedsMemory { bytes }) => self.wait_for_memory(pending, bytes, cx),
+            (_, Return::NeedsMemory { bytes }) => {
+                cx.learn_size(&pending.key, bytes);
+                self.wait_for_memory(pending, bytes, cx);
+            }
+            (_, Return::NeedsReplyMemory { bytes }) => self.wait_for_memory(pending, bytes, cx),
             (Sender::Peer(_), Return::Declined) => {
                 self.hand_back(&pending, PeerResponse::Declined, cx);
             }
@@ -347,9 +360,8 @@ impl Forwarder {
         let PendingOperation { sender, key, operation, deadline, scale, .. } = pending;
         let KeyOperation { action, condition, expires_ms } = operation;
         let (Sender::Client { request }, KeyAction::Update(update)) = (sender, action) else {
-            unreachable!("only a client's script is returned for memory");
+            unreachable!("only a client's update is returned for memory");
         };
-        cx.learn_size(&key, bytes);
         let time_left = deadline.saturating_duration_since(cx.now.instant);
         let mut body = KeyRequest::new(
             key,

@@ -89,6 +89,22 @@ impl LargeRequests {
         self.pipelines.entry(sender).or_default().push_back(large);
     }
 
+    /// Adds a request that has found that it needs `bytes`. That of a neighbor goes back, and waits there.
+    pub(crate) fn restart(
+        &mut self,
+        request: u64,
+        body: KeyRequest,
+        bytes: usize,
+        cx: &mut Context<'_>,
+    ) {
+        if !cx.can_hold_reply(request) {
+            self.release(request, cx);
+            return cx.reply(request, Reply::Postponed);
+        }
+        let need = Need::with_values(&body, bytes, cx);
+        self.push(request, body, need, cx);
+    }
+
     /// Whether [`poll_ready`](Self::poll_ready) has something to do.
     #[inline]
     pub(crate) fn has_work(&self, memory: &Ledger) -> bool {

@@ -106,6 +106,8 @@ pub(super) enum Return {
     Declined,
     /// It would write a large value of this size, and must wait for its turn like other large writes. It has had no effect.
     NeedsMemory { bytes: usize },
+    /// It must wait for this much memory for its reply. It has had no effect.
+    NeedsReplyMemory { bytes: usize },
     /// This node cannot tell its outcome. Without a refusal, concurrent writes are the cause.
     Undecided(Option<Refusal>),
 }

@@ -66,6 +66,17 @@ impl RedisCall {
                 (WriteCommand::new(key, Some(value.clone())), ttl_ms.map(Expiry::AfterMs));
             return Command::Write(WriteCommand { expiry, options, ..write });
         }
+        self.update_on(key, options)
+    }
+
+    /// The command that executes the operation in a round, even if it only reads. A round reserves memory for a large reply.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn update(&self, options: RequestOptions) -> Command {
+        self.update_on(self.key.clone(), options)
+    }
+
+    fn update_on(&self, key: Key, options: RequestOptions) -> Command {
         let update = Update::Redis(Arc::clone(&self.operation));
         Command::Update(UpdateCommand { key, update, expiry: None, condition: None, options })
     }

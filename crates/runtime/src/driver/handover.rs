@@ -5,8 +5,12 @@ mod tests;
 
 use std::{mem, sync::Arc, time::Duration};
 
-use quorate_node::{Command, IdMap, Node, Now, Reply, internal::ReadyFor};
+use quorate_node::{
+    Command, IdMap, Node, NotReady, Now, Reply, Update,
+    internal::{ReadyFor, Sender},
+};
 use quorate_record::Key;
+use quorate_redis::internal::may_build_reply;
 use tokio::{sync::Notify, task::JoinSet};
 
 use super::{Driver, State};
@@ -32,6 +36,8 @@ pub(super) struct Handover {
     parcel_opened: Arc<Notify>,
     /// The neighbor and the client of each accepted command, by request id.
     accepted: IdMap<(usize, ReplyTo)>,
+    /// Copies of the accepted commands that may build a large reply, in which case they are declined after all.
+    returnable: IdMap<(Sender, Work)>,
     /// The epoch in which this node has last found itself ready.
     ready_in_epoch: Option<u64>,
     is_stopping: bool,
@@ -48,8 +54,12 @@ impl Handover {
 
     /// Returns a reply to the neighbor that has submitted its command, if one has.
     pub(super) fn reply(&mut self, request: u64, reply: Box<Reply>, guard: ReplyGuard) {
-        if let Some((to, reply_to)) = self.accepted.remove(&request) {
-            self.parcel_for(to).replies.push((reply_to, reply, guard));
+        let Some((to, reply_to)) = self.accepted.remove(&request) else { return };
+        match self.returnable.remove(&request) {
+            Some((sender, work)) if matches!(*reply, Reply::Postponed) => {
+                self.parcel_for(to).declined.push(Request { sender, work, reply_to });
+            }
+            _ => self.parcel_for(to).replies.push((reply_to, reply, guard)),
         }
     }
 
@@ -95,6 +105,7 @@ impl Driver {
             has_outgoing: false,
             parcel_opened: Arc::clone(&parcel_opened),
             accepted: IdMap::default(),
+            returnable: IdMap::default(),
             ready_in_epoch: None,
             is_stopping: false,
         }));
@@ -173,6 +184,12 @@ impl Driver {
             }
             *last_id += 1;
             let id = request.sender.id(*last_id);
+            if let Work::Command(command) = &request.work
+                && may_have_large_reply(command)
+            {
+                node.mark_for_neighbor(id);
+                handover.returnable.insert(id, (request.sender, Work::Command(command.clone())));
+            }
             handover.accepted.insert(id, (origin.index, request.reply_to));
             self.add_work(batch, id, request.work);
         }
@@ -188,10 +205,13 @@ impl Driver {
 
     fn refresh_routes(&self, state: &mut State, now: Now) {
         let (node, Some(handover)) = (&state.node, state.handover.as_deref_mut()) else { return };
-        let is_ready = !handover.is_stopping
-            && self.data_dir.disk_fault(false).is_none()
-            && node.readiness_for(ReadyFor::AtomicRequests, now).is_ok()
+        let readiness = node.readiness_for(ReadyFor::AtomicRequests, now);
+        let can_coordinate = !handover.is_stopping
+            && matches!(readiness, Ok(()) | Err(NotReady::DiskHangs))
             && !is_leaving(node);
+        handover.member.report_can_coordinate(can_coordinate);
+        let is_ready =
+            can_coordinate && readiness.is_ok() && self.data_dir.disk_fault(false).is_none();
         handover.ready_in_epoch = is_ready.then(|| node.epoch());
         let member = &handover.member;
         member.report_ready(is_ready, now.instant);
@@ -220,6 +240,16 @@ fn is_leaving(node: &Node) -> bool {
         .after
         .as_ref()
         .is_some_and(|after| after.nodes().iter().all(|it| it.place.id != id))
+}
+
+fn may_have_large_reply(command: &Command) -> bool {
+    match command {
+        Command::Update(command) => {
+            matches!(&command.update, Update::Redis(it) if may_build_reply(it.commands()))
+        }
+        Command::RedisTransaction(it) => may_build_reply(it.operation.commands()),
+        _ => false,
+    }
 }
 
 /// The key of a command that reads or updates a large value.

@@ -11,7 +11,6 @@ use quorate_node::{
     Input,
     internal::{Buffer, BufferChange, Pressure, Sender},
 };
-use quorate_record::Key;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Driver;
@@ -118,10 +117,6 @@ impl Drop for MemoryGuard {
 }
 
 impl Driver {
-    pub(crate) fn expect_size(&self, key: &Key, bytes: usize) {
-        self.update(|state, now| state.node.expect_size(key, bytes, now));
-    }
-
     pub(super) fn guard(&self, buffer: Buffer, id: u64) -> MemoryGuard {
         MemoryGuard { buffer, id, releases: self.releases.clone() }
     }

@@ -130,7 +130,9 @@ impl ScriptCache {
         if command.keys().next().is_some() || self.store.has_transactions() {
             return Resolved::Run(command);
         }
-        Resolved::Reply(self.store.handle.run_script(command).await)
+        let reply = self.store.handle.run_script(command.clone()).await;
+        let fits = self.store.has_room_for(&[command], std::slice::from_ref(&reply), 0);
+        Resolved::Reply(if fits { reply } else { Reply::NO_MEMORY })
     }
 
     /// Adds the script of an `EVAL` if it is new to this node. Returns its text.

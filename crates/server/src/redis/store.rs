@@ -12,10 +12,9 @@ use quorate_node::{
     Reply as NodeReply, RequestOptions, WriteCommand,
 };
 use quorate_record::{Key, RESERVED_PREFIX};
-use quorate_redis::{Reply, Watch};
+use quorate_redis::{Command as RedisCommand, Reply, Watch, internal::is_large_built_reply};
 use quorate_runtime::{Handle, Principal, Stopped, now};
 
-use super::reply_sizes::ReplySizes;
 use crate::admin::RequestTimes;
 
 /// The number of watched keys that are read at a time.
@@ -27,7 +26,6 @@ pub(super) struct Store {
     pub(super) handle: Handle,
     pub(super) times: Arc<RequestTimes>,
     pub(super) max_value_bytes: usize,
-    pub(super) reply_sizes: Arc<ReplySizes>,
     /// Set once the cluster has been seen to have transactions.
     has_transactions: Arc<AtomicBool>,
 }
@@ -35,13 +33,7 @@ pub(super) struct Store {
 impl Store {
     pub(super) fn new(handle: Handle, times: Arc<RequestTimes>) -> Self {
         let max_value_bytes = handle.inspect(|node| node.rules().settings().max_value_bytes);
-        Self {
-            handle,
-            times,
-            max_value_bytes,
-            reply_sizes: Arc::default(),
-            has_transactions: Arc::default(),
-        }
+        Self { handle, times, max_value_bytes, has_transactions: Arc::default() }
     }
 
     pub(super) fn has_transactions(&self) -> bool {
@@ -51,6 +43,17 @@ impl Store {
             self.has_transactions.store(true, Ordering::Relaxed);
         }
         self.has_transactions.load(Ordering::Relaxed)
+    }
+
+    /// Whether there is memory for replies that commands have built outside the node, from a value of this size.
+    pub(super) fn has_room_for(
+        &self,
+        commands: &[RedisCommand],
+        replies: &[Reply],
+        value_bytes: usize,
+    ) -> bool {
+        !is_large_built_reply(commands, replies.iter().map(Reply::size_bytes).sum(), value_bytes)
+            || self.handle.inspect(Node::has_room_for_replies)
     }
 
     /// Reads the states of keys for `WATCH`, in order.

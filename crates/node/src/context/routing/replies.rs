@@ -18,6 +18,8 @@ pub(crate) struct Delivery {
     pub(crate) siblings_of: Option<Key>,
     /// The command has reservations in the ledger, so the node gets [`Internal::Replied`].
     pub(crate) holds_memory: bool,
+    /// The client's connection belongs to another node of the process, whose ledger has its unread replies.
+    pub(crate) is_for_neighbor: bool,
 }
 
 impl Routing {
@@ -32,6 +34,10 @@ impl Routing {
     /// Whether a command has reserved memory, and has no reply yet.
     pub(crate) fn holds_memory(&self, request: u64) -> bool {
         self.deliveries.get(&request).is_some_and(|it| it.holds_memory)
+    }
+
+    pub(crate) fn is_for_neighbor(&self, request: u64) -> bool {
+        self.deliveries.get(&request).is_some_and(|it| it.is_for_neighbor)
     }
 
     pub(crate) fn trace_of(&self, request: u64) -> Option<TraceId> {

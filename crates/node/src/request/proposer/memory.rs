@@ -7,12 +7,16 @@ use std::time::Instant;
 
 use quorate_quorum::ReplicaRecord;
 use quorate_record::{Record, Timestamp, Version};
+use quorate_redis::internal::is_large_built_reply;
 
 use super::{Proposer, Return, swap::RunningSwap};
 use crate::{
     Capacity, PeerResponse, Refusal,
     api::peer::value_bytes,
-    context::{Context, memory::Share},
+    context::{
+        Context,
+        memory::{READ_COPIES, Share},
+    },
     request::{
         TimeoutScale,
         evaluation::{Attempt, Evaluation},
@@ -83,6 +87,38 @@ impl Proposer {
         for (id, why) in returned.collect::<Vec<_>>() {
             self.give_back(id, why, cx);
         }
+    }
+
+    /// Reserves memory for the large replies that a round has built, before anything is stored. An operation that gets none leaves the
+    /// round. So does a forwarded one, because only its client's node can reserve for it.
+    pub(super) fn hold_replies(
+        &mut self,
+        swapping: &RunningSwap,
+        attempt: &Attempt,
+        evaluation: &mut Evaluation,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(round) = swapping.round() else { return };
+        let found_bytes = attempt.found.as_ref().map_or(0, value_bytes);
+        evaluation.results.retain(|(id, result)| {
+            let (Some(pending), Ok(result)) = (self.queues.get(*id), result) else { return true };
+            let Some(operation) = pending.operation.redis() else { return true };
+            let (request, reply_bytes) = (pending.client_request(), result.value_bytes());
+            // A script that only returns the large value of a contended key stays at the preferred coordinator.
+            let known_bytes = if request.is_some() { 0 } else { found_bytes };
+            let bytes = READ_COPIES * reply_bytes;
+            if !is_large_built_reply(operation.commands(), reply_bytes, known_bytes)
+                || request.is_some_and(|it| cx.can_hold_reply(it) && cx.hold_values(it, bytes))
+                || round.has_written(*id)
+                || pending.is_in_doubt()
+            {
+                return true;
+            }
+            let why = request.map_or(Return::Declined, |_| Return::NeedsReplyMemory { bytes });
+            self.give_back(*id, why, cx);
+            // The write of a member that has left makes the caller discard the whole evaluation.
+            result.written().is_some()
+        });
     }
 
     /// Extends the default timeouts of a round's members to match the size of its reservation.

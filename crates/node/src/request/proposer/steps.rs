@@ -164,13 +164,14 @@ impl Proposer {
     pub(crate) fn evaluated(
         &mut self,
         attempt: Attempt,
-        evaluation: Evaluation,
+        mut evaluation: Evaluation,
         cx: &mut Context<'_>,
     ) {
         let (id, number) = attempt.id;
         let Some(mut swapping) = self.swaps.remove(&id) else { return };
         if matches!(&swapping.purpose, Purpose::Round(round) if round.attempt == Some(number)) {
             self.return_large_scripts(&swapping, &attempt, &evaluation, cx);
+            self.hold_replies(&swapping, &attempt, &mut evaluation, cx);
             // A member that has timed out meanwhile was reported to have no effect.
             let mut is_outdated = evaluation.results.iter().any(|(member, result)| {
                 result.as_ref().is_ok_and(|it| it.written().is_some())
@@ -297,7 +298,8 @@ impl Proposer {
         let (Some(why), Some(round)) = (&swapping.reason, swapping.round()) else { return };
         let delayed =
             self.queues.open(&round.members).chain(self.queues.waiting_for(&swapping.key));
-        for id in delayed.map(|(id, _)| id).collect::<Vec<_>>() {
+        let affected = delayed.filter(|(_, it)| !swapping.is_reason_outdated(it.began));
+        for id in affected.map(|(id, _)| id).collect::<Vec<_>>() {
             self.queues.get_mut(id).expect("it is queued").retry.note_refusal(Some(why));
         }
     }

@@ -182,14 +182,6 @@ impl Connection<'_> {
 
         let reply_bytes = total_bytes.saturating_sub(request_bytes + message_bytes);
         buffers.has_turn &= !buffers.replies.report(reply_bytes + buffers.borrowed_bytes);
-        // The operations that still run can be neither held back nor rejected, so their replies can only be dropped.
-        if self.operations.has_unexpected_reply
-            && buffers.replies.pressure == Pressure::Exceeded
-            && self.pipeline.running_and_wanted().0 > 0
-        {
-            self.disconnect(&Cause::NoMemory);
-            buffers.replies.set(0);
-        }
         // Sending frees nothing more, so the replies that are left wait for further operations.
         if !buffers.allows_operations()
             && self.output.unsent_bytes() < READ_BYTES

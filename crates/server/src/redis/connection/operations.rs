@@ -20,7 +20,7 @@ use quorate_redis::{
     internal::{Cause, Ending, KeyRead, TransactionBatch},
 };
 use quorate_runtime::{
-    Principal, SMALL_VALUE_BYTES, Stopped,
+    Principal, Stopped,
     internal::{Mailbox, MemoryGuard, TaggedReply},
 };
 use tokio::time::Instant;
@@ -33,9 +33,6 @@ use crate::{
     },
     redis::store::{Store, options},
 };
-
-/// A connection starts no further operation while the predicted replies of its running ones have this size.
-const MAX_EXPECTED_BYTES: usize = 1 << 20;
 
 /// The work that a connection has started.
 pub(super) struct Operations<'a> {
@@ -51,16 +48,11 @@ pub(super) struct Operations<'a> {
     converted: Option<(Executed, Completion)>,
     /// These keep the large replies in the ledger until the connection has reported them as its own.
     guards: Vec<(usize, MemoryGuard)>,
-    /// The predicted size of the large replies that the running operations build.
-    expected_bytes: usize,
-    /// Whether one of the replies that have not been reported is large, and far larger than predicted.
-    pub(super) has_unexpected_reply: bool,
 }
 
 enum Started {
     Read(KeyRead),
-    /// With the predicted size of its reply.
-    Batch(Batch, RedisCall, Operation, usize),
+    Batch(Batch, RedisCall, Operation),
     Transaction(TransactionBatch),
 }
 
@@ -70,7 +62,6 @@ struct Executed {
     kind: Operation,
     began: Instant,
     value_bytes: usize,
-    expected_bytes: usize,
     /// The cause, if the node has rejected it.
     rejection: Cause,
     guard: Option<(usize, MemoryGuard)>,
@@ -88,8 +79,6 @@ impl Operations<'_> {
             converting: FuturesUnordered::new(),
             converted: None,
             guards: Vec::new(),
-            expected_bytes: 0,
-            has_unexpected_reply: false,
         }
     }
 
@@ -118,7 +107,6 @@ impl Operations<'_> {
 
     pub(super) fn release_replies(&mut self) {
         self.guards.clear();
-        self.has_unexpected_reply = false;
     }
 
     /// Returns the tag for the command.
@@ -156,7 +144,7 @@ impl Connection<'_> {
         if let count @ 1.. = self.pipeline.take_split_count() {
             self.service.status.split_requests.inc_by(count);
         }
-        while operations.expected_bytes < MAX_EXPECTED_BYTES {
+        loop {
             if let Some(read) = self.pipeline.next_read() {
                 let key = read.key().clone();
                 let tag = operations.insert(Started::Read(read), now());
@@ -171,13 +159,7 @@ impl Connection<'_> {
                 Command::Write(_) => Operation::Put,
                 _ => Operation::Update,
             };
-            let expected_bytes =
-                self.service.store.reply_sizes.expected_bytes(batch.operation.commands());
-            if expected_bytes > 0 {
-                operations.expected_bytes += expected_bytes;
-                operations.mailbox.expect_size(&batch.key, expected_bytes);
-            }
-            let tag = operations.insert(Started::Batch(batch, call, kind, expected_bytes), now());
+            let tag = operations.insert(Started::Batch(batch, call, kind), now());
             // Large values get memory in the order of submission, and the earlier replies are sent first.
             operations.submit_reads(&options);
             operations.mailbox.execute(tag, command);
@@ -188,7 +170,7 @@ impl Connection<'_> {
     /// Passes the results that have arrived to the pipeline.
     pub(super) fn complete_operations(&mut self, now: Instant) {
         if let Some((executed, completion)) = self.operations.converted.take() {
-            self.complete_batch(executed, completion, now);
+            self.complete_converted(executed, completion, now);
         }
         let mut replies = std::mem::take(&mut self.operations.replies);
         // Most reads have begun together, and subtracting instants is slow.
@@ -197,10 +179,7 @@ impl Connection<'_> {
             let is_postponed = matches!(reply.as_deref(), Ok(NodeReply::Postponed));
             match self.operations.remove(tag) {
                 (Started::Read(read), _) if is_postponed => self.pipeline.postpone_read(read),
-                (Started::Batch(batch, .., expected_bytes), _) if is_postponed => {
-                    self.operations.expected_bytes -= expected_bytes;
-                    self.pipeline.postpone(batch);
-                }
+                (Started::Batch(batch, ..), _) if is_postponed => self.pipeline.postpone(batch),
                 (Started::Read(read), began) => {
                     if began != last.0 {
                         last = (began, now - began);
@@ -210,7 +189,7 @@ impl Connection<'_> {
                 (Started::Transaction(batch), began) => {
                     self.complete_transaction(batch, reply, now - began)
                 }
-                (Started::Batch(batch, call, kind, expected_bytes), began) => {
+                (Started::Batch(batch, call, kind), began) => {
                     let args =
                         batch.operation.commands().iter().flat_map(|it| it.args().iter().skip(2));
                     let value_bytes =
@@ -221,15 +200,7 @@ impl Connection<'_> {
                     let guards = &mut self.operations.guards;
                     let guard =
                         guards.iter().rposition(|it| it.0 == tag).map(|it| guards.swap_remove(it));
-                    let executed = Executed {
-                        batch,
-                        kind,
-                        began,
-                        value_bytes,
-                        expected_bytes,
-                        rejection,
-                        guard,
-                    };
+                    let executed = Executed { batch, kind, began, value_bytes, rejection, guard };
                     self.convert(executed, call, reply, now);
                 }
             }
@@ -278,24 +249,29 @@ impl Connection<'_> {
         self.complete_batch(executed, completion, now);
     }
 
-    fn complete_batch(&mut self, executed: Executed, completion: Completion, now: Instant) {
-        let Executed { batch, kind, began, value_bytes: bytes, expected_bytes, rejection, guard } =
-            executed;
-        self.operations.expected_bytes -= expected_bytes;
-        if let Completion::Applied(replies) = &completion {
-            let Store { handle, reply_sizes, .. } = &self.service.store;
-            // A reply that a large value explains says nothing about other keys.
-            let is_explained = guard.is_some()
-                && expected_bytes == 0
-                && replies.iter().map(Reply::size_bytes).max()
-                    <= Some(2 * handle.inspect(|node| node.large_bytes(&batch.key)));
-            if !is_explained {
-                let commands = batch.operation.commands();
-                let limit_bytes = SMALL_VALUE_BYTES.max(2 * expected_bytes * commands.len());
-                self.operations.has_unexpected_reply |=
-                    reply_sizes.learn(commands, replies) > limit_bytes;
-            }
+    /// Completes an operation that a worker has applied to the result of a read. It has had no effect, so replies that do not fit are
+    /// dropped. It then runs again as an update, which waits for their memory.
+    fn complete_converted(&mut self, executed: Executed, completion: Completion, now: Instant) {
+        let (store, commands) = (&self.service.store, executed.batch.operation.commands());
+        let lacks_room = matches!(&completion, Completion::Applied(replies)
+            if self.is_replying && !store.has_room_for(commands, replies, executed.value_bytes));
+        if !lacks_room {
+            return self.complete_batch(executed, completion, now);
         }
+        // It was read because there is no space for an update.
+        if executed.rejection == Cause::NoSpace {
+            return self.complete_batch(executed, Completion::Rejected(Reply::NO_MEMORY), now);
+        }
+        let Executed { batch, kind, began, .. } = executed;
+        let call = RedisCall::new(batch.key.clone(), batch.operation.clone());
+        let command = Box::new(call.update(options(Consistency::Atomic)));
+        let tag = self.operations.insert(Started::Batch(batch, call, kind), began);
+        self.operations.mailbox.set_sender(self.client.sender());
+        self.operations.mailbox.execute(tag, command);
+    }
+
+    fn complete_batch(&mut self, executed: Executed, completion: Completion, now: Instant) {
+        let Executed { batch, kind, began, value_bytes: bytes, rejection, guard } = executed;
         self.operations.guards.extend(guard);
         let took = now - began;
         self.service.store.times.of(kind, outcome_of(&completion)).add(took);

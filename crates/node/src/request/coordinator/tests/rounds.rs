@@ -20,7 +20,10 @@ use crate::{
     testing::{MS, START_MS, Surroundings, id, key, version},
 };
 
+mod built_replies;
+mod faulty_owners;
 mod locks;
+mod read_repair;
 mod redis;
 mod retries;
 

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_record::Key;
+use quorate_redis::internal::is_large_built_reply;
 
 use super::{Purpose, Runner};
 use crate::{
@@ -15,7 +16,11 @@ use crate::{
     request::{
         TimeoutScale,
         report::Report,
-        transaction::{member::Place, waiting::is_large},
+        transaction::{
+            member::Place,
+            pass::{MemberResult, Run},
+            waiting::is_large,
+        },
     },
 };
 
@@ -161,8 +166,33 @@ impl Runner {
         !cx.memory.sizes.is_large(bytes / SMALL_VALUES) || self.hold_values(request, bytes, cx)
     }
 
-    /// Without room, the transaction leaves its attempt and goes back to the node.
+    /// Reserves memory for the large replies that a run has built. Returns `false` if a transaction has left the attempt instead.
+    pub(super) fn hold_replies(&mut self, run: &Run, cx: &mut Context<'_>) -> bool {
+        let mut all_fit = true;
+        for MemberResult { request, reply, .. } in &run.results {
+            let bytes = reply.value_bytes();
+            if cx.memory.sizes.is_large(bytes / SMALL_VALUES)
+                && let Some(operation) = self.members.get(request).and_then(|it| it.program.redis())
+                && is_large_built_reply(operation.commands(), bytes, 0)
+            {
+                all_fit &= self.hold_or_leave(*request, bytes, cx.can_hold_reply(*request), cx);
+            }
+        }
+        all_fit
+    }
+
     fn hold_values(&mut self, request: u64, value_bytes: usize, cx: &mut Context<'_>) -> bool {
+        self.hold_or_leave(request, value_bytes, true, cx)
+    }
+
+    /// Unless the transaction `may_hold` memory here and there is room, it leaves its attempt and goes back to the node.
+    fn hold_or_leave(
+        &mut self,
+        request: u64,
+        value_bytes: usize,
+        may_hold: bool,
+        cx: &mut Context<'_>,
+    ) -> bool {
         let Some(member) = self.members.get(&request) else { return false };
         // The attempt may have committed already, when another transaction left it.
         if !matches!(member.place, Place::Running { .. } | Place::Reading { .. }) {
@@ -173,7 +203,7 @@ impl Runner {
             return false;
         }
         let needed = |bytes: usize| copies * bytes.min(MAX_TRANSACTION_READ_BYTES);
-        if cx.hold_values(request, needed(value_bytes)) {
+        if may_hold && cx.hold_values(request, needed(value_bytes)) {
             self.extend_timeout(request, TimeoutScale::for_bytes(value_bytes), cx);
             return true;
         }

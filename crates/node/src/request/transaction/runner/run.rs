@@ -66,7 +66,7 @@ impl Runner {
         if !self.running.contains_key(&id) {
             return;
         }
-        if self.decline_unproposable(&run, cx) {
+        if self.decline_unproposable(&run, cx) || !self.hold_replies(&run, cx) {
             return self.run(id, cx);
         }
         let mut has_new_keys = false;
@@ -107,7 +107,7 @@ impl Runner {
 
     /// Commands such as `COPY` write more than their size shows. If there is no room for that, they wait like a large request.
     fn finish_if_room(&mut self, id: u64, run: Run, cx: &mut Context<'_>) {
-        // A short script can build a large reply.
+        // A reply can name one value many times.
         if let [MemberResult { request, ref reply, .. }] = run.results[..]
             && run.deferred.is_empty()
             && !self.hold_total(request, reply.value_bytes(), cx)
