@@ -3,13 +3,14 @@
 use std::{
     collections::BTreeSet,
     fs,
-    process::Command,
+    io::{BufRead, BufReader},
+    process::{Command, Stdio},
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     thread,
 };
 
 use quorate_client::{Client, ClientOptions, PutOptions};
-use quorate_tests::{Cluster, Node, PATIENCE, earlier_release, eventually, run_in};
+use quorate_tests::{Cluster, Node, PATIENCE, earlier_release, eventually, program, run_in};
 use serde_json::{Value, json};
 use tokio::runtime::{self, Runtime};
 
@@ -142,6 +143,33 @@ fn a_transaction_on_one_group_commits_while_the_other_is_down() {
             .expect_status(200);
     }
     assert_eq!(cluster.node("n1").get(items[2]["key"].as_str().unwrap()).text(), "3");
+}
+
+#[test]
+fn an_export_has_each_key_once_if_a_node_of_each_group_fails_meanwhile() {
+    let mut cluster = start_grouped();
+    // Each node has two pages of keys. The lines of the first pages exceed a pipe's buffer, so the export waits there.
+    let keys: Vec<_> = (0..3_000).map(|it| format!("k{it:04}")).collect();
+    let line = |key| format!("{}\n", json!({"key": key, "value": "v".repeat(1_000)}));
+    fs::write(cluster.folder().join("input"), keys.iter().map(line).collect::<String>()).unwrap();
+    let imported = run_in(cluster.folder(), &["import", "input"], &[]);
+    assert_eq!(imported.code, Some(0), "{imported:?}");
+
+    let mut command = Command::new(program());
+    command.arg("export").current_dir(cluster.folder());
+    let mut export = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut output = BufReader::new(export.stdout.take().unwrap());
+    assert!(!output.fill_buf().unwrap().is_empty());
+    ["n1", "n4"].iter().for_each(|id| cluster.kill(id));
+
+    let lines = output.lines().map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
+    let mut exported: Vec<_> = lines.map(|it| it["key"].as_str().unwrap().to_owned()).collect();
+    let finished = export.wait_with_output().unwrap();
+    let stderr = String::from_utf8_lossy(&finished.stderr);
+    assert!(finished.status.success() && stderr.contains("exported 3000 values"), "{stderr}");
+    assert!(stderr.contains("continues with key listings"), "{stderr}");
+    exported.sort_unstable();
+    assert_eq!(exported, keys);
 }
 
 #[test]

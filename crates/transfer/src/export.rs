@@ -66,45 +66,7 @@ pub async fn export(
     prefix: &[u8],
     sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
 ) -> Result<Exported, TransferError> {
-    let mut sources: Vec<_> = nodes.iter().cloned().map(Source::new).collect();
-    let (mut held, mut silent, mut lines) =
-        (Held::new(), Vec::new(), LineWriter::new(client, sink));
-    while sources.iter().any(|source| source.has_more) {
-        // Fetch only from the nodes that are furthest behind. That bounds the buffered keys by how
-        // far the other nodes are ahead.
-        let reach = reach_of(&sources);
-        let (behind, others): (Vec<_>, Vec<_>) =
-            sources.into_iter().partition(|source| source.has_more && source.reach == reach);
-        sources = others;
-        let listed = at_once(behind, |source| {
-            let client = Arc::clone(client);
-            async move { Ok(source.list(&client).await) }
-        });
-        for listed in listed.await? {
-            match listed {
-                Ok((source, keys)) => {
-                    sources.push(source);
-                    add(&mut held, keys);
-                }
-                Err(reason) => silent.push(reason),
-            }
-        }
-        if silent.len() > spare {
-            return Err(TransferError::Incomplete { silent, nodes: nodes.len() });
-        }
-        let later = if sources.iter().any(|source| source.has_more) {
-            held.split_off(&(reach_of(&sources), least_key()))
-        } else {
-            Held::new()
-        };
-        let complete = std::mem::replace(&mut held, later);
-        let keys = complete
-            .into_iter()
-            .map(|(_, key)| key)
-            .filter(|key| key.as_bytes().starts_with(prefix));
-        lines.write(&keys.collect::<Vec<_>>()).await?;
-    }
-    Ok(lines.done())
+    Export::new(client, prefix, sink).read_nodes(nodes, spare).await
 }
 
 /// Exports the same lines as [`export`], but finds the keys with [`Client::list`].
@@ -122,14 +84,95 @@ pub async fn export_listed(
     prefix: &[u8],
     sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
 ) -> Result<Exported, TransferError> {
-    let (mut pages, mut lines) = (KeyPages::new(prefix), LineWriter::new(client, sink));
-    while let Some(Listed { keys, unreached, is_complete }) = pages.next(client).await? {
-        if !is_complete || unreached.len() > spare {
-            return Err(TransferError::Incomplete { silent: unreached, nodes });
-        }
-        lines.write(&keys).await?;
+    Export::new(client, prefix, sink).read_listings(nodes, spare).await
+}
+
+/// An export that can start like [`export`], and finish like [`export_listed`] if too many nodes fail.
+pub struct Export<'a, S> {
+    client: &'a Arc<Client>,
+    prefix: &'a [u8],
+    lines: LineWriter<'a, S>,
+    /// An incomplete `read_nodes` has exported exactly the keys with lower tokens.
+    resume_token: u64,
+}
+
+impl<'a, S: FnMut(&[u8], Exported) -> io::Result<()>> Export<'a, S> {
+    /// Prepares to export the keys that start with `prefix` to `sink`.
+    pub fn new(client: &'a Arc<Client>, prefix: &'a [u8], sink: S) -> Self {
+        Self { client, prefix, lines: LineWriter::new(client, sink), resume_token: 0 }
     }
-    Ok(lines.done())
+
+    /// Exports the keys that `nodes` hold, in token order.
+    ///
+    /// # Errors
+    /// Like [`export`]. After [`TransferError::Incomplete`], [`read_listings`](Self::read_listings) can export the rest.
+    pub async fn read_nodes(
+        &mut self,
+        nodes: &[String],
+        spare: usize,
+    ) -> Result<Exported, TransferError> {
+        let mut sources: Vec<_> = nodes.iter().cloned().map(Source::new).collect();
+        let (mut held, mut silent) = (Held::new(), Vec::new());
+        while sources.iter().any(|source| source.has_more) {
+            // Fetch only from the nodes that are furthest behind. That bounds the buffered keys by how
+            // far the other nodes are ahead.
+            let reach = reach_of(&sources);
+            let (behind, others): (Vec<_>, Vec<_>) =
+                sources.into_iter().partition(|source| source.has_more && source.reach == reach);
+            sources = others;
+            let listed = at_once(behind, |source| {
+                let client = Arc::clone(self.client);
+                async move { Ok(source.list(&client).await) }
+            });
+            for listed in listed.await? {
+                match listed {
+                    Ok((source, keys)) => {
+                        sources.push(source);
+                        add(&mut held, keys);
+                    }
+                    Err(reason) => silent.push(reason),
+                }
+            }
+            if silent.len() > spare {
+                self.resume_token = reach;
+                return Err(TransferError::Incomplete { silent, nodes: nodes.len() });
+            }
+            let later = if sources.iter().any(|source| source.has_more) {
+                held.split_off(&(reach_of(&sources), least_key()))
+            } else {
+                Held::new()
+            };
+            let complete = std::mem::replace(&mut held, later);
+            let keys = complete
+                .into_iter()
+                .map(|(_, key)| key)
+                .filter(|key| key.as_bytes().starts_with(self.prefix));
+            self.lines.write(&keys.collect::<Vec<_>>()).await?;
+        }
+        Ok(self.lines.done())
+    }
+
+    /// Exports the remaining keys from key listings. Returns the totals of the whole export.
+    ///
+    /// # Errors
+    /// Like [`export_listed`].
+    pub async fn read_listings(
+        mut self,
+        nodes: usize,
+        spare: usize,
+    ) -> Result<Exported, TransferError> {
+        let mut pages = KeyPages::new(self.prefix);
+        while let Some(Listed { mut keys, unreached, is_complete }) =
+            pages.next(self.client).await?
+        {
+            if !is_complete || unreached.len() > spare {
+                return Err(TransferError::Incomplete { silent: unreached, nodes });
+            }
+            keys.retain(|key| token(key.as_bytes()) >= self.resume_token);
+            self.lines.write(&keys).await?;
+        }
+        Ok(self.lines.done())
+    }
 }
 
 /// Lists all keys with a prefix, including those that a list hides although they hold users' data.

@@ -68,6 +68,7 @@ pub mod internal {
     #[cfg(feature = "redis")]
     pub use crate::redis::*;
     pub use crate::{
+        export::Export,
         ledger::STOPPING_PREFIX,
         once::{OnceMarker, OnceState},
         retry::Retry,

@@ -2,6 +2,7 @@
 //!
 //! Reading each node's own keys at its peer address works at every feature level, and yields the order that is fastest
 //! to import. It needs a settled layout and a route to those addresses. Otherwise, the keys come from key listings.
+//! So do the remaining keys if W nodes fail meanwhile, because a listing counts failures per key instead of per cluster.
 
 use std::{collections::BTreeSet, io, sync::Arc};
 
@@ -11,7 +12,7 @@ use quorate_client::{
     internal::{ClusterView, LayoutView, MemberState, MemberView, Quorum, get_json},
 };
 use quorate_server::config::ClusterConfig;
-use quorate_transfer::{Exported, LEDGER_PREFIX, export, export_listed};
+use quorate_transfer::{Exported, LEDGER_PREFIX, TransferError, internal::Export};
 use tokio::task::JoinSet;
 
 use crate::{
@@ -106,31 +107,46 @@ impl Cluster {
         prefix: &[u8],
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported> {
-        let Self { client, members, peers, problems } = self;
+        let Self { client, members, peers, mut problems } = self;
         let (nodes, spare) = (members.nodes.len(), members.write_quorum - 1);
-        let Some(spare) = spare.checked_sub(nodes - peers.len()) else {
-            // With overlapping quorums, a list that is complete has seen every acknowledged write.
-            let spare = if members.has_overlap { nodes } else { spare };
-            let context = match problems.is_empty() {
-                true => INCOMPLETE.to_owned(),
-                false => format!("{INCOMPLETE} ({})", problems.join("; ")),
+        let mut export = Export::new(&client, prefix, sink);
+        if let Some(spare) = spare.checked_sub(nodes - peers.len()) {
+            let done = match export.read_nodes(&peers, spare).await {
+                Err(TransferError::Incomplete { silent, .. }) => {
+                    problems.extend(silent);
+                    None
+                }
+                done => Some(done.context(INCOMPLETE)?),
             };
-            return export_listed(&client, nodes, spare, prefix, sink).await.context(context);
-        };
-        let done = export(&client, &peers, spare, prefix, sink).await.context(INCOMPLETE)?;
-        if members.fingerprint.is_some() {
-            // Nodes drop the keys that they no longer own when a change ends.
-            let now = Members::fetch(&client, &members.source).await.context(INCOMPLETE)?;
-            ensure!(
-                now.fingerprint == members.fingerprint,
-                "the layout changed during the export, so keys may be missing; run it again"
-            );
+            members.ensure_same_layout(&client).await?;
+            if let Some(done) = done {
+                return Ok(done);
+            }
+            tracing::warn!("the export continues with key listings ({})", problems.join("; "));
         }
-        Ok(done)
+        // With overlapping quorums, a list that is complete has seen every acknowledged write.
+        let spare = if members.has_overlap { nodes } else { spare };
+        let context = match problems.is_empty() {
+            true => INCOMPLETE.to_owned(),
+            false => format!("{INCOMPLETE} ({})", problems.join("; ")),
+        };
+        export.read_listings(nodes, spare).await.context(context)
     }
 }
 
 impl Members {
+    /// Fails if a layout change has ended, because nodes then drop the keys that they no longer own.
+    async fn ensure_same_layout(&self, client: &Client) -> Result<()> {
+        if self.fingerprint.is_some() {
+            let now = Self::fetch(client, &self.source).await.context(INCOMPLETE)?;
+            ensure!(
+                now.fingerprint == self.fingerprint,
+                "the layout changed during the export, so keys may be missing; run it again"
+            );
+        }
+        Ok(())
+    }
+
     /// Asks the node at `first`, and then any other that the client knows or can discover.
     async fn fetch(client: &Client, first: &str) -> Result<Self, ClientError> {
         let error = match Self::fetch_from(client, first).await {
