@@ -221,8 +221,9 @@ fn undo_takes_back_one_window_of_one_database_and_lists_conflicts() {
     let from = next_second().to_string();
     send(&["FLUSHDB", "SET created bad", "SELECT 0", "SET other good", "SELECT 1"]);
     let to = next_second().to_string();
-    send(&["SET again later", "SET fixed 1", "SET gone later", "DEL gone"]);
     wait_for_archive(&cluster, next_second());
+    // The archive has the window, but not these changes yet.
+    send(&["SET again later", "SET fixed 1", "SET gone later", "DEL gone"]);
 
     let undo = |more: &[&str]| {
         run(
@@ -278,6 +279,7 @@ fn undo_lists_a_renewed_key_after_its_first_expiry_and_continues_past_a_value_th
     let expected = "conflict\tlarge\ttoo large\nconflict\trenewed\tchanged again\n\
                     restored 1 keys and deleted 0; 1 already undone, 2 conflicts\n";
     assert_eq!((undone.code, &*undone.stdout), (Some(1), expected), "{undone:?}");
+    assert!(undone.stderr.contains("the archive lacks changes after"), "{undone:?}");
 }
 
 #[test]

@@ -110,7 +110,8 @@ impl OpenArchive {
         }
     }
 
-    fn wait_for(&mut self, at_s: u64) -> Result<()> {
+    /// Waits until the archive has reached `at_s`. Gives up without an error if the follower has stopped or takes too long.
+    pub(super) fn wait_for(&mut self, at_s: u64) -> Result<()> {
         for waited_s in 0..MAX_WAIT_S {
             if self.latest_s().is_none_or(|it| it >= at_s)
                 || self.archive.silence().is_none_or(|it| it > MAX_SILENCE)

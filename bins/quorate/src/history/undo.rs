@@ -20,7 +20,7 @@ use crate::{
     escape,
     nodes::{Nodes, block_on},
     terminal::{note, print, reads_yes},
-    times::Bound,
+    times::{self, Bound},
     transfer::Progress,
 };
 
@@ -35,6 +35,7 @@ struct Totals {
 }
 
 pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
+    let started_s = times::now().timestamp().as_second().cast_unsigned() + 1;
     let options = [("--from", &*args.from, Bound::Start), ("--to", &*args.to, Bound::End)];
     let (mut archive, [from, to]) = OpenArchive::for_times(&args.dir, &args.identity, options)?;
     let scope = UndoScope {
@@ -46,12 +47,21 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
         return Err(Usage("--from must be earlier than --to".into()).into());
     }
     let nodes = Nodes::for_clients(&args.client)?;
+    // An absent key has no version to compare, so only the archive shows whether it was deleted after the window.
+    archive.wait_for(started_s)?;
     block_on(async {
         let nodes = nodes.of_one_cluster(None).await?;
         let loaded =
             Undo::load(&mut archive.archive, &nodes.client, &scope, &mut read_progress()).await;
         let mut undo = archive.explain(loaded)?;
         check_cluster(&nodes, undo.cluster).await?;
+        if undo.keys > 0 && undo.archived_ms < started_s * 1_000 {
+            note(&format!(
+                "warning: the archive lacks changes after {}, so keys that were deleted since then may be restored; check that \
+                 the follower is running\n",
+                times::show(undo.archived_ms / 1_000)
+            ));
+        }
         if undo.doubtful_writes > 0 {
             note(&format!(
                 "warning: {} writes earlier in the second of --from are kept, but a write can be dated up to a second early; take \

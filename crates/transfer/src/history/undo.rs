@@ -70,6 +70,8 @@ pub struct Undo {
     pub keys: u64,
     /// The number of writes that are dated just before the window, but may have been made within it.
     pub doubtful_writes: u64,
+    /// The archive has every change from the window until this time, in milliseconds of Unix time.
+    pub archived_ms: u64,
     /// The remaining keys that are undone by themselves.
     singles: Items,
     /// The remaining groups.
@@ -149,6 +151,7 @@ impl Undo {
             cluster: plan.cluster,
             keys,
             doubtful_writes: count_doubtful_writes(archive, scope)?,
+            archived_ms,
             singles: singles.finish().map_err(scratch(&directory))?.items(),
             groups: groups.collect(),
             clock,
