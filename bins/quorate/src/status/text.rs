@@ -217,6 +217,7 @@ fn notes(report: &Report<'_>) -> Vec<String> {
         notes.push(OPEN_TO_CLIENTS.to_owned());
     }
     notes.extend(auth_differences(report));
+    notes.extend(plain_default(report));
     notes.extend(report.unfinished_upgrade().map(|(level, newest)| {
         format!(
             "the upgrade is not finished: the cluster has level {level}, and all nodes support level {newest}; \
@@ -251,6 +252,17 @@ fn notes(report: &Report<'_>) -> Vec<String> {
         });
     }
     notes
+}
+
+/// Notes that default requests are configured to be plain. Names the members, unless all that have responded agree.
+fn plain_default(report: &Report<'_>) -> Option<String> {
+    let members = report.members.iter().filter(|it| it.page.responds());
+    let (plain, others): (Vec<_>, Vec<_>) = members.partition(|it| it.page.status.plain_by_default);
+    let ids: Vec<_> = plain.iter().map(|it| it.id).collect();
+    let at = if others.is_empty() { String::new() } else { format!(" at {}", listed(&ids, "and")) };
+    (!ids.is_empty()).then(|| {
+        format!("requests are plain by default{at}, and so not linearizable (see consistency in nodes.json)")
+    })
 }
 
 /// Explains why a member is down, does not respond to this command, or is not ready.

@@ -34,6 +34,8 @@ pub struct NodeStatus {
     #[serde(flatten)]
     pub quorum: Quorum,
     pub sloppy: bool,
+    /// Whether the node has the setting `"consistency": "plain"`.
+    pub plain_by_default: bool,
     pub authenticated: bool,
     pub tls: bool,
     pub insecure: bool,

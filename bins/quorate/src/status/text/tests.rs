@@ -187,3 +187,13 @@ fn an_unfinished_upgrade_is_noted_once_all_nodes_are_upgraded_and_is_no_failure(
     assert!(!is_noted(5, [6, 6, 5]));
     assert!(!is_noted(6, [6, 6, 6]));
 }
+
+#[test]
+fn plain_default_requests_are_noted_with_their_nodes_unless_all_agree() {
+    let mut status = one_down(1_000);
+    assert!(!text(&status).contains("plain"));
+    status["nodes"]["n3"]["plain_by_default"] = true.into();
+    assert!(text(&status).contains("\nrequests are plain by default at n3, and"));
+    status["nodes"]["n1"]["plain_by_default"] = true.into();
+    assert!(text(&status).contains("\nrequests are plain by default, and"));
+}
