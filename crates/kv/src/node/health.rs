@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate_node::{Command, Consistency, internal::ReadyFor};
-use tokio::time::{Instant, sleep};
+use quorate_transfer::internal::Retry;
+use tokio::time::sleep;
 
 use super::{
     Node, NodeError,
@@ -59,9 +60,9 @@ pub(super) async fn poll<T, E>(
     timeout: Duration,
     check: impl Fn() -> Result<T, E>,
 ) -> Result<T, E> {
-    let started = Instant::now();
+    let retry = Retry::start(timeout, RETRY_INTERVAL);
     loop {
-        let time_left = timeout.saturating_sub(started.elapsed());
+        let time_left = retry.time_left();
         match check() {
             Err(_) if !time_left.is_zero() => {}
             result => return result,
