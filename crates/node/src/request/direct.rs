@@ -208,6 +208,10 @@ impl Direct {
         sorted(self.writes.keys())
     }
 
+    pub(super) fn owners_wait_ids(&self) -> Vec<u64> {
+        sorted(self.owners_waits.keys())
+    }
+
     pub(super) fn read_ids(&self) -> Vec<u64> {
         sorted(self.reads.keys())
     }

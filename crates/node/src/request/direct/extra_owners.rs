@@ -42,6 +42,11 @@ impl ExtraOwners {
         (waits_for_all || unmet.is_some()).then_some(extra)
     }
 
+    /// The owners that must hold the result of a read, so that its blocking repair covers R. `None` if a majority is enough.
+    pub(crate) fn of_read(quorum: Quorum) -> Option<Self> {
+        Self::new(Quorum::new(quorum.n(), quorum.r(), quorum.r(), false).ok()?, false)
+    }
+
     /// Puts the requirements back into a request that has not had its round.
     pub(crate) fn restore(self, write: &mut ClientOperation) {
         write.header.quorum = self.unmet.unwrap_or(write.header.quorum);

@@ -1,4 +1,6 @@
 //! Writes that have taken effect, and whose clients wait until further owners hold them.
+//!
+//! The blocking repair of a read that has ended in a round waits like such a write.
 
 use std::{
     collections::BTreeSet,
@@ -10,7 +12,7 @@ use quorate_record::{Key, NodeId};
 
 use super::{Direct, Event, ExtraOwners};
 use crate::{
-    PeerRequest, PeerResponse, PutOutcome, Reply, WriteReply,
+    PeerRequest, PeerResponse, PutOutcome, ReadReply, Reply, WriteReply,
     context::{
         Context,
         quorums::Resize,
@@ -41,6 +43,8 @@ pub(super) struct OwnersWait {
     /// Set if a round has applied the write.
     extra: Option<ExtraOwners>,
     fallback: Option<PlainRetry>,
+    /// See [`WrittenInRound::read`].
+    read: Option<Box<ReadReply>>,
 }
 
 /// An atomic write that a round has stored on a majority, and that needs further owners.
@@ -52,6 +56,8 @@ pub(crate) struct WrittenInRound {
     pub(crate) extra: ExtraOwners,
     pub(crate) deadline: Instant,
     pub(crate) fallback: Option<PlainRetry>,
+    /// The client's reply, if the write is the repair of a read. Its receipt becomes sloppy if too few owners get the record in time.
+    pub(crate) read: Option<Box<ReadReply>>,
 }
 
 /// A default write that starts again as a plain one if it still lacks its quorum `at` this time. Until it ends, it keeps its admission slot.
@@ -72,6 +78,7 @@ impl OwnersWait {
             poll_after: POLL_EVERY,
             extra: None,
             fallback: None,
+            read: None,
         }
     }
 
@@ -98,7 +105,8 @@ impl Direct {
 
     /// Delays the reply to an atomic write that a round has stored on a majority.
     pub(crate) fn wait_after_round(&mut self, write: WrittenInRound, cx: &mut Context<'_>) {
-        let WrittenInRound { request, key, mut written, mut extra, deadline, fallback } = write;
+        let WrittenInRound { request, key, mut written, mut extra, deadline, fallback, read } =
+            write;
         let receipt = &mut written.receipt;
         extra.majority.clone_from(&receipt.acks);
         receipt.lacking.extend(
@@ -111,6 +119,7 @@ impl Direct {
             poll_after: FIRST_POLL_AFTER_ROUND,
             extra: Some(extra),
             fallback,
+            read,
             ..OwnersWait::new(request, key, written, deadline)
         };
         self.begin_wait(cx.fresh_id(), wait, cx);
@@ -237,13 +246,18 @@ impl Direct {
 
     /// Replies to the client. The timer may stay set: it does nothing when it fires.
     fn end_wait(&mut self, id: u64, cx: &mut Context<'_>) {
-        if let Some(OwnersWait { request, written, extra, fallback, .. }) =
+        if let Some(OwnersWait { request, written, extra, fallback, read, .. }) =
             self.owners_waits.remove(&id)
         {
             if fallback.is_some() {
                 self.reports.push(Report::Left);
             }
             let failure = extra.and_then(|it| it.failure(&written.receipt));
+            if let Some(mut read) = read {
+                read.receipt.sloppy = failure.is_some();
+                self.fallbacks += u64::from(read.receipt.sloppy);
+                return cx.reply(request, Reply::Read(*read));
+            }
             cx.reply(request, failure.unwrap_or(Reply::Written(written)));
         }
     }

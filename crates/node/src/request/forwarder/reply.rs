@@ -1,7 +1,7 @@
 //! Sends the outcome of an operation to its sender.
 
 use quorate_quorum::{GetError, GetReceipt, Outcome, PutError, PutReceipt, Round};
-use quorate_record::{Key, NodeId, Record};
+use quorate_record::{Key, NodeId, Record, Version};
 
 use super::{Event, Forwarder, take_back::SLOW_ROUND_TRIPS};
 use crate::{
@@ -88,6 +88,7 @@ impl Forwarder {
             (Ok(outcome), _) => reply_to(&pending, outcome, cx),
             (Err(why), _) => why.into(),
         };
+        let repair = extra.as_ref().and_then(|_| as_repair(&reply));
         if let Some(fallback) = &fallback {
             self.complete_receipt(&mut reply, fallback, &pending.key, cx);
         }
@@ -96,6 +97,14 @@ impl Forwarder {
                 let write = written_in_round(request, pending, written, extra, fallback);
                 self.events.push_back(Event::NeedsMoreOwners(Box::new(write)));
             }
+            (Reply::Read(read), Some(extra)) => match repair.filter(|_| !read.receipt.sloppy) {
+                Some(repair) => {
+                    let repair = written_in_round(request, pending, repair, extra, None);
+                    let repair = WrittenInRound { read: Some(Box::new(read)), ..repair };
+                    self.events.push_back(Event::NeedsMoreOwners(Box::new(repair)));
+                }
+                None => self.reports.reply(request, Reply::Read(read), cx),
+            },
             (reply, _) => self.reports.reply(request, reply, cx),
         }
     }
@@ -174,12 +183,38 @@ fn written_in_round(
 ) -> WrittenInRound {
     let PendingOperation { key, operation, deadline: at, .. } = pending;
     let Some(Fallback::Write { header, wait_for_owners }) = fallback else {
-        return WrittenInRound { request, key, written, extra, deadline: at, fallback: None };
+        return WrittenInRound {
+            request,
+            key,
+            written,
+            extra,
+            deadline: at,
+            fallback: None,
+            read: None,
+        };
     };
     let (deadline, may_retry) = (header.deadline, extra.is_unmet() && header.quorum.sloppy());
     let write = ClientOperation { header, operation, wait_for_owners };
     let fallback = may_retry.then(|| PlainRetry { at, write: Box::new(write) });
-    WrittenInRound { request, key, written, extra, deadline, fallback }
+    WrittenInRound { request, key, written, extra, deadline, fallback, read: None }
+}
+
+/// The record that a round has read, as a write that its majority has acknowledged. A round cannot store a sibling set again.
+fn as_repair(reply: &Reply) -> Option<WriteReply> {
+    let Reply::Read(ReadReply { receipt, .. }) = reply else { return None };
+    let found =
+        receipt.found.as_ref().filter(|it| !it.version.is_buried() && !it.is_sibling_set())?;
+    Some(WriteReply::new(round_receipt(found.version, receipt.from.clone(), receipt.r, receipt.n)))
+}
+
+fn round_receipt(
+    version: Version,
+    acks: Vec<NodeId>,
+    w: usize,
+    n: usize,
+) -> PutReceipt<NodeId, Version> {
+    let (hinted, lacking) = (Vec::new(), Vec::new());
+    PutReceipt { version, w, n, acks, hinted, sloppy: false, lacking, round: Round::First }
 }
 
 fn is_indeterminate(outcome: &Result<OperationOutcome, Refusal>) -> bool {
@@ -240,16 +275,7 @@ fn reply_to(pending: &PendingOperation, outcome: OperationOutcome, cx: &Context<
             Reply::Read(ReadReply { changing_owners, ..ReadReply::new(receipt) })
         }
         OperationResult::Written { version, expires_ms, value } => {
-            let receipt = PutReceipt {
-                version,
-                w: needed,
-                n,
-                acks,
-                hinted: Vec::new(),
-                sloppy: false,
-                lacking: Vec::new(),
-                round: Round::First,
-            };
+            let receipt = round_receipt(version, acks, needed, n);
             let written = WriteReply { expires_ms, changing_owners, ..WriteReply::new(receipt) };
             match pending.operation.action {
                 KeyAction::Update(_) => Reply::Updated(UpdateReply { written, value }),
