@@ -55,6 +55,7 @@ impl World {
         let causes =
             causes.into_iter().chain([Cause::Contended, Cause::ResultErased, Cause::Unnamed]);
         let mut failure = FailedRequest { has_timed_out: self.is_half_over(request), ..failure };
+        failure.clocks.are_versions_ahead |= self.is_ahead_of_owners(request);
         let exception = causes.into_iter().find_map(|cause| {
             failure.cause = cause;
             failure.exception()
