@@ -67,7 +67,7 @@ pub(super) enum Event {
     Step(Box<ClientOperation>),
     /// The reads of a snapshot must run.
     Reads(StepReads),
-    /// A key no longer has this lock.
+    /// A key may no longer have this lock. Its next round finds out.
     Unlocked { key: Key, lock: Version },
     /// A lock cannot be released, because too few owners of its journal respond.
     JournalUnreachable { key: Key, lock: Lock },

@@ -49,6 +49,12 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.is_majority(nodes.iter())
     }
 
+    /// Whether an owner has responded in the current phase, but does not vote.
+    #[doc(hidden)]
+    pub fn is_recovering(&self, owner: &I) -> bool {
+        self.answers.iter().any(|(node, votes, _)| node == owner && !votes)
+    }
+
     /// Whether a write that cannot succeed is worth a short wait: if the remaining owners reject it too, it has had no effect.
     pub(super) fn may_be_rejected_by_all(&self) -> bool {
         self.goal == Goal::Round

@@ -61,7 +61,9 @@ impl RunningSwap {
         if self.round().is_none_or(|it| it.has_ended) || self.has_reserved || !self.stores_results {
             return false;
         }
-        let works = |it: &NodeId| !cx.is_marked_down(*it) && !self.is_overdue(*it, cx);
+        let works = |it: &NodeId| {
+            !cx.is_marked_down(*it) && !self.swap.is_recovering(it) && !self.is_overdue(*it, cx)
+        };
         !participants(&self.key, majorities(cx), true, cx).has_write_quorum(works)
     }
 

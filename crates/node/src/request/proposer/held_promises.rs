@@ -50,16 +50,21 @@ struct Hold {
 
 impl HeldPromises {
     /// Whether the write of this record should ask for the next promise.
+    ///
+    /// A key that had siblings may get new ones without this node. The owners would merge a write under the outdated promise into
+    /// them, which leaves its outcome unknown.
     pub(super) fn is_worthwhile(
         &self,
         key: &Key,
         record: &Record,
+        replaced: Option<&Record>,
         is_reused: bool,
         cx: &Context<'_>,
     ) -> bool {
         let is_distant = |owner: &NodeId| cx.peers.rtt(*owner).is_some_and(|rtt| rtt >= DISTANT);
         self.has_room(record)
             && !record.is_sibling_set()
+            && !replaced.is_some_and(Record::is_sibling_set)
             && (is_reused
                 || is_costly_to_fetch(key, record, cx)
                 || record.is_unfinished()
@@ -200,5 +205,22 @@ impl Proposer {
         }
         *has_timer = false;
         self.held_promises.set_timer(cx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_record::{CausalContext, SiblingSet};
+
+    use super::*;
+    use crate::testing::{Surroundings, key, record};
+
+    #[test]
+    fn a_round_that_replaces_siblings_asks_for_no_promise() {
+        let (mut node, mut set) = (Surroundings::new(3), SiblingSet::default());
+        set.write(&CausalContext::default(), record(1));
+        let (held, cx) = (HeldPromises::default(), node.context());
+        let asks = |old| held.is_worthwhile(&key("cat"), &record(2), Some(&old), true, &cx);
+        assert_eq!([record(1), set.to_record()].map(asks), [true, false]);
     }
 }

@@ -92,7 +92,7 @@ impl Proposer {
         }
     }
 
-    /// Continues the rounds of a key if they wait for this lock, which is gone.
+    /// Continues the rounds of a key if they wait for this lock, which may be gone.
     pub(in crate::request) fn unblock(&mut self, key: &Key, lock: Version) {
         if self.is_blocked_by(key, lock) {
             // Another coordinator has written since.

@@ -64,12 +64,13 @@ impl Proposer {
                 swapping.base.record = found.as_ref().map(|found| found.payload.clone());
             }
             let record = stored_form(swapping, record, cx);
-            let delta = swapping.base.take_delta(&record, cx).filter(|_| !swapping.has_older_owner);
+            let replaced = swapping.base.record.as_ref();
             let asks_ahead = swapping.stores_results
                 && !swapping.has_older_owner
                 && swapping.round().is_some_and(|it| {
-                    self.held_promises.is_worthwhile(&key, &record, it.is_key_reused, cx)
+                    self.held_promises.is_worthwhile(&key, &record, replaced, it.is_key_reused, cx)
                 });
+            let delta = swapping.base.take_delta(&record, cx).filter(|_| !swapping.has_older_owner);
             // The versions of the transactions that hold a lock must fit below those of the round that releases it.
             let room = if record.is_locked() { VERSIONS_PER_LOCK } else { 0 };
             let count = cx.limits.round_operations + room;

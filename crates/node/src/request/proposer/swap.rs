@@ -76,6 +76,8 @@ pub(super) struct RunningSwap {
     timer: Option<Instant>,
     pub(super) calls: Vec<u64>,
     pub(super) reason: Option<Refusal>,
+    /// When an owner last reported overload.
+    pub(super) overloaded_at: Option<Instant>,
     /// Whether it has asked the ledger for memory.
     pub(super) has_reserved: bool,
     /// Whether it waits for that, or has got it too late.
@@ -151,6 +153,7 @@ impl Proposer {
             timer: None,
             calls: Vec::new(),
             reason: None,
+            overloaded_at: None,
             has_reserved: false,
             lacks_memory: false,
             after_grant: None,
@@ -391,7 +394,10 @@ impl RunningSwap {
         if why.is_about_clocks() && self.round().is_some_and(|it| it.gives_way) {
             self.swap.give_way();
         }
-        self.reason = Some(why);
+        // A round can do without a failed log once the overload has passed, so the client should retry.
+        if !(why == Refusal::LogFailed && self.reason == Some(Refusal::Overloaded)) {
+            self.reason = Some(why);
+        }
     }
 
     /// Drops the swap's calls and its timer.

@@ -357,6 +357,9 @@ impl Resolver {
         let Some(OpenStep { step, purpose, .. }) = self.steps.end(id) else { return };
         match purpose {
             Purpose::Check(check) => {
+                if matches!((&step, &outcome), (Step::Read, Err(it)) if it.reason.is_none()) {
+                    self.report_unreachable_key(check);
+                }
                 if let (Step::Close { lock, .. }, Err(failure)) = (step, &outcome) {
                     self.decisions.close_failed(lock.holder);
                     if failure.reason.is_none() {
@@ -366,6 +369,13 @@ impl Resolver {
                 self.check_step_ended(check, outcome, cx);
             }
             Purpose::Load(holder) => self.load_step_ended(holder, outcome, cx),
+        }
+    }
+
+    /// Resumes the rounds of a key that cannot be read. Only a round notices that this node is cut off, and returns forwarded operations.
+    fn report_unreachable_key(&mut self, id: u64) {
+        if let Some(Check { key, lock, .. }) = self.checks.get(&id) {
+            self.events.push_back(Event::Unlocked { key: key.clone(), lock: lock.version });
         }
     }
 
@@ -509,5 +519,33 @@ impl Check {
 
     fn close(&self) -> (Key, Step) {
         (self.lock.holder.journal.key(), Step::Close { key: self.key.clone(), lock: self.lock })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_record::internal::JournalId;
+
+    use super::{super::steps::without_majority, *};
+    use crate::{
+        Refusal, RequestFailure,
+        testing::{Surroundings, id, key, version},
+    };
+
+    #[test]
+    fn the_rounds_of_a_locked_key_resume_if_its_owners_cannot_be_reached() {
+        for (reason, resumes) in [(None, true), (Some(Refusal::Overloaded), false)] {
+            let (mut node, mut resolver) = (Surroundings::new(3), Resolver::default());
+            let (cx, journal) = (&mut node.context(), JournalId { node: id("n2"), number: 0 });
+            let holder = LockHolder { age: Timestamp::ZERO, journal, attempt: 1 };
+            let lock = Lock { version: version(1), holder };
+            resolver.watch(key("cat"), lock, false, cx);
+            resolver.key_changed(&key("cat"), cx);
+            let Some(Event::Step(read)) = resolver.poll_event() else { panic!("no read") };
+            let failure = RequestFailure::new(without_majority(cx), reason, false);
+            resolver.step_ended(read.header.request, Err(failure), cx);
+            assert_eq!(matches!(resolver.poll_event(), Some(Event::Unlocked { .. })), resumes);
+            assert_eq!(resolver.lock_of(&key("cat")), Some(lock));
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::{mem, time::Duration};
 use quorate_quorum::GetEvent;
 use quorate_record::NodeId;
 
-use super::Direct;
+use super::{Direct, Read};
 use crate::{
     Capacity, PeerResponse, Refusal,
     api::peer::value_bytes,
@@ -56,18 +56,24 @@ impl Direct {
     ) -> bool {
         let Some(read) = self.reads.get_mut(&id).filter(|it| !it.has_replied) else { return true };
         let key = &read.header.key;
+        let may_retry = |cx: &Context<'_>| {
+            from != cx.id
+                && cx.owns(from, key)
+                && read.header.time_left(cx.now.instant) > 2 * pause(read.retries)
+        };
         match response {
             PeerResponse::Found(Some(record)) if cx.memory.sizes.is_large(value_bytes(record)) => {
                 let is_unexpected = cx.learn_size(key, value_bytes(record));
                 (read.is_step && !is_unexpected) || self.reserve_or_end(id, value_bytes(record), cx)
             }
             // That is backpressure. As a failure, it would leave too few replicas once another one is down.
-            PeerResponse::Refused(Refusal::Overloaded)
-                if from != cx.id
-                    && cx.owns(from, key)
-                    && read.header.time_left(cx.now.instant) > 2 * pause(read.retries) =>
-            {
+            PeerResponse::Refused(Refusal::Overloaded) if may_retry(cx) => {
                 self.retry_later(id, from, cx);
+                false
+            }
+            // The step would be repeated only after its timeout if another owner is unresponsive.
+            PeerResponse::Refused(Refusal::TooLate) if read.is_step && may_retry(cx) => {
+                read.schedule_retry(id, from, cx);
                 false
             }
             _ => true,
@@ -78,9 +84,7 @@ impl Direct {
     fn retry_later(&mut self, id: u64, from: NodeId, cx: &mut Context<'_>) {
         let Some(read) = self.reads.get_mut(&id) else { return };
         read.reason = Some(Refusal::Overloaded);
-        read.congested.push(from);
-        cx.set_timer(cx.now.instant + pause(read.retries), Timer::ReadAgain(id));
-        read.retries += 1;
+        read.schedule_retry(id, from, cx);
         match cx.guess_size(&read.header.key) {
             Some(_) if read.is_step => {}
             Some(bytes) => _ = self.reserve_or_end(id, bytes, cx),
@@ -116,5 +120,13 @@ impl Direct {
                 None => self.read_event(id, GetEvent::Failed { from: to }, cx),
             }
         }
+    }
+}
+
+impl Read {
+    fn schedule_retry(&mut self, id: u64, from: NodeId, cx: &mut Context<'_>) {
+        self.congested.push(from);
+        cx.set_timer(cx.now.instant + pause(self.retries), Timer::ReadAgain(id));
+        self.retries += 1;
     }
 }

@@ -65,3 +65,17 @@ fn the_rejection_of_a_fallback_does_not_replace_that_of_an_owner() {
     }
     assert_eq!(direct.reads[&read].reason, Some(Refusal::Overloaded));
 }
+
+#[test]
+fn a_step_with_time_left_asks_an_owner_again_that_has_rejected_it_as_late() {
+    for (waited, retried) in [(MS, vec![id("n2")]), (799 * MS, vec![])] {
+        let (mut node, mut direct) = (Surroundings::new(3), Direct::default());
+        let began = node.now.instant;
+        let header = header(Quorum::new(3, 2, 2, false).unwrap(), Mode::Atomic, began);
+        let read = direct.start_any_read(header, true, &mut node.context());
+        node.pass(waited);
+        let late = Ok(PeerResponse::Refused(Refusal::TooLate));
+        direct.read_responded(read, id("n2"), began, late, &mut node.context());
+        assert_eq!(direct.reads[&read].congested, retried);
+    }
+}

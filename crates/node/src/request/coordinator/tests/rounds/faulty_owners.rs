@@ -1,0 +1,68 @@
+//! Tests of rounds whose owners have different faults.
+
+use super::*;
+
+/// A round that has asked for its promises, and the id of its swap.
+fn promising() -> (Case, u64) {
+    let mut case = Case::preferred();
+    case.surroundings.enable_stored_results();
+    case.add(1);
+    let swap = case.swap();
+    case.call(|it, cx| it.proposer.own_record_read(swap, None, cx));
+    (case, swap)
+}
+
+#[test]
+fn a_round_returns_forwarded_operations_if_it_reaches_only_a_recovering_owner() {
+    let promised = PeerResponse::Promised(None);
+    for (response, returned) in
+        [(promised.clone(), 0), (PeerResponse::Uncounted(promised.into()), 1)]
+    {
+        let (mut case, swap) = promising();
+        assert_eq!(case.serve(KeyAction::Update(Update::Add(1)), START_MS + 800), []);
+        case.call(|it, cx| it.promise_responded(swap, id("n2"), 1, Ok(response), cx));
+        case.surroundings.mark_down(id("n3"));
+        case.call(|it, cx| it.timer_fired(Timer::Rounds, cx));
+        assert_eq!(case.surroundings.responses().len(), returned);
+    }
+}
+
+#[test]
+fn a_failed_log_does_not_hide_the_overload_of_another_owner() {
+    let (mut case, swap) = promising();
+    for (from, why) in [("n2", Refusal::Overloaded), ("n3", Refusal::LogFailed)] {
+        let response = Ok(PeerResponse::Refused(why));
+        case.call(|it, cx| it.promise_responded(swap, id(from), 1, response, cx));
+    }
+    case.surroundings.pass(TIMEOUT);
+    case.call(|it, cx| it.timer_fired(Timer::Swap(swap), cx));
+    let replies = case.surroundings.replies();
+    let [(1, Reply::WriteFailed { failure, .. })] = &replies[..] else { panic!("{replies:?}") };
+    assert_eq!(failure.reason, Some(Refusal::Overloaded));
+}
+
+#[test]
+fn an_operation_does_not_blame_an_overload_from_long_before_it_began() {
+    for (delay, reason) in [(TIMEOUT, Some(Refusal::Overloaded)), (3 * TIMEOUT, None)] {
+        let (mut case, timeout) = (Case::preferred(), 4 * TIMEOUT);
+        case.surroundings.enable_stored_results();
+        case.start(1, Action::Update(Update::Add(1)), None, timeout);
+        let (first, response) = (case.swap(), Ok(PeerResponse::Refused(Refusal::Overloaded)));
+        case.call(|it, cx| it.proposer.own_record_read(first, None, cx));
+        case.call(|it, cx| it.promise_responded(first, id("n2"), 1, response, cx));
+        case.surroundings.pass(delay);
+        case.start(2, Action::Update(Update::Add(1)), None, timeout);
+        case.surroundings.pass(timeout - delay);
+        case.call(|it, cx| it.timer_fired(Timer::Swap(first), cx));
+
+        let second = case.swap();
+        case.call(|it, cx| it.proposer.own_record_read(second, None, cx));
+        case.surroundings.pass(delay);
+        case.call(|it, cx| it.timer_fired(Timer::Swap(second), cx));
+        let replies = case.surroundings.replies();
+        let [.., (2, Reply::WriteFailed { failure, .. })] = &replies[..] else {
+            panic!("{replies:?}")
+        };
+        assert_eq!(failure.reason, reason);
+    }
+}
