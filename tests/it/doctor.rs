@@ -70,7 +70,10 @@ fn doctor_names_each_damaged_file_and_copies_the_other_records() {
     let mut damaged = 0;
     for (path, bytes, _) in files(dir) {
         let Some(last) = bytes.iter().rposition(|byte| *byte != 0) else { continue };
-        if path.ends_with("LOCK") || path.extension().is_some_and(|it| it == "qspare") {
+        if path.ends_with("LOCK")
+            || path.ends_with("probe")
+            || path.extension().is_some_and(|it| it == "qspare")
+        {
             continue;
         }
         let file = File::options().write(true).open(&path).unwrap();

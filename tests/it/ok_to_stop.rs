@@ -3,7 +3,8 @@
 use std::{fs, process::Command, thread};
 
 use quorate_tests::{
-    Cluster, Finished, PATIENCE, earlier_release, eventually, free_ports, run_in, signal,
+    Cluster, Finished, Node, PATIENCE, earlier_release, eventually, eventually_some, free_ports,
+    make_fifo, run_in, signal,
 };
 use rustix::process::Signal;
 
@@ -203,4 +204,47 @@ fn a_node_whose_log_has_failed_does_not_count() {
         !cluster.node("n3").is_ready()
     });
     assert_n3_stores_nothing(cluster, "(os error 27)");
+}
+
+#[test]
+fn a_node_acknowledges_no_write_while_its_data_directory_is_gone() {
+    let cluster = Cluster::of(3).start();
+    let (first, dir) = (cluster.node("n1"), cluster.node("n3").data_dir());
+    let all_store =
+        || first.request("PUT", "/kv/cat?consistency=plain&w=all", "black").status == 204;
+    await_ok(&cluster, "n2");
+    fs::rename(dir, dir.with_extension("moved")).unwrap();
+    await_warning(first, "disk_failed", "has been deleted");
+    assert!(!all_store());
+    first.put("dog", "brown").expect_status(204);
+    fs::rename(dir.with_extension("moved"), dir).unwrap();
+    eventually("n3 stores writes again", PATIENCE, all_store);
+}
+
+/// Blocks the probes of an idle node with a pipe that has no reader, and waits until the node notices that.
+pub(crate) fn hang_probes(node: &Node) {
+    let pipe = node.data_dir().join("pipe");
+    make_fifo(&pipe);
+    fs::rename(pipe, node.data_dir().join("probe")).unwrap();
+    eventually("the disk counts as hung", PATIENCE, || {
+        node.json("/cluster")["summary"]["warnings"].to_string().contains("disk_hung")
+    });
+}
+
+/// Checks that SIGTERM ends the process of `id` after [`hang_probes`].
+pub(crate) fn assert_ends_despite_hung_disk(mut cluster: Cluster, id: &str) {
+    assert!(signal(cluster.node(id).pid(), Signal::TERM));
+    let status = eventually_some("it exits", 2 * PATIENCE, || cluster.ended(id).ok_or("it runs"));
+    assert_eq!(status.code(), Some(1));
+    cluster.node(id).wait_for_log("because its disk hangs");
+}
+
+#[test]
+fn an_idle_node_with_a_hung_disk_does_not_count_and_can_be_stopped() {
+    let cluster = Cluster::of(3).start();
+    await_ok(&cluster, "n2");
+    hang_probes(cluster.node("n3"));
+    await_warning(cluster.node("n1"), "disk_hung", "The disk of n3 hangs");
+    assert_objects(&cluster, "n2", "n3");
+    assert_ends_despite_hung_disk(cluster, "n3");
 }

@@ -22,10 +22,11 @@ use serde_json::{Value, json};
 use crate::{
     archive::{Follower, next_second, wait_for_archive},
     layout::change,
+    ok_to_stop::{assert_ends_despite_hung_disk, hang_probes},
     redis::metric,
     tls, transactions,
     upgrade::StopOnDrop,
-    warnings::set_field,
+    warnings::{await_warning, set_field},
 };
 
 const PER_HOST: usize = 4;
@@ -219,6 +220,21 @@ fn large_values_stay_with_their_connection_and_a_removed_node_gives_up_its_conne
     moved.expect_closed();
     stayed.expect(&format!("GET {key}"), "$small");
     assert!(second.answers() && !second.is_ready());
+}
+
+#[test]
+fn a_hung_disk_neither_closes_moved_connections_nor_keeps_the_process_alive() {
+    let cluster = pair().start();
+    transactions::wait_for_newest_level(&cluster);
+    let keys = keys_of(cluster.nodes());
+    let [_stayed, mut moved] = [(); 2].map(|()| redis_using(cluster.node("n1"), &keys[1]));
+    hang_probes(cluster.node("n2"));
+    await_warning(cluster.node("n1"), "disk_hung", "The disk of n2 hangs");
+    // This takes several times as long as a node needs to dismiss its connections.
+    cluster.node("n2").request("GET", "/kv/none?wait_ms=2000", "").expect_status(404);
+    moved.expect(&format!("INCR {}", keys[0]), ":1");
+    assert_eq!(metrics(cluster.nodes(), SPREAD), [1, 1]);
+    assert_ends_despite_hung_disk(cluster, "n1");
 }
 
 #[test]

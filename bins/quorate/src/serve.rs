@@ -2,6 +2,7 @@ mod node_args;
 mod notify;
 mod reload;
 mod threads;
+mod watchdog;
 
 use std::{
     io::{self, Write},
@@ -61,6 +62,7 @@ fn run_node(args: &NodeArgs, source: &ConfigSource, signals: &Signals) -> Result
     let ignores_new_cluster = args.new_cluster && !declare_new_cluster(&args.data_dir)?;
     let mut tokens = TokenFiles::watch(source);
     let mut config = source.load()?;
+    watchdog::start(args, config.shutdown_delay, signals).context("cannot start a thread")?;
     loop {
         let access = LiveAccess::new(config.access.clone());
         let ended =

@@ -46,6 +46,7 @@ struct Shared {
 struct NodeSignals {
     hung_up: Notify,
     is_serving: AtomicBool,
+    disk_hangs: AtomicBool,
 }
 
 impl Signals {
@@ -114,6 +115,19 @@ impl Signals {
 
     pub(crate) fn is_stopping(&self) -> bool {
         self.shared.stop.borrow().is_some()
+    }
+
+    pub(crate) fn is_serving(&self) -> bool {
+        self.own().is_serving.load(SeqCst)
+    }
+
+    pub(crate) fn set_disk_hangs(&self, hangs: bool) {
+        self.own().disk_hangs.store(hangs, SeqCst);
+    }
+
+    /// Whether each node has either stopped or a hung disk.
+    pub(crate) fn waits_only_for_hung_disks(&self) -> bool {
+        self.shared.nodes.iter().all(|it| !it.is_serving.load(SeqCst) || it.disk_hangs.load(SeqCst))
     }
 
     pub(crate) fn is_any_serving(&self) -> bool {

@@ -4,7 +4,7 @@ use std::{
     io,
     ops::RangeInclusive,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use quorate_layout::{Epoch, EpochState, Layout};
@@ -31,6 +31,7 @@ pub struct DataDir {
     pub(crate) purges: Mutex<Purges>,
     pub(crate) log_holds: Mutex<LogHolds>,
     pub(crate) space: Mutex<Space>,
+    pub(crate) request_measurement: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub(crate) fault_watch: Mutex<FaultWatch>,
 }
 
@@ -83,6 +84,7 @@ impl DataDir {
             purges: Mutex::default(),
             log_holds: Mutex::default(),
             space: Mutex::default(),
+            request_measurement: OnceLock::new(),
             fault_watch: Mutex::default(),
         }
     }
@@ -188,7 +190,7 @@ impl DataDir {
                 );
                 rejection(self.store().keep_notes(id, notes.horizon, &bytes))
             }
-            op => match self.check_space(&op) {
+            op => match self.check_directory(&op).and_then(|()| self.check_space(&op)) {
                 Ok(()) => self.local.execute(id, op),
                 Err(why) => Some(StoreResult::Written(Err(why).into())),
             },

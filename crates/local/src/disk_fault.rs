@@ -1,4 +1,4 @@
-//! Detects that the disk does not store writes, and why (decision 64). No store operation depends on the result.
+//! Detects that the disk does not store writes, and why (decision 64).
 
 use std::{
     error::Error,
@@ -6,6 +6,7 @@ use std::{
     sync::{MutexGuard, PoisonError},
 };
 
+use quorate_node::{Refusal, StoreOp};
 use quorate_storage::LogError;
 
 use crate::DataDir;
@@ -36,6 +37,8 @@ pub(crate) struct FaultWatch {
     /// A directory on a simulated file system is never seen.
     has_seen_directory: bool,
     is_deleted: bool,
+    /// The number of the driver's checks that hang.
+    hung_checks: usize,
 }
 
 impl FaultWatch {
@@ -82,6 +85,32 @@ impl DataDir {
         }
     }
 
+    /// Notes that one of the driver's checks has begun to hang, or that such a check has finished.
+    #[doc(hidden)]
+    pub fn note_hung_check(&self, hangs: bool) {
+        let mut watch = self.fault_watch();
+        watch.hung_checks = watch.hung_checks.saturating_add_signed(if hangs { 1 } else { -1 });
+    }
+
+    /// Rejects an operation that a quorum may rely on if the directory is deleted. The open files would still accept it.
+    pub(crate) fn check_directory(&self, op: &StoreOp) -> Result<(), Refusal> {
+        // The node may still reserve versions and coordinate: a restart without the directory begins a new incarnation.
+        match op {
+            StoreOp::Write { .. }
+            | StoreOp::Merge { .. }
+            | StoreOp::WriteBack { .. }
+            | StoreOp::Promise { .. }
+            | StoreOp::AdoptPromise { .. }
+            | StoreOp::PromiseAhead { .. }
+            | StoreOp::PersistHint { .. }
+                if self.fault_watch().is_deleted =>
+            {
+                Err(Refusal::LogFailed)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// The most severe fault of the disk, given whether the node finds that it `hangs`. This never blocks.
     #[doc(hidden)]
     #[must_use]
@@ -91,7 +120,7 @@ impl DataDir {
         match poison {
             _ if watch.is_deleted => Some(DiskFault::Deleted),
             Some(error) => Some(DiskFault::LogFailed(cause_of(&error))),
-            None if hangs => Some(DiskFault::Hung),
+            None if hangs || watch.hung_checks > 0 => Some(DiskFault::Hung),
             None => watch.rejecting.clone().map(DiskFault::Rejecting),
         }
     }

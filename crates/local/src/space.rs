@@ -74,6 +74,13 @@ impl DataDir {
             .then_some(space.usage)
     }
 
+    /// Keeps writes from asking the file system for its free space, which can block. They call `request` instead, and the driver
+    /// then runs [`measure_unlocked`](Self::measure_unlocked) on another thread. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn measure_in_background(&self, request: impl Fn() + Send + Sync + 'static) {
+        self.request_measurement.get_or_init(|| Box::new(request));
+    }
+
     /// Counts a write, and rejects it if it would take the reserve.
     pub(crate) fn check_space(&self, op: &StoreOp) -> Result<(), Refusal> {
         let (key, record) = match op {
@@ -88,7 +95,14 @@ impl DataDir {
         if space.written_bytes
             >= space.max_key_memory_bytes.map_or(u64::MAX, |max| max / 16).min(MEASURE_EVERY_BYTES)
         {
-            self.measure(&mut space);
+            match self.request_measurement.get() {
+                Some(request) => {
+                    space.written_bytes = 0;
+                    self.judge_memory(&mut space, self.store().footprint().index_bytes);
+                    request();
+                }
+                None => self.measure(&mut space),
+            }
         }
         let Shortage { disk, memory, .. } = space.usage.shortage;
         let is_short = disk.max(memory) >= Fullness::Exhausted;
@@ -167,17 +181,14 @@ impl DataDir {
     }
 
     /// Measures without making writes wait for the file system.
-    pub(crate) fn measure_unlocked(&self) {
-        let (measurements, written_bytes) = {
-            let space = self.space();
-            (space.measurements, space.written_bytes)
-        };
+    #[doc(hidden)]
+    pub fn measure_unlocked(&self) {
+        let measurements = self.space().measurements;
         let preallocated_bytes = self.store().footprint().preallocated_bytes;
         let disk = self.fs.space(self.path());
         let mut space = self.space();
-        // A later measurement wins, and the writes since the start count toward the next one.
+        // A later measurement wins.
         if space.measurements == measurements {
-            space.written_bytes -= written_bytes;
             self.judge(&mut space, disk, preallocated_bytes);
         }
     }
@@ -213,7 +224,12 @@ impl DataDir {
             space.is_disk_closed = free < reserve * 5 / 8;
             space.has_room_to_finish = free >= reserve / 4;
         }
-        usage.key_memory_bytes = store.index_bytes + self.hints().stats().hints * HINT_MEMORY_BYTES;
+        self.judge_memory(space, store.index_bytes);
+    }
+
+    fn judge_memory(&self, space: &mut Space, index_bytes: u64) {
+        let usage = &mut space.usage;
+        usage.key_memory_bytes = index_bytes + self.hints().stats().hints * HINT_MEMORY_BYTES;
         usage.max_key_memory_bytes = space.max_key_memory_bytes;
         let percent =
             space.max_key_memory_bytes.map_or(0, |max| 100 * usage.key_memory_bytes / max.max(1));

@@ -181,6 +181,15 @@ impl Driver {
         self.update(|state, now| self.handle(state, input, now));
     }
 
+    /// Tells the node whether the data directory has found a fault of the disk.
+    pub(crate) fn report_disk_fault(&self) {
+        let has_fault = self.data_dir.disk_fault(false).is_some();
+        self.update(|state, now| {
+            state.node.set_disk_fault(has_fault, now);
+            self.drain(state, now);
+        });
+    }
+
     /// Cancels a long poll whose client has disconnected.
     pub(crate) fn cancel(&self, request: u64) {
         self.update(|state, now| {

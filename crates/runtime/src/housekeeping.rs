@@ -2,7 +2,6 @@
 
 use std::{error::Error, sync::Arc, time::Duration};
 
-use quorate_local::DataDir;
 use quorate_node::Input;
 
 use crate::{clock::now, driver::Driver};
@@ -12,14 +11,10 @@ const TICK: Duration = Duration::from_secs(1);
 /// How many damaged records are reported at once: as many as the node can queue for repair.
 const MAX_DAMAGED_TOKENS: usize = 1024;
 
-/// Writes snapshots, frees the space of delivered hints, and reports damage and disk usage to the node.
+/// Writes snapshots, frees the space of delivered hints, and reports damage to the node.
 pub(crate) async fn run(driver: Arc<Driver>, snapshot_interval: Option<Duration>) {
     let (mut last_snapshot, mut reported_up_to) = (now().instant, None);
-    // The first writes must not find the disk unmeasured.
-    driver.report(Input::Usage(driver.data_dir.usage()));
     loop {
-        driver.blocking(DataDir::check_disk).await;
-        driver.report(Input::Usage(driver.data_dir.last_usage()));
         tokio::time::sleep(snapshot_interval.map_or(TICK, |interval| interval.min(TICK))).await;
 
         let elapsed = now().instant.duration_since(last_snapshot);

@@ -5,6 +5,7 @@ mod addresses;
 mod backups;
 mod budget;
 mod clock;
+mod disk_checks;
 mod driver;
 mod handle;
 mod housekeeping;

@@ -43,6 +43,7 @@ struct Contents {
     /// `None` while the node does not run.
     parcels: Option<Vec<(Origin, Parcel)>>,
     ready_until: Option<Instant>,
+    can_coordinate: bool,
 }
 
 /// The node that has sent a parcel.
@@ -104,6 +105,16 @@ impl ProcessMember {
     #[must_use]
     pub fn is_ready(&self, index: usize) -> bool {
         self.lock(index).ready_until.is_some_and(|until| now().instant < until)
+    }
+
+    /// Whether this node is ready, or lacks only a working disk, so that it can serve its connections through its peers.
+    #[must_use]
+    pub fn can_coordinate(&self) -> bool {
+        self.lock(self.index).can_coordinate
+    }
+
+    pub(crate) fn report_can_coordinate(&self, can_coordinate: bool) {
+        self.lock(self.index).can_coordinate = can_coordinate;
     }
 
     /// The number of commands that this node has accepted from its neighbors.

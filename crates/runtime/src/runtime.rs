@@ -17,6 +17,7 @@ use crate::{
     addresses::{self, AddressBook},
     backups,
     clock::now,
+    disk_checks,
     driver::{Driver, Renewal, Settings, random},
     housekeeping,
     process::ProcessMember,
@@ -60,7 +61,7 @@ pub struct Runtime {
     tasks: JoinSet<()>,
     /// The maintenance tasks, which are stopped first so that they do not compete with the final
     /// snapshot.
-    maintenance: [AbortHandle; 2],
+    maintenance: [AbortHandle; 3],
 }
 
 /// Why a node cannot start, or cannot prepare its restart.
@@ -151,6 +152,7 @@ impl Runtime {
             driver.start_handover(member, &mut tasks);
         }
         let maintenance = [
+            tasks.spawn(disk_checks::start(Arc::clone(&driver))),
             tasks.spawn(scrub::run(Arc::clone(&driver))),
             tasks.spawn(housekeeping::run(Arc::clone(&driver), config.snapshot_interval)),
         ];

@@ -38,6 +38,7 @@ pub mod fault;
 pub mod fs;
 mod hint_log;
 mod log;
+mod probe;
 mod store;
 
 pub use capacity::{Capacities, StoreCapacity};
@@ -72,6 +73,7 @@ pub use store::{
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::probe::probe_disk;
     pub use crate::store::{footprint::Footprint, promises::PromiseReview, reclaim::DiskPressure};
 }
 

@@ -26,7 +26,7 @@ const UNRESPONSIVE_FOR: Duration = Duration::from_secs(60);
 /// The health of a node, as it sends it with its pings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthReport {
-    /// The age of its oldest unfinished disk operation; zero unless the disk has stalled.
+    /// The age of its oldest unfinished disk operation; zero unless the disk has stalled. A failed disk counts as stalled.
     pub disk_stall: Duration,
     /// Whether it has recently been cut off from a node that others reach.
     pub has_faulty_link: bool,
@@ -70,7 +70,7 @@ impl Health {
     pub(crate) fn report(&self, peers: &Membership<NodeId>) -> HealthReport {
         let unreachable = peers.iter().filter(|(_, state)| *state != PeerState::Up);
         HealthReport {
-            disk_stall: if self.disk.is_stalled() { self.disk.wait() } else { Duration::ZERO },
+            disk_stall: self.disk.reported_stall(),
             has_faulty_link: self.faulty_link_at.is_some(),
             unreachable: unreachable.map(|(peer, _)| peer).collect(),
             unresponsive: self.unresponsive.keys().copied().collect(),

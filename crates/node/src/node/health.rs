@@ -30,6 +30,15 @@ impl Node {
         self.environment.health.disk.hangs()
     }
 
+    /// Sets whether the driver finds a fault of the disk. Requests avoid such a disk like one that has stalled.
+    #[doc(hidden)]
+    pub fn set_disk_fault(&mut self, has_fault: bool, now: Now) {
+        if std::mem::replace(&mut self.environment.health.disk.has_fault, has_fault) != has_fault {
+            self.now = now;
+            self.send_facts(now);
+        }
+    }
+
     /// The tokens of the damaged records that no other owner could supply. They may have been overwritten since.
     #[doc(hidden)]
     pub fn failed_repairs(&self) -> impl Iterator<Item = u64> {

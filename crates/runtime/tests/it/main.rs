@@ -2,19 +2,25 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that fails panics")]
 
-use std::{future::poll_fn, path::Path, time::Duration};
+use std::{
+    future::poll_fn,
+    path::Path,
+    sync::{Arc, mpsc},
+    time::Duration,
+};
 
 use quorate_layout::{Layout, LayoutNode};
 use quorate_local::{LocalOptions, StartConfig};
 use quorate_node::{
-    Command, Condition, Node, PollCommand, ReadCommand, Rejection, Reply, WriteCommand,
+    Command, Condition, Node, PollCommand, ReadCommand, Rejection, Reply, StoreOp, WriteCommand,
 };
-use quorate_record::{Key, NodeId};
+use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 use quorate_ring::RingNode;
 use quorate_runtime::{
     Handle, PendingReply, Principal, Runtime, RuntimeConfig, RuntimeError, Stopped,
-    internal::Mailbox, this_process,
+    internal::Mailbox, now, this_process,
 };
+use quorate_storage::fault::FaultFs;
 
 fn config(dir: &Path) -> RuntimeConfig {
     let id = NodeId::new("n1").unwrap();
@@ -153,4 +159,23 @@ fn the_data_directory_is_locked_while_a_node_runs_and_keeps_its_data() {
         runtime.stop().await.unwrap();
     });
     tokio().block_on(async { assert!(is_stored(start(dir.path()).unwrap().handle()).await) });
+}
+
+#[test]
+fn writes_can_leave_measuring_the_disk_to_the_driver() {
+    let (fs, dir) = (Arc::new(FaultFs::new()), Path::new("/data"));
+    fs.report_free_bytes(Some(1 << 30));
+    let mut settings = config(dir).node;
+    settings.max_key_memory_bytes = Some(1_024); // so that each write is due for a measurement
+    let started = quorate_local::start(fs.clone(), dir, settings, now, || {}).unwrap();
+    let (data_dir, (request, requests)) = (started.data_dir, mpsc::channel());
+    data_dir.measure_in_background(move || request.send(()).unwrap());
+
+    let version = Version { timestamp: Timestamp::from_wall_ms(1), writer: started.node.writer() };
+    let record = Record::tombstone(version);
+    let merge = StoreOp::Merge { key: read().key, record, horizon: Timestamp::ZERO };
+    assert!(data_dir.execute(1, merge).is_none());
+    assert_eq!((requests.try_recv(), data_dir.disk_space()), (Ok(()), None));
+    data_dir.measure_unlocked();
+    assert!(data_dir.disk_space().is_some());
 }

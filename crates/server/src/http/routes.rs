@@ -6,7 +6,7 @@ use hyper::{
     header::{ALLOW, HeaderValue, WWW_AUTHENTICATE},
     http::request::Parts,
 };
-use quorate_node::Command;
+use quorate_node::{Command, Rejection};
 
 use super::{
     Answer, DebugPage,
@@ -14,7 +14,7 @@ use super::{
     batch,
     body::Upload,
     cluster, conditions,
-    connection::{Ambiguity, Pace},
+    connection::{Ambiguity, Drain, Pace},
     exposition, history,
     hosts::Hosts,
     index, internal, kv,
@@ -313,7 +313,8 @@ impl Service {
                 let poll =
                     revocation::while_readable(self.node(), token, key.as_bytes(), execution);
                 // Boxed to keep the futures of all other requests small.
-                Box::pin(poll).await?
+                let ended = Box::pin(Drain::interrupt(parts.extensions.get(), poll)).await;
+                ended.ok_or_else(|| Problem::unavailable(Rejection::Stopping.to_string()))??
             }
             None => execution.await,
         };

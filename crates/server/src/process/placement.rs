@@ -60,7 +60,7 @@ impl<S> Placement<S> {
         }
     }
 
-    /// Whether the connection must drain, because the node that it has moved to is stopping or not ready.
+    /// Whether the connection must drain, because the node that it has moved to is stopping or cannot coordinate.
     pub(crate) fn is_dismissed(&self) -> bool {
         self.0.as_ref().is_some_and(|it| *it.is_dismissed.borrow())
     }

@@ -17,8 +17,8 @@ use crate::time_slices::TimeSlices;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A node drains the connections that have moved to it after this many checks in a row at which only other nodes were ready. One
-/// is not enough, because the nodes notice an outage of the cluster at different times.
+/// A node drains the connections that have moved to it after this many checks in a row at which it could not coordinate
+/// while another node was ready. One is not enough, because the nodes notice an outage of the cluster at different times.
 const MAX_FAILED_CHECKS: usize = 3;
 
 /// The threads that take connections, by the position of their node in the process.
@@ -71,7 +71,7 @@ impl<S> Threads<S> {
         self.lock().insert(self.member.index(), Arc::clone(&thread));
         tokio::select! {
             () = shutdown => {}
-            () = self.dismiss_while_not_ready(&thread) => {}
+            () = self.dismiss_while_unable(&thread) => {}
         }
         self.lock().remove(&self.member.index());
         thread.connections.send_replace(());
@@ -81,12 +81,12 @@ impl<S> Threads<S> {
     }
 
     /// No health check covers these connections, because their clients have addressed another node.
-    async fn dismiss_while_not_ready(&self, thread: &Thread<S>) {
+    async fn dismiss_while_unable(&self, thread: &Thread<S>) {
         let (member, mut failed_checks) = (&self.member, 0);
         loop {
             sleep(CHECK_INTERVAL).await;
-            let has_failed = !member.is_ready(member.index())
-                && (0..member.ids().len()).any(|it| member.is_ready(it));
+            let has_failed =
+                !member.can_coordinate() && (0..member.ids().len()).any(|it| member.is_ready(it));
             failed_checks = if has_failed { failed_checks + 1 } else { 0 };
             if failed_checks >= MAX_FAILED_CHECKS {
                 thread.connections.send_replace(());

@@ -26,6 +26,8 @@ pub(crate) struct DiskWatch {
     /// How often it has begun to hang since its last prompt write.
     hangs_in_a_row: u8,
     is_ticking: bool,
+    /// Whether the driver has found a fault, such as a failed log.
+    pub(crate) has_fault: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -99,7 +101,12 @@ impl DiskWatch {
 
     /// Whether requests should avoid this disk.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.wait >= STALLED_AFTER
+        self.wait >= STALLED_AFTER || self.has_fault
+    }
+
+    /// The stall that peers are told of; zero unless they should avoid this disk.
+    pub(crate) fn reported_stall(&self) -> Duration {
+        if self.is_stalled() { self.wait.max(STALLED_AFTER) } else { Duration::ZERO }
     }
 
     /// Whether operators and load balancers should know.

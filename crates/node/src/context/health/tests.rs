@@ -53,3 +53,15 @@ fn a_link_is_faulty_only_if_another_node_keeps_reaching_its_other_end() {
     });
     assert_eq!(is_healthy, [true, true, true, false, false, true]);
 }
+
+#[test]
+fn a_node_and_its_peers_avoid_its_disk_while_that_has_a_fault() {
+    let mut surroundings = Surroundings::new(3);
+    let cx = surroundings.context();
+    let [mut peer, mut faulty] = ["n1", "n3"].map(|it| Health::new(id(it)));
+    for has_fault in [true, false] {
+        faulty.disk.has_fault = has_fault;
+        peer.reported(id("n3"), faulty.report(cx.peers), cx.peers, cx.now.instant);
+        assert_eq!([&peer, &faulty].map(|it| it.is_stalled(id("n3"))), [has_fault; 2]);
+    }
+}

@@ -12,6 +12,7 @@ use hyper::{
     upgrade::Upgraded,
 };
 use hyper_util::rt::TokioIo;
+use quorate_node::internal::ReadyFor;
 use quorate_transport::{PeerCertificate, Tls, tune};
 use tokio::{
     io::{AsyncRead, AsyncWrite, DuplexStream},
@@ -379,7 +380,11 @@ async fn serve_connection(
             let mut answer = match asked {
                 Ok((usual, body)) => usual.answer(body, service, connection_state, pace).await,
                 // Boxed to keep the future small for fast-path requests.
-                Err(request) => {
+                Err(mut request) => {
+                    if moved_to.is_some() {
+                        let (stopped, placement) = (listener_stopped.clone(), placement.clone());
+                        request.extensions_mut().insert(Drain { stopped, placement });
+                    }
                     let answer = async {
                         let mut ambiguity = ambiguity;
                         if ambiguity.is_none()
@@ -393,7 +398,14 @@ async fn serve_connection(
                     Box::pin(answer).await
                 }
             };
-            if moved_to.is_some() && (addressed.is_stopping() || placement.is_dismissed()) {
+            // A node with a faulty disk keeps its connections, but plain writes need another node.
+            let needs_other_node = || {
+                answer.status().is_server_error()
+                    && service.node().ready(ReadyFor::Requests).is_err()
+            };
+            if moved_to.is_some()
+                && (addressed.is_stopping() || placement.is_dismissed() || needs_other_node())
+            {
                 answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             if let Some(held) = answer.extensions_mut().remove() {
@@ -461,19 +473,42 @@ async fn serve_connection(
     }
 }
 
+/// A request extension that lets a long poll end when its connection, which has moved, drains.
+#[derive(Clone)]
+pub(crate) struct Drain {
+    stopped: watch::Receiver<()>,
+    placement: Placement<Service>,
+}
+
+impl Drain {
+    /// Runs `poll`, or returns `None` once the connection drains. Without a `drain`, the node ends the poll itself.
+    pub(crate) async fn interrupt<T>(
+        drain: Option<&Self>,
+        poll: impl Future<Output = T>,
+    ) -> Option<T> {
+        let Some(Self { stopped, placement }) = drain else { return Some(poll.await) };
+        tokio::select! {
+            biased;
+            result = poll => Some(result),
+            () = draining(stopped.clone(), placement.dismissed()) => None,
+        }
+    }
+}
+
+async fn draining(mut stopped: watch::Receiver<()>, dismissed: impl Future<Output = ()>) {
+    tokio::select! {
+        _ = stopped.changed() => {}
+        () = dismissed => {}
+    }
+}
+
 /// Ends the stream of a moved connection when that drains. The node that produces the events ends it only if it stops itself.
 fn until_drain(
     events: EventBody,
-    mut stopped: watch::Receiver<()>,
+    stopped: watch::Receiver<()>,
     dismissed: impl Future<Output = ()> + Send + 'static,
 ) -> EventBody {
-    let draining = async move {
-        tokio::select! {
-            _ = stopped.changed() => {}
-            () = dismissed => {}
-        }
-    };
-    StreamBody::new(BodyStream::new(events).take_until(draining)).boxed_unsync()
+    StreamBody::new(BodyStream::new(events).take_until(draining(stopped, dismissed))).boxed_unsync()
 }
 
 /// Completes when an evicted connection has to close, and returns the time of the eviction. A
@@ -586,6 +621,17 @@ mod tests {
             drop(if is_dismissed { dismiss } else { stop });
             assert!(matches!(events.frame().now_or_never(), Some(None)));
         }
+    }
+
+    #[tokio::test]
+    async fn a_long_poll_on_a_moved_connection_ends_when_its_listener_stops() {
+        let (stop, stopped) = watch::channel(());
+        let drain = Drain { stopped, placement: Placement::new(None) };
+        let mut poll = pin!(Drain::interrupt(Some(&drain), std::future::pending::<()>()));
+        assert_eq!(poll.as_mut().now_or_never(), None);
+        drop(stop);
+        assert_eq!(poll.now_or_never(), Some(None));
+        assert_eq!(Drain::interrupt(Some(&drain), async { 1 }).await, Some(1));
     }
 
     #[tokio::test]

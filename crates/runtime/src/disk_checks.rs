@@ -1,0 +1,80 @@
+//! Measures and probes the disk off the event loop, and reports its usage and its faults to the node (decision 64).
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use quorate_local::DataDir;
+use quorate_node::Input;
+use quorate_storage::internal::probe_disk;
+use tokio::{
+    sync::Notify,
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
+
+use crate::driver::Driver;
+
+const TICK: Duration = Duration::from_secs(1);
+/// The age of a check is counted in ticks, so that a pause of the process is not taken for a hung disk.
+const HUNG_AFTER_TICKS: usize = 5;
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+
+/// Blocks to measure the disk before the first write, and returns the task that does all later checks.
+pub(crate) fn start(driver: Arc<Driver>) -> impl Future<Output = ()> {
+    let (usage, requested) = (driver.data_dir.usage(), Arc::new(Notify::new()));
+    let request = Arc::clone(&requested);
+    driver.data_dir.measure_in_background(move || request.notify_one());
+    async move {
+        driver.report(Input::Usage(usage));
+        tokio::join!(
+            check_regularly(&driver),
+            measure_on_request(&driver, &requested),
+            probe_while_idle(&driver),
+        );
+    }
+}
+
+async fn check_regularly(driver: &Arc<Driver>) {
+    loop {
+        run_check(driver, driver.blocking(DataDir::check_disk)).await;
+        driver.report(Input::Usage(driver.data_dir.last_usage()));
+        sleep(TICK).await;
+    }
+}
+
+async fn measure_on_request(driver: &Arc<Driver>, requested: &Notify) {
+    loop {
+        requested.notified().await;
+        driver.blocking(DataDir::measure_unlocked).await;
+        if let Some(usage) = driver.data_dir.changed_usage() {
+            driver.report(Input::Usage(usage));
+        }
+    }
+}
+
+/// The node notices a hung disk only by its own operations.
+async fn probe_while_idle(driver: &Driver) {
+    let mut earlier_seq = None;
+    loop {
+        let seq = driver.data_dir.store().last_seq();
+        if earlier_seq.replace(seq).is_none_or(|earlier| earlier == seq) {
+            let dir = driver.data_dir.path().to_owned();
+            run_check(driver, spawn_blocking(move || probe_disk(&dir))).await;
+        }
+        sleep(PROBE_EVERY).await;
+    }
+}
+
+/// Waits for a check, and tells the node whether the disk has a fault. It has one while the check is overdue.
+async fn run_check(driver: &Driver, check: impl Future) {
+    let mut check = pin!(check);
+    for _ in 0..HUNG_AFTER_TICKS {
+        if timeout(TICK, &mut check).await.is_ok() {
+            return driver.report_disk_fault();
+        }
+    }
+    driver.data_dir.note_hung_check(true);
+    driver.report_disk_fault();
+    check.await;
+    driver.data_dir.note_hung_check(false);
+    driver.report_disk_fault();
+}
