@@ -71,23 +71,6 @@ fn new_options_read_only_their_command_specific_variable() {
 }
 
 #[test]
-fn an_empty_variable_for_if_match_is_rejected_unless_the_option_overrides_it() {
-    let cluster = crate::expiry::cluster(1);
-    succeeded(quorate(&cluster, "put k old --if-match absent", &[("QUORATE_IF_MATCH", "")]));
-    for (line, variable) in [
-        ("put k new", "QUORATE_IF_MATCH"),
-        ("put k new", "QUORATE_PUT_IF_MATCH"),
-        ("delete k", "QUORATE_IF_MATCH"),
-        ("delete k", "QUORATE_DELETE_IF_MATCH"),
-        ("expire k 1s", "QUORATE_EXPIRE_IF_MATCH"),
-    ] {
-        let done = quorate(&cluster, line, &[(variable, "")]);
-        assert!(done.code == Some(2) && done.stderr.contains("--if-match"), "{line}: {done:?}");
-    }
-    assert_eq!(succeeded(quorate(&cluster, "get k", &[("QUORATE_IF_MATCH", "")])).stdout, "old");
-}
-
-#[test]
 fn status_shows_that_requests_are_plain_by_default() {
     let cluster = Cluster::of(1).field("consistency", "plain").start();
     let status = succeeded(quorate(&cluster, "status", &[])).stdout;

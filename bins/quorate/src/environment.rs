@@ -8,13 +8,9 @@
 //! An option that is added to a released command declares only its command-specific variable, such as
 //! `QUORATE_GET_JSON`, so that a `QUORATE_JSON` that is already set for another command changes nothing.
 //!
-//! Subcommands use the name of their top-level command. An empty variable is treated as unset, except for `--if-match`.
+//! Subcommands use the name of their top-level command. An empty variable is treated as unset.
 
-use std::{
-    env,
-    ffi::{OsStr, OsString},
-    time::Duration,
-};
+use std::{env, ffi::OsString, time::Duration};
 
 use clap::{Arg, Command};
 use quorate_server::config::parse_duration;
@@ -45,15 +41,10 @@ fn apply_to(command: Command, name: &str) -> Command {
 }
 
 fn unbind_if_empty(arg: Arg) -> Arg {
-    let is_unset = |name: &OsStr| {
-        env::var_os(name).is_some_and(|value| counts_as_unset(&name.to_string_lossy(), &value))
-    };
-    if arg.get_env().is_some_and(is_unset) { arg.env(None::<&str>) } else { arg }
-}
-
-/// An empty version goes to the parser, which rejects it. Otherwise, a script whose read has failed would write unconditionally.
-fn counts_as_unset(variable: &str, value: &OsStr) -> bool {
-    value.is_empty() && !variable.ends_with("_IF_MATCH")
+    match arg.get_env().and_then(env::var_os) {
+        Some(value) if value.is_empty() => arg.env(None::<&str>),
+        _ => arg,
+    }
 }
 
 /// Returns the general variable of an option, or `None` if it declares a command-specific one or none at all.
@@ -70,7 +61,7 @@ pub(crate) fn specific_variable(command: &str, general: &str) -> String {
 /// Returns the variable that supplies an option of `command`: the command-specific form of `general` if it is set, or
 /// else `general` if its value suits this command.
 fn source(command: &str, general: &str, set: impl Fn(&str) -> Option<OsString>) -> Option<String> {
-    let set = |name: &str| set(name).filter(|value| !counts_as_unset(name, value));
+    let set = |name: &str| set(name).filter(|value| !value.is_empty());
     let own = specific_variable(command, general);
     if set(&own).is_some() {
         return Some(own);
