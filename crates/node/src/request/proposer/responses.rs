@@ -1,6 +1,8 @@
 //! Converts the responses of owners to the events of a swap.
 
 use quorate_planted::planted;
+use std::time::{Duration, Instant};
+
 use quorate_quorum::{Failure, ReplicaRecord, SwapEvent};
 use quorate_record::{NodeId, Record, Timestamp, Version};
 
@@ -16,6 +18,9 @@ use crate::{
         stored_results::{self, results_of},
     },
 };
+
+/// An owner's report of overload says nothing about operations that begin this much later.
+const MAX_OVERLOAD_AGE: Duration = Duration::from_millis(1_500);
 
 type OwnerEvent = SwapEvent<NodeId, Version, Record>;
 
@@ -34,6 +39,7 @@ impl Proposer {
             cx.recent_rounds.note_promise(&swapping.key, *promise, None, cx.now.instant);
             swapping.swap.give_way();
         }
+        swapping.note_overload(&outcome, cx.now.instant);
         let outcome = outcome.map(|response| swapping.limit_response(id, response, cx));
         let event = outcome.map(|response| swapping.promise_event(from, phase, response));
         self.owner_responded(
@@ -59,6 +65,7 @@ impl Proposer {
             return;
         }
         let Some(swapping) = self.swaps.get_mut(&id) else { return };
+        swapping.note_overload(&outcome, cx.now.instant);
         let event = outcome.map(|response| swapping.write_event(from, phase, response));
         self.owner_responded(
             id,
@@ -119,6 +126,22 @@ fn with_vote(response: PeerResponse) -> (bool, PeerResponse) {
 }
 
 impl RunningSwap {
+    fn note_overload(&mut self, outcome: &Result<PeerResponse, Failure>, now: Instant) {
+        if let Ok(PeerResponse::Put(PutOutcome::Refused(why)) | PeerResponse::Refused(why)) =
+            outcome.as_ref().map(PeerResponse::counted)
+            && *why == Refusal::Overloaded
+        {
+            self.overloaded_at = Some(now);
+        }
+    }
+
+    /// Whether the swap's reason is an overload from long before an operation `began`. The swap has waited for something else since.
+    pub(super) fn is_reason_outdated(&self, began: Instant) -> bool {
+        self.reason == Some(Refusal::Overloaded)
+            && !self.lacks_memory
+            && self.overloaded_at.is_some_and(|at| at + MAX_OVERLOAD_AGE < began)
+    }
+
     /// Converts the response to a request for a promise.
     fn promise_event(&mut self, from: NodeId, phase: u32, response: PeerResponse) -> OwnerEvent {
         let (votes, response) = with_vote(response);
