@@ -82,6 +82,9 @@ struct Known {
     accepted: Option<Process>,
     /// The connections of the accepted process, and whether this node has dialled them.
     connections: BTreeMap<u64, bool>,
+    /// Whether this node has lost its dialled connection to that process, and has received no facts since. After a power loss, the
+    /// other connections stay half-open.
+    may_have_ended: bool,
     /// The send time of the latest ping that the accepted process has responded to.
     proven: Option<Instant>,
     facts: Option<PeerFacts>,
@@ -315,7 +318,7 @@ impl Instances {
                 other.accept_at = now + RESPOND_WITHIN;
             }
         }
-        known.accepted = Some(process);
+        (known.accepted, known.may_have_ended) = (Some(process), false);
         known.connections.insert(connection, is_dialled);
         self.looked = None;
         self.verdicts.push_back(Verdict::Accepted { connection });
@@ -455,7 +458,9 @@ impl Instances {
         self.arrivals.remove(&connection);
         self.looked = None;
         for known in self.peers.values_mut() {
-            if known.connections.remove(&connection).is_some() && known.connections.is_empty() {
+            let Some(is_dialled) = known.connections.remove(&connection) else { continue };
+            known.may_have_ended |= is_dialled;
+            if known.connections.is_empty() {
                 (known.accepted, known.proven) = (None, None);
                 self.has_news = true;
             }
@@ -498,14 +503,15 @@ impl Instances {
         self.facts_sent += 1;
         self.looked = Some(now);
         let ago = |at: Instant| now.saturating_duration_since(at);
-        let max_silence = MAX_SILENCE + peers.longest_rest();
-        let is_heard = |peer: NodeId| {
+        let is_heard = |peer: NodeId, known: &Known| {
+            // Reporting a process that has ended keeps its successor disputed.
+            let rest = if known.may_have_ended { Duration::ZERO } else { peers.longest_rest() };
             let evidence = peers.evidence(peer, now);
             let heard = evidence.and_then(|it| it.last_answered.max(it.last_spoke));
-            heard.is_some_and(|at| ago(at) < max_silence)
+            heard.is_some_and(|at| ago(at) < MAX_SILENCE + rest)
         };
         let accepted = self.peers.iter().filter_map(|(&node, known)| {
-            let process = known.accepted.filter(|_| is_heard(node))?;
+            let process = known.accepted.filter(|_| is_heard(node, known))?;
             Some(Claim { answered_ago: known.proven.map(ago), ..Claim::new(node, process) })
         });
         let pending = self
@@ -525,6 +531,7 @@ impl Instances {
             (self.has_news, self.was_refused) = (true, true);
             return News::default();
         }
+        self.peers.entry(from).and_modify(|known| known.may_have_ended = false);
         let is_accepted_again = std::mem::take(&mut self.was_refused);
         let members = cx.ring.nodes().iter().map(|node| node.id).filter(|id| *id != cx.id);
         if let Some((own, theirs)) = self.cluster.as_mut().zip(cluster) {

@@ -116,3 +116,19 @@ fn a_process_that_was_refused_is_told_when_a_peer_accepts_it_again() {
     assert!(instances.told(id("n2"), Facts::default(), cx).is_accepted_again);
     assert!(!instances.told(id("n2"), Facts::default(), cx).is_accepted_again);
 }
+
+#[test]
+fn rare_pings_do_not_prolong_the_claim_of_a_process_whose_connection_was_lost() {
+    let mut surroundings = Surroundings::new(20);
+    let mut instances = instances(&mut surroundings);
+    instances.arrived(2, id("n2"), process(5), false, &surroundings.context());
+    instances.run(&surroundings.context());
+    surroundings.pass(MAX_SILENCE);
+    let cx = &surroundings.context();
+    let claims = |it: &mut Instances| it.facts(cx.peers, cx.now.instant).claims.unwrap().len();
+    assert_eq!(claims(&mut instances), 1);
+    instances.departed(1);
+    assert_eq!(claims(&mut instances), 0);
+    instances.told(id("n2"), Facts::default(), cx);
+    assert_eq!(claims(&mut instances), 1, "it still uses its own connection");
+}
