@@ -21,7 +21,10 @@ use quorate_redis::{
     internal::{Message, PubSubCommand, TopicKind},
 };
 
-use self::{link::Link, subscribers::Subscribers};
+use self::{
+    link::{Link, RemovedLink},
+    subscribers::Subscribers,
+};
 use crate::{
     Output, PeerResponse, Refusal, Rejection, Reply,
     api::pubsub::{Delivery, RelayBatch},
@@ -38,6 +41,7 @@ pub(crate) struct PubSub {
     is_in_use: bool,
     subscribers: Subscribers,
     links: BTreeMap<NodeId, Link>,
+    removed_links: BTreeMap<NodeId, RemovedLink>,
     /// The position at which a new link starts. It is above those of removed links, in case their peer returns.
     first_position: u64,
     published: Option<Instant>,
@@ -152,9 +156,13 @@ impl PubSub {
             self.subscribers.disconnect(|_| true, cx);
         }
         self.announce(cx.now.instant);
-        self.links.retain(|_, link| {
+        self.links.retain(|peer, link| {
             self.first_position = self.first_position.max(link.outbound.end());
-            link.is_between_members(cx)
+            let is_kept = link.is_between_members(cx);
+            if !is_kept {
+                self.removed_links.insert(*peer, link.to_removed(cx.now.instant));
+            }
+            is_kept
         });
         self.links.values_mut().for_each(|link| link.send(self.process, &self.subscribers, cx));
         self.next_wake = self.links.values().filter_map(|link| link.next_wake(cx)).min();
@@ -168,6 +176,7 @@ impl PubSub {
                     peer,
                     self.first_position,
                     self.published,
+                    self.removed_links.remove(&peer),
                     &self.subscribers,
                     cx.now.instant,
                 )

@@ -74,20 +74,32 @@ struct Inbound {
     next: u64,
 }
 
+/// The possible gaps of a link that was removed because one of its nodes left the cluster. That node may return.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RemovedLink {
+    /// The peer knew all subscriptions that were confirmed before this time.
+    announced_until: Instant,
+    /// When the newest message was published that the peer has not acknowledged.
+    dropped: Option<Instant>,
+}
+
 impl Link {
     /// `published` is the time of this node's latest message.
     pub(super) fn new(
         peer: NodeId,
         position: u64,
         published: Option<Instant>,
+        removed: Option<RemovedLink>,
         own: &Subscribers,
         now: Instant,
     ) -> Self {
-        let mut outbound = Outbound::starting_at(position);
+        let mut outbound = Outbound::starting_at(position, removed.and_then(|it| it.dropped));
         outbound.restart(own.listing(), now);
         // A peer that returns to the cluster may filter by the subscriptions from before it left.
-        let unannounced =
-            own.first_confirmed().map(|since| Unannounced { since, end: outbound.end() });
+        let unannounced = own.first_confirmed().map(|first| {
+            let since = removed.map_or(first, |it| it.announced_until.max(first));
+            Unannounced { since, end: outbound.end() }
+        });
         Self {
             peer,
             process: None,
@@ -100,6 +112,13 @@ impl Link {
             topics: Topics::default(),
             incomplete_since: Some(now),
             filtered: published,
+        }
+    }
+
+    pub(super) fn to_removed(&self, now: Instant) -> RemovedLink {
+        RemovedLink {
+            announced_until: self.unannounced.map_or(now, |it| it.since),
+            dropped: self.outbound.newest_undelivered(),
         }
     }
 
@@ -340,5 +359,52 @@ impl Link {
                 + TIME_PER_BYTE.mul_f64(bytes as f64)
                 + 2 * cx.distances.to(self.peer),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_redis::internal::TopicKind;
+
+    use super::*;
+    use crate::testing::{MS, Surroundings, id, origin};
+
+    fn subscribe(own: &mut Subscribers, subscriber: u64, now: Instant) {
+        own.add(subscriber, None, TopicKind::Channel, &subscriber.to_string().into());
+        own.confirm(subscriber, now);
+    }
+
+    #[test]
+    fn a_returning_peer_disconnects_only_the_subscribers_that_it_did_not_know() {
+        for was_announced in [true, false] {
+            let (mut surroundings, mut own) = (Surroundings::new(2), Subscribers::default());
+            let start = surroundings.now.instant;
+            let mut link = Link::new(id("n2"), 0, None, None, &own, start);
+            subscribe(&mut own, 1, start);
+            if !was_announced {
+                link.note_unannounced(start);
+            }
+            let removed = link.to_removed(start + MS);
+            subscribe(&mut own, 2, start + 2 * MS);
+
+            surroundings.pass(10 * MS);
+            let cx = &mut surroundings.context();
+            let mut link = Link::new(id("n2"), 5, None, Some(removed), &own, cx.now.instant);
+            link.send(1, &own, cx);
+            let ack =
+                RelayAck { process: 2, next: Some(link.outbound.end()), filtered_age: Some(MS) };
+            link.responded(Some(PeerResponse::Relayed(ack)), &mut own, cx);
+            assert_eq!([1, 2].map(|it| own.contains(it)), [was_announced, false]);
+        }
+    }
+
+    #[test]
+    fn a_returning_peer_learns_of_the_messages_that_were_dropped_with_its_link() {
+        let (own, start) = (Subscribers::default(), origin());
+        let mut link = Link::new(id("n2"), 0, None, None, &own, start);
+        let message = Message { is_sharded: false, channel: "news".into(), payload: "a".into() };
+        assert!(link.offer(&Arc::new(message), start));
+        let link = Link::new(id("n2"), 5, None, Some(link.to_removed(start)), &own, start + MS);
+        assert_eq!(link.outbound.batch(1, start + MS).dropped_age, Some(MS));
     }
 }

@@ -32,8 +32,13 @@ pub(super) struct Outbound {
 }
 
 impl Outbound {
-    pub(super) fn starting_at(position: u64) -> Self {
-        Self { start: position, first: position, ..Self::default() }
+    pub(super) fn starting_at(position: u64, dropped: Option<Instant>) -> Self {
+        Self { start: position, first: position, dropped, ..Self::default() }
+    }
+
+    /// When the newest message was published that is still queued, or whose loss the peer does not know of.
+    pub(super) fn newest_undelivered(&self) -> Option<Instant> {
+        self.published.back().copied().or(self.dropped)
     }
 
     /// The position after the last event.
@@ -52,10 +57,10 @@ impl Outbound {
 
     /// Drops the queued events, and begins a new stream.
     pub(super) fn restart(&mut self, listing: impl Iterator<Item = RelayEvent>, now: Instant) {
-        let mut dropped = self.published.back().copied().or(self.dropped);
+        let mut dropped = self.newest_undelivered();
         planted!(DroppedMessagesUnreported, dropped = None);
         *self =
-            Self { dropped, waiting_since: self.waiting_since, ..Self::starting_at(self.end()) };
+            Self { waiting_since: self.waiting_since, ..Self::starting_at(self.end(), dropped) };
         listing.for_each(|event| self.push(event, now));
         self.listing_bytes = self.bytes;
     }
