@@ -8,8 +8,6 @@ pub(crate) enum ArchiveException {
     LostOnlyCopy,
     /// An unacknowledged write from before the chain has taken effect after its first base.
     FailedWriteBeforeChain,
-    /// An unacknowledged write has taken effect from a hint, after its second was archived.
-    LateHint,
     /// A newer hint has replaced a sloppy write, or that precedes the chain, whose base does not read hints.
     UnarchivedHint,
     /// A cut has an outbid attempt of an update, and the reply shows only what the last attempt has read.
@@ -28,7 +26,6 @@ impl ArchiveException {
             Self::FailedWriteBeforeChain => {
                 "exception in restored: a failed write precedes the chain"
             }
-            Self::LateHint => "exception in restored: a failed write surfaces from a late hint",
             Self::UnarchivedHint => {
                 "exception in restored: a hint was replaced, or precedes the chain"
             }
@@ -52,7 +49,6 @@ pub(crate) struct DifferingKey {
     pub(crate) missing: Vec<Version>,
     pub(crate) last_acknowledged: Option<Version>,
     pub(crate) chain_since: Timestamp,
-    pub(crate) has_only_late_hints: bool,
 }
 
 impl DifferingKey {
@@ -61,13 +57,9 @@ impl DifferingKey {
             |it: &Version| it.timestamp < self.chain_since && self.last_acknowledged < Some(*it);
         if self.may_lose_copies && self.has_lost_write {
             Some(ArchiveException::LostOnlyCopy)
-        } else if self.missing.is_empty() {
-            None
-        } else if self.missing.iter().all(precedes_chain) {
-            Some(ArchiveException::FailedWriteBeforeChain)
         } else {
-            (self.last_acknowledged.is_none() && self.has_only_late_hints)
-                .then_some(ArchiveException::LateHint)
+            (!self.missing.is_empty() && self.missing.iter().all(precedes_chain))
+                .then_some(ArchiveException::FailedWriteBeforeChain)
         }
     }
 }
@@ -153,14 +145,6 @@ mod tests {
         assert_eq!(lacking(&[90], Some(80)).exception(), Some(FailedWriteBeforeChain));
         assert_eq!(lacking(&[90], Some(90)).exception(), None);
         assert_eq!(lacking(&[90, 100], None).exception(), None);
-    }
-
-    #[test]
-    fn a_late_hint_excuses_neither_an_acknowledged_write_nor_an_extra_one() {
-        let exception = |key| DifferingKey { has_only_late_hints: true, ..key }.exception();
-        assert_eq!(exception(lacking(&[110], None)), Some(LateHint));
-        assert_eq!(exception(lacking(&[110], Some(110))), None);
-        assert_eq!(exception(lacking(&[], None)), None);
     }
 
     #[test]

@@ -144,13 +144,6 @@ impl Availability {
 }
 
 impl World {
-    /// Whether the grace period is short, and a key has reached the stores only through hints. A coordinator keeps those when its write
-    /// times out, by which time the floors have passed it.
-    pub(crate) fn has_only_late_hints(&self, key: &Key) -> bool {
-        self.options.node.write_grace < 2 * self.config.requests.timeout
-            && self.availability.keys.get(key).is_none_or(|it| it.served_by.is_empty())
-    }
-
     pub(crate) fn check_availability(&mut self, sites: &BTreeSet<Site>) {
         self.availability.watches_sites = sites::WATCHED.iter().any(|it| sites.contains(it));
         self.availability.is_checked = true;

@@ -133,7 +133,6 @@ impl Archive {
                 missing: missing.iter().map(|it| it.version).collect(),
                 last_acknowledged: world.last_acknowledged(key),
                 chain_since: self.chain_since,
-                has_only_late_hints: world.has_only_late_hints(key),
             };
             if let Some(exception) = difference.exception() {
                 world.coverage().count(exception.name());
