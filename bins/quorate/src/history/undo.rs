@@ -58,7 +58,7 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
         if undo.keys > 0 && undo.archived_ms < started_s * 1_000 {
             note(&format!(
                 "warning: the archive lacks changes after {}, so keys that were deleted since then may be restored; check that \
-                 the follower is running\n",
+                 the follower is running, and that the archive has no gap\n",
                 times::show(undo.archived_ms / 1_000)
             ));
         }
