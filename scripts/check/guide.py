@@ -293,10 +293,10 @@ def main() -> None:
         os.environ["QUORATE_BIN"] = str(Path(os.environ["QUORATE_BIN"]).resolve())
         with tempfile.TemporaryDirectory() as work:
             command = [*NAMESPACES, sys.executable, str(Path(__file__).resolve()), "--inside", *sys.argv[1:]]
-            code = subprocess.run(command, cwd=work, check=False).returncode
-            for log in Path(work).glob("hosts/*/home/*.log") if code else []:
-                sys.stderr.write(f"--- {log.name}\n{log.read_text()[-2000:]}")
-        sys.exit(code)
+            sys.exit(subprocess.run(command, cwd=work, check=False).returncode)
+    # On a disk that all hosts share, writing their copies of the binary would stall the syncs of every node at once.
+    subprocess.run(["mount", "--types", "tmpfs", "hosts", Path.cwd()], check=True)
+    os.chdir(Path.cwd())
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     subprocess.run(["ip", "address", "add", f"{PROXY}/24", "dev", "lo"], check=True)
     commands = Path.cwd() / "commands"
@@ -305,7 +305,12 @@ def main() -> None:
     for name in ("ssh", "scp", "systemctl"):
         (commands / name).symlink_to(ROOT / "scripts/lib/fake-hosts")
     os.environ.update(PATH=f"{commands}:{os.environ['PATH']}:/usr/sbin", HOSTS=str(Path.cwd() / "hosts"))
-    follow()
+    try:
+        follow()
+    except BaseException:
+        for log in Path("hosts").glob("*/home/*.log"):
+            sys.stderr.write(f"--- {log.name}\n{log.read_text()[-2000:]}")
+        raise
 
 
 if __name__ == "__main__":
