@@ -97,6 +97,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} has left an operation unfinished for {{ $value }} s"
           description: See "A disk hangs" in docs/operations/troubleshooting.md.
 
+      - alert: QuorateDiskFailed
+        expr: max by (job, about) (quorate_warning{kind="disk_failed"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.about }} stores no writes"
+          description: See "A disk stores no writes" in docs/operations/troubleshooting.md.
+
       - alert: QuorateDamage
         expr: quorate_damaged_records > 0
         for: 1h
@@ -136,7 +144,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the disk of {{ $labels.instance }} is full"
-          description: It accepts only deletes. Delete keys, or add disk space or nodes.
+          description: It rejects writes that add data. Delete keys, or add disk space or nodes.
 
       - alert: QuorateMemoryRunsOut
         expr: quorate_memory_shortage >= 1
@@ -164,7 +172,7 @@ groups:
 
       # The other kinds have alerts of their own.
       - alert: QuorateWarning
-        expr: max by (job, kind, about) (quorate_warning{kind!~"disk_.*|memory_.*|purge_stalled|archive_stalled"}) > 0
+        expr: max by (job, kind, about) (quorate_warning{kind!~"disk_(low|full|hung|failed)|memory_(low|full)|purge_stalled|archive_stalled"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -24,6 +24,7 @@ tests:
       - {series: 'process_open_fds{instance="n1"}', values: '900x120'}
       - {series: 'process_max_fds{instance="n1"}', values: '1000x120'}
       - {series: 'quorate_disk_wait_seconds{instance="n1"}', values: '0+60x120'}
+      - {series: 'quorate_warning{instance="n1", kind="disk_failed", about="n1"}', values: '1x120'}
       - {series: 'quorate_damaged_records{instance="n1"}', values: '2x120'}
       - {series: 'quorate_log_dropped_lines_total{instance="n1"}', values: '0+1x120'}
     promql_expr_test:
@@ -39,6 +40,7 @@ tests:
           - {labels: '{alertname="QuorateClockOff"}', value: 1}
           - {labels: '{alertname="QuorateFilesRunOut"}', value: 1}
           - {labels: '{alertname="QuorateDiskHangs"}', value: 1}
+          - {labels: '{alertname="QuorateDiskFailed"}', value: 1}
           - {labels: '{alertname="QuorateDamage"}', value: 1}
           - {labels: '{alertname="QuorateLogLinesLost"}', value: 1}
     alert_rule_test:
