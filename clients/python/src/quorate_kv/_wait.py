@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from quorate_kv._arguments import check_seconds
 from quorate_kv._attempts import LAST_POLL_S
-from quorate_kv._request import Call, Options, tag, target
+from quorate_kv._request import ABSENT, Call, Options, tag, target
 
 if TYPE_CHECKING:
     from quorate_kv._answer import Answer
@@ -28,7 +28,7 @@ class Wait:
         """Start the wait's timeout."""
         check_seconds("timeout", timeout)
         self._target = target(key, Options())
-        self._known = None if known == "absent" else known  # the `match` of a key without a value
+        self._known = None if known == ABSENT else known
         self._headers = {} if self._known is None else {"If-None-Match": tag("known", self._known)}
         self._end = monotonic() + timeout
         self._deadline = monotonic() + max(timeout + _GRACE_S, _MIN_TIMEOUT_S)
