@@ -325,6 +325,7 @@ mod tests {
         subscribers::only_the_earlier_subscriber_has_a_gap,
         suspensions::deleted_key_meets_an_empty_owner,
         suspensions::deleted_key_outruns_the_epoch,
+        suspensions::fence_fails_a_write,
         suspensions::hints_are_the_only_copies,
         suspensions::last_holder_is_lost_after_the_seal,
         suspensions::last_holder_is_lost_before_the_seal,

@@ -345,13 +345,13 @@ impl Node {
             .held
             .values_mut()
             .for_each(|it| it.body.quorum = resize.quorum(it.body.quorum));
+        // The driver learns of the epoch before the replies and requests that follow from it.
+        self.environment.routing.output(Output::EpochAdopted(Arc::clone(epoch)));
         self.coordinate(now, |it, cx| it.relocate(resize, cx));
         self.lists.relocate(resize, context!(self, now));
         for peer in connected.into_iter().filter(|peer| others.contains(peer)) {
             self.incarnations.request_status(peer, context!(self, now));
         }
-        let adopted = Output::EpochAdopted(Arc::clone(epoch));
-        self.environment.routing.output(adopted);
         for EarlyMessage { epoch, from, via, message } in self.layout.take_later() {
             self.receive_message(epoch, from, via, message, now);
         }

@@ -32,6 +32,33 @@ pub(crate) fn last_holder_is_lost_before_the_seal(cluster: &mut Scripted) {
     cluster.world.start_all([ABSENT]);
 }
 
+/// A write to all owners waits for the absent node's fallback, and fails once that node is fenced. The epoch is reported first.
+#[cfg(test)]
+pub(crate) fn fence_fails_a_write(cluster: &mut Scripted) {
+    use quorate_node::{PeerRequest, Replicas, WriteCommand};
+
+    cluster.begin(4, 0);
+    let key = plain_keys().find(|it| !cluster.world.owners_of(it).contains(&3)).expect("a key");
+    cluster.world.end(ABSENT, Loss::Process);
+    cluster.wait_ms(500);
+    cluster.holds_back().base = |_, _, request| matches!(request, PeerRequest::Put { .. });
+    cluster.world.keep_log();
+    let mut write = WriteCommand::new(key, Some("value".into()));
+    (write.options.w, write.options.sloppy) = (Some(Replicas::All), Some(true));
+    write.options.timeout = Some(Duration::from_secs(20));
+    let request = cluster.world.submit(0, Command::Write(write));
+    cluster.wait_ms(5);
+    assert_eq!(cluster.propose_suspension(ABSENT), Ok(()));
+    assert!(matches!(cluster.reply_to(request), Some(Reply::WriteFailed { .. })));
+
+    let lines = cluster.world.trace().lines();
+    let place = |text: &str| lines.iter().position(|it| it.contains(text)).expect(text);
+    assert!(place("n1 is in epoch 1") < place(&format!("← n1 #{request} ")));
+    cluster.world.holds_back = None;
+    cluster.wait_for_seal();
+    cluster.world.start_all([ABSENT]);
+}
+
 /// Hints for the absent node are the only copies of some writes.
 pub(crate) fn hints_are_the_only_copies(cluster: &mut Scripted) {
     cluster.without_pending_writes();
