@@ -5,6 +5,7 @@
 
 mod link;
 mod outbound;
+mod removed_links;
 mod subscribers;
 mod topics;
 
@@ -21,10 +22,7 @@ use quorate_redis::{
     internal::{Message, PubSubCommand, TopicKind},
 };
 
-use self::{
-    link::{Link, RemovedLink},
-    subscribers::Subscribers,
-};
+use self::{link::Link, removed_links::RemovedLinks, subscribers::Subscribers};
 use crate::{
     Output, PeerResponse, Refusal, Rejection, Reply,
     api::pubsub::{Delivery, RelayBatch},
@@ -41,7 +39,7 @@ pub(crate) struct PubSub {
     is_in_use: bool,
     subscribers: Subscribers,
     links: BTreeMap<NodeId, Link>,
-    removed_links: BTreeMap<NodeId, RemovedLink>,
+    removed_links: RemovedLinks,
     /// The position at which a new link starts. It is above those of removed links, in case their peer returns.
     first_position: u64,
     published: Option<Instant>,
@@ -160,7 +158,7 @@ impl PubSub {
             self.first_position = self.first_position.max(link.outbound.end());
             let is_kept = link.is_between_members(cx);
             if !is_kept {
-                self.removed_links.insert(*peer, link.to_removed(cx.now.instant));
+                self.removed_links.insert(*peer, link.close(cx));
             }
             is_kept
         });
@@ -176,7 +174,7 @@ impl PubSub {
                     peer,
                     self.first_position,
                     self.published,
-                    self.removed_links.remove(&peer),
+                    self.removed_links.take(peer),
                     &self.subscribers,
                     cx.now.instant,
                 )

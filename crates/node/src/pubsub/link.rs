@@ -10,7 +10,9 @@ use quorate_planted::planted;
 use quorate_record::NodeId;
 use quorate_redis::internal::Message;
 
-use super::{outbound::Outbound, subscribers::Subscribers, topics::Topics};
+use super::{
+    outbound::Outbound, removed_links::RemovedLink, subscribers::Subscribers, topics::Topics,
+};
 use crate::{
     PeerRequest, PeerResponse,
     api::pubsub::{RelayAck, RelayBatch, RelayEvent},
@@ -74,30 +76,21 @@ struct Inbound {
     next: u64,
 }
 
-/// The possible gaps of a link that was removed because one of its nodes left the cluster. That node may return.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct RemovedLink {
-    /// The peer knew all subscriptions that were confirmed before this time.
-    announced_until: Instant,
-    /// When the newest message was published that the peer has not acknowledged.
-    dropped: Option<Instant>,
-}
-
 impl Link {
     /// `published` is the time of this node's latest message.
     pub(super) fn new(
         peer: NodeId,
         position: u64,
         published: Option<Instant>,
-        removed: Option<RemovedLink>,
+        removed: RemovedLink,
         own: &Subscribers,
         now: Instant,
     ) -> Self {
-        let mut outbound = Outbound::starting_at(position, removed.and_then(|it| it.dropped));
+        let mut outbound = Outbound::starting_at(position, removed.dropped);
         outbound.restart(own.listing(), now);
         // A peer that returns to the cluster may filter by the subscriptions from before it left.
         let unannounced = own.first_confirmed().map(|first| {
-            let since = removed.map_or(first, |it| it.announced_until.max(first));
+            let since = removed.announced_until.map_or(first, |it| it.max(first));
             Unannounced { since, end: outbound.end() }
         });
         Self {
@@ -115,9 +108,13 @@ impl Link {
         }
     }
 
-    pub(super) fn to_removed(&self, now: Instant) -> RemovedLink {
+    /// Drops the open call, because a later link to the peer would take its response for that to another batch.
+    pub(super) fn close(&self, cx: &mut Context<'_>) -> RemovedLink {
+        if let Sending::InFlight { call, .. } = self.sending {
+            cx.drop_call(call);
+        }
         RemovedLink {
-            announced_until: self.unannounced.map_or(now, |it| it.since),
+            announced_until: Some(self.unannounced.map_or(cx.now.instant, |it| it.since)),
             dropped: self.outbound.newest_undelivered(),
         }
     }
@@ -367,7 +364,7 @@ mod tests {
     use quorate_redis::internal::TopicKind;
 
     use super::*;
-    use crate::testing::{MS, Surroundings, id, origin};
+    use crate::testing::{MS, Surroundings, id};
 
     fn subscribe(own: &mut Subscribers, subscriber: u64, now: Instant) {
         own.add(subscriber, None, TopicKind::Channel, &subscriber.to_string().into());
@@ -379,17 +376,18 @@ mod tests {
         for was_announced in [true, false] {
             let (mut surroundings, mut own) = (Surroundings::new(2), Subscribers::default());
             let start = surroundings.now.instant;
-            let mut link = Link::new(id("n2"), 0, None, None, &own, start);
+            let mut link = Link::new(id("n2"), 0, None, RemovedLink::default(), &own, start);
             subscribe(&mut own, 1, start);
             if !was_announced {
                 link.note_unannounced(start);
             }
-            let removed = link.to_removed(start + MS);
+            surroundings.pass(MS);
+            let removed = link.close(&mut surroundings.context());
             subscribe(&mut own, 2, start + 2 * MS);
 
             surroundings.pass(10 * MS);
             let cx = &mut surroundings.context();
-            let mut link = Link::new(id("n2"), 5, None, Some(removed), &own, cx.now.instant);
+            let mut link = Link::new(id("n2"), 5, None, removed, &own, cx.now.instant);
             link.send(1, &own, cx);
             let ack =
                 RelayAck { process: 2, next: Some(link.outbound.end()), filtered_age: Some(MS) };
@@ -400,11 +398,26 @@ mod tests {
 
     #[test]
     fn a_returning_peer_learns_of_the_messages_that_were_dropped_with_its_link() {
-        let (own, start) = (Subscribers::default(), origin());
-        let mut link = Link::new(id("n2"), 0, None, None, &own, start);
+        let (mut surroundings, own) = (Surroundings::new(2), Subscribers::default());
+        let start = surroundings.now.instant;
+        let mut link = Link::new(id("n2"), 0, None, RemovedLink::default(), &own, start);
         let message = Message { is_sharded: false, channel: "news".into(), payload: "a".into() };
         assert!(link.offer(&Arc::new(message), start));
-        let link = Link::new(id("n2"), 5, None, Some(link.to_removed(start)), &own, start + MS);
+        let removed = link.close(&mut surroundings.context());
+        let link = Link::new(id("n2"), 5, None, removed, &own, start + MS);
         assert_eq!(link.outbound.batch(1, start + MS).dropped_age, Some(MS));
+    }
+
+    #[test]
+    fn a_closed_link_awaits_no_response() {
+        let (mut surroundings, own) = (Surroundings::new(2), Subscribers::default());
+        surroundings.enable_conditions();
+        let cx = &mut surroundings.context();
+        let mut link = Link::new(id("n2"), 0, None, RemovedLink::default(), &own, cx.now.instant);
+        link.send(1, &own, cx);
+        let Sending::InFlight { call, .. } = link.sending else { panic!("no batch is sent") };
+        assert!(cx.unanswered(call).is_some());
+        link.close(cx);
+        assert_eq!(cx.unanswered(call), None);
     }
 }
