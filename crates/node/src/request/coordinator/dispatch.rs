@@ -145,7 +145,7 @@ impl Coordinator {
                 }
                 transactions.runner.review(forwarder.preference(), cx);
             }
-            Timer::Rounds => proposer.check_rounds(cx),
+            Timer::Rounds => proposer.check_rounds(|key| transactions.resolver.read_sent(key), cx),
             Timer::Swap(id) => proposer.swap_timer_fired(id, cx),
             Timer::Operation(id) => proposer.operation_timed_out(id, cx),
             Timer::Holds => proposer.release_unused_promises(cx),

@@ -1,10 +1,12 @@
-//! Notices that a round gets no responses from a majority, and returns the operations that other nodes may be able to finish.
+//! Notices that a round, or the read of a locked key, gets no responses from a majority, and returns the operations that other nodes may be able to finish.
 //!
 //! Their senders cannot tell: this node still responds to their pings, and the failure detector needs longer than a timeout.
 
-use quorate_record::NodeId;
+use std::time::Instant;
 
-use super::{Proposer, swap::RunningSwap};
+use quorate_record::{Key, NodeId};
+
+use super::{Proposer, memory::reserved_value_bytes, swap::RunningSwap};
 use crate::{
     api::step::Step,
     context::{Context, ids::sorted, routing::Timer},
@@ -17,6 +19,8 @@ use crate::{
 
 /// An owner is unresponsive after this fraction of the default timeout, unless it is far away.
 const PATIENCE_DIVISOR: u32 = 8;
+/// A larger value can keep the links busy for that long.
+const MAX_QUICK_VALUE_BYTES: usize = 64 << 10;
 
 impl Proposer {
     pub(super) fn watch_round_of(&mut self, pending: &PendingOperation, cx: &mut Context<'_>) {
@@ -30,14 +34,23 @@ impl Proposer {
         cx.set_timer(cx.now.instant + PATIENCE, Timer::Rounds);
     }
 
-    pub(in crate::request) fn check_rounds(&mut self, cx: &mut Context<'_>) {
-        let stuck = self.swaps.values().filter(|it| it.is_cut_off(cx));
-        let returned = stuck.flat_map(|swapping| {
+    /// `read_sent` tells when the open read of a locked key was sent. Such a key has no round.
+    pub(in crate::request) fn check_rounds(
+        &mut self,
+        read_sent: impl Fn(&Key) -> Option<Instant>,
+        cx: &mut Context<'_>,
+    ) {
+        let stuck = self.swaps.iter().filter(|(id, it)| it.is_cut_off(**id, cx));
+        let behind_rounds = stuck.flat_map(|(_, swapping)| {
             let members = swapping.round().into_iter().flat_map(|it| self.queues.open(&it.members));
             // Only this round knows whether the others have taken effect.
             let repeatable = members.filter(|(_, it)| it.operation.is_repeatable());
             repeatable.chain(self.queues.waiting_for(&swapping.key))
         });
+        let is_unreadable =
+            |key: &&Key| read_sent(key).is_some_and(|at| is_read_cut_off(key, at, cx));
+        let unreadable = self.blocked.keys().filter(is_unreadable);
+        let returned = behind_rounds.chain(unreadable.flat_map(|key| self.queues.waiting_for(key)));
         let returned: Vec<u64> =
             returned.filter(|(_, it)| delays_peer(it)).map(|(id, _)| id).collect();
         for id in sorted(returned.iter()) {
@@ -56,27 +69,38 @@ impl Proposer {
 }
 
 impl RunningSwap {
-    fn is_cut_off(&self, cx: &Context<'_>) -> bool {
-        // A large value keeps the links busy.
-        if self.round().is_none_or(|it| it.has_ended) || self.has_reserved || !self.stores_results {
+    fn is_cut_off(&self, id: u64, cx: &Context<'_>) -> bool {
+        let is_slow = self.lacks_memory || reserved_value_bytes(id, cx) > MAX_QUICK_VALUE_BYTES;
+        if self.round().is_none_or(|it| it.has_ended) || is_slow || !self.stores_results {
             return false;
         }
-        let works = |it: &NodeId| {
-            !cx.is_marked_down(*it) && !self.swap.is_recovering(it) && !self.is_overdue(*it, cx)
+        let fails = |owner| {
+            let mut open = self.calls.iter().filter_map(|call| cx.unanswered(*call));
+            self.swap.is_recovering(&owner)
+                || open.any(|(to, sent)| to == owner && is_overdue(owner, sent, cx))
         };
-        !participants(&self.key, majorities(cx), true, cx).has_write_quorum(works)
+        lacks_majority(&self.key, fails, cx)
     }
+}
 
-    /// Whether an owner is late with its response, and is not merely busy with other requests.
-    fn is_overdue(&self, owner: NodeId, cx: &Context<'_>) -> bool {
-        let patience =
-            (cx.requests.timeout / PATIENCE_DIVISOR).max(PATIENCE + 2 * usual_rtt(owner, cx));
-        let is_old = |at| at + patience <= cx.now.instant;
-        let mut open = self.calls.iter().filter_map(|call| cx.unanswered(*call));
-        let responded = || cx.peers.evidence(owner, cx.now.instant).and_then(|it| it.last_answered);
-        open.any(|(to, sent)| to == owner && is_old(sent))
-            && (cx.health.is_stalled(owner) || (owner != cx.id && responded().is_none_or(is_old)))
-    }
+fn is_read_cut_off(key: &Key, sent: Instant, cx: &Context<'_>) -> bool {
+    lacks_majority(key, |owner| is_overdue(owner, sent, cx), cx)
+        && cx.large_bytes(key) <= MAX_QUICK_VALUE_BYTES
+}
+
+fn lacks_majority(key: &Key, fails: impl Fn(NodeId) -> bool, cx: &Context<'_>) -> bool {
+    let works = |it: &NodeId| !cx.is_marked_down(*it) && !fails(*it);
+    !participants(key, majorities(cx), true, cx).has_write_quorum(works)
+}
+
+/// Whether an owner is late with its response, and is not merely busy with other requests.
+fn is_overdue(owner: NodeId, sent: Instant, cx: &Context<'_>) -> bool {
+    let patience =
+        (cx.requests.timeout / PATIENCE_DIVISOR).max(PATIENCE + 2 * usual_rtt(owner, cx));
+    let is_old = |at| at + patience <= cx.now.instant;
+    let responded = || cx.peers.evidence(owner, cx.now.instant).and_then(|it| it.last_answered);
+    is_old(sent)
+        && (cx.health.is_stalled(owner) || (owner != cx.id && responded().is_none_or(is_old)))
 }
 
 /// Whether a peer waits for this operation, or may wait for the lock that it is to release.

@@ -37,6 +37,11 @@ pub(super) enum AfterGrant {
     Evaluate { phase: u32, version: Version, found: Option<Box<ReplicaRecord<Version, Record>>> },
 }
 
+/// The size of the value for which the swap `id` holds memory.
+pub(super) fn reserved_value_bytes(id: u64, cx: &Context<'_>) -> usize {
+    cx.memory.held_bytes((Share::Rounds, id)).unwrap_or(0) / COPIES
+}
+
 impl Proposer {
     pub(in crate::request) fn memory_granted(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(mut swapping) = self.swaps.remove(&id) else { return };
@@ -129,7 +134,7 @@ impl Proposer {
         cx: &mut Context<'_>,
     ) {
         let Some(round) = swapping.round().filter(|_| swapping.has_reserved) else { return };
-        let bytes = cx.memory.held_bytes((Share::Rounds, id)).unwrap_or(0) / COPIES;
+        let bytes = reserved_value_bytes(id, cx);
         self.queues.extend_timeouts(&round.members, TimeoutScale::for_bytes(bytes), cx);
         if let Some(deadline) = self.queues.latest_deadline(&round.members) {
             swapping.extend_deadline(deadline);

@@ -97,6 +97,8 @@ struct Check {
     ask_at: Instant,
     /// Set if no request or step of this check is open.
     timer: Option<Instant>,
+    /// When its open read of the key was sent.
+    read_sent: Option<Instant>,
     /// Whether an older attempt than the holder waits for the lock.
     older_waits: bool,
     /// Whether a sweep has found the lock. It is then released even if nothing waits for it.
@@ -162,6 +164,7 @@ impl Resolver {
                     since: now,
                     ask_at: now + PATIENCE,
                     timer: None,
+                    read_sent: None,
                     older_waits: false,
                     is_swept: false,
                     is_awaited: false,
@@ -257,7 +260,7 @@ impl Resolver {
         let Some(&id) = self.by_key.get(key) else { return };
         if let Some(check) = self.checks.get_mut(&id).filter(|it| it.timer.is_some()) {
             check.stop_timer(id, cx);
-            self.steps.send(key.clone(), Step::Read, Purpose::Check(id), cx);
+            check.read(id, &mut self.steps, cx);
         }
     }
 
@@ -323,7 +326,7 @@ impl Resolver {
         }
         // An attempt that has ended has usually released its locks.
         check.is_abandoned = !is_running;
-        self.steps.send(check.key.clone(), Step::Read, Purpose::Check(id), cx);
+        check.read(id, &mut self.steps, cx);
     }
 
     /// Closes the journal of a lock. After a failure, it first checks that the lock is still there.
@@ -336,7 +339,7 @@ impl Resolver {
         }
         check.is_abandoned = true;
         match check.has_failed {
-            true => self.steps.send(check.key.clone(), Step::Read, Purpose::Check(id), cx),
+            true => check.read(id, &mut self.steps, cx),
             false => self.close_or_unlock(id, cx),
         }
     }
@@ -372,7 +375,7 @@ impl Resolver {
         }
     }
 
-    /// Resumes the rounds of a key that cannot be read. Only a round notices that this node is cut off, and returns forwarded operations.
+    /// Resumes the rounds of a key that cannot be read, so that its operations fail or move to another node.
     fn report_unreachable_key(&mut self, id: u64) {
         if let Some(Check { key, lock, .. }) = self.checks.get(&id) {
             self.events.push_back(Event::Unlocked { key: key.clone(), lock: lock.version });
@@ -389,6 +392,7 @@ impl Resolver {
     }
 
     fn load_step_ended(&mut self, holder: LockHolder, outcome: StepOutcome, cx: &mut Context<'_>) {
+        let is_unreachable = outcome.as_ref().is_err_and(|it| it.reason.is_none());
         let journal = match outcome {
             // A close returns only one of the writes.
             Ok(StepReply::Applied(StepResult::Journal(it))) if it.committed == holder.attempt => {
@@ -408,6 +412,9 @@ impl Resolver {
         let is_loaded = journal.is_some();
         for id in self.decisions.loaded(holder, journal.map(|it| Decision::new(it, holder.attempt)))
         {
+            if is_unreachable {
+                self.report_unreachable_journal(id, cx);
+            }
             if is_loaded {
                 self.close_or_unlock(id, cx);
             } else if let Some(check) = self.checks.get_mut(&id) {
@@ -418,6 +425,7 @@ impl Resolver {
 
     fn check_step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
         let Some(check) = self.checks.get_mut(&id) else { return };
+        check.read_sent = None;
         match outcome {
             Ok(StepReply::Found(found))
                 if found.as_ref().and_then(Record::lock) != Some(check.lock) =>
@@ -450,6 +458,11 @@ impl Resolver {
     /// The lock of a key, if this node is watching it.
     pub(super) fn lock_of(&self, key: &Key) -> Option<Lock> {
         self.by_key.get(key).map(|id| self.checks[id].lock)
+    }
+
+    /// When the open read of a locked key was sent.
+    pub(crate) fn read_sent(&self, key: &Key) -> Option<Instant> {
+        self.checks[self.by_key.get(key)?].read_sent
     }
 
     pub(super) fn has_step(&self, id: u64) -> bool {
@@ -506,6 +519,11 @@ impl Check {
         cx.replace_timer(&mut self.timer, self.ask_at, Timer::LockCheck(id));
     }
 
+    fn read(&mut self, id: u64, steps: &mut Steps<Purpose>, cx: &mut Context<'_>) {
+        self.read_sent = Some(cx.now.instant);
+        steps.send(self.key.clone(), Step::Read, Purpose::Check(id), cx);
+    }
+
     fn retry(&mut self, id: u64, cx: &mut Context<'_>) {
         self.has_failed = true;
         self.pause(id, cx);
@@ -547,5 +565,28 @@ mod tests {
             assert_eq!(matches!(resolver.poll_event(), Some(Event::Unlocked { .. })), resumes);
             assert_eq!(resolver.lock_of(&key("cat")), Some(lock));
         }
+    }
+
+    #[test]
+    fn an_unreachable_journal_is_reported_for_all_locks_that_share_a_read_of_it() {
+        const LOCKS: usize = 12;
+        let (mut node, mut resolver) = (Surroundings::new(3), Resolver::default());
+        let journal = JournalId { node: id("n2"), number: 0 };
+        let holder = LockHolder { age: Timestamp::ZERO, journal, attempt: 1 };
+        for key in (0..LOCKS).map(|it| key(&it.to_string())) {
+            let cx = &mut node.context();
+            resolver.watch(key.clone(), Lock { version: version(1), holder }, false, cx);
+            resolver.release(resolver.by_key[&key], cx);
+        }
+        node.pass(2 * PATIENCE);
+        let (cx, mut reported) = (&mut node.context(), 0);
+        while let Some(event) = resolver.poll_event() {
+            reported += usize::from(matches!(event, Event::JournalUnreachable { .. }));
+            if let Event::Step(close) = event {
+                let failure = RequestFailure::new(without_majority(cx), None, false);
+                resolver.step_ended(close.header.request, Err(failure), cx);
+            }
+        }
+        assert_eq!(reported, LOCKS);
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the requests that locking and unlocking a key cost.
+//! Tests of locking and unlocking a key, and of waiting for its lock.
 
 use quorate_record::internal::{JournalId, LockHolder};
 
@@ -54,4 +54,31 @@ fn an_unlock_asks_for_the_next_promise_only_if_the_key_was_used_before_its_lock(
         assert_eq!((with_lock, with_unlock, unlocked.is_locked()), (3, expected, false));
         stored = Some(unlocked);
     }
+}
+
+#[test]
+fn a_forwarded_operation_stops_waiting_for_a_lock_once_the_read_of_its_key_is_overdue() {
+    let mut case = Case::preferred();
+    case.surroundings.enable_stored_results();
+    let journal = JournalId { node: id("n1"), number: 0 };
+    case.send_step(Step::Lock(LockHolder { age: Timestamp::ZERO, journal, attempt: 1 }));
+    let (swap, key) = (case.swap(), case.key.clone());
+    case.call(|it, cx| it.proposer.own_record_read(swap, None, cx));
+    case.promise(None);
+    assert_eq!(case.serve(KeyAction::Update(Update::Add(1)), START_MS + 800), []);
+    case.store();
+    assert!(case.coordinator.waits_for_lock(&key));
+
+    let returned_after = |case: &mut Case, time| {
+        case.surroundings.pass(time);
+        case.call(|it, cx| it.timer_fired(Timer::Rounds, cx));
+        case.surroundings.responses().len()
+    };
+    assert_eq!(returned_after(&mut case, TIMEOUT / 8), 0, "the owners have no open request");
+    case.call(|it, cx| {
+        it.locked_key_changed(&key, cx);
+        assert!(matches!(it.transactions.poll_event(), Some(Event::Step(_))));
+    });
+    assert_eq!(returned_after(&mut case, TIMEOUT / 8 - MS), 0);
+    assert_eq!(returned_after(&mut case, MS), 1);
 }
