@@ -368,7 +368,7 @@ impl RunningSwap {
             return None;
         }
         let lead_ms = std::mem::take(&mut self.winner_lead_ms);
-        if self.lost_races >= RACES_BEFORE_CATCHING_UP && lead_ms > 0 {
+        if self.keeps_losing() && lead_ms > 0 {
             let winner_ms = cx.clock().now_ms(cx.now).saturating_add(lead_ms);
             self.exceed = self.exceed.max(Timestamp::from_wall_ms(winner_ms));
         }
@@ -383,6 +383,11 @@ impl RunningSwap {
         None
     }
 
+    /// Whether another coordinator has outbid several of its attempts.
+    pub(super) const fn keeps_losing(&self) -> bool {
+        self.lost_races >= RACES_BEFORE_CATCHING_UP
+    }
+
     fn deny_versions(&mut self, why: Refusal, cx: &Context<'_>) {
         self.note_refusal(why);
         self.handle(SwapEvent::NotIssued, cx);
@@ -394,8 +399,7 @@ impl RunningSwap {
         if why.is_about_clocks() && self.round().is_some_and(|it| it.gives_way) {
             self.swap.give_way();
         }
-        // A round can do without a failed log once the overload has passed, so the client should retry.
-        if !(why == Refusal::LogFailed && self.reason == Some(Refusal::Overloaded)) {
+        if self.reason.as_ref().is_none_or(|earlier| relevance(earlier) <= relevance(&why)) {
             self.reason = Some(why);
         }
     }
@@ -450,6 +454,17 @@ impl RunningSwap {
         }
         let (known, gives_way) = (self.known.as_ref().map(|(stamp, _)| *stamp), round.gives_way);
         PeerRequest::Prepare(Box::new(Prepare { key, version, condition, known, gives_way }))
+    }
+}
+
+/// How well a refusal explains the failure of a swap. The swap states the latest of the most relevant ones.
+const fn relevance(why: &Refusal) -> u8 {
+    match why {
+        // Such an owner is like one that is down: the others could have formed a majority.
+        Refusal::LogFailed => 0,
+        // This node cannot judge an expiry or issue a version, whichever owners respond.
+        Refusal::ClockAhead => 2,
+        _ => 1,
     }
 }
 

@@ -28,17 +28,43 @@ fn a_round_returns_forwarded_operations_if_it_reaches_only_a_recovering_owner() 
 }
 
 #[test]
-fn a_failed_log_does_not_hide_the_overload_of_another_owner() {
+fn a_cut_off_round_returns_forwarded_operations_unless_its_value_is_large() {
+    for (bytes, returned) in [(16 << 10, 1), (1 << 20, 0)] {
+        let mut case = Case::preferred();
+        case.surroundings.enable_stored_results();
+        case.add(1);
+        let found = PeerResponse::Found(Some(Record::live(past(1), vec![b'1'; bytes])));
+        let swap = case.swap();
+        case.call(|it, cx| it.proposer.own_record_read(swap, Some(found), cx));
+        assert_eq!(case.serve(KeyAction::Update(Update::Add(1)), START_MS + 800), []);
+        case.surroundings.pass(TIMEOUT / 8);
+        case.call(|it, cx| it.timer_fired(Timer::Rounds, cx));
+        assert_eq!(case.surroundings.responses().len(), returned);
+    }
+}
+
+/// The stated cause of a round that gets these refusals in this order.
+fn cause_after(refusals: [&Refusal; 2]) -> Option<Refusal> {
     let (mut case, swap) = promising();
-    for (from, why) in [("n2", Refusal::Overloaded), ("n3", Refusal::LogFailed)] {
-        let response = Ok(PeerResponse::Refused(why));
+    for (from, why) in ["n2", "n3"].into_iter().zip(refusals) {
+        let response = Ok(PeerResponse::Refused(why.clone()));
         case.call(|it, cx| it.promise_responded(swap, id(from), 1, response, cx));
     }
     case.surroundings.pass(TIMEOUT);
     case.call(|it, cx| it.timer_fired(Timer::Swap(swap), cx));
     let replies = case.surroundings.replies();
     let [(1, Reply::WriteFailed { failure, .. })] = &replies[..] else { panic!("{replies:?}") };
-    assert_eq!(failure.reason, Some(Refusal::Overloaded));
+    failure.reason.clone()
+}
+
+#[test]
+fn a_round_states_its_most_relevant_refusal_whatever_their_order() {
+    use Refusal::{ClockAhead, LogFailed, Overloaded};
+    for (cause, other) in [(Overloaded, LogFailed), (ClockAhead, Overloaded)] {
+        for refusals in [[&cause, &other], [&other, &cause]] {
+            assert_eq!(cause_after(refusals).as_ref(), Some(&cause));
+        }
+    }
 }
 
 #[test]
