@@ -215,6 +215,13 @@ impl Record {
 
 #[doc(hidden)]
 impl RecordView<'_> {
+    /// Whether this is the lock of a key that has neither a value nor a stored delete.
+    #[must_use]
+    pub fn is_lock_of_new_key(&self) -> bool {
+        let value = self.value.filter(|_| self.expires_ms == Some(LOCKED_ABSENT));
+        value.and_then(|it| Attributes::decode(it)?.0.name).is_some_and(|it| it.is_buried())
+    }
+
     /// See [`Record::is_unfinished`].
     #[must_use]
     pub const fn is_unfinished(&self) -> bool {

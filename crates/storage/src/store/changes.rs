@@ -3,7 +3,7 @@
 //! Compaction copies the live records of a segment to the end of the log before it removes the segment. A reader that skips a
 //! removed segment therefore still finds the last record of every key, unless that record was purged.
 
-use quorate_record::{Key, Timestamp, decode_record_head};
+use quorate_record::{Key, Timestamp, decode_record_head, decode_record_view};
 
 use super::{Core, KIND_RECORD, Store, StoredKey};
 use crate::{
@@ -262,6 +262,12 @@ impl Core {
     /// The record in a frame, if its key starts with `prefix`.
     fn change(&self, payload: &[u8], prefix: &[u8]) -> Option<StoredKey> {
         let head = decode_record_head(payload).ok().filter(|head| head.key.starts_with(prefix))?;
+        // This would look like a delete. Any other lock may be the only record of the write before it.
+        if head.name.is_none()
+            && decode_record_view(payload).is_ok_and(|it| it.is_lock_of_new_key())
+        {
+            return None;
+        }
         // The value of a key that is no longer in the index was deleted, and its tombstone may be gone from the log.
         let is_lasting = head.name.is_some() && head.expiry_ms.is_none();
         // A record that is newer than the index was discarded with its range, and would hide the current one from a watcher.

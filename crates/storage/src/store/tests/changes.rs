@@ -1,5 +1,7 @@
 //! Tests of following the log.
 
+use quorate_record::internal::{JournalId, Lock, LockHolder};
+
 use super::*;
 
 /// Reads to the end of the log in small pages. Returns the newest timestamp of each key, and whether a segment was skipped.
@@ -78,4 +80,20 @@ fn a_reader_can_start_at_a_timestamp() {
         let expected = (since..60).map(|number| (key(number), number)).collect();
         assert_eq!(follow(&store, &mut mark, "").0, expected);
     }
+}
+
+#[test]
+fn a_lock_is_a_change_only_if_it_carries_a_value_or_a_delete() {
+    let (_, store) = store();
+    let mut mark = store.end_mark().unwrap();
+    let journal = JournalId { node: NodeId::new("n1").unwrap(), number: 0 };
+    let holder = LockHolder { age: Timestamp::ZERO, journal, attempt: 1 };
+    let lock = Lock { version: version(9), holder };
+    let never_written = Record::tombstone(Version::buried(Timestamp::ZERO));
+    for (number, before) in (0..).zip([never_written, Record::tombstone(version(1)), record(1)]) {
+        store.apply(number, key(number), before.rewritten(lock.version, Some(&lock))).unwrap();
+        turn(&store);
+    }
+    assert_eq!(completions(&store).len(), 3);
+    assert_eq!(follow(&store, &mut mark, "").0, [(key(1), 9), (key(2), 9)].into());
 }
