@@ -133,7 +133,6 @@ impl Exception {
             Self::CrowdedPromiseTable => "exception: crowded promise table of a cut-off owner",
             Self::NoHintRoom => "exception: no room for hints",
             Self::FullQueue => "exception: full queue of requests",
-
             Self::InjectedTakeBack => "exception: injected race with the coordinator",
             Self::InjectedRaceBehindClock => "exception: injected race with a faster clock",
             Self::InjectedOverload => "exception: injected overload",
@@ -238,7 +237,6 @@ pub(crate) struct ReachedLimits {
     /// Whether its quorum needs a fallback that has rejected a hint.
     pub(crate) needs_full_fallback: bool,
     pub(crate) has_full_queue: bool,
-
     /// Whether a site has rejected or queued a request at its node while it, or one that was open when it began, was open.
     pub(crate) has_injected_overload: bool,
 }
