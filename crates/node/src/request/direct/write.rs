@@ -31,6 +31,10 @@ use crate::{
     },
 };
 
+/// A plain write exceeds the promise that has rejected its first version by this many versions, which is eight full rounds. Much
+/// more could make a busy key advance the clock faster than time passes.
+const FIRST_LEAD: u64 = 2_048;
+
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) header: Header,
@@ -256,11 +260,13 @@ impl Direct {
             }
             Ok(PeerResponse::Put(PutOutcome::Below(floor))) => {
                 observe_floor(floor, cx);
-                if self.writes.get(&id).is_some_and(|it| it.entry.is_announced() && !it.has_replied)
-                {
+                let Some(write) = self.writes.get(&id) else { return };
+                if write.entry.is_announced() && !write.has_replied {
                     return self.continue_in_round(id, cx);
                 }
-                PutEvent::Below { from, round: phase, by: Version::buried(floor) }
+                let by =
+                    if write.header.mode.is_atomic() { floor } else { with_lead(floor, phase) };
+                PutEvent::Below { from, round: phase, by: Version::buried(by) }
             }
             Ok(PeerResponse::Uncounted(response)) => match *response {
                 PeerResponse::Put(PutOutcome::Stored | PutOutcome::Superseded(_))
@@ -651,6 +657,19 @@ fn may_relax(header: &Header) -> bool {
 fn observe_floor(floor: Timestamp, cx: &mut Context<'_>) {
     cx.counters.below += 1;
     let _ = cx.observe_version(floor);
+}
+
+/// The timestamp that a plain write must exceed after `floor` has rejected it in this phase.
+///
+/// While versions are ahead of the time, as after a restart, they only count up. The one directly above a promise would then be
+/// below the promise of the key's next round on every attempt.
+fn with_lead(floor: Timestamp, phase: Round) -> Timestamp {
+    let lead = match phase {
+        Round::Asking | Round::First => FIRST_LEAD,
+        Round::Second => 2 * FIRST_LEAD,
+        Round::Third | Round::Fourth => 4 * FIRST_LEAD,
+    };
+    Timestamp::from_bits(floor.bits().saturating_add(lead))
 }
 
 /// Whether a node that has rejected a record for this reason certainly does not hold it.
