@@ -120,7 +120,7 @@ impl View<'_> {
             .since_unprotected
             .filter(|it| *it < UNPROTECTED_WARNING)?;
         Some(format!(
-            "{} has acknowledged writes without a majority and could not keep them, so atomic requests can undo them. Unless their keys are damaged, it had no room for hints: restore its connection to the other nodes, and raise hint_max_bytes or free its disk.",
+            "{} has acknowledged writes without a majority and could not keep them, so atomic requests can undo them. Unless their keys are damaged, it was too slow or had no room for hints: restore its connection to the other nodes, and raise hint_max_bytes or free its disk.",
             self.node.writer().node,
         ))
     }

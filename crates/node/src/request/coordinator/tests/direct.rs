@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_quorum::{Condition, Quorum};
-use quorate_record::Record;
+use quorate_record::{Record, Timestamp};
 
 use super::*;
 use crate::request::header::Mode;
@@ -461,4 +461,68 @@ fn a_write_below_the_floor_is_a_possible_hint_for_each_owner_until_that_has_stor
         coordinator.write_responded(write, *owner, Round::First, stored(), cx);
     }
     assert_eq!(coordinator.possible_hints(sent.next(), cx), []);
+}
+
+#[test]
+fn a_plain_write_overtakes_rounds_whose_versions_are_ahead_of_the_time() {
+    for rounds_per_phase in [1, 10, 20] {
+        let mut surroundings = Surroundings::new(3);
+        let mut coordinator = start(&mut surroundings, request(Action::Put("meow".into())));
+        let write = only(coordinator.direct.write_ids());
+        let step = rounds_per_phase * surroundings.limits().round_operations as u64;
+        let mut promise = record(500).version.timestamp;
+        for phase in [Round::First, Round::Second, Round::Third, Round::Fourth] {
+            let Some((_, PeerRequest::Put { record, .. })) = surroundings.requests().pop() else {
+                panic!("{phase:?} has not begun");
+            };
+            promise = Timestamp::from_bits(promise.bits() + step);
+            let is_stored = record.version.timestamp > promise;
+            let outcome = if is_stored { PutOutcome::Stored } else { PutOutcome::Below(promise) };
+            for from in ["n1", "n2"].map(id) {
+                let response = Ok(PeerResponse::Put(outcome.clone()));
+                coordinator.write_responded(
+                    write,
+                    from,
+                    phase,
+                    response,
+                    &mut surroundings.context(),
+                );
+            }
+            if is_stored {
+                break;
+            }
+        }
+        assert!(matches!(reply(&mut surroundings), Some(Reply::Written(_))), "{rounds_per_phase}");
+    }
+}
+
+#[test]
+fn a_default_write_without_a_majority_waits_for_a_second_holder_but_does_not_need_it() {
+    for (mode, holders) in [
+        (Mode::Plain, vec![("n1", stored())]),
+        (Mode::Fallback, vec![("n1", stored()), ("n3", stored())]),
+        (Mode::Fallback, vec![("n1", stored()), ("n3", Err(Failure::Unknown))]),
+    ] {
+        let mut surroundings = Surroundings::new(5);
+        surroundings.enable_pending_writes();
+        let quorum = Quorum::new(5, 2, 2, true).unwrap();
+        let body = KeyRequest { quorum, mode, ..request(Action::Delete) };
+        let mut coordinator = start(&mut surroundings, body);
+        let (write, _) = (only(coordinator.direct.write_ids()), surroundings.requests());
+        for from in ["n3", "n4"].map(id) {
+            let cx = &mut surroundings.context();
+            coordinator.write_responded(write, from, Round::First, stored(), cx);
+        }
+        for (holder, response) in holders {
+            let requests = surroundings.requests();
+            let [(to, PeerRequest::Put { hint_for, .. })] = requests[..] else {
+                panic!("{requests:?}")
+            };
+            assert_eq!((to, hint_for), (id(holder), Some(NodeId::of_pending_writes())));
+            let waiter = Waiter::PendingWrite { id: write };
+            coordinator.respond(waiter, to, response, &mut surroundings.context());
+        }
+        assert!(matches!(reply(&mut surroundings), Some(Reply::Written(_))));
+        assert_eq!(coordinator.pending_write_counts(surroundings.now.instant).unprotected, 0);
+    }
 }

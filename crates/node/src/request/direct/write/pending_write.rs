@@ -15,6 +15,7 @@ use crate::{
     context::{Context, routing::Waiter},
     request::{
         direct::max_wait_for_node,
+        header::{Header, Mode},
         participants::{majorities, participants},
         report::Report,
     },
@@ -31,6 +32,8 @@ pub(super) struct Unconfirmed {
     receipt: Option<PutReceipt<NodeId, Version>>,
     /// The nodes that were asked to hold it.
     holders: Vec<NodeId>,
+    /// Whether one of them holds it, and the last was asked for a second copy.
+    is_held: bool,
 }
 
 /// The writes that were acknowledged without a majority, and that no node keeps.
@@ -73,8 +76,11 @@ impl Direct {
         if is_safe {
             return self.write_succeeded(id, write, receipt, cx);
         }
-        write.unconfirmed =
-            Some(Box::new(Unconfirmed { receipt: Some(receipt), holders: Vec::new() }));
+        write.unconfirmed = Some(Box::new(Unconfirmed {
+            receipt: Some(receipt),
+            holders: Vec::new(),
+            is_held: false,
+        }));
         self.ask_next_holder(id, write, cx);
     }
 
@@ -94,9 +100,15 @@ impl Direct {
             return;
         }
         let mut write = self.writes.remove(&id).expect("it was found");
+        let unconfirmed = write.unconfirmed.as_mut().expect("it awaits a holder");
         match response.as_ref().map(PeerResponse::counted) {
+            _ if unconfirmed.is_held => self.release_reply(id, &mut write, cx),
             Some(PeerResponse::Put(PutOutcome::Stored | PutOutcome::Superseded(_))) => {
-                self.release_reply(id, &mut write, cx);
+                unconfirmed.is_held = true;
+                match unconfirmed.second_holder(from, &write.header, cx) {
+                    Some(holder) => write.ask_holder(id, holder, cx),
+                    None => self.release_reply(id, &mut write, cx),
+                }
             }
             // The holder has promised that no older write can appear, so tombstones above this one may already be purged.
             Some(&PeerResponse::Put(PutOutcome::Below(floor)))
@@ -119,7 +131,7 @@ impl Direct {
         cx: &mut Context<'_>,
     ) {
         if let Some(unconfirmed) = write.unconfirmed.as_mut().filter(|it| it.receipt.is_some()) {
-            unconfirmed.holders.clear();
+            (unconfirmed.holders, unconfirmed.is_held) = (Vec::new(), false);
             self.ask_next_holder(id, write, cx);
         }
     }
@@ -153,18 +165,12 @@ impl Direct {
 
     /// Without a holder, the write is acknowledged anyway: a long partition must not stop local writes.
     fn ask_next_holder(&mut self, id: u64, write: &mut Write, cx: &mut Context<'_>) {
-        let Some(unconfirmed) = &mut write.unconfirmed else { return };
+        let Some(unconfirmed) = &write.unconfirmed else { return };
         let Some(holder) = unconfirmed.next_holder(cx) else {
             self.unprotected.note(cx.now.instant);
             return self.release_reply(id, write, cx);
         };
-        unconfirmed.holders.push(holder);
-        let (key, record) = (write.header.key.clone(), write.record.clone());
-        let body = PeerRequest::Put { key, record, hint_for: Some(NodeId::of_pending_writes()) };
-        let time_left = write.header.time_left(cx.now.instant);
-        let call = cx.call(time_left, holder, body, Waiter::PendingWrite { id });
-        cx.limit_call(call, max_wait_for_node(time_left));
-        write.calls.push(call);
+        write.ask_holder(id, holder, cx);
     }
 
     fn release_reply(&mut self, id: u64, write: &mut Write, cx: &mut Context<'_>) {
@@ -178,18 +184,44 @@ impl Unconfirmed {
     /// This node, then those that have acknowledged the write, then the nearest others.
     fn next_holder(&self, cx: &Context<'_>) -> Option<NodeId> {
         let acks = &self.receipt.as_ref().filter(|_| self.holders.len() < MAX_HOLDERS)?.acks;
-        let stays = |node: &NodeId| match *node == cx.id {
+        self.candidates(cx)
+            .min_by_key(|it| (*it != cx.id, !acks.contains(it), cx.distances.to(*it), *it))
+    }
+
+    /// A node that has acknowledged a default write, and does not fail together with its `first` holder. The copies that count toward
+    /// W are not enough to survive the loss of that holder, because a round can supersede them all.
+    fn second_holder(&self, first: NodeId, header: &Header, cx: &Context<'_>) -> Option<NodeId> {
+        let is_default = matches!(header.mode, Mode::Default | Mode::Fallback);
+        let acks = &self.receipt.as_ref().filter(|_| is_default)?.acks;
+        self.candidates(cx)
+            .filter(|it| acks.contains(it) && cx.ring.count_domains([first, *it]) == 2)
+            // A fallback needs its room for hints.
+            .min_by_key(|it| (!cx.owns(*it, &header.key), cx.distances.to(*it), *it))
+    }
+
+    /// The nodes that can hold the write, and have not been asked to.
+    fn candidates(&self, cx: &Context<'_>) -> impl Iterator<Item = NodeId> {
+        let stays = move |node: &NodeId| match *node == cx.id {
             true => cx.epoch.is_keeper,
             false => cx.epoch.change.as_ref().is_none_or(|it| it.keepers.contains(node)),
         };
-        let candidates = cx
-            .active_members()
-            .filter(|it| stays(it) && !cx.is_marked_down(*it) && !self.holders.contains(it));
-        candidates.min_by_key(|it| (*it != cx.id, !acks.contains(it), cx.distances.to(*it), *it))
+        cx.active_members()
+            .filter(move |it| stays(it) && !cx.is_marked_down(*it) && !self.holders.contains(it))
     }
 }
 
 impl Write {
+    fn ask_holder(&mut self, id: u64, holder: NodeId, cx: &mut Context<'_>) {
+        let Some(unconfirmed) = &mut self.unconfirmed else { return };
+        unconfirmed.holders.push(holder);
+        let (key, record) = (self.header.key.clone(), self.record.clone());
+        let body = PeerRequest::Put { key, record, hint_for: Some(NodeId::of_pending_writes()) };
+        let time_left = self.header.time_left(cx.now.instant);
+        let call = cx.call(time_left, holder, body, Waiter::PendingWrite { id });
+        cx.limit_call(call, max_wait_for_node(time_left));
+        self.calls.push(call);
+    }
+
     /// Whether its reply waits until a node holds it as a pending write.
     pub(super) fn awaits_holder(&self) -> bool {
         self.unconfirmed.as_ref().is_some_and(|it| it.receipt.is_some())
