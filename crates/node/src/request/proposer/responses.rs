@@ -14,7 +14,7 @@ use crate::{
     request::{
         expiry::{first_expiry_ms, without_expired},
         forwarder::Preference,
-        pending::Route,
+        pending::{PendingOperation, Route},
         stored_results::{self, results_of},
     },
 };
@@ -87,6 +87,7 @@ impl Proposer {
             // Keep later versions of this node above it. A version that is too far ahead is ignored.
             let _ = cx.observe_version(by.timestamp);
             self.yield_to_first_choice(id, preference, cx);
+            self.undo_take_back(id, preference, cx);
         }
         self.step(id, cx, |swapping, cx| swapping.handle(event, cx));
     }
@@ -110,6 +111,27 @@ impl Proposer {
         if preference.preferred_with(first, key, cx) != cx.id {
             swapping.yield_round();
         }
+    }
+
+    /// Lets the operations that were taken back return to the preferred coordinator, if their round keeps losing races. That
+    /// coordinator was only slow, and its rounds could outbid this one until the deadline.
+    fn undo_take_back(&mut self, id: u64, preference: &Preference, cx: &Context<'_>) {
+        let Some(swapping) = self.swaps.get_mut(&id).filter(|it| it.keeps_losing()) else { return };
+        let Some(round) = swapping.round().filter(|_| cx.has_pending_writes) else { return };
+        let members = || self.queues.open(&round.members);
+        let is_local = |it: &PendingOperation| it.retry.route == Route::Local;
+        let local: Vec<u64> = members().filter(|(_, it)| is_local(it)).map(|(id, _)| id).collect();
+        let can_move = !has_unstored_replies(members())
+            && members()
+                .all(|(_, it)| it.is_retryable() && (it.retry.was_taken_back || !is_local(it)));
+        let to = preference.preferred(&swapping.key, cx);
+        if local.is_empty() || !can_move || to == cx.id || !cx.health.is_healthy(to) {
+            return;
+        }
+        for member in local {
+            self.queues.get_mut(member).expect("it is open").retry.route = Route::Preferred;
+        }
+        swapping.yield_round();
     }
 }
 

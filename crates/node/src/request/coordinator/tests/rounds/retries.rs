@@ -297,3 +297,28 @@ fn only_a_promise_of_the_receiver_lowers_the_bound_of_a_forwarded_operation() {
         assert_eq!(case.copy().2.from == promise, is_lowered, "{holder}");
     }
 }
+
+#[test]
+fn an_operation_that_was_taken_back_and_keeps_losing_returns_once_its_coordinator_responds() {
+    for responds in [true, false] {
+        let mut case = Case::distant();
+        case.surroundings.enable_pending_writes();
+        case.add_and_take_back();
+        for _ in 0..10 {
+            case.surroundings.pass(10 * MS);
+            case.coordinator.fire(Timer::Forwards, &mut case.surroundings.context());
+        }
+        if responds {
+            case.coordinator.forwarder.probe_ended(id("n2"));
+        }
+        let (swap, outbid) = (case.begin_round(), PeerResponse::Below(past(0).timestamp));
+        for phase in 1..=4 {
+            assert!(!case.is_idle());
+            let waiter = Waiter::Promise { id: swap, phase };
+            case.lose_race(waiter, PeerResponse::Promised(None), outbid.clone());
+            case.surroundings.pass(20 * MS);
+            case.coordinator.fire(Timer::Swap(swap), &mut case.surroundings.context());
+        }
+        assert_eq!(case.is_idle().then(|| case.copy().1), responds.then(|| id("n2")));
+    }
+}
