@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_node::{
-    Command, ItemAction, NotReady, ReadCommand, Rejection, Reply, TransactionCommand,
+    Command, Consistency, ItemAction, NotReady, ReadCommand, Rejection, Reply, TransactionCommand,
     TransactionItem, UpdateCommand, WriteCommand, internal::ReadyFor,
 };
 use quorate_record::{Key, Record, internal::JournalId, parse_integer};
@@ -15,7 +15,6 @@ const ACCOUNTS: usize = 4;
 
 fn cluster(nodes: usize, seed: u64) -> World {
     let mut world = World::before_start(WorldOptions { seed, nodes, ..WorldOptions::default() });
-    world.config.requests.timeout = Duration::from_millis(800);
     world.found_in_zones(nodes, 3, nodes, Duration::from_millis(10));
     world.run_for(5 * SECOND);
     world
@@ -141,6 +140,17 @@ fn a_node_with_a_hung_disk_serves_through_its_peers_and_is_not_ready() {
     assert_eq!([0, 1].map(|node| readiness(&world, node)), [Err(NotReady::DiskHangs), Ok(())]);
     world.run_for(7 * SECOND);
     assert_eq!(readiness(&world, 0), Ok(()));
+}
+
+#[test]
+fn a_node_with_a_hung_disk_passes_plain_writes_to_its_peers() {
+    let command = |number: usize| {
+        let key = Key::new(number.to_string()).expect("a short key");
+        let mut write = WriteCommand::new(key, Some("v".into()));
+        write.options.consistency = Some(Consistency::Plain);
+        Command::Write(write)
+    };
+    run_clients(&mut cluster(3, 0), &[0, 1], command, |world| world.hang_disk(0, 10 * SECOND));
 }
 
 #[test]

@@ -11,7 +11,8 @@ use crate::{
     request::{
         direct::Entry,
         forwarder::{Earlier, PATIENCE},
-        header::ClientOperation,
+        header::{ClientOperation, Header, Mode},
+        participants::sees_majority,
     },
 };
 
@@ -105,14 +106,26 @@ impl Coordinator {
         entry: Entry,
         cx: &mut Context<'_>,
     ) {
-        if entry.is_announced()
-            && cx.clock().lacks_ceiling()
-            && self.forwarder.preference().preferred(&write.header.key, cx) != cx.id
-        {
+        if cx.clock().lacks_ceiling() && self.may_move_to_peer(&write.header, entry, cx) {
             cx.counters.writes += u64::from(!entry.is_restart());
             return self.forwarder.submit(*write, Earlier::Declined, &mut self.proposer, cx);
         }
         self.version_waits.push_first(write, entry, cx);
+    }
+
+    /// Whether a peer's round may apply a write for which this node has no version.
+    fn may_move_to_peer(&self, header: &Header, entry: Entry, cx: &Context<'_>) -> bool {
+        let to = self.forwarder.preference().preferred(&header.key, cx);
+        // A round needs more than a plain write does, so it must be the write's better chance.
+        let helps_plain_write = || {
+            (header.mode, entry) == (Mode::Plain, Entry::New)
+                && !header.quorum.is_local()
+                && cx.has_pending_writes
+                && !cx.health.disk.wait().is_zero()
+                && cx.health.is_healthy(to)
+                && sees_majority(&header.key, cx)
+        };
+        to != cx.id && (entry.is_announced() || helps_plain_write())
     }
 
     /// Moves the waiting requests to peers where that is possible, if they wait for the disk.
