@@ -22,7 +22,7 @@ use quorate_record::{Key, MAX_EXPIRY_MS, NodeId, Record, Timestamp, Version, int
 use self::version_wait::{VersionWait, VersionWaits};
 use super::{
     Action, KeyRequest,
-    delivery::{Deliveries, early_delivery},
+    delivery::Deliveries,
     direct::{self, Direct, Entry},
     evaluation::WorkResult,
     fallback::skips_atomic_write,
@@ -180,7 +180,7 @@ impl Coordinator {
 
     fn memory_granted(&mut self, (share, id): Holder, cx: &mut Context<'_>) {
         match share {
-            Share::Readers => self.transactions.runner.begin_reading(id, cx),
+            Share::Readers => self.transactions.runner.memory_granted(id, cx),
             Share::Rounds => self.proposer.memory_granted(id, cx),
             _ => unreachable!("the coordinator does not wait for {share:?}"),
         }
@@ -229,12 +229,6 @@ impl Coordinator {
         match event {
             direct::Event::NeedsRound(operation, earlier) => {
                 self.forwarder.submit(*operation, earlier, &mut self.proposer, cx);
-            }
-            direct::Event::NeedsDelivery { key, write } => {
-                self.transaction_event(
-                    transaction::Event::Step(early_delivery(key, write, cx)),
-                    cx,
-                );
             }
             direct::Event::VersionTooLow(write) => {
                 self.start_write(*write, Entry::AnnouncedAgain, cx);

@@ -14,7 +14,7 @@ use std::{
 
 use quorate_planted::{buggify, planted};
 use quorate_quorum::{GetEvent, PutEvent};
-use quorate_record::{Key, NodeId, Record, Version};
+use quorate_record::{Key, NodeId, Version};
 
 pub(super) use self::{
     extra_owners::ExtraOwners,
@@ -61,8 +61,6 @@ pub(crate) struct Direct {
 pub(super) enum Event {
     /// An atomic request has met a round, and must continue in the queue of its key.
     NeedsRound(Box<ClientOperation>, Earlier),
-    /// A read of more than a majority has found this plain write, and its round may not.
-    NeedsDelivery { key: Key, write: Record },
     /// An owner has a newer record than the version that an atomic write has announced. The write must start again.
     VersionTooLow(Box<ClientOperation>),
     /// A write cannot start until the clock issues versions.

@@ -27,6 +27,7 @@ use crate::{
         routing::{Timer, Waiter},
     },
     request::{
+        delivery::early_delivery,
         expiry::{first_visible_expiry_ms, without_expired},
         forwarder::Earlier,
         header::{ClientOperation, Header, Mode},
@@ -349,7 +350,7 @@ impl Direct {
     }
 
     /// Continues an atomic read as part of a round, instead of waiting for a replica that may never respond.
-    pub(crate) fn blocked_read_timed_out(&mut self, id: u64, cx: &Context<'_>) {
+    pub(crate) fn blocked_read_timed_out(&mut self, id: u64, cx: &mut Context<'_>) {
         if let Some(read) = self.reads.get_mut(&id).filter(|read| !read.has_replied) {
             self.events.extend(read.delivery(cx));
             self.events.push_back(read.continue_in_round(cx));
@@ -558,11 +559,13 @@ impl Read {
     }
 
     /// Asks for the delivery of a plain write that cannot be written back, if R is large enough to promise the writes of a minority.
-    fn delivery(&self, cx: &Context<'_>) -> Option<Event> {
+    fn delivery(&self, cx: &mut Context<'_>) -> Option<Event> {
         let quorum = self.header.quorum;
         let write = self.written_back.as_ref().filter(|it| is_plain_write(it, cx))?;
-        (quorum.r() > Quorum::majority(quorum.n()))
-            .then(|| Event::NeedsDelivery { key: self.header.key.clone(), write: write.clone() })
+        (quorum.r() > Quorum::majority(quorum.n())).then(|| {
+            let step = early_delivery(self.header.key.clone(), write.clone(), cx);
+            Event::NeedsRound(step, Earlier::Nothing)
+        })
     }
 
     /// Passes this read to a round, which determines the current value despite promises.

@@ -35,7 +35,8 @@ fn only_a_read_of_more_than_a_majority_delivers_the_plain_write_that_its_round_m
     assert!(matches!(events(record(2), 2, false, &promised)[..], [Event::NeedsRound(..)]));
     assert!(matches!(
         &events(record(2), 3, false, &promised)[..],
-        [Event::NeedsDelivery { write, .. }, Event::NeedsRound(..)] if *write == record(2)
+        [Event::NeedsRound(first, _), Event::NeedsRound(..)]
+            if first.operation.step() == Some(&Step::Deliver(record(2)))
     ));
 }
 
