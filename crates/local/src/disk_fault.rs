@@ -2,7 +2,9 @@
 
 use std::{
     error::Error,
-    io::ErrorKind,
+    io::{self, ErrorKind},
+    os::unix::fs::MetadataExt,
+    path::Path,
     sync::{MutexGuard, PoisonError},
 };
 
@@ -19,12 +21,14 @@ const FAILED_CHECKS: u8 = 2;
 pub enum DiskFault {
     /// The log has failed with this error, and takes no writes until it is reopened.
     LogFailed(String),
-    /// The log's directory is gone, so its open files do not survive the process.
+    /// The log's directory is gone, emptied or replaced, so its open files do not survive the process.
     Deleted,
     /// An operation does not finish.
     Hung,
     /// Writes keep failing with this error, although the file system reports free space.
     Rejecting(String),
+    /// The hint log has failed with this error. The node still stores records.
+    HintLogFailed(String),
 }
 
 #[derive(Debug, Default)]
@@ -34,11 +38,30 @@ pub(crate) struct FaultWatch {
     failed_checks: u8,
     last_seq: u64,
     rejecting: Option<String>,
-    /// A directory on a simulated file system is never seen.
-    has_seen_directory: bool,
+    /// The log that this process has open. One on a simulated file system is never seen.
+    own_log: LogIdentity,
     is_deleted: bool,
     /// The number of the driver's checks that hang.
     hung_checks: usize,
+}
+
+/// Tells a log from a copy of it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct LogIdentity {
+    has_directory: bool,
+    /// The device and inode of the file `newest`. The log keeps it open from its first write on, so no other file gets them.
+    newest: Option<(u64, u64)>,
+}
+
+impl LogIdentity {
+    fn read(log_dir: &Path) -> io::Result<Self> {
+        let newest = match log_dir.join("newest").metadata() {
+            Ok(file) => Some((file.dev(), file.ino())),
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            Err(error) => return Err(error),
+        };
+        Ok(Self { has_directory: log_dir.try_exists()?, newest })
+    }
 }
 
 impl FaultWatch {
@@ -49,6 +72,12 @@ impl FaultWatch {
             LogError::Exhausted { cause } if cause.kind() == ErrorKind::InvalidData => {}
             _ => _ = self.failure.get_or_insert_with(|| cause_of(error)),
         }
+    }
+
+    fn check_log(&mut self, found: LogIdentity) {
+        self.own_log.has_directory |= found.has_directory;
+        self.own_log.newest = self.own_log.newest.or(found.newest);
+        self.is_deleted = found != self.own_log;
     }
 
     fn check_writes(&mut self, last_seq: u64, is_full: bool) {
@@ -75,13 +104,12 @@ impl DataDir {
     #[doc(hidden)]
     pub fn check_disk(&self) {
         self.measure_unlocked();
-        let exists = self.store().stats().log_dir.try_exists();
+        let log = LogIdentity::read(&self.store().stats().log_dir);
         let (last_seq, is_full) = (self.store().last_seq(), self.is_disk_full());
         let mut watch = self.fault_watch();
         watch.check_writes(last_seq, is_full);
-        if let Ok(exists) = exists {
-            watch.has_seen_directory |= exists;
-            watch.is_deleted = watch.has_seen_directory && !exists;
+        if let Ok(log) = log {
+            watch.check_log(log);
         }
     }
 
@@ -116,12 +144,13 @@ impl DataDir {
     #[must_use]
     pub fn disk_fault(&self, hangs: bool) -> Option<DiskFault> {
         let poison = self.store().poisoned();
+        let of_hints = self.hints().poisoned().map(|it| DiskFault::HintLogFailed(cause_of(&it)));
         let watch = self.fault_watch();
         match poison {
             _ if watch.is_deleted => Some(DiskFault::Deleted),
             Some(error) => Some(DiskFault::LogFailed(cause_of(&error))),
             None if hangs || watch.hung_checks > 0 => Some(DiskFault::Hung),
-            None => watch.rejecting.clone().map(DiskFault::Rejecting),
+            None => watch.rejecting.clone().map(DiskFault::Rejecting).or(of_hints),
         }
     }
 
@@ -132,6 +161,8 @@ impl DataDir {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// Whether writes count as rejected after each check, given whether one has failed and the log's last sequence number.
@@ -150,6 +181,24 @@ mod tests {
     fn repeated_failures_are_a_fault_until_writes_succeed() {
         let checks = [(true, 1), (true, 1), (false, 1), (true, 2), (false, 3)];
         assert_eq!(verdicts(false, checks), [false, true, true, true, false]);
+    }
+
+    #[test]
+    fn a_log_that_is_moved_emptied_or_replaced_counts_as_deleted_until_it_is_back() {
+        let (dir, mut watch) = (tempfile::tempdir().unwrap(), FaultWatch::default());
+        let [log, moved] = ["log", "moved"].map(|name| dir.path().join(name));
+        let mut is_deleted_after = |change: io::Result<()>| {
+            change.unwrap();
+            watch.check_log(LogIdentity::read(&log).unwrap());
+            watch.is_deleted
+        };
+        assert!(!is_deleted_after(fs::create_dir(&log)));
+        assert!(!is_deleted_after(fs::write(log.join("newest"), "")));
+        assert!(is_deleted_after(fs::rename(&log, &moved)));
+        assert!(is_deleted_after(fs::create_dir(&log)));
+        assert!(is_deleted_after(fs::write(log.join("newest"), "")));
+        assert!(is_deleted_after(fs::remove_dir_all(&log)));
+        assert!(!is_deleted_after(fs::rename(&moved, &log)));
     }
 
     #[test]

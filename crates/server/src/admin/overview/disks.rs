@@ -23,13 +23,16 @@ impl View<'_> {
                 "The disk of {own} stores no writes, because a write to the log failed: {cause}. Check or replace the disk, and restart the node."
             ),
             DiskFault::Deleted => format!(
-                "The data directory of {own} has been deleted or moved. Move it back, or restart the node to rebuild it from the other replicas."
+                "The data directory of {own} has been deleted, moved or replaced. Move it back, or restart the node to rebuild it from the other replicas."
             ),
             DiskFault::Hung => format!(
                 "The disk of {own} hangs. Check the device and the kernel log, or replace the node."
             ),
             DiskFault::Rejecting(cause) => format!(
                 "The disk of {own} rejects writes although it reports free space: {cause}. Check quotas, inodes and the limits of the process."
+            ),
+            DiskFault::HintLogFailed(cause) => format!(
+                "The disk of {own} stores no hints or pending writes, because a write to the hint log failed: {cause}. Check or replace the disk, and restart the node."
             ),
         };
         Some(warning(kind, own, text))
@@ -39,7 +42,7 @@ impl View<'_> {
     pub(crate) fn disk_readiness(&self) -> Result<(), String> {
         let is_out = match self.disk_fault() {
             // The node judges a hung disk itself, because it knows whether its peers are slow too.
-            None | Some(DiskFault::Hung) => false,
+            None | Some(DiskFault::Hung | DiskFault::HintLogFailed(_)) => false,
             Some(DiskFault::LogFailed(_) | DiskFault::Deleted) => true,
             // Only a write ends this fault, so some nodes must stay in service.
             Some(DiskFault::Rejecting(_)) => {
