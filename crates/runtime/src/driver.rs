@@ -71,6 +71,7 @@ pub(crate) struct Driver {
 pub(crate) struct Settings {
     pub(crate) cluster_name: Option<String>,
     pub(crate) scripts: Option<Arc<dyn ScriptEngine>>,
+    pub(crate) max_scripts: usize,
 }
 
 /// The settings by which nodes recognize their cluster.
@@ -118,7 +119,7 @@ impl Driver {
         Started { mut node, data_dir, fingerprint, .. }: Started,
         lock: DirLock,
         scrub: Scrub,
-        Settings { cluster_name, scripts }: Settings,
+        Settings { cluster_name, scripts, max_scripts }: Settings,
         addresses: AddressBook,
         stored: Arc<Notify>,
         tasks: &mut JoinSet<()>,
@@ -139,7 +140,7 @@ impl Driver {
             is_shut_down: false,
         };
         let (lanes, files, scans) = Lanes::new();
-        let (workers, jobs) = Workers::new(scripts);
+        let (workers, jobs) = Workers::new(scripts, max_scripts);
         let (releases, released) = mpsc::unbounded_channel();
         let driver = Arc::new(Self {
             state: Mutex::new(state),

@@ -2,7 +2,7 @@
 
 use std::{any::Any, collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
-use quorate_local::{Local, OpenError, StartConfig, StartError};
+use quorate_local::{Local, OpenError, StartConfig, StartError, internal::DiskFault};
 use quorate_record::{NodeId, Writer};
 use quorate_redis::ScriptEngine;
 use quorate_storage::{RealFs, lock_dir};
@@ -46,6 +46,9 @@ pub struct RuntimeConfig {
     pub scrub_interval: Option<Duration>,
     /// The interpreter for the scripts of Redis clients.
     pub scripts: Option<Arc<dyn ScriptEngine>>,
+    /// Lowers the number of scripts that run at a time.
+    #[doc(hidden)]
+    pub max_scripts: usize,
     /// The memory for the large values that the node holds for reads, in bytes. It is a quarter of
     /// [`Limits::request_bytes`](quorate_node::Limits::request_bytes), which any other value than the default replaces.
     pub max_read_bytes: usize,
@@ -97,6 +100,7 @@ impl RuntimeConfig {
             snapshot_interval: None,
             scrub_interval: None,
             scripts: None,
+            max_scripts: usize::MAX,
             max_read_bytes: default_read_bytes(),
             process: None,
         }
@@ -138,7 +142,8 @@ impl Runtime {
         let identity = Identity { node: id, incarnation, fingerprint, newest: Protocol::NEWEST };
         let scrub = Scrub::new(config.scrub_interval, &dir);
         let mut tasks = JoinSet::new();
-        let kept = Settings { cluster_name, scripts: config.scripts };
+        let kept =
+            Settings { cluster_name, scripts: config.scripts, max_scripts: config.max_scripts };
         let driver = Driver::start(started, lock, scrub, kept, book, stored, &mut tasks);
         // The version of a move must be durable before it is announced. If this fails, `follow_members` retries.
         let text = driver.known_addresses();
@@ -194,7 +199,10 @@ impl Runtime {
             Local::renew(&RealFs, driver.data_dir.path(), *above, now().wall_ms)?;
             return Ok(Some(why.clone()));
         }
-        if let Err(error) = self.handle.snapshot().await {
+        // A directory that has replaced this node's must not get the index of another log.
+        if driver.data_dir.disk_fault(false) != Some(DiskFault::Deleted)
+            && let Err(error) = self.handle.snapshot().await
+        {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(error, "cannot write a final snapshot; the next start will take longer");
         }

@@ -13,7 +13,7 @@ use crate::{config::ClusterConfig, size};
 const FULL_BUFFERS_FROM_BYTES: u64 = 2 << 30;
 
 /// The memory that a node may use, in bytes; `None` for no limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemoryLimit(Option<u64>);
 
 impl MemoryLimit {
@@ -34,6 +34,13 @@ impl MemoryLimit {
     /// The part for the index. Repair and a restart can add a quarter to it.
     pub(crate) fn for_keys(self) -> Option<u64> {
         self.0.map(|bytes| (bytes - bytes.min(FULL_BUFFERS_FROM_BYTES) / 2).min(bytes / 10 * 7))
+    }
+
+    /// The part for the heaps of all running scripts. It is only an eighth, because a script's reply and the blocks that the allocator
+    /// keeps can each take as much again.
+    #[cfg(feature = "scripting")]
+    pub(crate) fn for_script_heaps(self) -> usize {
+        self.buffer(256 << 20, 0).max(4 * MAX_VALUE_BYTES)
     }
 
     /// Scales a buffer down to this limit. It keeps room for `values` of the largest size.
@@ -79,5 +86,13 @@ mod tests {
         assert_eq!((small.for_keys(), small.buffer(256 << 20, 1)), (Some(128 << 20), 32 << 20));
         assert_eq!((large.for_keys(), large.buffer(256 << 20, 1)), (Some(7 << 30), 256 << 20));
         assert!(small.buffer(64 << 20, 2) > 2 * MAX_VALUE_BYTES);
+    }
+
+    #[cfg(feature = "scripting")]
+    #[test]
+    fn scripts_get_an_eighth_of_a_small_limit() {
+        let heaps =
+            [64, 256, 512, 8_192].map(|mib| MemoryLimit(Some(mib << 20)).for_script_heaps() >> 20);
+        assert_eq!(heaps, [32, 32, 64, 256]);
     }
 }

@@ -202,7 +202,11 @@ async fn serve(
     runtime.scrub_interval = config.scrub_interval;
     #[cfg(feature = "scripting")]
     if config.redis_allow_scripts {
-        runtime.scripts = Some(Arc::new(quorate_lua::Luau::default()));
+        let mut limits = quorate_lua::ScriptLimits::default();
+        let heap_bytes = MemoryLimit::of(&config).for_script_heaps();
+        limits.memory_bytes = limits.memory_bytes.min(heap_bytes);
+        runtime.max_scripts = heap_bytes / limits.memory_bytes;
+        runtime.scripts = Some(Arc::new(quorate_lua::Luau::new(limits)));
     }
     let mut runtime = Runtime::start(runtime).map_err(|error| failed(error.into()))?;
     // Stored before the join file, which lets the node restart while no member is up.

@@ -8,40 +8,56 @@ use std::{
 use quorate_redis::internal::{TokenId, Workload};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The number of jobs that run at a time. It bounds the memory of scripts.
+/// The number of jobs that run at a time.
 const MAX_RUNNING: usize = 4;
 /// The number of jobs that one token runs at a time.
 const MAX_SHARE: usize = MAX_RUNNING - 1;
 
-/// A job waits in three queues in turn: that of its script, that of its token, and that of the node. Each admits only a few jobs
-/// to the next, so a backlog stays in the queue of whoever caused it.
-#[derive(Default)]
-pub(super) struct Shares(Mutex<BTreeMap<Queue, Weak<Semaphore>>>);
+/// A job waits in several queues in turn: those of its script, of its token, of all scripts, and of the node. Each admits only a few
+/// jobs to the next, so a backlog stays in the queue of whoever caused it.
+pub(super) struct Shares {
+    queues: Mutex<BTreeMap<Queue, Weak<Semaphore>>>,
+    /// The number of scripts whose heaps fit in the node's memory.
+    max_scripts: usize,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Queue {
     Script(Workload),
     Token(Option<TokenId>),
+    AllScripts,
     Node,
 }
 
 impl Shares {
+    pub(super) fn new(max_scripts: usize) -> Self {
+        Self { queues: Mutex::default(), max_scripts: max_scripts.clamp(1, MAX_RUNNING) }
+    }
+
     /// Waits for a worker, which is occupied until the result is dropped.
     pub(super) async fn acquire(&self, workload: Workload) -> Vec<OwnedSemaphorePermit> {
-        let token = workload.script.map(|_| Queue::Token(workload.token));
+        let own = Queue::Script(workload);
+        let queues: &[Queue] = match workload.script {
+            Some(_) => &[own, Queue::Token(workload.token), Queue::AllScripts, Queue::Node],
+            None => &[own, Queue::Node],
+        };
         let mut permits = Vec::new();
-        for queue in [Some(Queue::Script(workload)), token, Some(Queue::Node)].into_iter().flatten()
-        {
+        for &queue in queues {
             permits.push(self.semaphore(queue).acquire_owned().await.expect("it is never closed"));
         }
         permits
     }
 
     fn semaphore(&self, queue: Queue) -> Arc<Semaphore> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
         queues.get(&queue).and_then(Weak::upgrade).unwrap_or_else(|| {
             queues.retain(|_, semaphore| semaphore.strong_count() > 0);
-            let permits = if queue == Queue::Node { MAX_RUNNING } else { MAX_SHARE };
+            let permits = match queue {
+                Queue::Script(Workload { script: None, .. }) => MAX_SHARE,
+                Queue::Script(_) | Queue::Token(_) => MAX_SHARE.min(self.max_scripts),
+                Queue::AllScripts => self.max_scripts,
+                Queue::Node => MAX_RUNNING,
+            };
             let semaphore = Arc::new(Semaphore::new(permits));
             queues.insert(queue, Arc::downgrade(&semaphore));
             semaphore
@@ -61,7 +77,7 @@ mod tests {
 
     #[test]
     fn the_backlog_of_one_token_leaves_a_worker_to_the_others() {
-        let shares = Shares::default();
+        let shares = Shares::new(MAX_RUNNING);
         let mut backlog: Vec<_> =
             (0..50).map(|it| shares.acquire(job(Some(1), it)).boxed()).collect();
         let running: Vec<_> = backlog.iter_mut().filter_map(FutureExt::now_or_never).collect();
@@ -72,12 +88,12 @@ mod tests {
         }
         drop((backlog, running));
         shares.acquire(job(None, 0)).now_or_never().unwrap();
-        assert_eq!(shares.0.lock().unwrap().len(), 3, "unused queues are dropped");
+        assert_eq!(shares.queues.lock().unwrap().len(), 4, "unused queues are dropped");
     }
 
     #[test]
     fn a_script_overtakes_the_backlog_of_another_one() {
-        let shares = Shares::default();
+        let shares = Shares::new(MAX_RUNNING);
         let mut backlog: Vec<_> = (0..50).map(|_| shares.acquire(job(None, 1)).boxed()).collect();
         let mut running: Vec<_> = backlog.iter_mut().filter_map(FutureExt::now_or_never).collect();
         let mut other = shares.acquire(job(None, 2)).boxed();
@@ -85,5 +101,16 @@ mod tests {
         running.pop();
         assert!(backlog[MAX_SHARE..].iter_mut().all(|it| it.now_or_never().is_none()));
         assert!(other.now_or_never().is_some());
+    }
+
+    #[test]
+    fn tokens_take_turns_with_the_only_heap_while_other_work_continues() {
+        let shares = Shares::new(1);
+        let running = shares.acquire(job(Some(1), 0)).now_or_never().unwrap();
+        let [mut same, mut other] = [1, 2].map(|it| shares.acquire(job(Some(it), 1)).boxed());
+        assert!((&mut same).now_or_never().is_none() && (&mut other).now_or_never().is_none());
+        assert!(shares.acquire(Workload::default()).now_or_never().is_some());
+        drop(running);
+        assert!((&mut same).now_or_never().is_none() && other.now_or_never().is_some());
     }
 }

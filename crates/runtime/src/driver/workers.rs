@@ -42,9 +42,9 @@ pub(super) type Jobs = mpsc::UnboundedReceiver<Box<EvaluationJob>>;
 
 impl Workers {
     /// Also returns the receiver for [`Driver::evaluate`].
-    pub(super) fn new(scripts: Option<Arc<dyn ScriptEngine>>) -> (Self, Jobs) {
+    pub(super) fn new(scripts: Option<Arc<dyn ScriptEngine>>, max_scripts: usize) -> (Self, Jobs) {
         let (jobs, queued) = mpsc::unbounded_channel();
-        (Self { scripts, shares: Shares::default(), clock: Arc::default(), jobs }, queued)
+        (Self { scripts, shares: Shares::new(max_scripts), clock: Arc::default(), jobs }, queued)
     }
 
     pub(super) fn queue(&self, job: Box<EvaluationJob>) {
