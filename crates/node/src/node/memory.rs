@@ -32,7 +32,7 @@ impl Node {
     /// Whether a read of this key would have to reserve memory.
     #[must_use]
     pub fn is_large(&self, key: &Key) -> bool {
-        self.environment.memory.sizes.large_bytes(key, self.now.instant) > 0
+        self.large_bytes(key) > 0
     }
 
     /// The size of a key's value if that is known to be large, and otherwise 0.

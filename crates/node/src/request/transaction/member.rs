@@ -30,6 +30,8 @@ const DISCOVERIES_UNTIL_TIME_STOPS: u32 = 3;
 
 /// A commit of more than this size needs a quarter of its timeout.
 const MAX_QUICK_COMMIT_BYTES: usize = 4 << 20;
+/// Reading more keys than this needs a quarter of their default timeout.
+const MAX_QUICK_READ_KEYS: usize = 256;
 
 /// A transaction whose client waits for the reply.
 #[derive(Debug)]
@@ -159,6 +161,14 @@ impl Member {
         bytes <= MAX_QUICK_COMMIT_BYTES || now + needed() <= self.deadline
     }
 
+    /// Whether its reads may start after a wait. Under overload, a queue would otherwise start each reader just before its deadline, and
+    /// none would finish.
+    pub(super) fn has_time_to_read(&self, default_timeout: Duration, now: Instant) -> bool {
+        let keys = self.keys.len();
+        let needed = TimeoutScale::for_keys(keys).timeout(default_timeout) / 4;
+        keys <= MAX_QUICK_READ_KEYS || now + needed.min(self.timeout / 2) <= self.deadline
+    }
+
     /// Notes the keys that a run has used, and whether it has written each. Returns whether it has used a new key, or
     /// written one that it had only read.
     pub(super) fn note_used(&mut self, used: &[(Key, bool)]) -> bool {
@@ -238,7 +248,7 @@ mod tests {
     use super::*;
     use crate::{
         request::transaction::program::Body,
-        testing::{MS, Surroundings},
+        testing::{MS, Surroundings, key},
     };
 
     #[test]
@@ -249,5 +259,23 @@ mod tests {
         let may_commit = [(1, 59_999), (8, 58_000), (8, 58_001)]
             .map(|(mib, ms)| member.has_time_to_commit(mib << 20, MS * 800, start + MS * ms));
         assert_eq!(may_commit, [true, true, false]);
+    }
+
+    #[test]
+    fn a_reader_of_many_keys_does_not_start_just_before_its_deadline() {
+        let start = Surroundings::new(1).now.instant;
+        for (keys, timeout_ms, waited_ms, expected) in [
+            (256, 800, 799, true),
+            (10_240, 8_000, 6_000, true),
+            (10_240, 8_000, 6_001, false),
+            (10_240, 1_000, 500, true),
+            (10_240, 1_000, 501, false),
+        ] {
+            let program = Program::new(Body::Items(Vec::new()));
+            let mut member =
+                Member::new(program, Timestamp::ZERO, MS * timeout_ms, TimeoutScale::FIXED, start);
+            member.keys.extend((0..keys).map(|it| (key(&format!("k{it}")), KeyUse::default())));
+            assert_eq!(member.has_time_to_read(MS * 800, start + MS * waited_ms), expected);
+        }
     }
 }

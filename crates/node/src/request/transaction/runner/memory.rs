@@ -10,7 +10,7 @@ use quorate_redis::internal::is_large_built_reply;
 
 use super::{Purpose, Runner};
 use crate::{
-    Capacity, MAX_TRANSACTION_READ_BYTES,
+    Capacity, MAX_TRANSACTION_READ_BYTES, Rejection,
     api::step::Step,
     context::{Context, memory::Share},
     request::{
@@ -116,6 +116,15 @@ impl Runner {
         if cx.reserve_memory((Share::Readers, request), bytes) {
             self.begin_reading(request, cx);
         }
+    }
+
+    /// Starts a reader that has waited for memory, unless it is too late.
+    pub(crate) fn memory_granted(&mut self, request: u64, cx: &mut Context<'_>) {
+        if self.members[&request].has_time_to_read(cx.requests.timeout, cx.now.instant) {
+            return self.begin_reading(request, cx);
+        }
+        cx.note_full(Capacity::RequestBytes);
+        self.end(request, Rejection::NoMemory.into(), cx);
     }
 
     /// Whether an attempt with locks may start for these transactions.

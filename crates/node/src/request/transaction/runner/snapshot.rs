@@ -40,7 +40,7 @@ pub(super) struct Snapshot {
 
 impl Runner {
     /// Starts a transaction that needs no locks yet, and has its memory.
-    pub(crate) fn begin_reading(&mut self, request: u64, cx: &mut Context<'_>) {
+    pub(super) fn begin_reading(&mut self, request: u64, cx: &mut Context<'_>) {
         let member = &self.members[&request];
         // A snapshot reads all of its keys at once.
         let is_too_large = cx.memory.sizes.has_large_values()
