@@ -159,6 +159,17 @@ impl Command {
             + self.args.iter().map(|arg| size_of::<Bytes>() + arg.len()).sum::<usize>()
     }
 
+    /// The length to which a valid `SETBIT` or `SETRANGE` extends its string.
+    pub(crate) fn padded_bytes(&self) -> Option<usize> {
+        let units_per_byte = match self.spec.name() {
+            "setbit" => 8,
+            "setrange" => 1,
+            _ => return None,
+        };
+        let bytes = usize::try_from(integer::parse(self.args.get(2)?)? / units_per_byte).ok()?;
+        (bytes <= quorate_record::MAX_VALUE_BYTES).then_some(bytes)
+    }
+
     /// Whether an [`Operation`](crate::Operation) executes this command.
     pub(crate) fn is_for_keys(&self) -> bool {
         self.spec.has_handler()

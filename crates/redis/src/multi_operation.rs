@@ -2,6 +2,8 @@
 
 mod all_keys;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_record::Key;
 
@@ -195,6 +197,19 @@ impl MultiOperation {
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.commands.iter().map(Command::size_bytes).sum::<usize>() + size_of_val(&self.keys[..])
+    }
+
+    /// The total length to which `SETBIT` and `SETRANGE` extend strings, which the size of the request does not show.
+    #[must_use]
+    pub fn padded_bytes(&self) -> usize {
+        let padded =
+            self.commands.iter().filter_map(|it| Some((it.padded_bytes()?, &it.args()[1])));
+        let mut lengths = BTreeMap::new();
+        for (bytes, name) in padded {
+            let length = lengths.entry(name).or_insert(0);
+            *length = bytes.max(*length);
+        }
+        lengths.into_values().sum()
     }
 
     /// Whether it changes no key, whatever their values are.

@@ -202,20 +202,7 @@ impl Operation {
     #[doc(hidden)]
     #[must_use]
     pub fn padded_bytes(&self) -> usize {
-        let padded = |command: &Command| {
-            let units_per_byte = match command.spec().name() {
-                "setbit" => 8,
-                "setrange" => 1,
-                _ => return None,
-            };
-            usize::try_from(crate::integer::parse(command.args().get(2)?)? / units_per_byte).ok()
-        };
-        self.commands
-            .iter()
-            .filter_map(padded)
-            .filter(|it| *it <= MAX_VALUE_BYTES)
-            .max()
-            .unwrap_or(0)
+        self.commands.iter().filter_map(Command::padded_bytes).max().unwrap_or(0)
     }
 
     /// Whether the change is [`Change::Keep`] for every value, so that a read is enough.

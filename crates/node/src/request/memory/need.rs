@@ -3,7 +3,7 @@
 use quorate_redis::internal::MAX_COLLECTION_BYTES;
 
 use crate::{
-    MAX_TRANSACTION_READ_BYTES, Update,
+    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_READ_BYTES, Update,
     context::{
         Context,
         memory::{DECODED_COPIES, READ_COPIES},
@@ -89,8 +89,10 @@ impl Need {
             need.value_bytes =
                 program.read_copies() * stored_bytes.min(MAX_TRANSACTION_READ_BYTES) + key_bytes;
         }
+        let padded_bytes = program.redis().map_or(0, |it| it.padded_bytes());
+        let grown_bytes = padded_bytes.saturating_sub(stored_bytes).min(MAX_TRANSACTION_BYTES);
         // New values go to the journal and to their keys, and a lock stores the old value again.
-        let write_bytes = 2 * program.write_bytes() + stored_bytes + key_bytes;
+        let write_bytes = 2 * (program.write_bytes() + grown_bytes) + stored_bytes + key_bytes;
         if sizes.is_large(write_bytes) && program.may_write() {
             need.write_bytes = write_bytes;
         }

@@ -1,11 +1,16 @@
 use std::{iter, time::Duration};
 
 use quorate_quorum::Quorum;
+use quorate_redis::{
+    Command, Database,
+    internal::{MultiOperation, Rights},
+};
 
 use super::*;
 use crate::{
     context::memory::RecordSizes,
-    request::header::Mode,
+    internal::TransactionBody,
+    request::{header::Mode, transaction::Program},
     testing::{MS, Surroundings, id, key},
 };
 
@@ -209,4 +214,20 @@ fn one_token_cannot_fill_the_queue() {
     assert_eq!(it.rejected().len(), 3_000 - 1 - 2_048 * 7 / 8);
     it.push(&[Sender::with_token(b"other").id(0)], &Action::Read);
     assert_eq!(it.rejected(), []);
+}
+
+#[test]
+fn short_transactions_that_pad_strings_wait_like_large_writes() {
+    let mut it = Fixture::new();
+    let empty = RecordSizes { of_key: Box::new(|_| 0), largest_bytes: 0 };
+    it.node.context().memory.sizes.enable(empty, 1 << 30);
+    // Each transaction takes just over half of the window.
+    let commands =
+        ["SETRANGE a 600000 x", "SETRANGE a 500000 x", "SETRANGE a 500001 x", "SETBIT b 4800000 1"]
+            .map(|line| Command::new(line.split(' ').map(Into::into).collect()).unwrap());
+    let scope = (Database::default(), Rights { prefix: "".into(), may_write: true });
+    let operation = MultiOperation::new(scope, commands.into(), Vec::new());
+    let program = Program::new(TransactionBody::Redis(operation.into()));
+    it.push(&[1, 2, 3], &Action::Transaction(Box::new(program)));
+    assert_eq!(it.started().len(), 2);
 }

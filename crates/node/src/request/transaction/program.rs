@@ -90,7 +90,7 @@ impl Program {
         }
     }
 
-    pub(super) fn redis(&self) -> Option<&MultiOperation> {
+    pub(crate) fn redis(&self) -> Option<&MultiOperation> {
         match &self.body {
             Body::Items(_) => None,
             Body::Redis(operation) => Some(operation),
