@@ -1,5 +1,6 @@
 //! The commands of one connection between their arrival and their replies.
 
+mod deadline;
 mod lanes;
 mod progress;
 pub(crate) mod reads;
@@ -10,6 +11,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     mem,
     sync::Arc,
+    time::Instant,
 };
 
 use bytes::Bytes;
@@ -34,6 +36,8 @@ use crate::{
 const MAX_RUNNING: usize = 64;
 /// The number of commands that have no reply yet, or whose reply waits for an earlier one.
 const MAX_COMMANDS: usize = 1024;
+/// An idle pipeline keeps room for this many commands.
+const KEPT_COMMANDS: usize = 32;
 /// The size of those commands and replies above which only one operation runs at a time.
 const MAX_BYTES: usize = 8 << 20;
 /// The size of the operations of one key that are merged.
@@ -69,6 +73,8 @@ pub struct Pipeline<T> {
     /// The slot of the first command of the client's current pipeline.
     start: Option<u64>,
     has_more_input: bool,
+    /// The slot of the last read that has run key by key, and the start of its time limit.
+    timed_read: Option<(u64, Instant)>,
 }
 
 #[derive(Debug)]
@@ -160,6 +166,7 @@ impl<T> Pipeline<T> {
             discards_replies: false,
             start: None,
             has_more_input: false,
+            timed_read: None,
         }
     }
 
@@ -422,16 +429,24 @@ impl<T> Pipeline<T> {
         let Slot { label, protocol, bytes, state } = self.slots.pop_front()?;
         self.first += 1;
         self.bytes -= bytes;
-        if self.slots.is_empty() && self.ready.capacity() > MAX_COMMANDS {
-            // A command with many keys has ended.
-            self.ready.shrink_to(MAX_RUNNING);
-            self.lanes.shrink_to(MAX_RUNNING);
-        }
+        self.release_capacity();
         let reply = match state {
             State::Done(reply) => reply,
             State::Running(progress) => progress.reply(execute),
         };
         Some((delivery.apply(reply), protocol, label))
+    }
+
+    /// Frees the room that a long pipeline or a command with many keys has needed. No limit counts it, and every connection could keep it.
+    #[inline]
+    fn release_capacity(&mut self) {
+        if self.slots.capacity() > KEPT_COMMANDS.max(3 * self.slots.len()) {
+            self.slots.shrink_to(KEPT_COMMANDS);
+        }
+        if self.ready.capacity() > MAX_RUNNING.max(3 * self.lanes.operation_count()) {
+            self.ready.shrink_to(MAX_RUNNING.max(self.lanes.operation_count()));
+            self.lanes.shrink_to(MAX_RUNNING);
+        }
     }
 
     /// While replies pile up, the oldest command runs next, because no reply can be sent before its own.
@@ -542,5 +557,26 @@ impl State {
             Self::Done(reply) => reply.memory_bytes(),
             Self::Running(progress) => progress.memory_bytes(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_pipeline_frees_its_room_before_it_is_empty() {
+        let mut pipeline = Pipeline::default();
+        for key in 0..MAX_COMMANDS {
+            let get = Command::new(vec!["GET".into(), key.to_string().into()]).unwrap();
+            pipeline.push_plan(Database::default(), Plan::new(get).unwrap(), Protocol::Resp2, ());
+        }
+        while pipeline.command_count() > 1 {
+            let batch = pipeline.next_batch().unwrap();
+            pipeline.complete(batch, Completion::Applied(vec![Reply::Null]));
+            pipeline.pop_reply(|_| unreachable!()).unwrap();
+        }
+        assert!(pipeline.slots.capacity() <= KEPT_COMMANDS);
+        assert!(pipeline.ready.capacity() <= MAX_RUNNING);
     }
 }

@@ -192,9 +192,14 @@ impl RequestParser {
     #[doc(hidden)]
     #[must_use]
     pub fn has_one_value(&self) -> bool {
-        let is_named =
-            |name: &[u8]| self.args.first().is_some_and(|it| it.eq_ignore_ascii_case(name));
-        is_named(b"set") || is_named(b"restore")
+        self.is_named("set") || self.is_named("restore")
+    }
+
+    /// Whether the current request is this command.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_named(&self, name: &str) -> bool {
+        self.args.first().is_some_and(|it| it.eq_ignore_ascii_case(name.as_bytes()))
     }
 
     /// How much [`buffered_bytes`](Self::buffered_bytes) grows until the end of the current argument, and whether that is the last.

@@ -28,7 +28,7 @@ use std::{
 use prometheus_client::metrics::counter::Counter;
 use quorate_record::NodeId;
 use quorate_redis::{CommandSpec, Family, Reply, internal::ScriptHistory};
-use quorate_runtime::{Handle, now};
+use quorate_runtime::{Budget, Handle, now};
 use quorate_transport::Tls;
 
 pub(crate) use self::listener::serve;
@@ -46,6 +46,9 @@ use crate::{
     token_slots::TokenSlots,
 };
 
+/// The memory for the watched keys of all connections, unless the node has little.
+const WATCH_MEMORY_BYTES: usize = 128 << 20;
+
 const OUTCOMES: [&str; 4] = ["ok", "error", "unavailable", "indeterminate"];
 
 /// The state that all connections share.
@@ -56,9 +59,13 @@ pub(crate) struct Service {
     access: LiveAccess,
     tls: Option<Tls>,
     limits: HttpLimits,
+    /// The default timeout of a request.
+    timeout: Duration,
     /// How long an incoming request may wait for buffer memory before it is rejected.
     max_memory_wait: Duration,
     pipeline_slots: slots::SharedSlots,
+    /// Clients keep watched keys for as long as they like, so those are outside the ledger, where requests would wait for them.
+    watch_memory: Arc<Budget>,
     /// A slot for each connection that has sent a token.
     connection_slots: Arc<TokenSlots>,
     memory_limit: MemoryLimit,
@@ -101,6 +108,7 @@ impl Service {
                 |outcome| status.commands.get_or_create_owned(&CommandLabels { family, outcome });
             (of, OUTCOMES.map(counter))
         });
+        let memory_limit = MemoryLimit::of(config);
         let store = Store::new(handle, Arc::clone(&environment.times));
         Self {
             node: store.handle.inspect(|node| node.writer().node),
@@ -110,10 +118,12 @@ impl Service {
             access: environment.access.clone(),
             tls: http.tls.clone(),
             limits: http.limits.clone(),
+            timeout: config.timeout,
             max_memory_wait: config.timeout * 3 / 4,
-            pipeline_slots: slots::SharedSlots::new(),
+            pipeline_slots: slots::SharedSlots::new(memory_limit),
             connection_slots: TokenSlots::new(http.max_connections),
-            memory_limit: MemoryLimit::of(config),
+            watch_memory: Arc::new(Budget::new(memory_limit.buffer(WATCH_MEMORY_BYTES, 1))),
+            memory_limit,
             nodes_per_process: config.nodes_per_process,
             threads: environment.process.as_ref().map(|it| it.redis.clone()),
             statistics: Statistics::new(),

@@ -48,6 +48,28 @@ fn later_replies_of_a_pipeline_do_not_take_the_memory_that_its_first_read_needs(
 }
 
 #[test]
+fn a_script_gets_only_the_heap_that_fits_in_the_memory_limit() {
+    let cluster = start();
+    let error = format!("-ERR script exceeded the memory limit of {} bytes", (LIMIT_MIB << 20) / 8);
+    cluster.node("n1").redis().expect("EVAL return(#string.rep('x',5e7)) 1 k", &error);
+}
+
+#[test]
+fn a_watch_that_does_not_fit_fails_its_transaction_until_another_client_has_made_room() {
+    let cluster = start();
+    let keys: String = (0..1_000).map(|it| format!(" {it:01000}")).collect();
+    let watch = format!("WATCH{keys}");
+    let mut clients: Vec<_> = (0..8).map(|_| cluster.node("n1").redis()).collect();
+    clients.iter_mut().for_each(|it| it.expect(&watch, "+OK"));
+    let mut late = cluster.node("n1").redis();
+    late.expect(&watch, "-TRYAGAIN");
+    late.expect("MULTI; SET a 1; EXEC; EXISTS a", ":0");
+    late.expect("WATCH a; MULTI; SET a 1; EXEC", "*1 +OK");
+    clients[0].expect("UNWATCH", "+OK");
+    late.expect(&watch, "+OK");
+}
+
+#[test]
 fn a_pool_of_clients_can_count_the_keys_at_once() {
     let cluster = start();
     let mut clients: Vec<_> = (0..40).map(|_| cluster.node("n1").redis()).collect();
@@ -118,6 +140,9 @@ fn stalled_uploads_make_room_for_others_and_get_an_error_that_allows_a_retry() {
     let (cluster, value) = (start(), "x".repeat(6 << 20));
     let set = multibulk(&["SET", "page", &value]);
     let (start, end) = set.split_at(set.len() - 10);
+    let watch = multibulk(&words(&format!("WATCH{}", " key".repeat(20_000))));
+    let (mut watcher, cut) = (cluster.node("n1").redis(), watch.len() - 3);
+    watcher.send(&watch[..cut]);
     let mut clients: Vec<_> = (0..12).map(|_| cluster.node("n1").redis()).collect();
     for redis in &mut clients {
         redis.expect("MULTI", "+OK");
@@ -134,6 +159,11 @@ fn stalled_uploads_make_room_for_others_and_get_an_error_that_allows_a_retry() {
         }
     }
     assert!(rejected > 0);
+
+    // A transaction must not run without the condition of a rejected `WATCH`.
+    watcher.send(&watch[cut..]);
+    let expected = if watcher.reply().text == "OK" { ":1" } else { ":0" };
+    watcher.expect("MULTI; SET key 1; EXEC; EXISTS key", expected);
 }
 
 #[cfg(target_os = "linux")]

@@ -132,6 +132,20 @@ impl Progress {
         }
     }
 
+    /// Whether the command has several operations left, and stopping them would leave nothing half done.
+    pub(super) const fn is_split_read(&self) -> bool {
+        self.remaining > 1
+            && self.remaining_writes == 0
+            && !self.may_have_written
+            && !self.may_publish
+    }
+
+    /// Fails the command, so that its remaining operations are skipped.
+    pub(super) fn abandon(&mut self, error: Reply) {
+        self.failure.get_or_insert_with(|| Box::new(error));
+        self.drop_replies();
+    }
+
     fn drop_replies(&mut self) {
         (self.replies, self.reply_memory_bytes) = (None, 0);
     }

@@ -12,8 +12,10 @@ use crate::{
     plan::AcrossKeys,
 };
 
-/// The total size of the watched names. A connection keeps its watched keys for as long as it likes, and their memory is not counted.
+/// The total size of the watched names.
 const MAX_WATCHED_BYTES: usize = 1 << 20;
+/// The approximate memory for a watched key apart from its name, including spare capacity and the list of its read.
+const WATCH_STATE_BYTES: usize = 400;
 
 /// The keys that `WATCH` has named.
 #[derive(Debug, Default)]
@@ -25,6 +27,8 @@ pub(super) struct Watches {
     name_bytes: usize,
     /// The number of leading keys that need no further read: they have been read, or `EXEC` will fail anyway.
     settled: usize,
+    /// Whether keys are missing, because there was no memory for them.
+    is_incomplete: bool,
 }
 
 #[derive(Debug)]
@@ -48,6 +52,20 @@ impl Session {
     #[must_use]
     pub fn unread_watches(&self) -> Vec<Key> {
         self.watches.keys[self.watches.settled..].iter().map(|it| it.key.clone()).collect()
+    }
+
+    /// The approximate memory of the watched keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn watched_bytes(&self) -> usize {
+        // Outside database 0, the stored key is a second copy of the name.
+        2 * self.watches.name_bytes + self.watches.keys.len() * WATCH_STATE_BYTES
+    }
+
+    /// Drops the watched keys, because a `WATCH` has got no memory. `EXEC` then fails as if a key had changed.
+    #[doc(hidden)]
+    pub fn fail_watches(&mut self) {
+        self.watches = Watches { is_incomplete: true, ..Watches::default() };
     }
 
     /// Completes an [`Action::Watch`], and returns the reply. After an error, `EXEC` fails as if the
@@ -101,9 +119,12 @@ impl Session {
         let scope = self.scope_of_exec(host);
         let transaction = self.transaction.take().ok_or(error::fixed("ERR EXEC without MULTI"))?;
         let is_too_large = self.watches.is_too_large();
-        let watched = std::mem::take(&mut self.watches).keys;
+        let Watches { keys: watched, is_incomplete, .. } = std::mem::take(&mut self.watches);
         // The token's rights may have been reduced since the commands were queued.
         transaction.commands().try_for_each(|command| self.check(command, host))?;
+        if is_incomplete && !transaction.is_aborted() {
+            return Err(Reply::NullArray);
+        }
         if let Some(scope) = scope {
             if is_too_large {
                 return Err(MultiOperation::TOO_LARGE);

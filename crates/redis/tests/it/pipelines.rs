@@ -1,5 +1,7 @@
 //! The order in which a connection's operations run, and the replies if some of them fail.
 
+use std::time::{Duration, Instant};
+
 use quorate_redis::{
     Batch, Command, Completion, Database, Pipeline, Plan, Protocol, Reply, Transaction,
 };
@@ -279,4 +281,36 @@ fn the_oldest_command_runs_first_once_later_replies_pile_up() {
     pipeline.complete(b, Completion::Applied(vec![Reply::Bulk(vec![7; 8 << 20].into())]));
     [c, a].into_iter().for_each(|batch| pipeline.postpone(batch));
     assert_eq!(started(&mut pipeline).into_iter().map(|it| it.key).collect::<Vec<_>>(), [oldest]);
+}
+
+#[test]
+fn only_a_read_stops_at_its_time_limit() {
+    #[expect(clippy::disallowed_methods, reason = "any instant will do")]
+    let (start, limit) = (Instant::now(), Duration::from_secs(1));
+    for (line, is_reset, expected) in [
+        ("MGET a b c", false, ""),
+        ("GET a; GET b; GET c", false, ""),
+        ("MGET a b c", true, "bc"),
+        ("DEL a b c", false, "bc"),
+        ("SET a 1; MGET b c", false, "bc"),
+    ] {
+        let mut pipeline = pipeline(&[line, "MGET d e"]);
+        pipeline.limit_read_time(Some(limit), start);
+        let first = pipeline.next_batch().unwrap();
+        pipeline.complete(first, Completion::Applied(vec![Reply::Bulk(vec![7; 100_000].into())]));
+        pipeline.limit_read_time((!is_reset).then_some(limit), start + limit / 2);
+        pipeline.limit_read_time(Some(limit), start + limit);
+        assert_eq!(pipeline.size_bytes() < 100_000, expected.is_empty(), "{line}");
+
+        let (later, own): (Vec<_>, Vec<_>) =
+            started(&mut pipeline).into_iter().partition(|it| "de".contains(&it.key.to_string()));
+        assert_eq!(own.iter().map(|it| it.key.to_string()).collect::<String>(), expected, "{line}");
+        own.into_iter().for_each(|it| pipeline.complete(it, Completion::Applied(numbers(&[1]))));
+        assert_eq!(replies(&mut pipeline)[0].has_code("TRYAGAIN"), expected.is_empty(), "{line}");
+
+        // The next read has its own time.
+        pipeline.limit_read_time(Some(limit), start + limit);
+        later.into_iter().for_each(|it| pipeline.complete(it, Completion::Applied(numbers(&[1]))));
+        assert!(!replies(&mut pipeline)[0].has_code("TRYAGAIN"), "{line}");
+    }
 }

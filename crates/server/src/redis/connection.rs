@@ -21,10 +21,12 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
+use quorate_node::RequestRules;
 use quorate_redis::{
     Action, Command, Database, Host, KeyspaceCommand, Pipeline, Reply, RequestLimits, Session,
     Watch,
 };
+use quorate_runtime::Held;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::watch,
@@ -59,6 +61,7 @@ const MIN_READ_AHEAD_BYTES: usize = 256 << 10;
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a draining connection continues a pipeline. Clients resend all of a pipeline if some of its replies are missing.
 const LAST_PIPELINE: Duration = Duration::from_secs(1);
+const TOO_MANY_WATCHES: &str = "overloaded: the node's memory for watched keys is full";
 const PIPELINE_TOO_LARGE: &str =
     "the pipeline does not fit in the node's memory for requests: read replies before sending more";
 
@@ -93,6 +96,7 @@ struct Connection<'a> {
     pipeline: Pipeline<Call>,
     operations: Operations<'a>,
     slots: Slots,
+    watch_memory: Held,
     /// `None` until the client uses pub/sub.
     pubsub: Option<Box<PubSub>>,
     output: Output,
@@ -168,6 +172,7 @@ pub(super) async fn serve(
             .with_scripts(Arc::clone(&service.script_history)),
         operations: Operations::new(&service.store),
         slots: service.pipeline_slots.for_pipeline(),
+        watch_memory: service.watch_memory.hold(0).expect("an empty share always fits"),
         output: Output::default(),
         buffers: None,
         is_replying: true,
@@ -197,6 +202,9 @@ impl<'a> Connection<'a> {
             let time = mem::take(&mut clock);
             let now = || *time.get_or_init(Instant::now);
             self.advance(socket, now);
+            if self.pipeline.is_reading_key_by_key() {
+                self.limit_read_time(now);
+            }
             let has_arrived = self.follow_move();
             self.account();
             if self.reserve_operations() && has_arrived && !self.pipeline.is_empty() {
@@ -261,6 +269,16 @@ impl<'a> Connection<'a> {
                 Event::DrainTimedOut => self.stop_reading(),
             }
         }
+    }
+
+    /// Ends a read that has run key by key for too long, unless the client holds it up by not reading. A client that has closed its
+    /// side has usually given up, but may still want the replies.
+    fn limit_read_time(&mut self, now: impl Fn() -> Instant) {
+        let limit = self.may_start().then(|| match self.input.is_at_end() {
+            true => self.service.timeout,
+            false => RequestRules::MAX_DURATION,
+        });
+        self.pipeline.limit_read_time(limit, now().into_std());
     }
 
     /// Switches to the node whose thread the connection has moved to. Returns `false` while operations still run at the previous
@@ -496,7 +514,11 @@ impl<'a> Connection<'a> {
         }
     }
 
-    fn act(&mut self, action: Action, mut call: Call) {
+    fn act(&mut self, mut action: Action, mut call: Call) {
+        // Only `WATCH` needs more memory, but several commands release it.
+        if !self.reserve_watches() {
+            action = Action::Reply(Reply::error("TRYAGAIN", TOO_MANY_WATCHES));
+        }
         call.has_operations = matches!(action, Action::Run(..)) || self.session.queued_bytes() > 0;
         if let Action::Keyspace(KeyspaceCommand::Flush(databases)) = &action {
             self.note_flush(databases);

@@ -54,6 +54,11 @@ impl Input {
         !self.is_discarding && !self.is_at_end
     }
 
+    /// Whether the client has closed its side of the connection.
+    pub(super) const fn is_at_end(&self) -> bool {
+        self.is_at_end
+    }
+
     /// Whether all received bytes have been parsed.
     pub(super) fn is_empty(&self) -> bool {
         self.current.is_empty() && self.backlog.is_empty()

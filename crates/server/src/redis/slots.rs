@@ -6,8 +6,11 @@ use std::sync::Arc;
 
 use quorate_runtime::{Budget, Held};
 
+use crate::memory::MemoryLimit;
+
 /// A planned command takes about 700 bytes, however short it is.
-const OWN_COMMANDS: usize = 64;
+const OWN_COMMANDS: usize = 16;
+/// A node with little memory has fewer.
 const SHARED_COMMANDS: usize = 65_536;
 /// A running operation may return a small value, which reaches the ledger only as a reply.
 const OWN_OPERATIONS: usize = 4;
@@ -25,9 +28,9 @@ pub(super) struct Slots {
 }
 
 impl SharedSlots {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(memory: MemoryLimit) -> Self {
         Self {
-            commands: Arc::new(Budget::new(SHARED_COMMANDS)),
+            commands: Arc::new(Budget::new(memory.buffer(SHARED_COMMANDS, 0))),
             operations: Arc::new(Budget::new(SHARED_OPERATIONS)),
         }
     }
@@ -66,7 +69,7 @@ mod tests {
 
     #[test]
     fn a_pipeline_has_its_own_slots_while_another_holds_all_shared_ones() {
-        let shared = SharedSlots::new();
+        let shared = SharedSlots::new(MemoryLimit::default());
         let (mut greedy, mut other) = (shared.for_pipeline(), shared.for_pipeline());
         assert!(greedy.reserve_command(SHARED_COMMANDS));
         greedy.reserve_operations((0, SHARED_OPERATIONS), || true);

@@ -160,6 +160,19 @@ impl Connection<'_> {
         may_start
     }
 
+    /// Brings the reservation for the watched keys up to date. Without room, drops them all and returns `false`.
+    #[inline]
+    pub(super) fn reserve_watches(&mut self) -> bool {
+        let fits = self.watch_memory.resize(self.session.watched_bytes().saturating_sub(OWN_BYTES));
+        if !fits {
+            self.client
+                .note_limited("rejecting a WATCH, because the memory for watched keys is full");
+            self.session.fail_watches();
+            self.watch_memory.resize(0);
+        }
+        fits
+    }
+
     fn unplanned_bytes(&self) -> usize {
         self.input.memory_bytes()
             + self.held.as_ref().map_or(0, Command::size_bytes)
@@ -264,6 +277,10 @@ impl Connection<'_> {
     pub(super) fn reject_upload(&mut self) {
         self.session.fail_transaction(Reply::NO_MEMORY);
         if self.input.parser.skippable_bytes() > OWN_BYTES {
+            // Its `EXEC` may be in the same pipeline, and must not run unconditionally.
+            if self.input.parser.is_named("watch") {
+                self.session.fail_watches();
+            }
             self.input.parser.skip_request();
         }
     }
