@@ -34,6 +34,8 @@ pub struct Introduction {
     /// Whether the sender supports the [extensible message
     /// format](quorate_node::WireFormat::Tagged).
     pub knows_extensions: bool,
+    /// Whether the local node has records and counts toward quorums. This is not sent.
+    serves_data: bool,
 }
 
 impl Introduction {
@@ -41,7 +43,7 @@ impl Introduction {
     /// format.
     #[must_use]
     pub const fn new(process: Process, cluster: ClusterId) -> Self {
-        Self { process, cluster, cluster_name: None, knows_extensions: false }
+        Self { process, cluster, cluster_name: None, knows_extensions: false, serves_data: false }
     }
 
     /// Sets the cluster name, which consists of 1 to [`MAX_CLUSTER_NAME_BYTES`] characters from
@@ -56,6 +58,14 @@ impl Introduction {
     #[must_use]
     pub fn with_extensions(self) -> Self {
         Self { knows_extensions: true, ..self }
+    }
+
+    /// Sets whether the local node has records and counts toward quorums. If so, it rejects the backups of other clusters even
+    /// while its cluster id is provisional.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn serving_data(self, serves_data: bool) -> Self {
+        Self { serves_data, ..self }
     }
 
     /// If the process listens on an unspecified address such as `0.0.0.0`, replaces that with the
@@ -82,7 +92,8 @@ impl Introduction {
         {
             return differ(DIFFERENT_CLUSTER[0], theirs, ours);
         }
-        if !self.cluster.excludes(own.cluster) {
+        let is_other_backup = own.serves_data && own.cluster.excludes_backup(self.cluster);
+        if !is_other_backup && !self.cluster.excludes(own.cluster) {
             return Ok(());
         }
         if !self.cluster.is_restored() && !own.cluster.is_restored() {
@@ -139,7 +150,13 @@ impl Introduction {
         let name = headers.get(CLUSTER_NAME).and_then(|value| value.to_str().ok());
         let name = name.filter(|name| name.len() <= MAX_CLUSTER_NAME_BYTES).map(str::to_owned);
         let knows_extensions = headers.contains_key(EXTENSIONS);
-        Ok(Some(Self { process, cluster, cluster_name: name, knows_extensions }))
+        Ok(Some(Self {
+            process,
+            cluster,
+            cluster_name: name,
+            knows_extensions,
+            serves_data: false,
+        }))
     }
 }
 
@@ -182,6 +199,17 @@ mod tests {
     fn check(theirs: &Introduction, ours: &Introduction) -> Result<(), String> {
         let [is, of] = ["n1", "n2"].map(|id| NodeId::new(id).unwrap());
         theirs.check(ours, is, of).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_node_that_serves_data_rejects_other_backups_before_its_id_is_confirmed() {
+        let empty = introduction(ClusterId::provisional(5), None);
+        let serving = empty.clone().serving_data(true);
+        let [own, other] = [5, 6].map(|it| introduction(ClusterId::after_restore(it, 1), None));
+        assert!(check(&other, &serving).unwrap_err().contains("n1 has data from a backup"));
+        assert_eq!(check(&other, &empty), Ok(()));
+        assert_eq!(check(&own, &serving), Ok(()));
+        assert_eq!(check(&introduction(ClusterId::provisional(4), None), &serving), Ok(()));
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! - Nodes reject each other if they have different confirmed ids.
 //! - A node that founds a cluster alone confirms its id when another node wants to join; see [`founding`](crate::cluster::founding).
 //! - A restored node proposes a new id with the *lineage* of the id in its backup. It rejects confirmed and restored ids of another
-//!   lineage (decision 45).
+//!   lineage (decision 45). If its backup is of a restored cluster, it also rejects the original one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +21,8 @@ const LINEAGE_MASK: u64 = 0xff_ffff;
 const MARK_MASK: u64 = 0xffff << 48;
 /// It is small, so that a restored id wins against the random id of an empty node.
 const RESTORED_MARK: u64 = 1 << 48;
+/// The mark if the backup is of a cluster that was itself restored.
+const RESTORED_AGAIN_MARK: u64 = 2 << 48;
 
 /// The random id of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,14 +57,20 @@ impl ClusterId {
     #[must_use]
     pub const fn after_restore(origin: u64, wall_ms: u64) -> Self {
         let time = (wall_ms << LINEAGE_MASK.count_ones()) & !MARK_MASK;
-        Self::provisional(RESTORED_MARK | time | (origin & LINEAGE_MASK))
+        let mark =
+            if Self::confirmed(origin).has_mark() { RESTORED_AGAIN_MARK } else { RESTORED_MARK };
+        Self::provisional(mark | time | (origin & LINEAGE_MASK))
     }
 
     /// Whether this is a provisional id that [`after_restore`](Self::after_restore) has made.
     #[doc(hidden)]
     #[must_use]
     pub const fn is_restored(self) -> bool {
-        !self.is_confirmed && self.number & MARK_MASK == RESTORED_MARK
+        !self.is_confirmed && self.has_mark()
+    }
+
+    const fn has_mark(self) -> bool {
+        matches!(self.number & MARK_MASK, RESTORED_MARK | RESTORED_AGAIN_MARK)
     }
 
     /// The random number.
@@ -84,9 +92,17 @@ impl ClusterId {
         if self.is_confirmed && other.is_confirmed {
             return self.number != other.number;
         }
-        self.has_lineage()
-            && other.has_lineage()
-            && (self.number ^ other.number) & LINEAGE_MASK != 0
+        (self.has_lineage() && self.excludes_backup(other))
+            || (other.has_lineage() && other.excludes_backup(self))
+    }
+
+    /// Whether `other` comes from a backup of another cluster, given that this id stands for an existing one. A provisional id does
+    /// so if its node has data and counts toward quorums: a backup names only an id that all members have had.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn excludes_backup(self, other: Self) -> bool {
+        let is_of_a_copy = other.number & MARK_MASK == RESTORED_AGAIN_MARK && !self.has_mark();
+        other.is_restored() && (is_of_a_copy || (self.number ^ other.number) & LINEAGE_MASK != 0)
     }
 
     /// Whether this id stands for an existing cluster, unlike the proposal of an empty node.
@@ -277,6 +293,19 @@ mod tests {
         assert!(!ClusterId::after_restore(PRODUCTION, 11).excludes(restored));
         assert!(ClusterId::after_restore(STAGING, 11).excludes(restored));
         assert!(ClusterId::after_restore(STAGING, 11).excludes(one));
+    }
+
+    #[test]
+    fn a_backup_of_a_restored_cluster_fits_that_cluster_but_not_its_original() {
+        let original = ClusterId::confirmed(PRODUCTION);
+        let copy = ClusterId::confirmed(ClusterId::after_restore(PRODUCTION, 7).number());
+        let restored = ClusterId::after_restore(copy.number(), 9);
+        assert!(restored.excludes(original) && original.excludes(restored));
+        assert!(!restored.excludes(copy) && !restored.excludes(ClusterId::from_random(STAGING)));
+        let next_copy = ClusterId::confirmed(restored.number());
+        for origin in [original, copy, next_copy] {
+            assert!(!ClusterId::after_restore(origin.number(), 11).excludes(next_copy));
+        }
     }
 
     #[test]

@@ -58,7 +58,11 @@ pub(crate) fn random() -> u64 {
 impl Driver {
     /// The identity that this process sends in a handshake.
     pub(crate) fn own_introduction(&self) -> Option<Introduction> {
-        let own = self.inspect(|node| Some(Introduction::new(node.process()?, node.cluster_id()?)));
+        let has_records = self.data_dir.store().stats().keys > 0;
+        let own = self.inspect(|node| {
+            let own = Introduction::new(node.process()?, node.cluster_id()?);
+            Some(own.serving_data(has_records && node.is_settled()))
+        });
         let name = self.cluster.name.clone();
         own.map(|own| own.with_cluster_name(name).with_extensions())
     }
