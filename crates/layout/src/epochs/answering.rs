@@ -105,6 +105,10 @@ impl Epochs {
             return self.heard_of(from, epoch, now);
         }
         if epoch < self.state.epoch.number {
+            // The peer never catches up if its cluster has abandoned the epoch of this node's backup.
+            if epoch > 0 && self.needs_comparison() && !self.knows_vote() {
+                self.request_document(from, epoch);
+            }
             return;
         }
         match body {
@@ -138,7 +142,7 @@ impl Epochs {
             return;
         }
         if knows && self.needs_comparison() {
-            return self.request_document(from);
+            return self.request_document(from, self.state.epoch.number);
         }
         self.has_any_voted |= vote.promised.is_some();
         self.told_votes.insert(from, knows);

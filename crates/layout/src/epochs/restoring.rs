@@ -33,6 +33,8 @@ pub(super) struct Restores {
     wait: Option<RestoreWait>,
     /// Whether a peer that knows its vote has the same epoch; `None` until one has sent it.
     is_same_epoch: Option<bool>,
+    /// Whether a peer has an epoch with another number, which was decided after a restore that has abandoned this one.
+    is_abandoned: bool,
 }
 
 /// The reason why a restored node has not resumed voting on its own. It does not matter if some
@@ -45,7 +47,7 @@ pub enum RestoreWait {
     /// The backups of these members predate a layout change, and too few other backups have the
     /// ranges that they lack.
     Outdated(BTreeSet<NodeId>),
-    /// The running cluster has a different epoch with the same number, because it was itself restored
+    /// The running cluster has a different history of epochs, because it was itself restored
     /// from older backups. This backup cannot be used in it.
     OtherHistory,
 }
@@ -70,7 +72,8 @@ impl Epochs {
     /// restored, or if some voter is known to have its vote.
     #[must_use]
     pub fn restore_wait(&self) -> Option<&RestoreWait> {
-        if self.restores.is_same_epoch == Some(false) {
+        let is_abandoned = self.restores.is_abandoned && !self.knows_vote();
+        if is_abandoned || self.restores.is_same_epoch == Some(false) {
             return Some(&RestoreWait::OtherHistory);
         }
         let is_known = self.knows_vote() || self.told_votes.values().any(|knows| *knows);
@@ -90,17 +93,25 @@ impl Epochs {
         self.open_restore().is_some() && self.restores.is_same_epoch != Some(true)
     }
 
-    /// Every release responds with its epoch to a request from an earlier one.
-    pub(super) fn request_document(&mut self, to: NodeId) {
+    /// Requests the epoch of a peer, which has this number. Every release responds with it to a request from an earlier one.
+    pub(super) fn request_document(&mut self, to: NodeId, number: u64) {
         let mut letter = self.letter(Question::Latest);
-        letter.epoch -= 1;
+        letter.epoch = number - 1;
         self.release(EpochAction::Ask { to, letter });
     }
 
-    /// Compares a peer's epoch with the own one of the same number. If they are equal, adopts the
+    /// Compares a peer's epoch with the own one. If they are equal, adopts the
     /// peer's copy, because that has the addresses that the restore removed.
     pub(super) fn compare_document(&mut self, theirs: &Arc<Epoch>) {
-        if theirs.number != self.state.epoch.number || !self.needs_comparison() {
+        if !self.needs_comparison() {
+            return;
+        }
+        let (own, node) = (&self.state.epoch, &self.own.node);
+        if theirs.number != own.number {
+            let (earlier, later) =
+                if own.number < theirs.number { (own, theirs) } else { (theirs, own) };
+            let is_after_restore = theirs.incarnations.get(node) > own.incarnations.get(node);
+            self.restores.is_abandoned |= is_after_restore && !later.may_follow(earlier);
             return;
         }
         let is_same = theirs.without_addresses() == self.state.epoch.without_addresses();

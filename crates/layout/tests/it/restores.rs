@@ -143,3 +143,19 @@ fn an_epoch_that_was_abandoned_in_a_restore_is_ignored() {
         assert_eq!(is_found, is_adopted);
     }
 }
+
+#[test]
+fn a_node_reports_an_abandoned_epoch_whether_the_cluster_is_behind_or_ahead() {
+    let mut own = epoch(1).repeated();
+    own.incarnations.insert(id(3), 1);
+    let ahead = epoch(5).repeated().repeated();
+    for (theirs, is_abandoned) in [(epoch(1), false), (epoch(5), true), (ahead, true)] {
+        let mut node = RestoredNode::new(0, &own);
+        let letter = Letter::new(theirs.number, 5, Default::default(), EpochAnswer::Noted);
+        node.epochs.handle(EpochEvent::Answered { from: id(1), letter }, node.now);
+        let requests_epoch = |action: &EpochAction| matches!(action, EpochAction::Ask { letter, .. } if letter.epoch < theirs.number);
+        assert!(node.tick().iter().any(requests_epoch));
+        node.answered(1, EpochAnswer::Epoch(Arc::new(theirs)));
+        assert_eq!(node.epochs.restore_wait() == Some(&RestoreWait::OtherHistory), is_abandoned);
+    }
+}
