@@ -5,7 +5,7 @@ use std::{
     process::exit,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicIsize, Ordering::SeqCst},
     },
     thread,
     time::Duration,
@@ -46,7 +46,7 @@ struct Shared {
 struct NodeSignals {
     hung_up: Notify,
     is_serving: AtomicBool,
-    disk_hangs: AtomicBool,
+    hung_checks: AtomicIsize,
 }
 
 impl Signals {
@@ -121,13 +121,15 @@ impl Signals {
         self.own().is_serving.load(SeqCst)
     }
 
-    pub(crate) fn set_disk_hangs(&self, hangs: bool) {
-        self.own().disk_hangs.store(hangs, SeqCst);
+    /// Notes that a check of the node's disk has begun to hang, or that such a check has finished.
+    pub(crate) fn note_hung_check(&self, hangs: bool) {
+        self.own().hung_checks.fetch_add(if hangs { 1 } else { -1 }, SeqCst);
     }
 
     /// Whether each node has either stopped or a hung disk.
     pub(crate) fn waits_only_for_hung_disks(&self) -> bool {
-        self.shared.nodes.iter().all(|it| !it.is_serving.load(SeqCst) || it.disk_hangs.load(SeqCst))
+        let mut serving = self.shared.nodes.iter().filter(|it| it.is_serving.load(SeqCst));
+        serving.all(|it| it.hung_checks.load(SeqCst) > 0)
     }
 
     pub(crate) fn is_any_serving(&self) -> bool {

@@ -1,21 +1,16 @@
 //! Measures and probes the disk off the event loop, and reports its usage and its faults to the node (decision 64).
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use quorate_local::DataDir;
 use quorate_node::Input;
 use quorate_storage::internal::probe_disk;
-use tokio::{
-    sync::Notify,
-    task::spawn_blocking,
-    time::{sleep, timeout},
-};
+use tokio::{sync::Notify, task::spawn_blocking, time::sleep};
 
-use crate::driver::Driver;
+use crate::{driver::Driver, hang::watch_for_hang};
 
 const TICK: Duration = Duration::from_secs(1);
-/// The age of a check is counted in ticks, so that a pause of the process is not taken for a hung disk.
-const HUNG_AFTER_TICKS: usize = 5;
+const MAX_CHECK_S: usize = 5;
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 
 /// Blocks to measure the disk before the first write, and returns the task that does all later checks.
@@ -66,15 +61,10 @@ async fn probe_while_idle(driver: &Driver) {
 
 /// Waits for a check, and tells the node whether the disk has a fault. It has one while the check is overdue.
 async fn run_check(driver: &Driver, check: impl Future) {
-    let mut check = pin!(check);
-    for _ in 0..HUNG_AFTER_TICKS {
-        if timeout(TICK, &mut check).await.is_ok() {
-            return driver.report_disk_fault();
-        }
-    }
-    driver.data_dir.note_hung_check(true);
-    driver.report_disk_fault();
-    check.await;
-    driver.data_dir.note_hung_check(false);
+    let set_hangs = |hangs| {
+        driver.data_dir.note_hung_check(hangs);
+        driver.report_disk_fault();
+    };
+    watch_for_hang(check, MAX_CHECK_S, set_hangs).await;
     driver.report_disk_fault();
 }

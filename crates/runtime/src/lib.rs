@@ -8,6 +8,7 @@ mod clock;
 mod disk_checks;
 mod driver;
 mod handle;
+mod hang;
 mod housekeeping;
 mod mailbox;
 mod principal;
@@ -37,6 +38,7 @@ pub mod internal {
             memory::{Lease, MemoryGuard},
             pubsub::PubSubClient,
         },
+        hang::watch_for_hang,
         mailbox::{Mailbox, TaggedReply},
         process::ProcessMember,
         routes::KeyCounts,

@@ -46,4 +46,5 @@ pub mod internal {
     pub use crate::admin::{Operation, Outcome};
     pub use crate::config::snapshot::ConfigSnapshot;
     pub use crate::process::SharedProcess;
+    pub use quorate_runtime::internal::watch_for_hang;
 }
