@@ -322,7 +322,7 @@ mod tests {
 
     use quorate_layout::LayoutNode;
     use quorate_node::{Command, Input, Instance, Output, ReadCommand};
-    use quorate_record::Key;
+    use quorate_record::{Hint, HintKind, Key, Record, Version};
     use quorate_ring::RingNode;
     use quorate_storage::{
         HintLogOptions, LevelNote, RealFs, StoreOptions,
@@ -330,6 +330,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::disk_fault::DiskFault;
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "an instant has no other source")]
@@ -374,6 +375,24 @@ mod tests {
             StartConfig::new(ids[0], founding, Process::new(Instance::new(1), None), files);
         let now = Now { instant: Instant::now(), wall_ms: 1_700_000_000_000 };
         start(Arc::new(fs.clone()), Path::new(DIR), config, || now, || {})
+    }
+
+    #[test]
+    fn a_failed_hint_log_is_a_disk_fault() {
+        let fs = FaultFs::new();
+        let Started { node, data_dir, .. } = start_on(&fs).unwrap();
+        let version = Version { timestamp: Timestamp::from_wall_ms(1), writer: node.writer() };
+        let fault_after_hint = |key: &'static str| {
+            let (target, key) = (NodeId::new("n2").unwrap(), Key::new(key).unwrap());
+            let (record, kind) = (Record::tombstone(version), HintKind::BEST_EFFORT);
+            data_dir.hints().add(1, &Hint { target, key, record, kind, added_ms: 1 }).unwrap();
+            drop(data_dir.hints().sync());
+            data_dir.disk_fault(false)
+        };
+        assert_eq!(fault_after_hint("cat"), None);
+        let at = fs.operations();
+        fs.set_fault(Some(Fault { at, kind: FaultKind::Io, sticky: true, seed: 0 }));
+        assert!(matches!(fault_after_hint("dog"), Some(DiskFault::HintLogFailed(_))));
     }
 
     /// Starts on copies of `fs`, with one I/O error at each operation in turn. Checks each node that starts anyway or at the

@@ -2,6 +2,7 @@
 
 use std::{error::Error, sync::Arc, time::Duration};
 
+use quorate_local::internal::DiskFault;
 use quorate_node::Input;
 
 use crate::{clock::now, driver::Driver};
@@ -19,7 +20,8 @@ pub(crate) async fn run(driver: Arc<Driver>, snapshot_interval: Option<Duration>
 
         let elapsed = now().instant.duration_since(last_snapshot);
         let is_due = snapshot_interval.is_some_and(|interval| elapsed >= interval);
-        if is_due || driver.data_dir.store().snapshot_due() {
+        let has_directory = driver.data_dir.disk_fault(false) != Some(DiskFault::Deleted);
+        if has_directory && (is_due || driver.data_dir.store().snapshot_due()) {
             last_snapshot = now().instant;
             if let Err(error) = driver.blocking(|data_dir| data_dir.store().snapshot()).await {
                 tracing::warn!(error = &error as &dyn Error, "cannot write a snapshot");
