@@ -14,7 +14,7 @@ use super::{
     batch,
     body::Upload,
     cluster, conditions,
-    connection::{Ambiguity, Drain, Pace},
+    connection::{Activity, Ambiguity, Drain, Pace},
     exposition, history,
     hosts::Hosts,
     index, internal, kv,
@@ -37,6 +37,7 @@ pub(super) struct Arrival<'a> {
     pub(super) hosts: &'a Hosts,
     /// `false` if `max_connections` other connections are busy.
     pub(super) has_slot: bool,
+    pub(super) activity: &'a Activity,
 }
 
 /// The endpoint that a path selects. Paths are compared exactly as sent, without normalization.
@@ -121,13 +122,17 @@ impl Service {
     pub(super) async fn answer(
         &self,
         request: Request<Incoming>,
-        Arrival { ambiguity, scope, hosts, has_slot }: Arrival<'_>,
+        Arrival { ambiguity, scope, hosts, has_slot, activity }: Arrival<'_>,
         pace: &Pace,
     ) -> Answer {
         let (parts, incoming) = request.into_parts();
         let opened = self.open(&parts, ambiguity, scope, hosts);
         if let Ok(Route::Stream) = opened {
             return with_challenge(self.node().accept_stream(Request::from_parts(parts, incoming)));
+        }
+        if opened.as_ref().is_ok_and(|it| matches!(it.class(), Class::Monitor | Class::Operator)) {
+            // Without a slot, a long request would be evicted. Most extra connections remain for probes and peers.
+            activity.set_busy_with_reserve(self.settings().limits.max_refusals / 4);
         }
         let mut upload = Upload::new(&parts.headers, incoming);
         let result = match opened {

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 
 /// Tracks which connections of a listener are busy with a request, and evicts idle ones.
 ///
-/// At most `max_connections` connections are busy. The rest count as idle: they are waiting for a
+/// At most `max_connections` connections are busy, and a few of operators. The rest count as idle: they are waiting for a
 /// request or the rest of its headers, or their request found no free slot. When too many are open,
 /// the one that has been idle the longest is evicted. Clients therefore cannot lock out health
 /// probes and peers by holding connections, with or without requests.
@@ -40,7 +40,7 @@ struct Shared {
 
 /// The state of one connection: idle, busy, evicted or closed.
 #[derive(Debug)]
-pub(super) struct Activity {
+pub(in crate::http) struct Activity {
     shared: Arc<Shared>,
     idle_since: AtomicU64, // a logical timestamp, or one of the constants below
     eviction: Notify,
@@ -138,11 +138,17 @@ impl Activity {
     /// Marks the connection as busy once a request's headers have arrived, which cancels an
     /// eviction. Returns `false` and changes nothing if `max_connections` others are busy.
     pub(super) fn set_busy(&self) -> bool {
+        self.set_busy_with_reserve(0)
+    }
+
+    /// Like [`set_busy`](Self::set_busy), but may exceed `max_connections` by `reserve`.
+    pub(in crate::http) fn set_busy_with_reserve(&self, reserve: usize) -> bool {
         if self.is_busy() {
             return true;
         }
         let Shared { busy, max_busy, evicted, .. } = &*self.shared;
-        let take_slot = |busy: usize| (busy < max_busy.load(Relaxed)).then(|| busy + 1);
+        let limit = max_busy.load(Relaxed).saturating_add(reserve);
+        let take_slot = |busy: usize| (busy < limit).then(|| busy + 1);
         if busy.fetch_update(Relaxed, Relaxed, take_slot).is_err() {
             return false;
         }

@@ -392,7 +392,7 @@ async fn serve_connection(
                         {
                             ambiguity = Some(Ambiguity::Body);
                         }
-                        let arrival = Arrival { ambiguity, scope, hosts, has_slot };
+                        let arrival = Arrival { ambiguity, scope, hosts, has_slot, activity };
                         service.answer(*request, arrival, pace).await
                     };
                     Box::pin(answer).await

@@ -20,6 +20,7 @@ mod scan;
 mod stream;
 mod write_timeout;
 
+pub(super) use idle::Activity;
 pub(crate) use listener::{Drain, bare_socket, listen_backlog, serve_node};
 pub(super) use pace::{Pace, Spread};
 pub(super) use scan::Ambiguity;

@@ -45,7 +45,6 @@ pub(super) struct CheckedStream<S> {
     scan: Scan,
     connection_state: Arc<ConnectionState>,
     activity: Arc<Activity>,
-    is_idle: bool,
     is_stalled: bool, // a response is blocked until the client reads more
     pending_output: PendingOutput,
     limits: ReadLimits,
@@ -115,7 +114,6 @@ impl<S> CheckedStream<S> {
             scan: Scan::default(),
             connection_state: Arc::clone(&connection_state),
             activity,
-            is_idle: true,
             is_stalled: false,
             pending_output: PendingOutput::default(),
             limits,
@@ -132,8 +130,7 @@ impl<S> CheckedStream<S> {
     /// complete headers.
     fn note_idle(&mut self) {
         let Some(Awaited { requests, .. }) = self.scan.awaited() else { return };
-        if !self.is_idle && !self.awaits_answer(requests) {
-            self.is_idle = true;
+        if self.activity.is_busy() && !self.awaits_answer(requests) {
             self.activity.set_idle();
         }
     }
@@ -323,8 +320,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for CheckedStream<S> {
         self.connection_state.unannounced.store(self.scan.unannounced, Ordering::Relaxed);
         // A connection with incomplete headers still counts as idle, so it can be evicted.
         let is_asking = self.scan.requests > asked || self.scan.awaited().is_none();
-        if self.is_idle && is_asking {
-            self.is_idle = !self.activity.set_busy();
+        if is_asking {
+            self.activity.set_busy();
         }
         match self.scan.state {
             State::Ambiguous(ambiguity) => {

@@ -173,6 +173,28 @@ async fn slow_clients_beyond_the_limit_are_cut_off_for_a_probe() {
 }
 
 #[tokio::test]
+async fn an_operator_beyond_the_limit_is_not_cut_off_until_its_response() {
+    let server = start_with(|settings| {
+        (settings.max_connections, settings.limits.max_refusals) = (1, 4);
+        settings.limits.linger = Duration::ZERO;
+    })
+    .await;
+    let _busy = waiting(&server).await;
+    let mut operator = server.connect().await;
+    // The request lasts until its body is complete.
+    let head = "POST /admin/snapshot HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{";
+    operator.send(head).await;
+    assert_eq!(server.call("GET /health", "", "").await.status, 200);
+    let mut beyond_reserve = server.connect().await;
+    beyond_reserve.send(head).await;
+    assert!(beyond_reserve.ends().await);
+    operator.send("}").await;
+    assert_eq!(operator.reply().await.status, 200);
+    let _later = answered(&server).await;
+    assert!(operator.ends().await);
+}
+
+#[tokio::test]
 async fn a_new_connection_outlives_a_burst_of_later_ones() {
     let server = start_with(|settings| {
         settings.max_connections = 1;
