@@ -484,7 +484,9 @@ impl<E: fmt::Display> fmt::Display for RequestFailure<E> {
             _ if self.is_contended() => {
                 f.write_str("concurrent writes of the key kept this request from being decided")
             }
-            Some(Refusal::DiskFull) => write!(f, "the disk is full on a replica; {}", self.error),
+            Some(Refusal::DiskFull) => {
+                f.write_str("the disk is full on a replica, and too few others have succeeded")
+            }
             Some(reason) => write!(f, "a replica refused: {reason}; {}", self.error),
             None => self.error.fmt(f),
         }

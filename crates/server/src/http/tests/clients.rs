@@ -228,7 +228,8 @@ async fn a_failed_write_says_how_far_it_got_and_whether_it_may_appear() {
         let reply = server.call("PUT /kv/cat", "", "meow").await;
         let fields = [("needed", json!(2)), ("acked", json!(acked)), ("outcome", json!(outcome))];
         reply.assert_problem(status, &fields);
-        assert!(reply.json()["detail"].as_str().unwrap().contains("the disk is full"));
+        let detail = reply.json()["detail"].to_string();
+        assert!(detail.contains("the disk is full") && !detail.contains("reached"), "{detail}");
         // A client that obeys it would repeat the write, perhaps over a newer one.
         assert_eq!(reply.headers.contains_key("retry-after"), outcome == "rejected", "{error}");
     }
