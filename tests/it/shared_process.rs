@@ -1,6 +1,7 @@
 //! Several nodes in one process.
 
 use std::{
+    fs,
     net::{TcpListener, TcpStream},
     sync::{
         Arc,
@@ -235,6 +236,25 @@ fn a_hung_disk_neither_closes_moved_connections_nor_keeps_the_process_alive() {
     moved.expect(&format!("INCR {}", keys[0]), ":1");
     assert_eq!(metrics(cluster.nodes(), SPREAD), [1, 1]);
     assert_ends_despite_hung_disk(cluster, "n1");
+}
+
+#[test]
+fn a_moved_http_connection_closes_after_a_server_error_of_a_node_that_is_not_ready() {
+    let cluster = pair().start();
+    transactions::wait_for_newest_level(&cluster);
+    let (keys, second) = (keys_of(cluster.nodes()), cluster.node("n2"));
+    let [stayed, moved] = [(); 2].map(|()| http_using(cluster.node("n1"), &keys[1]));
+    assert_eq!(metrics(cluster.nodes(), SPREAD), [1, 1]);
+    fs::rename(second.data_dir(), second.data_dir().with_extension("moved")).unwrap();
+    eventually("n2 is not ready", PATIENCE, || !second.is_ready());
+
+    let closes = |http: &TcpStream, key: &str, status| {
+        let reply = send(http, &format!("PUT /kv/{key}?consistency=plain&sloppy=false"), "1");
+        reply.expect_status(status).header("connection") == "close"
+    };
+    assert!(!closes(&moved, &keys[0], 204));
+    assert!(!closes(&stayed, &keys[1], 503));
+    assert!(closes(&moved, &keys[1], 503));
 }
 
 #[test]
