@@ -46,6 +46,23 @@ fn the_environment_can_name_the_node() {
 }
 
 #[test]
+fn commands_on_many_keys_reject_a_variable_that_contradicts_their_configuration() {
+    let (production, rehearsal) = (Cluster::of(1).start(), Cluster::of(1).lay_out());
+    let addr = production.node("n1").addr().to_string();
+    let quorate = |cluster: &Cluster, line: &str| {
+        let args: Vec<_> = line.split(' ').chain(["--config", "nodes.json"]).collect();
+        run_in(cluster.folder(), &args, &[("QUORATE_NODE", &addr)])
+    };
+    let delete = "delete --prefix cat --yes";
+    for line in [delete, "import --overwrite file", "undo archive --from now --to latest"] {
+        let done = quorate(&rehearsal, line);
+        assert!(done.code == Some(2) && done.stderr.contains("another cluster"), "{done:?}");
+    }
+    assert_eq!(quorate(&production, delete).code, Some(0));
+    assert_eq!(quorate(&rehearsal, &format!("{delete} --node {addr}")).code, Some(0));
+}
+
+#[test]
 fn a_probe_says_whether_a_node_is_ready() {
     let mut cluster = Cluster::of(3).start();
     let addr = cluster.node("n1").addr().to_string();

@@ -82,7 +82,8 @@ pub fn main() -> ExitCode {
         terminal::note("quorate: cannot start the logging thread\n");
         return ExitCode::FAILURE;
     };
-    run(cli, &line).unwrap_or_else(|error| {
+    let outcome = nodes::check_unambiguous(&cli.command, &matches).and_then(|()| run(cli, &line));
+    outcome.unwrap_or_else(|error| {
         log::say(&redact::passwords(&format!("quorate: {error:#}"), &line));
         let bad_usage = error.is::<Usage>() || error.is::<ConfigErrors>();
         ExitCode::from(if bad_usage { BAD_USAGE } else { 1 })

@@ -1,6 +1,7 @@
 //! Selects the nodes that a command connects to.
 
 mod config_file;
+mod conflict;
 mod credentials;
 mod discovery;
 mod long_poll;
@@ -23,6 +24,7 @@ use tokio::{runtime, time::timeout};
 pub(crate) use self::credentials::is_credential;
 pub(crate) use self::{
     config_file::{ConfigFile, client_addrs, is_loopback, known_config, usual_config},
+    conflict::check_unambiguous,
     credentials::token,
     discovery::{
         Contact, Finder, Target, explained, has_local_admin_addr, is_wrong_listener, peers_of,
