@@ -72,11 +72,24 @@ fn few_copies(before: &Layout, after: &Layout) -> Option<String> {
 }
 
 /// Warns if replica groups that an operator has chosen make the layout less tolerant of zone failures.
-pub(super) fn few_zones_in_groups(layout: &Layout) -> Option<String> {
+fn few_zones_in_groups(layout: &Layout) -> Option<String> {
     let groups = layout.groups_with_few_zones();
     (!groups.is_empty()).then(|| {
         format!("too many replicas of a key can be in one zone in group {}", groups.join(" and "))
     })
+}
+
+/// The lasting warning about the zones of a layout with replica groups.
+pub(super) fn of_group_zones(layout: &Layout) -> Option<String> {
+    if let Some(cause) = few_zones_in_groups(layout) {
+        return Some(format!(
+            "The zones are uneven: {cause}. Run `quorate layout change --groups`."
+        ));
+    }
+    let cause = missing_zones(layout).filter(|_| layout.has_groups())?;
+    Some(format!(
+        "{cause} to `quorate layout change`. Otherwise the loss of one host can leave a gap in the archive."
+    ))
 }
 
 /// Warns if a change ends the replica groups although the operator has not requested that.
@@ -172,6 +185,16 @@ mod tests {
                 .is_some()
         };
         assert!(warns(None) && !warns(Some(false)));
+    }
+
+    #[test]
+    fn with_groups_the_warning_about_a_missing_zone_lasts() {
+        let warning = |nodes| {
+            let ring = layout(nodes).ring().with_groups(|id| Some(id.as_str()[..1].into()));
+            of_group_zones(&Layout::of_ring(&ring.unwrap(), 2, 2).unwrap())
+        };
+        assert!(warning("x1=a x2=b x3 y1=a y2=b y3").unwrap().contains("--zone x3=ZONE"));
+        assert_eq!(warning("x1=a x2=b x3=c y1=a y2=b y3=c"), None);
     }
 
     #[test]

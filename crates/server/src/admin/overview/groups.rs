@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_client::internal::GroupView;
 
-use crate::admin::{pages::View, warnings::few_zones_in_groups};
+use crate::admin::{pages::View, warnings::of_group_zones};
 
 impl View<'_> {
     pub(super) fn groups(&self) -> Vec<GroupView> {
@@ -22,7 +22,6 @@ impl View<'_> {
 
     pub(super) fn group_zones(&self) -> Option<String> {
         let epoch = Some(self.node.layout()?.epoch).filter(|it| !it.is_changing())?;
-        let cause = few_zones_in_groups(&epoch.before)?;
-        Some(format!("The zones are uneven: {cause}. Run `quorate layout change --groups`."))
+        of_group_zones(&epoch.before)
     }
 }
