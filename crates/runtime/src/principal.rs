@@ -38,43 +38,27 @@ impl Principal {
     /// A sender without any rights.
     #[must_use]
     pub const fn nobody() -> Self {
-        Self {
-            role: Role::Nobody,
-            key_prefix: Bytes::new(),
-            token_name: None,
-            sender: Sender::ANONYMOUS,
-        }
+        Self::new(Role::Nobody, Bytes::new())
     }
 
     /// A client that may read and write all keys.
     #[must_use]
     pub const fn client() -> Self {
-        Self {
-            role: Role::Writer,
-            key_prefix: Bytes::new(),
-            token_name: None,
-            sender: Sender::ANONYMOUS,
-        }
+        Self::new(Role::Writer, Bytes::new())
     }
 
     /// A sender that may execute every command.
     #[must_use]
     pub const fn operator() -> Self {
-        Self {
-            role: Role::Operator,
-            key_prefix: Bytes::new(),
-            token_name: None,
-            sender: Sender::ANONYMOUS,
-        }
+        Self::new(Role::Operator, Bytes::new())
     }
 
     pub(crate) const fn limited_client(read_only: bool, key_prefix: Bytes) -> Self {
-        Self {
-            role: if read_only { Role::Reader } else { Role::Writer },
-            key_prefix,
-            token_name: None,
-            sender: Sender::ANONYMOUS,
-        }
+        Self::new(if read_only { Role::Reader } else { Role::Writer }, key_prefix)
+    }
+
+    const fn new(role: Role, key_prefix: Bytes) -> Self {
+        Self { role, key_prefix, token_name: None, sender: Sender::ANONYMOUS }
     }
 
     pub(crate) fn with_token(self, text: &str, token_name: Option<Arc<str>>) -> Self {

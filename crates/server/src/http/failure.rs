@@ -168,7 +168,6 @@ pub(super) fn rejection(rejection: &Rejection) -> Problem {
         Rejection::TooManyPolls | Rejection::TooManyWatches | Rejection::NoMemory => {
             Problem::overloaded(detail)
         }
-        Rejection::StuckLock => Problem::unavailable(detail),
         Rejection::Refused(why) => refusal(why),
         Rejection::NoSpace(_) => Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail),
         _ => Problem::unavailable(detail),
