@@ -1344,6 +1344,7 @@ components:
         vnodes: {type: integer}
         spread_zones: {type: boolean}
         cluster_id: {type: [string, "null"], description: The random id that tells this cluster from others.}
+        level: {type: integer, description: The upgrade level of the cluster.}
         unfinished_records: {type: integer, description: The locks and pending commits that this node stores.}
         fingerprint: {type: string, description: Rings with the same fingerprint place all keys identically.}
         epoch: {type: integer, description: Increases whenever the layout changes.}

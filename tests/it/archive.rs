@@ -259,16 +259,23 @@ fn undo_lists_a_renewed_key_after_its_first_expiry_and_continues_past_a_value_th
     let follower = Follower::start(&cluster);
     let node = cluster.node("n1");
     node.put("large", "0".repeat(2_000)).expect_status(204);
-    node.put("small", "good").expect_status(204);
+    for key in ["small", "lapsed", "twice"] {
+        node.put(key, "good").expect_status(204);
+    }
     wait_for_archive(&cluster, 0);
     let from = next_second().to_string();
     for key in ["renewed", "expiring"] {
         quorate(&cluster, &["put", "--ttl", "5s", key, "bad"]);
     }
-    ["large", "small"].iter().for_each(|key| _ = node.delete(key).expect_status(204));
+    quorate(&cluster, &["put", "--ttl", "1s", "lapsed", "bad"]);
+    ["large", "small", "twice"].iter().for_each(|key| _ = node.delete(key).expect_status(204));
     let to = next_second();
     node.put("renewed", "bad").expect_status(204);
-    wait_for_archive(&cluster, to);
+    node.delete("twice").expect_status(204);
+    // These requests store tombstones too, but delete nothing.
+    eventually("the expiry", ARCHIVED_WITHIN, || node.get("lapsed").status == 404);
+    node.request("PATCH", "/kv/small?ttl_ms=1000", "").expect_status(404);
+    wait_for_archive(&cluster, next_second());
     eventually("the first expiry", ARCHIVED_WITHIN, || node.get("expiring").status == 404);
     follower.stop();
     cluster.stop("n1");
@@ -277,7 +284,7 @@ fn undo_lists_a_renewed_key_after_its_first_expiry_and_continues_past_a_value_th
 
     let undone = run(&cluster, &["undo", "--from", &from, "--to", &to.to_string(), "archive"]);
     let expected = "conflict\tlarge\ttoo large\nconflict\trenewed\tchanged again\n\
-                    restored 1 keys and deleted 0; 1 already undone, 2 conflicts\n";
+                    conflict\ttwice\tchanged again\nrestored 2 keys and deleted 0; 1 already undone, 3 conflicts\n";
     assert_eq!((undone.code, &*undone.stdout), (Some(1), expected), "{undone:?}");
     assert!(undone.stderr.contains("the archive lacks changes after"), "{undone:?}");
 }

@@ -3,6 +3,7 @@
 mod group;
 mod links;
 
+use quorate_node::Level;
 use quorate_record::{Key, Sibling, Timestamp, Version};
 
 pub use self::{
@@ -64,11 +65,19 @@ pub struct KeyChange {
 }
 
 impl KeyChange {
-    /// The time that stands for a later write of a value, as opposed to a delete.
-    pub const WRITTEN: u64 = 0;
+    /// The time that stands for a later change that is certainly a client's.
+    const WRITTEN: u64 = 0;
+
+    /// The `later_ms` of a version after the window, which has `values` and the time `at_ms`. Below level 7, a tombstone may not
+    /// be a client's: it also gets a new version when it replaces an expired value, or is stored again.
+    #[must_use]
+    pub fn later_ms(values: &[Sibling], at_ms: u64, level: u32) -> u64 {
+        let may_be_internal = values.is_empty() && Level::new(level) < Level::PENDING_WRITES;
+        if may_be_internal { at_ms } else { Self::WRITTEN }
+    }
 
     /// `end_ms` is the end of the window. Values that have expired since count too, because a client may have renewed them.
-    /// `later_ms` is [`WRITTEN`](Self::WRITTEN) or the time of the first delete after the window, if the archive has either.
+    /// `later_ms` is the lowest [`later_ms`](Self::later_ms) of the key's archived versions after the window.
     #[must_use]
     pub fn new(
         key: Key,
@@ -179,6 +188,21 @@ mod tests {
         let (after, written) = ([value(2, "bad", Some(9))], KeyChange::WRITTEN);
         assert_eq!([written, 8, 9].map(|it| was_rewritten(&after, it)), [true, true, false]);
         assert_eq!([written, 8].map(|it| was_rewritten(&[], it)), [true, false]);
+    }
+
+    #[test]
+    fn a_later_delete_of_an_absent_or_expired_key_is_a_conflict_from_level_7_on() {
+        for after in [vec![], vec![value(2, "bad", Some(6))]] {
+            let outcome = |level| {
+                let values = [vec![value(1, "good", None)], after.clone()];
+                let later_ms = Some(KeyChange::later_ms(&[], 8, level));
+                KeyChange::new(Key::new("k").unwrap(), values, 5, later_ms).decide(&[], 10)
+            };
+            assert_eq!(
+                [6, 7].map(outcome),
+                [Restored, UndoOutcome::Conflict(Conflict::ChangedAgain)]
+            );
+        }
     }
 
     #[test]

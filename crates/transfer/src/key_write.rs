@@ -1,4 +1,4 @@
-//! The request with which an import changes one key, whether its input is a file or a Redis server.
+//! The request with which an import or an undo changes one key.
 
 use quorate_client::{BatchItem, Client, ClientError, Conditional, Consistency, Content};
 use quorate_record::{Key, Version};

@@ -51,10 +51,18 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
     archive.wait_for(started_s)?;
     block_on(async {
         let nodes = nodes.of_one_cluster(None).await?;
-        let loaded =
-            Undo::load(&mut archive.archive, &nodes.client, &scope, &mut read_progress()).await;
+        let view: ClusterView =
+            get_json(&nodes.client, nodes.first_alive().await?, "/cluster").await?;
+        let loaded = Undo::load(
+            &mut archive.archive,
+            &nodes.client,
+            view.level,
+            &scope,
+            &mut read_progress(),
+        )
+        .await;
         let mut undo = archive.explain(loaded)?;
-        check_cluster(&nodes, undo.cluster).await?;
+        check_cluster(view, undo.cluster)?;
         if undo.keys > 0 && undo.archived_ms < started_s * 1_000 {
             note(&format!(
                 "warning: the archive lacks changes after {}, so keys that were deleted since then may be restored; check that \
@@ -105,8 +113,7 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
 }
 
 /// The conditions of an undo name versions, which only the archive's own cluster has.
-async fn check_cluster(nodes: &Nodes, expected: u64) -> Result<()> {
-    let view: ClusterView = get_json(&nodes.client, nodes.first_alive().await?, "/cluster").await?;
+fn check_cluster(view: ClusterView, expected: u64) -> Result<()> {
     let (actual, expected) = (view.cluster_id.unwrap_or_default(), format!("{expected:016x}"));
     ensure!(
         actual == expected,

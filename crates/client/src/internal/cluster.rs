@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterView {
     pub node: String,
     pub cluster_id: Option<String>,
+    /// The upgrade level; 0 from releases before 0.1.4.
+    pub level: u32,
     pub summary: Summary,
     #[serde(flatten)]
     pub quorum: Quorum,

@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_client::{
-    BatchResult, Client, ClientError, Conditional, Consistency, Content, internal::split_database,
+    BatchResult, Client, ClientError, Consistency, Content, internal::split_database,
 };
 use quorate_history::internal::{Commit, Conflict, KeyChange, Links, UndoOutcome};
 use quorate_record::Key;
@@ -30,7 +30,8 @@ use crate::{
     entry::content,
     error::failed,
     expiry_clock::ExpiryClock,
-    patience::{at_once, batch_read, patiently, read_values, write_options},
+    key_write::{Expected, KeyWrite},
+    patience::{at_once, batch_read, patiently, read_values},
     tape::{Items, Tape},
 };
 
@@ -88,13 +89,15 @@ struct PartialGroup {
 }
 
 impl Undo {
-    /// Finds the selected keys that have other values at the end of the window than at its start.
+    /// Finds the selected keys that have other values at the end of the window than at its start. `level` is the cluster's
+    /// upgrade level.
     ///
     /// # Errors
     /// [`ArchiveError`].
     pub async fn load(
         archive: &mut Archive,
         client: &Client,
+        level: u32,
         scope: &UndoScope,
         progress: &mut dyn FnMut(ReadProgress),
     ) -> Result<Self, ArchiveError> {
@@ -105,7 +108,7 @@ impl Undo {
         let (directory, mut listed) = (replay.directory.clone(), Ok(()));
         each_version(archive, selection, &(window_ms.end / 1_000..=u64::MAX), progress, |later| {
             if later.version.timestamp >= plan.cuts[1] {
-                let at_ms = if later.values.is_empty() { later.at_ms } else { KeyChange::WRITTEN };
+                let at_ms = KeyChange::later_ms(&later.values, later.at_ms, level);
                 listed = replay.mark(&later.key, at_ms);
             }
             listed.is_ok()
@@ -230,19 +233,13 @@ async fn undo_single(
     if is_dry_run || !matches!(outcome, UndoOutcome::Restored | UndoOutcome::Deleted) {
         return Ok(outcome);
     }
-    let (key, options) = (change.key.as_bytes(), write_options(Consistency::Atomic));
-    let earlier = restored_content(change, &outcome);
-    let written = patiently(|| async {
-        match (earlier.clone(), current.first()) {
-            (Some(value), Some(it)) => client.replace(key, &it.version, value, &options).await,
-            (Some(value), None) => client.create(key, value, &options).await,
-            (None, Some(it)) => client.delete_if(key, &it.version, &options).await,
-            (None, None) => unreachable!("the key has its earlier state"),
-        }
-    });
-    match written.await {
-        Ok(Conditional::Written(_)) => return Ok(outcome),
-        Ok(_) => {}
+    let expected = current.first().map_or(Expected::Absent, |it| Expected::Version(it.version));
+    let write =
+        || KeyWrite { key: &change.key, content: restored_content(change, &outcome), expected };
+    let written = patiently(|| write().send(client)).await;
+    match written {
+        Ok(Some(_)) => return Ok(outcome),
+        Ok(None) => {}
         Err(ClientError::TooLarge { .. }) => return Ok(UndoOutcome::Conflict(Conflict::TooLarge)),
         Err(error) => return Err(failed("write", &change.key, error)),
     }

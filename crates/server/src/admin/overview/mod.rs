@@ -285,6 +285,7 @@ impl View<'_> {
         let mut page = wire::ClusterView {
             node: self.node.writer().node.to_string(),
             cluster_id: self.node.cluster_id().map(|id| format!("{:016x}", id.number())),
+            level: self.node.level().number(),
             summary: self.summary_of(&condition),
             quorum: self.sizes(),
             place: None,
