@@ -10,7 +10,7 @@ use std::{
 
 use quorate_planted::planted;
 use quorate_record::{
-    Key, NodeId, Record, Stamp, Version,
+    Key, NodeId, Record, Stamp, Timestamp, Version,
     internal::{Lock, LockHolder},
 };
 
@@ -46,8 +46,9 @@ pub(crate) struct Sweeper {
     last_token: u64,
     /// The peers that were down at the last sweep.
     down: BTreeSet<NodeId>,
-    /// The tokens of the new records that the last sweep has read, because a peer had just gone down. Only its locks are due.
-    early: BTreeSet<u64>,
+    /// The tokens whose records had changed at the last sweep, with the timestamps of their previous unfinished records. Only a lock
+    /// that is no newer than that, or whose node is down, is due. A round can store the same lock again under a new version.
+    changed: BTreeMap<u64, Option<Timestamp>>,
     /// The tokens of the journals that the last sweep's locks name. The next sweep reads them however many locks come before them.
     journal_tokens: BTreeSet<u64>,
     large_journals: BTreeMap<Key, LargeJournal>,
@@ -106,14 +107,17 @@ impl Sweeper {
         cx: &mut Context<'_>,
     ) {
         match response {
-            PeerResponse::Stamps { items, .. } => self.fetch_unchanged(items, cx),
+            PeerResponse::Stamps { items, .. } => self.fetch_lasting(items, cx),
             // This replica's record may never take effect, so only an atomic read counts.
             PeerResponse::Fetched(records) => {
                 for (key, record) in records.into_iter().filter(|(_, it)| it.is_unfinished()) {
                     let is_orphan =
                         record.lock().is_some_and(|it| self.down.contains(&it.holder.journal.node));
+                    let is_new = self.changed.get(&token_of(&key)).is_some_and(|previous| {
+                        record.lock().is_none_or(|it| Some(it.version.timestamp) > *previous)
+                    });
                     let is_due = match record.lock() {
-                        _ if !is_orphan && self.early.contains(&token_of(&key)) => false,
+                        _ if is_new && !is_orphan => false,
                         Some(Lock { holder, .. }) => {
                             self.journal_tokens.insert(token_of(&holder.journal.key()));
                             let open_reads =
@@ -153,15 +157,20 @@ impl Sweeper {
         now >= earlier.fold(self.large_journals[key].since, |at, _| at + TURN)
     }
 
-    fn fetch_unchanged(&mut self, mut listed: Vec<(u64, Stamp)>, cx: &mut Context<'_>) {
+    /// Reads the records whose keys were also unfinished at the previous sweep, or all if a peer has just gone down.
+    fn fetch_lasting(&mut self, mut listed: Vec<(u64, Stamp)>, cx: &mut Context<'_>) {
         listed.sort_unstable();
         let peers = cx.peers.iter().map(|(peer, _)| peer);
         let earlier =
             mem::replace(&mut self.down, peers.filter(|it| cx.is_marked_down(*it)).collect());
         let has_lost_peer = !self.down.is_subset(&earlier);
-        let is_unchanged = |it: &&(u64, Stamp)| self.listed.binary_search(it).is_ok();
-        let due = listed.iter().filter(|it| has_lost_peer || is_unchanged(it));
-        self.early = due.clone().filter(|it| !is_unchanged(it)).map(|(token, _)| *token).collect();
+        let previous = |token: u64| {
+            let index = self.listed.binary_search_by_key(&token, |it| it.0).ok()?;
+            Some(self.listed[index].1.version.timestamp)
+        };
+        let due = listed.iter().filter(|it| has_lost_peer || previous(it.0).is_some());
+        let changed = due.clone().filter(|it| self.listed.binary_search(it).is_err());
+        self.changed = changed.map(|(token, _)| (*token, previous(*token))).collect();
         let mut tokens: Vec<u64> = due.map(|(token, _)| *token).collect();
         let next = tokens.partition_point(|token| *token <= self.last_token);
         tokens.rotate_left(next);
@@ -239,4 +248,38 @@ impl Sweeper {
 
 fn token_of(key: &Key) -> u64 {
     quorate_ring::token(key.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_record::internal::JournalId;
+
+    use super::*;
+    use crate::testing::{Surroundings, id, key, record, version};
+
+    #[test]
+    fn a_lock_that_outlasts_a_sweep_is_due_even_if_its_record_was_stored_again() {
+        let journal = JournalId { node: id("n1"), number: 0 };
+        let holder = LockHolder { age: Timestamp::ZERO, journal, attempt: 1 };
+        let locked = |lock_ms, stored_ms| {
+            record(1)
+                .rewritten(version(stored_ms), Some(&Lock { version: version(lock_ms), holder }))
+        };
+        for (later, is_due) in [(locked(2, 2), true), (locked(2, 3), true), (locked(3, 3), false)] {
+            let (mut surroundings, mut sweeper) = (Surroundings::new(3), Sweeper::default());
+            for (stored, fetches) in [(&locked(2, 2), 0), (&later, 1)] {
+                let listed = vec![(token_of(&key("k")), stored.stamp())];
+                sweeper.fetch_lasting(listed, &mut surroundings.context());
+                let requests = surroundings.store_requests();
+                assert_eq!(
+                    requests.iter().filter(|it| matches!(it, StoreOp::Fetch { .. })).count(),
+                    fetches
+                );
+            }
+            let (fetched, cx) =
+                (PeerResponse::Fetched(vec![(key("k"), later)]), &mut surroundings.context());
+            sweeper.store_read(fetched, &Runner::default(), &Resolver::default(), cx);
+            assert_eq!(sweeper.poll_step().is_some(), is_due);
+        }
+    }
 }
