@@ -54,6 +54,10 @@ pub struct Chain {
     /// or were suspended before it was read. Their bound counts as zero until the gap ends.
     #[serde(with = "text")]
     gaps: BTreeMap<NodeId, Pending>,
+    /// The logs of the members whose suspension has begun with this epoch, and that had no gap before. If the next epoch aborts the
+    /// suspension, they continue at their cursors, like the logs of nodes that were only down.
+    #[serde(default, with = "text", skip_serializing_if = "BTreeMap::is_empty")]
+    fenced: BTreeMap<NodeId, Log>,
 }
 
 /// The follower's progress in the log of a member that is not suspended.
@@ -121,6 +125,7 @@ impl Chain {
             earlier_domains: None,
             logs: active.map(|(node, role)| (*node, log(*role))).collect(),
             gaps: BTreeMap::new(),
+            fenced: BTreeMap::new(),
         }
     }
 
@@ -188,8 +193,13 @@ impl Chain {
         let has_missed_epoch = members.epoch > self.epoch + 1;
         (self.epoch, self.copies) = (members.epoch, members.copies);
         let mut earlier = std::mem::take(&mut self.logs);
+        let mut fenced = std::mem::take(&mut self.fenced);
         for &(node, role) in &members.nodes {
             if role != MemberRole::Suspended {
+                if let Some(log) = fenced.remove(&node).filter(|_| !has_missed_epoch) {
+                    self.gaps.remove(&node);
+                    earlier.insert(node, log);
+                }
                 let log = earlier.remove(&node).unwrap_or(Log { is_new: true, ..Log::default() });
                 let is_leaving = role == MemberRole::Leaving;
                 let is_drained = is_leaving && log.is_drained && !has_missed_epoch;
@@ -197,6 +207,8 @@ impl Chain {
             } else if has_missed_epoch {
                 // The node is suspended now, but may have been active in an epoch that the follower has missed.
                 self.note_gap(node);
+            } else if !self.gaps.contains_key(&node) {
+                self.fenced.extend(earlier.get(&node).map(|log| (node, log.clone())));
             }
         }
         for (node, _) in earlier.into_iter().filter(|(_, log)| !log.is_drained || has_missed_epoch)
@@ -345,6 +357,30 @@ mod tests {
         assert_eq!(advance(&mut chain, &[30, 10, 30]), (0, 10));
         assert_eq!(advance(&mut chain, &[40, 40, 40]), (0, 40));
         assert_eq!(advance(&mut chain, &[50, 0, 50]), (0, 50));
+    }
+
+    #[test]
+    fn an_aborted_suspension_takes_back_its_own_gap_and_no_other() {
+        use MemberRole::{Active, Suspended};
+        for (had_gap, is_sealed, return_epoch, continues) in [
+            (false, false, 2, true),
+            (true, false, 2, false),
+            (false, true, 3, false),
+            (false, false, 3, false),
+        ] {
+            let mut chain = chain(3);
+            let cursor = Some(HistoryCursor { incarnation: 1, mark: Default::default() });
+            chain.logs.get_mut(&node(2)).unwrap().cursor = cursor;
+            if had_gap {
+                chain.note_gap(node(2));
+            }
+            for epoch in 1..=1 + u64::from(is_sealed) {
+                chain.adopt(&members(epoch, 2, &[Active, Active, Suspended])).unwrap();
+            }
+            chain.adopt(&members(return_epoch, 2, &[Active; 3])).unwrap();
+            assert_eq!(chain.logs[&node(2)].cursor, cursor.filter(|_| continues));
+            assert_eq!(advance(&mut chain, &[0, 20, 20]).1, if continues { 20 } else { 0 });
+        }
     }
 
     #[test]
