@@ -31,7 +31,7 @@ pub struct FollowerOptions {
     pub pass_interval: Duration,
     /// A file is saved after this long, or at `file_bytes`.
     pub file_interval: Duration,
-    /// The size of records at which a file is saved.
+    /// The size of records at which a file is saved. It bounds the memory of a follower that catches up.
     pub file_bytes: usize,
     /// The time from one base to the next.
     pub base_interval: Duration,
@@ -49,7 +49,7 @@ impl FollowerOptions {
             id,
             pass_interval: Duration::from_secs(1),
             file_interval: Duration::from_secs(5),
-            file_bytes: 64 << 20,
+            file_bytes: 16 << 20,
             base_interval: Duration::from_secs(24 * 3_600),
             export_retry: Duration::from_secs(15),
             hold: MAX_LOG_HOLD,

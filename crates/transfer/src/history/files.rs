@@ -138,17 +138,16 @@ impl FileHeader {
 
     /// Returns the bytes of a file. `recipients` must be those of [`new`](Self::new).
     pub(super) fn encode(mut self, records: &[u8], recipients: &Recipients) -> io::Result<Bytes> {
-        let mut rest = compressed(records)?;
+        let mut output = recipients.encrypt(Vec::new())?;
         if self.encryption.is_some() {
             // This copy binds the header to the records.
-            let mut output = recipients.encrypt(Vec::new())?;
             output.write_all(&self.to_member()?)?;
-            output.write_all(&rest)?;
-            rest = output.finish()?;
         }
+        let mut rest = compress(records, output)?.finish()?;
         self.encryption.iter_mut().for_each(|it| it.checksum = checksum(&rest));
         self.records_bytes = rest.len() as u64;
-        Ok([self.to_member()?, rest].concat().into())
+        rest.splice(..0, self.to_member()?);
+        Ok(rest.into())
     }
 
     fn to_member(&self) -> io::Result<Vec<u8>> {
@@ -226,7 +225,11 @@ pub(super) fn later_release() -> io::Error {
 }
 
 pub(super) fn compressed(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    compress(bytes, Vec::new())
+}
+
+fn compress<W: Write>(bytes: &[u8], output: W) -> io::Result<W> {
+    let mut encoder = GzEncoder::new(output, Compression::fast());
     encoder.write_all(bytes)?;
     encoder.finish()
 }
