@@ -109,5 +109,22 @@ fn restoring_a_damaged_backup_fails_without_writing_a_file() {
         file.write_all_at(&byte, 20).unwrap();
     }
     let restored = run(&["restore", backup.to_str().unwrap(), new.to_str().unwrap(), "--id", "n1"]);
-    assert_eq!(restored.code, Some(0), "{restored:?}");
+    assert!(restored.code == Some(0) && !restored.stderr.contains("damaged"), "{restored:?}");
+}
+
+#[test]
+fn a_restore_warns_of_a_record_that_was_corrupt_before_the_backup() {
+    let cluster = Cluster::of(1).start();
+    let (node, segment) = (cluster.node("n1"), "log/0000000000000001.qlog");
+    for value in ["corrupt", "second", "third"] {
+        node.put(value, value).expect_status(204);
+    }
+    let path = node.data_dir().join(segment);
+    let offset = fs::read(&path).unwrap().windows(7).position(|it| it == b"corrupt").unwrap();
+    File::options().write(true).open(path).unwrap().write_all_at(b"C", offset as u64).unwrap();
+    node.request("POST", "/admin/backup?dir=b", "").expect_status(200);
+    let (backup, new) = (node.data_dir().join("backups/b"), cluster.folder().join("new"));
+    let restored = run(&["restore", backup.to_str().unwrap(), new.to_str().unwrap()]);
+    let has_warned = ["already damaged", segment].iter().all(|it| restored.stderr.contains(it));
+    assert!(restored.code == Some(0) && has_warned, "{restored:?}");
 }

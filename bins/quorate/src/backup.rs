@@ -9,7 +9,7 @@ use quorate_transfer::internal::{Recipients, check_location, is_url};
 use crate::{
     Usage,
     args::{BackupArgs, RestoreArgs},
-    doctor::{check_new, wall_ms},
+    doctor::{check_new, problems_in, wall_ms},
     nodes::{Nodes, block_on},
     terminal::{can_rewrite_lines, note, print},
 };
@@ -112,6 +112,13 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
             "It does not name its cluster, so make sure that it is the right backup.\n".to_owned()
         }
     })?;
+    // The backup's own checksums also cover bytes that were corrupt when the node copied them.
+    let problems = problems_in(data_dir).context("cannot check the restored records")?;
+    if !problems.is_empty() {
+        note(&format!(
+            "warning: the node's data was already damaged when it was backed up\n{problems}"
+        ));
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -43,6 +43,12 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     }
 }
 
+/// Checks a data directory that the caller has locked, and describes its problems. The text is empty if there are none.
+pub(crate) fn problems_in(data_dir: &Path) -> Result<String> {
+    let files: Arc<dyn Fs> = Arc::new(ReadOnlyFs);
+    Ok(examine(&files, data_dir, quorate_ring::token)?.problems.iter().map(problem_text).collect())
+}
+
 fn report(args: &DoctorArgs) -> Result<Report> {
     let data_dir = args.data_dir.clone();
     let new_dir = args.repair.clone().map(|named| named.unwrap_or_else(|| repaired(&data_dir)));
