@@ -151,6 +151,11 @@ fn timestamp(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     if let Ok(timestamp) = exact.parse::<Timestamp>() {
         return Ok(timestamp);
     }
+    if let Some((time, zone)) = lower.rsplit_once(' ')
+        && let Some(offset) = printed::named_offset(zone)
+    {
+        return local(time.trim_end(), &now.with_time_zone(TimeZone::fixed(offset)));
+    }
     match ["utc", "gmt", "z"].iter().find_map(|zone| lower.strip_suffix(zone)) {
         Some(rest) => local(rest.trim_end(), &now.with_time_zone(TimeZone::UTC)),
         None => local(&lower, now),

@@ -1,4 +1,4 @@
-//! Dates with a time of day, as other programs print them: `date`, journald, HTTP, web servers, Go and Python.
+//! Dates with a time of day, as other programs print them: `date`, journald, HTTP, web servers, browsers, Kibana, Go and Python.
 //!
 //! These forms differ mainly in the order of their words, so each word is recognized by itself.
 
@@ -47,10 +47,14 @@ struct Fields<'a> {
 /// Returns `None` unless the text, in lower case, consists of a date, a time of day and perhaps a zone.
 pub(super) fn parse(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, String>> {
     // Go appends its monotonic clock, JavaScript the name of the zone, and access logs have brackets.
-    let text = [" m=", " ("].iter().fold(text, |text, it| text.split(it).next().unwrap_or(text));
+    let text = text.split_once(" m=").map_or(text, |(time, _)| time);
+    let (text, remark) = text.split_once(" (").unwrap_or((text, ""));
     let text = text.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(text);
     let mut fields = Fields::default();
     text.split_whitespace().try_for_each(|word| fields.add(word.trim_end_matches(',')))?;
+    if fields.offset.is_none() && fields.zone.is_none() && !remark.is_empty() {
+        fields.add(remark.strip_suffix(')')?)?;
+    }
     let time = time_of_day(&[fields.clock?, fields.meridiem.unwrap_or_default()].concat())?;
     let (month, day) = (fields.month?, fields.day?);
     // journald omits the year. Its clock or its zone may be ahead of this machine's.
@@ -67,11 +71,10 @@ pub(super) fn parse(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp,
 impl<'a> Fields<'a> {
     /// Returns `None` if the word is unknown, or repeats a field.
     fn add(&mut self, word: &'a str) -> Option<()> {
-        let signed = ["gmt", "utc"].iter().find_map(|it| word.strip_prefix(it)).unwrap_or(word);
-        if signed.starts_with(['+', '-']) {
-            // `UTC+1` means opposite things to people and to POSIX, so only JavaScript's `GMT+0100` is accepted.
-            let offset =
-                offset(signed).filter(|_| signed == word || signed.len() == "+0100".len())?;
+        if matches!(word, "@" | "at") {
+            return Some(());
+        }
+        if let Some(offset) = named_offset(word).or_else(|| offset(word)) {
             // Go prints both the offset and the abbreviation, which can be a number too.
             return (*self.offset.get_or_insert(offset) == offset).then_some(());
         }
@@ -165,10 +168,20 @@ fn local_offset(abbreviation: &str, civil: DateTime, now: &ZonedDateTime) -> Opt
     matching.next().filter(|first| matching.all(|it| it == *first))
 }
 
+/// Parses `utc+01:00` or `gmt+1`. Both are east of UTC, unlike in `TZ`.
+pub(super) fn named_offset(word: &str) -> Option<Offset> {
+    let signed = ["gmt", "utc"].iter().find_map(|it| word.strip_prefix(it))?;
+    let (sign, digits) = signed.split_at_checked(1)?;
+    let padding = if digits.split(':').next()?.len() == 1 { "0" } else { "" };
+    offset(&[sign, padding, digits].concat())
+}
+
 /// Parses `+01`, `+0100` or `+01:00`.
 fn offset(word: &str) -> Option<Offset> {
-    let (sign, digits) =
-        (if word.starts_with('-') { -1 } else { 1 }, word[1..].replacen(':', "", 1));
+    let (sign, digits) = (
+        if word.starts_with('-') { -1 } else { 1 },
+        word.strip_prefix(['+', '-'])?.replacen(':', "", 1),
+    );
     if !matches!(digits.len(), 2 | 4) || !digits.bytes().all(|it| it.is_ascii_digit()) {
         return None;
     }

@@ -53,6 +53,13 @@ fn times_are_accepted_as_programs_print_them() {
         ("Tue Jan  5 15:04:00 2027", 0),
         // JavaScript
         ("Tue Jan 05 2027 15:04:00 GMT+0100 (Central European Standard Time)", 0),
+        ("Tuesday, January 5, 2027 at 4:04:00\u{202f}PM GMT+2", 0),
+        ("5 Jan 2027, 19:34:00 GMT+5:30", 0),
+        // Kibana
+        ("Jan 5, 2027 @ 15:04:00.123", 123),
+        // Cloud consoles
+        ("January 5, 2027, 09:04:00 (UTC-05:00)", 0),
+        ("2027-01-05 14:04:00 (UTC)", 0),
     ] {
         assert_eq!(offset_ms(text, Bound::Start, &now()), expected_ms, "{text}");
     }
@@ -95,6 +102,9 @@ fn times_are_accepted_as_people_type_them() {
         "Tue 2027-01-05 14:04:00 UTC",
         "2027-01-05T14:04[UTC]",
         "14:04Z",
+        "2027-01-05 16:04 UTC+02:00",
+        "2027-01-05T16:04:00 UTC+02",
+        "09:04 UTC-5",
         "3:04 PM",
         "today 15:04:00",
         "26m ago",
@@ -152,7 +162,9 @@ fn a_time_that_could_mean_several_things_is_rejected_with_the_reason() {
         ("2027-01-05 14:04 PST", "PST is not the local zone"),
         ("2027-01-05 14:04 CEST", "CEST is not the local zone"),
         ("Mon Jan  5 14:04:00 UTC 2027", "is a Tuesday"),
-        ("2027-01-05 14:04 UTC+01", "is not a time"),
+        ("2027-01-05 14:04 UTC+15", "is not a time"),
+        ("2027-01-05 14:04 (PST)", "PST is not the local zone"),
+        ("2027-01-05 14:04 (Pacific Time)", "is not a time"),
         ("14:04-15:04", "range"),
         ("2027-01-05 14:04-15:04", "range"),
         ("2027-01-05T14:04:00-15:04", "range"),
