@@ -15,6 +15,7 @@ use quorate_transfer::internal::{Store, open_store_with};
 const KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hidden")];
 /// In place of a response, this closes the connection.
 const DROP: &str = "";
+const STORED: &str = "200\r\netag: 1|";
 
 /// An HTTP server that records each request as text.
 struct Server {
@@ -139,8 +140,18 @@ fn a_write_whose_response_was_lost_is_told_from_that_of_another_follower() {
 }
 
 #[test]
+fn the_page_of_a_gateway_is_neither_a_write_nor_an_object() {
+    let (page, throttled) = ("200|<html>maintenance</html>", error(400, "ThrottlingException"));
+    let server = Server::scripted(&[page, "200|", &throttled, STORED, page, "206|own"]);
+    let store = server.store(&KEYS);
+    store.put("name", &"own".into()).unwrap();
+    assert_eq!(server.requests().len(), 4);
+    assert_eq!(store.read("name", 0..3).unwrap(), "own");
+}
+
+#[test]
 fn a_store_without_conditional_writes_is_reported_and_nothing_is_overwritten() {
-    for script in [&["200|", "200|", "200|1"][..], &["501|", "404|", "200|", "200|", "200|1"]] {
+    for script in [&[STORED, STORED, "200|1"][..], &["501|", "404|", STORED, "200|", "200|1"]] {
         let server = Server::scripted(&[script, &["200|1"]].concat());
         let store = server.store(&KEYS);
         assert!(store.prepare().unwrap().is_some());
@@ -194,7 +205,7 @@ fn a_rejected_upload_is_lost_so_that_the_follower_does_not_retry_it() {
 
 #[test]
 fn conditions_stay_in_use_if_only_uploads_in_parts_lack_them() {
-    let (server, store, error) = complete(&["501|", "404|", "200|<Result></Result>", "200|"]);
+    let (server, store, error) = complete(&["501|", "404|", "200|<Result></Result>", STORED]);
     assert_eq!(error, None);
     store.put("other", &"bytes".into()).unwrap();
     eventually("the request is recorded", PATIENCE, || server.requests().len() == 7);

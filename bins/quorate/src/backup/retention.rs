@@ -7,7 +7,7 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
-    io,
+    io::{self, Write},
     num::NonZeroUsize,
     path::{Path, PathBuf},
     sync::Arc,
@@ -127,7 +127,11 @@ impl Retention {
                 .size(&self.name)?
                 .with_context(|| format!("{} has disappeared", path.display()))?,
         };
-        let written = self.store.put(&name, &format!("{}\n", serde_json::json!(label)).into());
+        // A bucket retries a draft for longer than a `put`.
+        let written = self.store.create(&name).and_then(|mut draft| {
+            writeln!(draft, "{}", serde_json::json!(label))?;
+            draft.finish().and_then(|()| draft.commit())
+        });
         written.with_context(|| format!("cannot write {}", self.store.path(&name).display()))?;
 
         for (name, _) in earlier.iter().rev().skip(keep.get() - 1) {

@@ -39,13 +39,15 @@ const SIGNATURE_VALID_S: u64 = 900;
 /// If a request is rejected while the clocks differ by more than this, the store's clock is used from then on.
 const MAX_SKEW: Duration = Duration::from_secs(60);
 /// The errors with a status below 500 that a retry can resolve.
-const TRANSIENT_CODES: [&str; 6] = [
+const TRANSIENT_CODES: [&str; 8] = [
     "BadDigest",
     "ConditionalRequestConflict",
     "IncompleteBody",
+    "KMS.ThrottlingException",
     "OperationAborted",
     "RequestTimeout",
     "SlowDown",
+    "ThrottlingException",
 ];
 
 pub(super) struct Client {
@@ -56,8 +58,9 @@ pub(super) struct Client {
     endpoint: Option<String>,
     style: UrlStyle,
     signing: Mutex<Signing>,
-    /// The current limit, from [`STALL`] to [`MAX_STALL`].
-    stall: Mutex<Duration>,
+    /// The current limits, from [`STALL`] to [`MAX_STALL`]. A store can be slow only for writes.
+    put_stall: Mutex<Duration>,
+    other_stall: Mutex<Duration>,
     has_responded: AtomicBool,
     has_conditions: AtomicBool,
 }
@@ -108,6 +111,11 @@ impl Call {
     fn expects_xml(&self) -> bool {
         self.method == Method::Post || self.key.is_empty()
     }
+
+    /// Whether a success has the ETag of an object or a part. A gateway can return its own page with status 200.
+    fn expects_etag(&self) -> bool {
+        matches!(self.method, Method::Get | Method::Put) && !self.key.is_empty()
+    }
 }
 
 impl Client {
@@ -124,7 +132,8 @@ impl Client {
             endpoint,
             style: if is_virtual { UrlStyle::VirtualHost } else { UrlStyle::Path },
             signing: Mutex::new(Signing { region: settings.region()?, clocks: None }),
-            stall: Mutex::new(STALL),
+            put_stall: Mutex::new(STALL),
+            other_stall: Mutex::new(STALL),
             has_responded: AtomicBool::new(false),
             has_conditions: AtomicBool::new(true),
         })
@@ -149,10 +158,14 @@ impl Client {
         let (mut failed_at, mut pause) = (None, FIRST_PAUSE);
         // The region, the clock and the credentials may each need one correction.
         let mut corrections = 0..3;
+        let limit = if call.method == Method::Put { &self.put_stall } else { &self.other_stall };
         loop {
-            let (began, stall) = (now(), *locked(&self.stall));
+            let (began, stall) = (now(), *locked(limit));
             let outcome = self.attempt(call, stall, || corrections.next().is_some());
-            *locked(&self.stall) = (2 * (now() - began)).clamp(STALL, MAX_STALL);
+            // A failed condition does not show how long a write takes.
+            if !matches!(outcome, Ok(Some(Response { status: 412, .. }))) {
+                *locked(limit) = (2 * (now() - began)).clamp(STALL, MAX_STALL);
+            }
             let error = match outcome {
                 Ok(Some(response)) => return Ok(response),
                 Ok(None) => continue,
@@ -196,6 +209,9 @@ impl Client {
             }
             200 if call.expects_xml() && !response.code().is_empty() => {
                 transient(response.describe())
+            }
+            200..=204 if call.expects_etag() && response.header("etag").is_none() => {
+                transient(format!("the response has no ETag ({})", response.describe()))
             }
             200..=299 | 501 => Ok(Some(response)),
             408 | 429 | 500.. => transient(response.describe()),
