@@ -249,7 +249,7 @@ impl Archive {
             checked.or_else(|error| archive.note_failure(Name::Base(number), error).map(drop))?;
         }
         archive.note_missing_files(scan);
-        archive.note_missing_end(scan);
+        archive.note_missing_end();
         // A file without an age was added during the listing, or has a time in the future.
         let age = |number| scan.ages.get(&Name::Changes(number)).copied().unwrap_or_default();
         archive.silence = archive.last_number().map(age);

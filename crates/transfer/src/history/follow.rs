@@ -1,6 +1,6 @@
 //! Runs a follower that writes an archive, and reports what it does.
 
-use std::{io::ErrorKind, pin::pin, time::Duration};
+use std::{io::ErrorKind, ops::ControlFlow, pin::pin, time::Duration};
 
 use quorate_history::internal::{Batch, Notice};
 
@@ -9,7 +9,7 @@ use super::{
     base::BaseThread,
     blocking::Stop,
     lock::MountPoint,
-    session::{Event, Session, now},
+    session::{Event, RunningExport, Session, now},
     writer::{SaveError, Writer},
 };
 
@@ -17,6 +17,7 @@ use super::{
 const SAVE_RETRY: Duration = Duration::from_secs(5);
 /// A new cluster needs a moment to enable its features, so even a permanent error is retried for this long.
 const START_PATIENCE: Duration = Duration::from_secs(3);
+const UNSAVED: &str = "the follower stops without having saved the latest changes; start it again within an hour, or the archive will have a gap";
 
 /// Something that the operator of a follower should know.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +28,7 @@ pub enum FollowEvent {
     Bases {
         /// Whether the chain has no base, so that its changes cannot be restored.
         is_missing: bool,
-        /// Whether the last export has failed, or a base is long overdue.
+        /// Whether the last base could not be exported or stored, or a base is long overdue.
         is_failing: bool,
     },
     /// The export of a base has begun.
@@ -40,6 +41,26 @@ pub enum FollowEvent {
     Warning(String),
 }
 
+/// The facts behind [`FollowEvent::Bases`]. They outlast a restart of the follower.
+#[derive(Default)]
+pub(super) struct BaseHealth {
+    is_missing: bool,
+    is_export_failing: bool,
+    /// Whether the store has failed to save the last base. The follower counts a base once it is exported.
+    is_rejected: bool,
+    reported: Option<FollowEvent>,
+}
+
+impl BaseHealth {
+    fn report_change(&mut self, notify: &mut impl FnMut(FollowEvent)) {
+        let is_failing = self.is_export_failing || self.is_rejected;
+        let event = FollowEvent::Bases { is_missing: self.is_missing, is_failing };
+        if self.reported.as_ref() != Some(&event) {
+            notify(self.reported.insert(event).clone());
+        }
+    }
+}
+
 /// Copies the changes of a cluster into an archive until `stop` completes.
 ///
 /// # Errors
@@ -50,14 +71,14 @@ pub async fn follow(
     stop: impl Future<Output = ()>,
     mut notify: impl FnMut(FollowEvent),
 ) -> Result<(), ArchiveError> {
-    let signal = pin!(stop);
+    let (signal, mut bases) = (pin!(stop), BaseHealth::default());
     let (mut stop, mut is_first, mut volume) = (Stop::new(signal), true, None::<MountPoint>);
     loop {
         let (to, mounted) = (destination.clone(), volume.clone());
         let open =
             move || mounted.iter().try_for_each(MountPoint::check).and_then(|()| Writer::open(&to));
         let writer = match stop.run(open).await {
-            None => return Ok(()),
+            None => break,
             Some(Ok(writer)) => writer,
             Some(Err(error)) => {
                 if !matches!(&error, ArchiveError::Io { source, .. } if !is_first || source.kind() == ErrorKind::TimedOut)
@@ -68,16 +89,20 @@ pub async fn follow(
                 if stop.pause(SAVE_RETRY).await {
                     continue;
                 }
-                return Ok(());
+                break;
             }
         };
         volume = MountPoint::of(destination.store.location());
-        let Some(reason) = run(source, writer, is_first, &mut stop, &mut notify).await? else {
+        let Some(reason) =
+            run(source, writer, is_first, &mut bases, &mut stop, &mut notify).await?
+        else {
             return Ok(());
         };
         notify(FollowEvent::Warning(format!("{reason}, so the follower starts again")));
         is_first = false;
     }
+    notify(FollowEvent::Warning(UNSAVED.into()));
+    Ok(())
 }
 
 /// Follows until `stop` completes, and returns `None`. If the caller must open the archive again, returns the reason
@@ -86,19 +111,17 @@ async fn run(
     source: &impl Source,
     mut writer: Writer,
     is_first: bool,
+    bases: &mut BaseHealth,
     stop: &mut Stop<'_>,
     notify: &mut impl FnMut(FollowEvent),
 ) -> Result<Option<String>, ArchiveError> {
     let location = &writer.archive.store.location().to_owned();
     writer.warnings.drain(..).for_each(|it| notify(FollowEvent::Warning(it)));
     let (mut session, started) = (Session::new(source, writer.follower()), now());
-    let mut known_bases = None;
     loop {
-        let (has_base, is_failing) =
-            (session.follower.has_base(), session.follower.is_base_failing());
-        if known_bases.replace((has_base, is_failing)) != Some((has_base, is_failing)) {
-            notify(FollowEvent::Bases { is_missing: !has_base, is_failing });
-        }
+        bases.is_missing = !session.follower.has_base();
+        bases.is_export_failing = session.follower.is_base_failing();
+        bases.report_change(notify);
         let event = tokio::select! {
             biased;
             () = stop.requested() => break,
@@ -119,38 +142,11 @@ async fn run(
                 )));
             }
             Event::Save(batch) => {
-                loop {
-                    let Some((returned, saved)) = save(writer, &batch, stop).await else {
-                        return Ok(None);
-                    };
-                    writer = returned;
-                    let error = match saved {
-                        Ok(()) => break,
-                        Err(SaveError::Changed(path)) => {
-                            return Ok(Some(format!(
-                                "another program has changed {}",
-                                path.display()
-                            )));
-                        }
-                        Err(SaveError::BaseLost(error)) => {
-                            return Ok(Some(format!(
-                                "the new base could not be completed ({error})"
-                            )));
-                        }
-                        Err(SaveError::Failed(error)) => error,
-                    };
-                    // The export cannot end before this file is saved, and may have the space that it needs.
-                    if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
-                        session.fail_export(error.kind().into());
-                    }
-                    notify(FollowEvent::Stalled(format!(
-                        "cannot write to {}: {error}",
-                        location.display()
-                    )));
-                    if !stop.pause(SAVE_RETRY).await {
-                        return Ok(None);
-                    }
-                }
+                let export = &mut session.export;
+                writer = match keep_saving(writer, &batch, bases, export, stop, notify).await {
+                    ControlFlow::Continue(writer) => writer,
+                    ControlFlow::Break(reason) => return Ok(reason),
+                };
                 if writer.continue_upkeep() {
                     session.follower.renew_base();
                 }
@@ -192,10 +188,56 @@ async fn run(
             Some((_, Err(SaveError::Failed(error)))) => {
                 return Err(ArchiveError::at(location)(error));
             }
-            Some((_, Err(SaveError::Changed(_) | SaveError::BaseLost(_)))) | None => break,
+            Some((_, Err(SaveError::Changed(_) | SaveError::BaseLost(_)))) | None => {
+                notify(FollowEvent::Warning(UNSAVED.into()));
+                break;
+            }
         };
     }
     Ok(None)
+}
+
+/// Retries until a batch is saved, or breaks with the result for [`run`].
+///
+/// The export continues meanwhile. With a slow store, the next batch is due as soon as this one is saved.
+pub(super) async fn keep_saving<'a, T: 'a>(
+    mut writer: Writer,
+    batch: &Batch,
+    bases: &mut BaseHealth,
+    export: &mut RunningExport<'a, T>,
+    stop: &mut Stop<'_>,
+    notify: &mut impl FnMut(FollowEvent),
+) -> ControlFlow<Option<String>, Writer> {
+    while let Some((returned, saved)) = export.continue_during(save(writer, batch, stop)).await {
+        writer = returned;
+        if batch.base.is_some() {
+            bases.is_rejected = matches!(saved, Err(SaveError::BaseLost(_) | SaveError::Failed(_)));
+            bases.report_change(notify);
+        }
+        let error = match saved {
+            Ok(()) => return ControlFlow::Continue(writer),
+            Err(SaveError::Changed(path)) => {
+                let reason = format!("another program has changed {}", path.display());
+                return ControlFlow::Break(Some(reason));
+            }
+            Err(SaveError::BaseLost(error)) => {
+                let reason = format!("the new base could not be completed ({error})");
+                return ControlFlow::Break(Some(reason));
+            }
+            Err(SaveError::Failed(error)) => error,
+        };
+        if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
+            // The export may have the space that this file needs.
+            export.fail(error.kind().into());
+        }
+        let location = writer.archive.store.location().display();
+        notify(FollowEvent::Stalled(format!("cannot write to {location}: {error}")));
+        if !stop.pause(SAVE_RETRY).await {
+            break;
+        }
+    }
+    notify(FollowEvent::Warning(UNSAVED.into()));
+    ControlFlow::Break(None)
 }
 
 async fn save(

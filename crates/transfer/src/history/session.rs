@@ -53,15 +53,48 @@ pub(super) enum ExportError {
     Output(io::Error),
 }
 
-type Exporting<W> = Result<(<W as BaseWriter>::Finished, Exported), ExportError>;
 type Response = Result<HistoryResponse, SourceError>;
+
+/// The export whose outcome has not been reported yet, if there is one.
+pub(super) struct RunningExport<'a, T>(
+    pub(super) Option<LocalBoxFuture<'a, Result<T, ExportError>>>,
+);
+
+impl<'a, T: 'a> RunningExport<'a, T> {
+    /// Never completes without an export. Cancelling this loses nothing.
+    async fn outcome(&mut self) -> Result<T, ExportError> {
+        let Some(export) = &mut self.0 else { return pending().await };
+        let outcome = export.await;
+        self.0 = None;
+        outcome
+    }
+
+    /// Awaits `work`, and lets the export continue meanwhile. A later event reports its outcome.
+    pub(super) async fn continue_during<O>(&mut self, work: impl Future<Output = O>) -> O {
+        let mut work = pin!(work);
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.outcome() => outcome,
+            output = &mut work => return output,
+        };
+        self.0 = Some(async { outcome }.boxed_local());
+        work.await
+    }
+
+    /// Drops the export with its output. The next event reports `error` as its failure.
+    pub(super) fn fail(&mut self, error: io::Error) {
+        if self.0.is_some() {
+            self.0 = Some(async { Err(ExportError::Output(error)) }.boxed_local());
+        }
+    }
+}
 
 pub(super) struct Session<'a, S, W: BaseWriter> {
     source: &'a S,
     pub(super) follower: Follower,
     requests: FuturesUnordered<LocalBoxFuture<'a, (u64, Response)>>,
     export_id: u64,
-    export: Option<LocalBoxFuture<'a, Exporting<W>>>,
+    pub(super) export: RunningExport<'a, (W::Finished, Exported)>,
     /// The latest failure of a request.
     pub(super) failure: Option<SourceError>,
     /// Whether any request has succeeded.
@@ -81,7 +114,7 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
             follower,
             requests,
             export_id: 0,
-            export: None,
+            export: RunningExport(None),
             failure: None,
             has_response: false,
         }
@@ -93,16 +126,10 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
             if let Some(event) = self.poll_event() {
                 return event;
             }
-            let (wake, export) = (self.follower.next_wake(), &mut self.export);
+            let wake = self.follower.next_wake();
             let timer = async {
                 match wake {
                     Some(at) => sleep_until(at.into()).await,
-                    None => pending().await,
-                }
-            };
-            let exported = async {
-                match export {
-                    Some(export) => export.await,
                     None => pending().await,
                 }
             };
@@ -112,8 +139,7 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
                     let response = response.map_err(|error| self.failure = Some(error));
                     self.follower.responded(id, response.ok(), now());
                 }
-                outcome = exported => {
-                    self.export = None;
+                outcome = self.export.outcome() => {
                     self.follower.exported(self.export_id, outcome.is_ok());
                     return outcome.map_or_else(Event::ExportFailed, |(base, done)| Event::Exported(base, done));
                 }
@@ -131,7 +157,7 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
                     self.requests.push(response.map(move |it| (id, it)).boxed_local());
                 }
                 Action::Export { id } => {
-                    (self.export_id, self.export) = (id, None);
+                    (self.export_id, self.export.0) = (id, None);
                     return Some(Event::NeedsBase);
                 }
                 Action::Save(batch) => return Some(Event::Save(batch)),
@@ -163,14 +189,7 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
             let done = done.map_err(ExportError::Source)?;
             Ok((base.into_inner().finish(done).await.map_err(ExportError::Output)?, done))
         };
-        self.export = Some(export.boxed_local());
-    }
-
-    /// Drops the running export with its output, if there is one. The next event reports `error` as its failure.
-    pub(super) fn fail_export(&mut self, error: io::Error) {
-        if self.export.is_some() {
-            self.export = Some(async { Err(ExportError::Output(error)) }.boxed_local());
-        }
+        self.export.0 = Some(export.boxed_local());
     }
 
     /// The message for a [`Notice::Unread`], with the latest failure as its cause.

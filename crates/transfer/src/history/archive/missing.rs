@@ -1,12 +1,9 @@
 //! Finds the change files that an archive should have, and lacks.
 
-use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use super::{Archive, Damage, scan::Scan};
 use crate::history::files::Name;
-
-/// In a bucket, a follower may still be trying to write the change file of a base that is younger than this.
-const SAVE_TIME: Duration = Duration::from_secs(120);
 
 impl Archive {
     /// Records the change files that are missing, from the first one that a base needs.
@@ -33,12 +30,11 @@ impl Archive {
     }
 
     /// Records that the newest change files are missing if a base is newer than all of them. `rsync` copies the bases first.
-    pub(super) fn note_missing_end(&mut self, scan: &Scan) {
+    pub(super) fn note_missing_end(&mut self) {
         let bases = self.sizes.keys().filter_map(|name| Some((name.base_number()?, *name)));
         let (Some((number, base)), last) = (bases.max(), self.last_number()) else { return };
-        let is_being_saved = self.store.is_remote()
-            && last == number.checked_sub(1)
-            && scan.ages.get(&base).is_some_and(|age| *age < SAVE_TIME);
+        // A bucket can fail for any time between a base and its change file, and the follower may not outlive that.
+        let is_being_saved = self.store.is_remote() && last == number.checked_sub(1);
         if last < Some(number) && !is_being_saved {
             let problem = format!(
                 "is missing: {base} is newer than all files of changes, as in an incomplete copy"

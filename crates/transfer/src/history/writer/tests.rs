@@ -22,11 +22,13 @@ use crate::{
 
 #[cfg(feature = "encryption")]
 mod encrypted;
+mod following;
 
 /// A directory with faults.
 #[derive(Debug)]
 struct Faulty {
     inner: Arc<dyn Store>,
+    is_remote: AtomicBool,
     refuses_deletes: AtomicBool,
     /// Drafts cannot be renamed, like an upload in parts.
     fixes_names: AtomicBool,
@@ -42,7 +44,7 @@ impl Store for Faulty {
     }
 
     fn is_remote(&self) -> bool {
-        false
+        self.is_remote.load(Ordering::Relaxed)
     }
 
     fn prepare(&self) -> io::Result<Option<&'static str>> {
@@ -132,6 +134,7 @@ impl Fixture {
             directory,
             store: Arc::new(Faulty {
                 inner,
+                is_remote: AtomicBool::new(false),
                 refuses_deletes,
                 fixes_names,
                 loses_outcome,
@@ -375,6 +378,12 @@ fn a_base_that_is_newer_than_all_changes_shows_an_incomplete_copy() {
         files.values().take(4).skip(kept).for_each(|path| fs::remove_file(path).unwrap());
         let archive = fixture.open();
         assert!(archive.is_cut_short() && damages(&archive).contains("incomplete copy"), "{kept}");
+
+        // In a bucket, a killed follower can leave a base that directly follows the last file, however long ago.
+        let base = fs::File::open(files.values().next_back().unwrap()).unwrap();
+        base.set_modified(std::time::UNIX_EPOCH).unwrap();
+        fixture.store.is_remote.store(true, Ordering::Relaxed);
+        assert_eq!(fixture.open().is_cut_short(), kept < 3);
     }
 }
 
