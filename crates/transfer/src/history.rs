@@ -40,7 +40,6 @@ pub use self::{
     archive::{Archive, ArchiveError, Damage, ReadProgress},
     encryption::{Encrypting, Identities, Recipients},
     follow::{FollowEvent, follow},
-    lock::MAX_SILENCE,
     rehearsal::rehearse,
     replay::Selection,
     restore::Restore,

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail};
 use quorate_transfer::internal::{
-    Archive, ArchiveError, Identities, MAX_SILENCE, NotRestorable, ReadProgress, open_store,
+    Archive, ArchiveError, Identities, NotRestorable, ReadProgress, open_store,
 };
 
 use crate::{
@@ -113,9 +113,7 @@ impl OpenArchive {
     /// Waits until the archive has reached `at_s`. Gives up without an error if the follower has stopped or takes too long.
     pub(super) fn wait_for(&mut self, at_s: u64) -> Result<()> {
         for waited_s in 0..MAX_WAIT_S {
-            if self.latest_s().is_none_or(|it| it >= at_s)
-                || self.archive.silence().is_none_or(|it| it > MAX_SILENCE)
-            {
+            if self.latest_s().is_none_or(|it| it >= at_s) || !self.archive.may_have_follower() {
                 break;
             }
             if waited_s == 0 {

@@ -21,6 +21,7 @@ use super::{
     Identities, Store,
     base::BaseFile,
     files::{FileHeader, Name, check_size, invalid},
+    lock::MAX_SILENCE,
     pack::Entry,
 };
 use crate::TransferError;
@@ -302,9 +303,15 @@ impl Archive {
     }
 
     /// How old the last file was when the archive was opened.
-    #[must_use]
-    pub const fn silence(&self) -> Option<Duration> {
+    pub(super) const fn silence(&self) -> Option<Duration> {
         self.silence
+    }
+
+    /// Whether a follower may be running. One that has restarted on a bucket first waits for its predecessor.
+    #[must_use]
+    pub fn may_have_follower(&self) -> bool {
+        let limit = if self.store.is_remote() { 3 * MAX_SILENCE } else { MAX_SILENCE };
+        self.silence.is_some_and(|it| it <= limit)
     }
 
     /// Reads every file, and adds those with wrong contents to the [damages](Self::damages). If the archive

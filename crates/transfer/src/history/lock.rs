@@ -15,7 +15,7 @@ use crate::retry::Retry;
 
 pub(super) const LOCK_FILE: &str = "lock";
 /// A follower writes every five seconds. One that has written nothing for this long is taken to have stopped.
-pub const MAX_SILENCE: Duration = Duration::from_secs(12);
+pub(super) const MAX_SILENCE: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The exclusive lock on a directory.

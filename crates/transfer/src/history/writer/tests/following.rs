@@ -9,6 +9,7 @@ use crate::history::{
     FollowEvent,
     blocking::Stop,
     follow::{BaseHealth, keep_saving},
+    lock::MAX_SILENCE,
     session::RunningExport,
 };
 
@@ -61,4 +62,17 @@ async fn an_export_continues_during_a_save_and_keeps_its_outcome() {
     let saved = keep_saving(fixture.writer(0), &batch, bases, &mut export, stop, &mut drop).await;
     assert!(saved.is_continue() && has_run.get());
     assert_eq!(export.0.unwrap().await.unwrap(), 7);
+}
+
+#[test]
+fn a_reader_of_a_bucket_allows_for_the_wait_of_a_restarted_follower() {
+    let fixture = Fixture::new();
+    save_base(&mut fixture.writer(0), 100);
+    let file = fs::File::open(fixture.files().values().next().unwrap()).unwrap();
+    let written = file.metadata().unwrap().modified().unwrap();
+    file.set_modified(written - MAX_SILENCE - Duration::from_secs(1)).unwrap();
+    for is_remote in [false, true] {
+        fixture.store.is_remote.store(is_remote, Ordering::Relaxed);
+        assert_eq!(fixture.open().may_have_follower(), is_remote);
+    }
 }
