@@ -122,7 +122,7 @@ pub(super) fn profiles() -> Vec<Profile> {
             )
         },
         Profile {
-            timeout: std::time::Duration::from_secs(40),
+            timeout: std::time::Duration::from_secs(20),
             operations: 60..=120,
             atomic: 1.0,
             ..Profile::of_deployment(
