@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import signal
 import socket
 import ssl
 import subprocess
@@ -34,6 +35,7 @@ NAMESPACES = ["unshare", "--mount", "--net", "--pid", "--kill-child", "--mount-p
 NODES = [f"10.0.0.{number}" for number in range(1, 5)]
 PROXY = "10.0.0.10"
 TIMEOUT_SECONDS = 120
+STALL_SECONDS = 4
 
 
 class Client:
@@ -51,9 +53,13 @@ class Client:
             connection.request("PUT", "/kv/load", "value", {"Authorization": f"Bearer {self.token}"})
             return connection.getresponse().status
 
+    def connect_redis(self, host: str = PROXY) -> ssl.SSLSocket:
+        """Open a Redis connection."""
+        return self.tls.wrap_socket(socket.create_connection((host, 6379), 10), server_hostname=host)
+
     def redis(self, command: str, database: int = 0, host: str = PROXY) -> str:
         """Return the first line of the reply to a command."""
-        with self.tls.wrap_socket(socket.create_connection((host, 6379), 10), server_hostname=host) as stream:
+        with self.connect_redis(host) as stream:
             stream.sendall(f"AUTH {self.token}\r\nSELECT {database}\r\n{command}\r\n".encode())
             with stream.makefile() as replies:
                 return [replies.readline() for _ in range(3)][-1].strip()
@@ -158,6 +164,21 @@ def follow_guide() -> None:
         change_setting(update=page.take("init update"), restart=page.take("systemctl restart"))
         operate(page.run, load)
     expect(page.blocks, [])
+    stall_all_hosts(load.client)
+
+
+def stall_all_hosts(client: Client) -> None:
+    """Check that the proxy keeps its Redis clients while all nodes are slow to answer its health checks."""
+    pids = [int(it.read_text()) for it in Path("hosts").glob("*/home/quorate@*.pid")]
+    expect(len(pids), len(NODES))
+    with client.connect_redis() as stream:
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        time.sleep(STALL_SECONDS)
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+        stream.sendall(f"AUTH {client.token}\r\n".encode())
+        expect(stream.recv(100), b"+OK\r\n")
 
 
 def change_setting(update: str, restart: str) -> None:
