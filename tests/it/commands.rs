@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_tests::{Cluster, Finished, now, program, root, run, run_in};
+use quorate_tests::{Cluster, Finished, Relay, now, program, root, run, run_in};
 
 #[test]
 fn put_get_and_delete_work_at_any_node() {
@@ -47,8 +47,10 @@ fn the_environment_can_name_the_node() {
 
 #[test]
 fn commands_on_many_keys_reject_a_variable_that_contradicts_their_configuration() {
-    let (production, rehearsal) = (Cluster::of(1).start(), Cluster::of(1).lay_out());
-    let addr = production.node("n1").addr().to_string();
+    let (production, mut rehearsal) = (Cluster::of(1).start(), Cluster::of(1).start());
+    let proxy = Relay::start();
+    proxy.forward_to(production.node("n1").addr());
+    let addr = proxy.addr().to_string();
     let quorate = |cluster: &Cluster, line: &str| {
         let args: Vec<_> = line.split(' ').chain(["--config", "nodes.json"]).collect();
         run_in(cluster.folder(), &args, &[("QUORATE_NODE", &addr)])
@@ -58,8 +60,14 @@ fn commands_on_many_keys_reject_a_variable_that_contradicts_their_configuration(
         let done = quorate(&rehearsal, line);
         assert!(done.code == Some(2) && done.stderr.contains("another cluster"), "{done:?}");
     }
-    assert_eq!(quorate(&production, delete).code, Some(0));
+    let done = quorate(&production, delete);
+    assert!(done.code == Some(0) && !done.stderr.contains("another cluster"), "{done:?}");
     assert_eq!(quorate(&rehearsal, &format!("{delete} --node {addr}")).code, Some(0));
+
+    // This looks like a cluster that can be reached only through its proxy.
+    rehearsal.kill("n1");
+    let done = quorate(&rehearsal, delete);
+    assert!(done.code == Some(0) && done.stderr.contains("may name another cluster"), "{done:?}");
 }
 
 #[test]
