@@ -334,6 +334,7 @@ impl View<'_> {
                 None if is_voter => "the change is about to end".to_owned(),
                 None => format!("{id} has its data, and waits for the change to end"),
             };
+            let state = with_faulty_disks(state, &self.faulty_disks());
             let fenced: Vec<_> = status.epoch.all_fenced().collect();
             return match fenced[..] {
                 [] => state,
@@ -417,6 +418,18 @@ impl View<'_> {
     }
 }
 
+/// Adds the faulty disks to the state of a change. The node that is late may only be waiting for one of them.
+fn with_faulty_disks(state: String, nodes: &[NodeId]) -> String {
+    match nodes {
+        [] => state,
+        [node] => format!("{state}; the disk of {node} hangs or fails, which can block the change"),
+        _ => format!(
+            "{state}; the disks of {} hang or fail, which can block the change",
+            listed(nodes.iter().copied())
+        ),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -427,6 +440,15 @@ mod tests {
             { "id": "n3", "addr": "127.0.0.1:3", "zone": "b" }
         ] }"#;
         ClusterConfig::parse(text).unwrap()
+    }
+
+    #[test]
+    fn the_state_of_a_change_names_faulty_disks() {
+        let nodes = ["n2", "n3"].map(|id| NodeId::new(id).unwrap());
+        let state = |count: usize| with_faulty_disks("n1 is late".to_owned(), &nodes[..count]);
+        assert_eq!(state(0), "n1 is late");
+        assert!(state(1).starts_with("n1 is late; the disk of n2 hangs"));
+        assert!(state(2).starts_with("n1 is late; the disks of n2, n3 hang"));
     }
 
     #[test]

@@ -54,7 +54,7 @@ impl View<'_> {
     }
 
     /// The reachable nodes whose disks have a fault.
-    pub(super) fn faulty_disks(&self) -> Vec<NodeId> {
+    pub(crate) fn faulty_disks(&self) -> Vec<NodeId> {
         let (own, has_own_fault) = (self.node.writer().node, self.disk_fault().is_some());
         let past = self.observed.past();
         let has_fault = |id: &NodeId| match *id == own {
