@@ -69,8 +69,13 @@ impl Epochs {
     }
 
     /// Proposes to end this node's sealed suspension, unless a layout change is in progress.
-    ///
-    /// It includes the sealed `peers` of its failure domain that are up and know this epoch. One that has not seen its seal would keep its data.
+    #[doc(hidden)]
+    pub fn resume(&mut self, now: Instant) {
+        self.resume_domain(&[], |_| false, now);
+    }
+
+    /// Like [`resume`](Self::resume), and includes the sealed `peers` of its failure domain that are up and know this epoch. One that has
+    /// not seen its seal would keep its data.
     #[doc(hidden)]
     pub fn resume_domain(
         &mut self,
