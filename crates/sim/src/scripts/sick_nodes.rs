@@ -94,6 +94,50 @@ fn many_nodes_share_four_accounts() {
     }
 }
 
+/// Writes half of 24 keys, waits for `pause`, and reads all keys while a transaction has locked two. Returns whether the reader has
+/// locked a key that nobody writes.
+fn reader_locks_all_keys(round_trip_ms: u64, pause: Duration) -> bool {
+    let mut world = World::before_start(WorldOptions { nodes: 3, ..WorldOptions::default() });
+    world.found_in_zones(3, 3, 3, Duration::from_millis(round_trip_ms / 2));
+    world.run_for(10 * SECOND);
+    let keys: Vec<_> = (0..24).map(|it| Key::new(format!("k{it}")).expect("a short key")).collect();
+    let command = |count: usize, action: &ItemAction| {
+        let items =
+            keys[..count].iter().map(|key| TransactionItem::new(key.clone(), action.clone()));
+        Command::Transaction(TransactionCommand::new(items.collect()))
+    };
+    let is_locked = |world: &World, key: &Key| {
+        let has_lock = |node: &usize| {
+            world.records(*node).iter().any(|(it, record)| it == key && record.is_locked())
+        };
+        (0..3).filter(has_lock).count() >= 2
+    };
+    world.submit(0, command(12, &ItemAction::Add(1)));
+    world.run_for(SECOND / 2 + pause);
+    world.submit(0, command(2, &ItemAction::Add(1)));
+    let deadline = world.now() + SECOND;
+    while !keys[..2].iter().all(|key| is_locked(&world, key)) {
+        assert!(world.now() < deadline, "the writer does not lock its keys");
+        world.step();
+    }
+    let (request, mut has_locked) = (world.submit(0, command(24, &ItemAction::Get)), false);
+    loop {
+        world.step();
+        has_locked |= is_locked(&world, &keys[23]);
+        if let Some(result) = world.take_result(request) {
+            assert!(matches!(result.reply, Ok(Reply::Committed(_))), "{result:?}");
+            return has_locked;
+        }
+    }
+}
+
+#[test]
+fn only_a_distant_reader_of_hot_keys_locks_them_all_at_once() {
+    assert!(reader_locks_all_keys(40, Duration::ZERO));
+    assert!(!reader_locks_all_keys(40, 20 * SECOND));
+    assert!(!reader_locks_all_keys(10, Duration::ZERO));
+}
+
 fn fail_delegate(fault: fn(&mut World, usize)) {
     for seed in 0..8 {
         let mut world = cluster(5, seed);

@@ -454,8 +454,13 @@ fn has_plain_write(record: &Record) -> bool {
 
 /// Whether a transaction has locked this record, or has written its value recently.
 fn is_busy(record: &Record, cx: &Context<'_>) -> bool {
+    record.is_locked() || has_recent_commit(record, cx)
+}
+
+/// Whether a transaction has written the value of this record recently.
+pub(super) fn has_recent_commit(record: &Record, cx: &Context<'_>) -> bool {
     let name = record.name();
-    record.is_locked() || (name.is_of_transaction() && is_recent(name, cx))
+    name.is_of_transaction() && is_recent(name, cx)
 }
 
 /// Whether a version is from the last few seconds.

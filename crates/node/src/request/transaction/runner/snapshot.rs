@@ -8,10 +8,10 @@ use std::sync::Arc;
 use quorate_planted::planted;
 use quorate_record::{Key, Record, Timestamp, Version};
 
-use super::{Runner, memory::max_open_steps};
+use super::{Runner, attempt::has_recent_commit, memory::max_open_steps};
 use crate::{
     MAX_TRANSACTION_READ_BYTES,
-    api::peer::value_bytes,
+    api::{delegation::MAX_DELEGATED_KEYS, peer::value_bytes},
     context::Context,
     request::{
         TimeoutScale,
@@ -19,12 +19,17 @@ use crate::{
         participants::majorities,
         transaction::{
             StepReads,
-            member::Place,
+            member::{Member, Place},
             pass::Pass,
             steps::{StepOutcome, StepReply},
         },
     },
 };
+
+/// A reader whose timeout has fewer round trips has no time to lock its keys in stages.
+const STAGED_ROUND_TRIPS: u32 = 32;
+/// The keys of a snapshot are hot if transactions have recently written one in this many.
+const HOT_KEYS_DIVISOR: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Snapshot {
@@ -34,6 +39,8 @@ pub(super) struct Snapshot {
     /// The number of steps without a result. Their ids are consecutive.
     open: usize,
     is_confirming: bool,
+    /// Whether a read has found a lock or a change. The snapshot then only serves to choose the locks.
+    has_conflict: bool,
     read_bytes: usize,
     epoch: u64,
 }
@@ -56,7 +63,15 @@ impl Runner {
         self.counters.attempts += 1;
         let (open, epoch) = (0, cx.epoch.number);
         self.read_all(
-            Snapshot { request, reads, open, is_confirming: false, read_bytes: 0, epoch },
+            Snapshot {
+                request,
+                reads,
+                open,
+                is_confirming: false,
+                has_conflict: false,
+                read_bytes: 0,
+                epoch,
+            },
             cx,
         );
     }
@@ -102,12 +117,22 @@ impl Runner {
             }
             _ => false,
         };
-        let Snapshot { request, read_bytes, open, .. } = *snapshot;
+        let Snapshot { request, read_bytes, open, is_confirming, has_conflict, .. } = *snapshot;
+        let may_lock_all =
+            can_continue && has_conflict && should_skip_stages(&self.members[&request], cx);
+        if may_lock_all && snapshot.has_hot_keys(cx) {
+            self.snapshots.remove(&first_step);
+            self.lock_all_keys(request, cx);
+            return None;
+        }
+        // The remaining first reads may still show that the keys are hot.
+        let is_undecided = may_lock_all && !is_confirming && open > 0;
+        let can_continue = is_undecided || (can_continue && !has_conflict);
         if can_continue && (!self.hold_total(request, read_bytes, cx) || open > 0) {
             return None;
         }
         let snapshot = self.snapshots.remove(&first_step).expect("it was found");
-        if can_continue && !snapshot.is_confirming {
+        if can_continue && !is_confirming {
             self.read_all(Snapshot { is_confirming: true, ..snapshot }, cx);
             return None;
         }
@@ -116,6 +141,15 @@ impl Runner {
             None => self.begin(vec![request], None, cx),
         }
         None
+    }
+
+    /// Queues a reader for an attempt that locks all of its keys.
+    fn lock_all_keys(&mut self, request: u64, cx: &mut Context<'_>) {
+        let member = self.members.get_mut(&request).expect("it is open");
+        member.contended = member.keys.keys().cloned().collect();
+        member.has_conflict = true;
+        self.wait(request, cx);
+        self.dispatch(cx);
     }
 
     /// Returns `None` if the transaction needs an attempt after all.
@@ -133,8 +167,21 @@ impl Runner {
     }
 }
 
+/// Whether a reader has few keys, and its timeout has few round trips because of distance.
+fn should_skip_stages(member: &Member, cx: &Context<'_>) -> bool {
+    member.keys.len() <= MAX_DELEGATED_KEYS
+        && member.timeout < STAGED_ROUND_TRIPS * cx.distances.to_majority(cx.id)
+        && !cx.distances.are_due_to_load(cx.load.is_slow)
+}
+
 impl Snapshot {
-    /// Notes the result of a read, and returns whether the snapshot can continue.
+    /// Whether further passes are likely to fail too. Locks do not count, or readers would keep making each other lock.
+    fn has_hot_keys(&self, cx: &Context<'_>) -> bool {
+        let written = self.reads.iter().filter(|(_, it)| has_recent_commit(it, cx)).count();
+        HOT_KEYS_DIVISOR * written >= self.reads.len()
+    }
+
+    /// Notes the result of a read, and any conflict. Returns `false` for a record that only an attempt can handle.
     fn note(&mut self, index: usize, mut found: Record) -> bool {
         planted!(
             PassIgnoresHorizon,
@@ -145,14 +192,14 @@ impl Snapshot {
         let first = &mut self.reads[index].1;
         if self.is_confirming {
             planted!(SnapshotIgnoresChange, return true);
-            return found.version == first.version;
+            self.has_conflict |= found.version != first.version;
+            return true;
         }
         self.read_bytes += value_bytes(&found);
         *first = found;
         planted!(SnapshotIgnoresLock, return !first.is_sibling_set());
-        !first.is_locked()
-            && !first.is_sibling_set()
-            && self.read_bytes <= MAX_TRANSACTION_READ_BYTES
+        self.has_conflict |= first.is_locked();
+        !first.is_sibling_set() && self.read_bytes <= MAX_TRANSACTION_READ_BYTES
     }
 }
 
