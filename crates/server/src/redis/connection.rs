@@ -275,7 +275,7 @@ impl<'a> Connection<'a> {
     /// side has usually given up, but may still want the replies.
     fn limit_read_time(&mut self, now: impl Fn() -> Instant) {
         let limit = self.may_start().then(|| match self.input.is_at_end() {
-            true => self.service.timeout,
+            true => (self.service.timeout * 10).min(RequestRules::MAX_DURATION),
             false => RequestRules::MAX_DURATION,
         });
         self.pipeline.limit_read_time(limit, now().into_std());
