@@ -23,7 +23,7 @@ impl View<'_> {
                 "The disk of {own} stores no writes, because a write to the log failed: {cause}. Check or replace the disk, and restart the node."
             ),
             DiskFault::Deleted => format!(
-                "The data directory of {own} has been deleted, moved or replaced. Move it back, or restart the node to rebuild it from the other replicas."
+                "The data directory of {own} has been deleted, moved or replaced. Move it back. Or stop the node, empty the directory, and start the node to rebuild it from the other replicas."
             ),
             DiskFault::Hung => format!(
                 "The disk of {own} hangs. Check the device and the kernel log, or replace the node."
