@@ -36,10 +36,10 @@ impl MemoryLimit {
         self.0.map(|bytes| (bytes - bytes.min(FULL_BUFFERS_FROM_BYTES) / 2).min(bytes / 10 * 7))
     }
 
-    /// The part for the heaps of all running scripts. It is only an eighth, because a script's reply and the blocks that the allocator
+    /// The most for the heap of one script. It is only an eighth, because a script's reply and the blocks that the allocator
     /// keeps can each take as much again.
     #[cfg(feature = "scripting")]
-    pub(crate) fn for_script_heaps(self) -> usize {
+    pub(crate) fn for_script_heap(self) -> usize {
         self.buffer(256 << 20, 0).max(4 * MAX_VALUE_BYTES)
     }
 
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn scripts_get_an_eighth_of_a_small_limit() {
         let heaps =
-            [64, 256, 512, 8_192].map(|mib| MemoryLimit(Some(mib << 20)).for_script_heaps() >> 20);
+            [64, 256, 512, 8_192].map(|mib| MemoryLimit(Some(mib << 20)).for_script_heap() >> 20);
         assert_eq!(heaps, [32, 32, 64, 256]);
     }
 }

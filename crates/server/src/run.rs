@@ -203,9 +203,11 @@ async fn serve(
     #[cfg(feature = "scripting")]
     if config.redis_allow_scripts {
         let mut limits = quorate_lua::ScriptLimits::default();
-        let heap_bytes = MemoryLimit::of(&config).for_script_heaps();
-        limits.memory_bytes = limits.memory_bytes.min(heap_bytes);
-        runtime.max_scripts = heap_bytes / limits.memory_bytes;
+        let heap_bytes = MemoryLimit::of(&config).for_script_heap();
+        if heap_bytes < limits.memory_bytes {
+            // With only one script at a time, a slow one would hold up those of all tokens.
+            (limits.memory_bytes, runtime.max_scripts) = (heap_bytes, 2);
+        }
         runtime.scripts = Some(Arc::new(quorate_lua::Luau::new(limits)));
     }
     let mut runtime = Runtime::start(runtime).map_err(|error| failed(error.into()))?;

@@ -17,7 +17,7 @@ const MAX_SHARE: usize = MAX_RUNNING - 1;
 /// jobs to the next, so a backlog stays in the queue of whoever caused it.
 pub(super) struct Shares {
     queues: Mutex<BTreeMap<Queue, Weak<Semaphore>>>,
-    /// The number of scripts whose heaps fit in the node's memory.
+    /// The number of scripts whose heaps fit in the node's memory. No token may use all of them.
     max_scripts: usize,
 }
 
@@ -31,7 +31,7 @@ enum Queue {
 
 impl Shares {
     pub(super) fn new(max_scripts: usize) -> Self {
-        Self { queues: Mutex::default(), max_scripts: max_scripts.clamp(1, MAX_RUNNING) }
+        Self { queues: Mutex::default(), max_scripts: max_scripts.clamp(2, MAX_RUNNING) }
     }
 
     /// Waits for a worker, which is occupied until the result is dropped.
@@ -54,7 +54,7 @@ impl Shares {
             queues.retain(|_, semaphore| semaphore.strong_count() > 0);
             let permits = match queue {
                 Queue::Script(Workload { script: None, .. }) => MAX_SHARE,
-                Queue::Script(_) | Queue::Token(_) => MAX_SHARE.min(self.max_scripts),
+                Queue::Script(_) | Queue::Token(_) => self.max_scripts - 1,
                 Queue::AllScripts => self.max_scripts,
                 Queue::Node => MAX_RUNNING,
             };
@@ -104,13 +104,15 @@ mod tests {
     }
 
     #[test]
-    fn tokens_take_turns_with_the_only_heap_while_other_work_continues() {
-        let shares = Shares::new(1);
+    fn a_token_leaves_one_of_two_heaps_to_the_others_while_other_work_continues() {
+        let shares = Shares::new(2);
         let running = shares.acquire(job(Some(1), 0)).now_or_never().unwrap();
-        let [mut same, mut other] = [1, 2].map(|it| shares.acquire(job(Some(it), 1)).boxed());
-        assert!((&mut same).now_or_never().is_none() && (&mut other).now_or_never().is_none());
+        let [mut same, mut third] = [1, 3].map(|it| shares.acquire(job(Some(it), 1)).boxed());
+        assert!((&mut same).now_or_never().is_none());
+        let _second = shares.acquire(job(Some(2), 0)).now_or_never().unwrap();
+        assert!((&mut third).now_or_never().is_none());
         assert!(shares.acquire(Workload::default()).now_or_never().is_some());
         drop(running);
-        assert!((&mut same).now_or_never().is_none() && other.now_or_never().is_some());
+        assert!((&mut same).now_or_never().is_none() && third.now_or_never().is_some());
     }
 }
