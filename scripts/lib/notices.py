@@ -50,6 +50,16 @@ def license_texts(crate: dict[str, Any], crates: list[dict[str, Any]]) -> list[s
     for source in [crate, *siblings]:
         if license_ids(source) == license_ids(crate) and (texts := own_texts(source)):
             return texts
+    return [standard_text(crate)]
+
+
+def standard_text(crate: dict[str, Any]) -> str:
+    """Return the text of a license that a crate only names. The MIT license also needs its authors."""
+    if "Apache-2.0" in license_ids(crate):
+        return (ROOT / "LICENSE-APACHE").read_text()
+    if "MIT" in license_ids(crate) and crate["authors"]:
+        terms = (ROOT / "LICENSE-MIT").read_text()
+        return f"Copyright (c) {', '.join(crate['authors'])}\n\n{terms[terms.index('Permission is hereby') :]}"
     sys.exit(f"notices.py: no license text is known for {crate['name']} {crate['version']}")
 
 
