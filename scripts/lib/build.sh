@@ -132,5 +132,6 @@ cluster_tests() (
     executable=$(cargo test --quiet --workspace --no-run --message-format json-render-diagnostics |
         grep -F '/tests/Cargo.toml"' | json_field executable | grep -vx null)
     cd tests
-    PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} "$executable" "$@"
+    # Cargo has just built the binary. The tests would build it again, with other features, if a unit test's file were newer.
+    QUORATE_BIN=${QUORATE_BIN:-${executable%/deps/*}/quorate} PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} "$executable" "$@"
 )
