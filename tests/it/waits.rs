@@ -1,6 +1,6 @@
-use std::{thread, time::Duration};
+use std::{sync::mpsc, thread, time::Duration};
 
-use quorate_tests::{Cluster, PATIENCE, Reply, now, request_with, run};
+use quorate_tests::{Cluster, PATIENCE, Reply, ReservedCore, eventually, now, request_with, run};
 
 use crate::expiry::cluster;
 
@@ -51,6 +51,35 @@ fn a_read_that_waits_ends_when_the_value_expires_and_when_the_time_is_over() {
     get("/kv/cat?wait_ms=50", put.header("etag")).expect_status(304);
     node.request("GET", "/kv/none?wait_ms=50", b"").expect_status(404);
     node.request("PUT", "/kv/cat?wait_ms=50", b"x").expect_status(400);
+}
+
+#[test]
+fn a_small_node_limits_its_polls_and_sends_a_large_value_to_all_of_them() {
+    const MAX_POLLS: usize = 192;
+    const VALUE_BYTES: usize = 1 << 20;
+    let _core = ReservedCore::wait();
+    let builder = Cluster::of(1).redis().field("timeout_ms", 60_000);
+    let cluster = builder.field("max_memory_bytes", 96 << 20).start();
+    let (node, (sender, responses)) = (cluster.node("n1"), mpsc::channel());
+    node.wait_for_log("the memory limit allows 256 connections");
+    node.redis().expect("CONFIG GET maxclients", "*2 $maxclients $256");
+    eventually("the node accepts polls", PATIENCE, || {
+        node.request("GET", "/kv/cat?wait_ms=1", "").status == 404
+    });
+    for _ in 0..=MAX_POLLS {
+        let (addr, sender) = (node.addr(), sender.clone());
+        thread::spawn(move || {
+            _ = sender.send(request_with(addr, "GET", "/kv/cat?wait_ms=60000", &[], b""));
+        });
+    }
+    let next = || responses.recv_timeout(PATIENCE).unwrap().unwrap();
+    // This rejection shows that all other polls are open.
+    assert!(next().expect_status(503).text().contains("too many long polls"));
+    node.request("GET", "/health", "").expect_status(200);
+    node.put("cat", vec![b'x'; VALUE_BYTES]).expect_status(204);
+    for _ in 0..MAX_POLLS {
+        assert_eq!(next().expect_status(200).body.len(), VALUE_BYTES);
+    }
 }
 
 #[test]

@@ -50,6 +50,9 @@ pub const MAX_CONFIG_BYTES: usize = 64 * 1024;
 /// The minimum length of a cluster secret, in characters.
 pub const MIN_SECRET_CHARS: usize = 32;
 
+/// The default of `max_connections` on a node with enough memory.
+pub(crate) const DEFAULT_MAX_CONNECTIONS: usize = 4096;
+
 const OPEN_TO_CLIENTS: &str = "anyone who can reach a node can read and write all data under /kv; to require client tokens, set client_auth \
     to \"token\"";
 
@@ -98,8 +101,11 @@ pub struct ClusterConfig {
     pub max_value_bytes: usize,
     /// The maximum number of requests that are processed concurrently.
     pub max_in_flight: usize,
-    /// The maximum number of open client connections.
+    /// The maximum number of open client connections. A node with little memory lowers the default of 4,096, unless the file
+    /// states that number. Any other number applies as it is.
     pub max_connections: usize,
+    /// Whether the file has `max_connections`.
+    pub(crate) states_max_connections: bool,
     /// The maximum number of Paxos promises that a node stores. A promise is a replica's
     /// commitment, made for a conditional write, to reject older writes of a key.
     pub max_promises: usize,
@@ -217,6 +223,12 @@ impl ClusterConfig {
         2 * self.timeout + Duration::from_secs(1)
     }
 
+    /// `max_connections`, if the file or the application has set it.
+    pub(crate) fn explicit_max_connections(&self) -> Option<usize> {
+        (self.states_max_connections || self.max_connections != DEFAULT_MAX_CONNECTIONS)
+            .then_some(self.max_connections)
+    }
+
     /// Creates a configuration for these nodes, with defaults for all other settings.
     #[must_use]
     pub fn new(nodes: Vec<ClusterNode>) -> Self {
@@ -243,7 +255,8 @@ impl ClusterConfig {
             scrub_interval: Some(Duration::from_secs(7 * 24 * 3600)),
             max_value_bytes: MAX_VALUE_BYTES,
             max_in_flight: 4096,
-            max_connections: 4096,
+            max_connections: DEFAULT_MAX_CONNECTIONS,
+            states_max_connections: false,
             max_promises: DEFAULT_MAX_PROMISES,
             max_memory_bytes: None,
             nodes_per_host: NonZeroU16::MIN,

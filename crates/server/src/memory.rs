@@ -1,4 +1,4 @@
-//! Divides a node's memory between its keys and its buffers (decision 53).
+//! Divides a node's memory between its keys, its buffers and its connections (decisions 53 and 63).
 
 mod available;
 
@@ -7,10 +7,20 @@ use std::path::Path;
 use quorate_record::MAX_VALUE_BYTES;
 
 use self::available::{Available, available};
-use crate::{config::ClusterConfig, size};
+use crate::{
+    config::{ClusterConfig, DEFAULT_MAX_CONNECTIONS},
+    size,
+};
 
 /// From this limit on, the buffers have their full sizes, and half of it is set aside for them.
 const FULL_BUFFERS_FROM_BYTES: u64 = 2 << 30;
+
+/// The memory that a busy connection holds outside the ledger: its task, its buffers, and 64 KiB of requests or replies.
+const CONNECTION_BYTES: u64 = 128 << 10;
+/// By default, the connections of a listener may take one of this many parts of the limit.
+const CONNECTION_PARTS: u64 = 3;
+/// Even the smallest node must serve ordinary connection pools.
+const MIN_CONNECTIONS: usize = 256;
 
 /// The memory that a node may use, in bytes; `None` for no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,6 +53,12 @@ impl MemoryLimit {
         self.buffer(256 << 20, 0).max(4 * MAX_VALUE_BYTES)
     }
 
+    /// The default of `max_connections`.
+    fn connections(self) -> usize {
+        let count = self.0.unwrap_or(u64::MAX) / CONNECTION_PARTS / CONNECTION_BYTES;
+        usize::try_from(count).unwrap_or(usize::MAX).clamp(MIN_CONNECTIONS, DEFAULT_MAX_CONNECTIONS)
+    }
+
     /// Scales a buffer down to this limit. It keeps room for `values` of the largest size.
     pub(crate) fn buffer(self, full_bytes: usize, values: usize) -> usize {
         let bytes = self.0.unwrap_or(u64::MAX).min(FULL_BUFFERS_FROM_BYTES);
@@ -55,6 +71,19 @@ impl MemoryLimit {
 fn available_to(config: &ClusterConfig) -> Option<Available> {
     let in_process = config.nodes_per_process;
     available(Path::new("/"), config.nodes_per_host.max(in_process), in_process)
+}
+
+/// The configured `max_connections`, or else as many as the node's memory allows. Logs a lowered default.
+pub(crate) fn max_connections(config: &ClusterConfig) -> usize {
+    config.explicit_max_connections().unwrap_or_else(|| {
+        let count = MemoryLimit::of(config).connections();
+        if count < DEFAULT_MAX_CONNECTIONS {
+            tracing::info!(
+                "the memory limit allows {count} connections per address; for more, add memory or set max_connections"
+            );
+        }
+        count
+    })
 }
 
 /// Logs the node's limit and where it comes from.
@@ -86,6 +115,24 @@ mod tests {
         assert_eq!((small.for_keys(), small.buffer(256 << 20, 1)), (Some(128 << 20), 32 << 20));
         assert_eq!((large.for_keys(), large.buffer(256 << 20, 1)), (Some(7 << 30), 256 << 20));
         assert!(small.buffer(64 << 20, 2) > 2 * MAX_VALUE_BYTES);
+    }
+
+    #[test]
+    fn only_the_default_of_max_connections_follows_the_limit() {
+        let config = |mib: u64, fields: &str| {
+            let nodes = r#""nodes": [{"id": "n1", "addr": "127.0.0.1:9001"}]"#;
+            let text = format!(r#"{{{nodes}, "max_memory_bytes": {}{fields}}}"#, mib << 20);
+            ClusterConfig::parse(&text).unwrap()
+        };
+        let defaults =
+            [32, 256, 512, 1_536, 65_536, 0].map(|mib| max_connections(&config(mib, "")));
+        assert_eq!(defaults, [256, 682, 1_365, 4_096, 4_096, 4_096]);
+        for count in [8, 4_096, 10_000] {
+            let stated = config(256, &format!(r#", "max_connections": {count}"#));
+            assert_eq!(max_connections(&stated), count);
+        }
+        let assigned = ClusterConfig { max_connections: 2_000, ..config(256, "") };
+        assert_eq!(max_connections(&assigned), 2_000);
     }
 
     #[cfg(feature = "scripting")]

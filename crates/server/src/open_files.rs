@@ -36,10 +36,10 @@ pub(crate) struct FileBudget {
 impl FileBudget {
     /// Divides a node's share of the process's limit, given its `count` listeners. Logs a warning if
     /// it is too low for `max_connections`.
-    pub(crate) fn of_process(config: &ClusterConfig, count: usize) -> Self {
+    pub(crate) fn of_process(config: &ClusterConfig, max_connections: usize, count: usize) -> Self {
         let limit = getrlimit(Resource::Nofile).current;
         let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-        let wanted = Self::wanted(config.max_connections);
+        let wanted = Self::wanted(max_connections);
         let shares = usize::from(config.nodes_per_process.get());
         let budget = wanted.within(limit / shares, config.nodes.len(), count);
         if budget.connections < wanted.connections {

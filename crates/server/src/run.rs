@@ -182,8 +182,9 @@ async fn serve(
         });
     }
     let others = [&peers, &operators, &redis].into_iter().flatten().count();
-    let files = FileBudget::of_process(&config, 1 + others);
     memory::log_limit(&config);
+    let max_connections = memory::max_connections(&config);
+    let files = FileBudget::of_process(&config, max_connections, 1 + others);
 
     let failed = |source| ServeError::Data { dir: data_dir.clone(), source };
     let layout = layouts::founding(&founding).map_err(|error| failed(error.into()))?;
@@ -223,7 +224,7 @@ async fn serve(
         warn_if_outdated(runtime.handle(), &layout);
     }
 
-    let start_listening = |bound: Bound| bound.listen(config.max_connections);
+    let start_listening = |bound: Bound| bound.listen(max_connections);
     let (pipes, in_process) = mpsc::unbounded_channel();
     let listeners = ConnectionSources {
         main: main.map(start_listening).transpose()?,

@@ -136,7 +136,9 @@ pub(super) fn build(
     });
     let limit = |limit| within(limit, 1, to_usize(MAX_LIMIT), "more would not fit on one machine");
     fields.set("max_in_flight", &mut config.max_in_flight, problems, limit);
-    fields.set("max_connections", &mut config.max_connections, problems, limit);
+    if let Some(max) = fields.take_checked("max_connections", problems, limit) {
+        (config.max_connections, config.states_max_connections) = (max, true);
+    }
     fields.set("max_promises", &mut config.max_promises, problems, |max| {
         within(max, 1_024, to_usize(MAX_LIMIT), "the node scans the whole table regularly")
     });

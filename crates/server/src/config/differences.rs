@@ -49,7 +49,7 @@ impl ClusterConfig {
                 "snapshot_interval_s" => config.snapshot_interval,
                 "scrub_interval_s" => config.scrub_interval,
                 "max_in_flight" => config.max_in_flight,
-                "max_connections" => config.max_connections,
+                "max_connections" => config.explicit_max_connections(),
                 "max_promises" => config.max_promises,
                 "max_memory_bytes" => config.max_memory_bytes,
                 "max_backup_age_s" => config.max_backup_age,

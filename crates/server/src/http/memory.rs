@@ -1,13 +1,15 @@
 //! Reports the sizes of bodies and responses to the node's ledger (decision 63).
 
 use std::{
+    collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError, Weak,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
 };
 
+use bytes::Bytes;
 use quorate_node::{
     Node,
     internal::{Buffer, Pressure, Sender},
@@ -23,6 +25,8 @@ pub(super) struct Memory {
     /// Bodies of up to this size are counted by the slots of their requests.
     max_small_bytes: usize,
     batches: AtomicU32,
+    /// The reservations that responses can share, by the address and the length of their body.
+    shared: Mutex<BTreeMap<(usize, usize), Weak<Reservation>>>,
 }
 
 enum Source {
@@ -38,6 +42,11 @@ enum Source {
 pub(super) enum Reservation {
     Lease(Lease),
     Fixed(Held, Arc<Budget>),
+    /// For a body that several responses send. It keeps the body, so that no other one can get its address.
+    Shared {
+        held: Box<Self>,
+        _body: Bytes,
+    },
 }
 
 impl Memory {
@@ -51,6 +60,7 @@ impl Memory {
             source: node.handle().cloned().map_or_else(fixed, Source::Ledger),
             max_small_bytes: node.handle().map_or(0, |it| it.inspect(Node::max_small_bytes)),
             batches: AtomicU32::new(0),
+            shared: Mutex::default(),
         }
     }
 
@@ -70,6 +80,23 @@ impl Memory {
     /// The sender for the items of one batch, which keeps their values until it has all.
     pub(super) fn batch_of(&self, sender: Sender) -> Sender {
         sender.on_connection(self.batches.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Counts a body once, however many responses send these same bytes. Returns `None` if it is new and the memory is exceeded.
+    pub(super) fn reserve_shared(&self, body: Bytes, sender: Sender) -> Option<Arc<Reservation>> {
+        let identity = (body.as_ptr().addr(), body.len());
+        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(reservation) = shared.get(&identity).and_then(Weak::upgrade) {
+            return Some(reservation);
+        }
+        let mut held = Box::new(self.reservation(Buffer::Replies, sender));
+        if !held.set(body.len()) {
+            return None;
+        }
+        let reservation = Arc::new(Reservation::Shared { held, _body: body });
+        shared.retain(|_, it| it.strong_count() > 0);
+        shared.insert(identity, Arc::downgrade(&reservation));
+        Some(reservation)
     }
 
     /// An empty reservation.
@@ -103,6 +130,7 @@ impl Reservation {
                 Box::pin(timeout(max_wait, lease.grow(next_bytes, final_bytes))).await.is_ok()
             }
             Self::Fixed(held, _) => held.resize(bytes),
+            Self::Shared { .. } => unreachable!("only responses share a reservation"),
         }
     }
 
@@ -114,6 +142,7 @@ impl Reservation {
                 lease.pressure() < Pressure::Exceeded
             }
             Self::Fixed(held, _) => held.resize(bytes),
+            Self::Shared { held, .. } => held.set(bytes),
         }
     }
 
@@ -122,6 +151,7 @@ impl Reservation {
         match self {
             Self::Lease(lease) => lease.pressure() >= Pressure::High,
             Self::Fixed(_, budget) => is_short(budget),
+            Self::Shared { held, .. } => held.is_needed(),
         }
     }
 }

@@ -137,7 +137,9 @@ impl Service {
         let mut upload = Upload::new(&parts.headers, incoming);
         let result = match opened {
             Ok(route) if !has_slot && matches!(route.class(), Class::Client | Class::Peer) => {
-                let problem = Problem::unavailable("too many connections");
+                let max = self.settings().max_connections;
+                let problem =
+                    Problem::unavailable(format!("too many connections: max_connections is {max}"));
                 Err(problem.field("outcome", "rejected").closing())
             }
             Ok(route) => self.carry_out(route, &parts, &mut upload, pace).await,
@@ -325,7 +327,10 @@ impl Service {
         };
         let mut result = success.and_then(|it| kv::response(&it, &parts.headers, this, has_waited));
         if method != Method::HEAD {
-            result = result.and_then(|response| self.with_room(response, upload.sender()));
+            result = result.and_then(|response| match polled_key {
+                Some(_) => self.with_shared_room(response, upload.sender()),
+                None => self.with_room(response, upload.sender()),
+            });
         }
         if polled_key.is_some() {
             // The duration of a long poll is not recorded as latency.

@@ -5,6 +5,8 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
+use http_body_util::BodyExt;
 use hyper::{
     Method, StatusCode,
     body::Body as _,
@@ -236,6 +238,22 @@ impl Service {
                 return Err(no_memory());
             }
             answer.extensions_mut().insert(Arc::new(held));
+        }
+        Ok(answer)
+    }
+
+    /// Like [`with_room`](Self::with_room), for the response to a long poll. The polls that a write wakes send one copy of its value.
+    pub(super) fn with_shared_room(
+        &self,
+        mut answer: Answer,
+        sender: Sender,
+    ) -> Result<Answer, Problem> {
+        // The body is a single frame, and its clone refers to the same bytes.
+        let frame = answer.body().clone().frame().now_or_never().flatten();
+        let body = frame.and_then(|it| it.ok()?.into_data().ok());
+        if let Some(body) = body.filter(|it| it.len() > FREE_ANSWER_BYTES) {
+            let held = self.memory.reserve_shared(body, sender).ok_or_else(no_memory)?;
+            answer.extensions_mut().insert(held);
         }
         Ok(answer)
     }
