@@ -136,9 +136,10 @@ impl Source for ClusterLogs<'_> {
         let route = self.route(node).await?;
         read_log(&route.client, &route.addr, node, request).await.map_err(|error| {
             // 424 means that the address works, and that the member does not.
-            if !matches!(error, ClientError::BadRequest { status: 424, .. }) {
-                self.forget(&route);
+            if matches!(error, ClientError::BadRequest { status: 424, .. }) {
+                return SourceError { reason: error.to_string(), is_permanent: false };
             }
+            self.forget(&route);
             let reason = match &error {
                 ClientError::BadRequest { status: 404, .. } => {
                     "its release has no point-in-time backups".to_owned()

@@ -166,10 +166,9 @@ async fn run(
                     .into(),
             )),
             Event::Notice(Notice::Unread(nodes)) => {
-                let reason = session.explain_unread(&nodes);
-                let is_rejected = is_first
-                    && !session.has_response
-                    && session.failure.as_ref().is_some_and(|it| it.is_permanent);
+                let reason = session.failures.explain_unread(&nodes);
+                let is_rejected =
+                    is_first && !session.has_response && session.failures.is_permanent(&nodes);
                 match is_rejected {
                     true if now() >= started + START_PATIENCE => {
                         return Err(ArchiveError::Source(reason));

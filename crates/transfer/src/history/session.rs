@@ -1,5 +1,7 @@
 //! Runs a [`Follower`] against a [`Source`]. The caller stores what it produces.
 
+mod failures;
+
 use std::{
     cell::RefCell,
     future::{pending, poll_fn},
@@ -14,6 +16,7 @@ use quorate_history::internal::{Action, Batch, Follower, HistoryRequest, History
 use quorate_record::NodeId;
 use tokio::time::sleep_until;
 
+use self::failures::Failures;
 use super::{Source, SourceError};
 use crate::Exported;
 
@@ -92,11 +95,10 @@ impl<'a, T: 'a> RunningExport<'a, T> {
 pub(super) struct Session<'a, S, W: BaseWriter> {
     source: &'a S,
     pub(super) follower: Follower,
-    requests: FuturesUnordered<LocalBoxFuture<'a, (u64, Response)>>,
+    requests: FuturesUnordered<LocalBoxFuture<'a, (u64, Option<NodeId>, Response)>>,
     export_id: u64,
     pub(super) export: RunningExport<'a, (W::Finished, Exported)>,
-    /// The latest failure of a request.
-    pub(super) failure: Option<SourceError>,
+    pub(super) failures: Failures,
     /// Whether any request has succeeded.
     pub(super) has_response: bool,
 }
@@ -115,7 +117,7 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
             requests,
             export_id: 0,
             export: RunningExport(None),
-            failure: None,
+            failures: Failures::default(),
             has_response: false,
         }
     }
@@ -134,9 +136,9 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
                 }
             };
             tokio::select! {
-                Some((id, response)) = self.requests.next() => {
+                Some((id, node, response)) = self.requests.next() => {
                     self.has_response |= response.is_ok();
-                    let response = response.map_err(|error| self.failure = Some(error));
+                    self.failures.note(node, response.as_ref().err());
                     self.follower.responded(id, response.ok(), now());
                 }
                 outcome = self.export.outcome() => {
@@ -154,7 +156,7 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
             match self.follower.poll_action()? {
                 Action::Request { id, node, request } => {
                     let response = send(self.source, node, request);
-                    self.requests.push(response.map(move |it| (id, it)).boxed_local());
+                    self.requests.push(response.map(move |it| (id, node, it)).boxed_local());
                 }
                 Action::Export { id } => {
                     (self.export_id, self.export.0) = (id, None);
@@ -190,15 +192,6 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
             Ok((base.into_inner().finish(done).await.map_err(ExportError::Output)?, done))
         };
         self.export.0 = Some(export.boxed_local());
-    }
-
-    /// The message for a [`Notice::Unread`], with the latest failure as its cause.
-    pub(super) fn explain_unread(&self, nodes: &[NodeId]) -> String {
-        let reason = self.failure.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
-        match nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ") {
-            nodes if nodes.is_empty() => format!("cannot read the cluster's logs{reason}"),
-            nodes => format!("cannot read the logs of {nodes}{reason}"),
-        }
     }
 }
 

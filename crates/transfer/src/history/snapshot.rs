@@ -25,7 +25,8 @@ const PASS_INTERVAL: Duration = Duration::from_millis(200);
 const FILE_BYTES: usize = 8 << 20;
 /// The nodes keep their logs for this long after the backup has ended.
 const HOLD: Duration = Duration::from_secs(60);
-/// The snapshot fails if it cannot read enough logs to begin within this time.
+/// The snapshot fails if it cannot read enough logs to begin within this time after its first failed pass. That pass may
+/// have waited for addresses that the next one avoids.
 const START_PATIENCE: Duration = Duration::from_secs(1);
 /// The snapshot fails if its chain does not advance for this long. It allows for a node to restart and release its locks.
 const MAX_STALL: Duration = Duration::from_secs(20);
@@ -95,7 +96,7 @@ impl Snapshot {
         let mut session = Session::new(source, Follower::new(options, None, None, now()));
         let (mut changes, mut replay, mut bounds) = (Tape::new(directory), None, None);
         let (mut complete, mut advanced_at, mut reason) = (Timestamp::ZERO, now(), None);
-        let started = now();
+        let mut first_failed_at = None;
         loop {
             progress(exported.get());
             if now() >= advanced_at + MAX_STALL {
@@ -125,8 +126,9 @@ impl Snapshot {
                     return Err(SnapshotError::NotFollowed(why.to_string()));
                 }
                 Event::Notice(Notice::Unread(nodes)) => {
-                    let why = session.explain_unread(&nodes);
-                    if session.follower.chain().is_none() && now() >= started + START_PATIENCE {
+                    let why = session.failures.explain_unread(&nodes);
+                    let deadline = *first_failed_at.get_or_insert_with(now) + START_PATIENCE;
+                    if session.follower.chain().is_none() && now() >= deadline {
                         return Err(SnapshotError::NotFollowed(why));
                     }
                     reason = Some(why);
