@@ -9,9 +9,13 @@ use std::{
 };
 
 use quorate_tests::{Cluster, PATIENCE, eventually, free_ports, program, run_in};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::import::{quorate, spawn};
+use crate::{
+    import::{quorate, spawn},
+    transactions::wait_for_newest_level,
+    warnings::set_field,
+};
 
 fn cluster_with_a_value() -> Cluster {
     let cluster = Cluster::of(1).start();
@@ -161,4 +165,59 @@ fn clusters_that_share_a_directory_prune_only_their_own_backups() {
     one.start("n1");
     let paths = [first, foreign, back_up(&one), earlier];
     assert_eq!(paths.map(|path| path.exists()), [false, true, true, true]);
+}
+
+#[test]
+fn a_backup_that_could_have_parts_of_transactions_needs_quick() {
+    let mut cluster = Cluster::of(6).brief_write_grace().lay_out();
+    let config = fs::read(cluster.folder().join("nodes.json")).unwrap();
+    let mut nodes = serde_json::from_slice::<Value>(&config).unwrap()["nodes"].take();
+    (0..6).for_each(|at| nodes[at]["group"] = json!(format!("g{}", at / 3)));
+    set_field(&cluster, "nodes", nodes);
+    cluster.start_all();
+    wait_for_newest_level(&cluster);
+    eventually("a write", PATIENCE, || cluster.node("n1").put("cat", "meow").status == 204);
+    let daily = ["backup", "--all", "--keep", "1", "daily"];
+    let good = quorate(&cluster, &daily);
+
+    // Every key keeps its majority.
+    cluster.kill("n2");
+    cluster.kill("n6");
+    let run = |args: &[&str]| run_in(cluster.folder(), args, &[]);
+    for args in [&daily[..], &["backup", "--all", "daily/other"], &["backup", "--all", "-"]] {
+        let failed = run(args);
+        assert!(failed.code == Some(1) && !failed.stdout.contains("backup_values"), "{failed:?}");
+        assert!(["n2", "n6", "--quick"].iter().all(|it| failed.stderr.contains(it)), "{failed:?}");
+    }
+    let files = fs::read_dir(cluster.folder().join("daily")).unwrap();
+    assert_eq!(files.count(), 2, "only the good backup and its label");
+    quorate(&cluster, &["backup", "--verify", good.trim()]);
+    eventually("a quick backup", PATIENCE, || {
+        run(&["backup", "--all", "--quick", "-"]).stdout.ends_with("{\"backup_values\":1}\n")
+    });
+}
+
+#[test]
+fn a_backup_without_room_to_sort_fails() {
+    let cluster = Cluster::of(1).brief_write_grace().start();
+    wait_for_newest_level(&cluster);
+    // These do not fit into the memory of the sort.
+    for key in 0..6 {
+        cluster.node("n1").put(key.to_string(), "0".repeat(1 << 20)).expect_status(204);
+    }
+    let failed = run_in(cluster.folder(), &["backup", "--all", "-"], &[("TMPDIR", "missing")]);
+    assert!(failed.code == Some(1) && failed.stderr.contains("--quick"), "{}", failed.stderr);
+}
+
+#[test]
+fn a_cluster_whose_level_has_no_transactions_is_backed_up_without_a_snapshot() {
+    let mut cluster = Cluster::of(1).start();
+    cluster.stop("n1");
+    // A data directory without this file is at the oldest level.
+    fs::remove_file(cluster.node("n1").data_dir().join("level")).unwrap();
+    cluster.start("n1");
+    cluster.node("n1").put("cat", "meow").expect_status(204);
+    let done = run_in(cluster.folder(), &["backup", "--all", "-"], &[]);
+    assert!(done.code == Some(0) && done.stderr.contains("not of one point in time"), "{done:?}");
+    assert!(done.stdout.ends_with("{\"backup_values\":1}\n"), "{done:?}");
 }

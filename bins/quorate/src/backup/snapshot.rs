@@ -1,8 +1,11 @@
-//! The values for `quorate backup --all`: those of one second, if the cluster can be followed.
+//! The values for `quorate backup --all`: those of one second.
+//!
+//! A file does not show whether its transactions are whole. Only `--quick` may therefore write one in which they are not.
 
 use std::{env, io::Write};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use quorate_node::Level;
 use quorate_transfer::{
     Exported,
     internal::{Snapshot, SnapshotError},
@@ -11,7 +14,7 @@ use quorate_transfer::{
 use super::{destination::Destination, logs::ClusterLogs};
 use crate::{
     args::BackupArgs,
-    nodes::{Nodes, block_on},
+    nodes::{Finder, Nodes, block_on},
     transfer::{Progress, interruptible, write_values},
 };
 
@@ -24,7 +27,12 @@ pub(super) fn write(args: &BackupArgs, output: &mut Destination) -> Result<(u64,
     {
         return Ok((values, Some(at_s)));
     }
-    Ok((write_values(&args.operator, &args.token, None, b"", output, is_named)?.values, None))
+    let done = write_values(&args.operator, &args.token, None, b"", output, is_named)?;
+    ensure!(
+        args.quick || block_on(interruptible(is_named, predates_transactions(args)))?,
+        "the upgrade was finished during the backup, which could contain parts of transactions; run the command again"
+    );
+    Ok((done.values, None))
 }
 
 async fn write_one_second(
@@ -46,7 +54,7 @@ async fn write_one_second(
     Ok(Some((done.values, snapshot.at_s)))
 }
 
-/// Returns `None` after a warning if only an ordinary export may work.
+/// Returns `None` after a warning if the cluster's level has neither snapshots nor transactions.
 async fn take(
     args: &BackupArgs,
     output: &Destination,
@@ -63,8 +71,18 @@ async fn take(
         Err(SnapshotError::Export(reason)) => bail!(reason),
         Err(error) => anyhow::Error::new(error),
     };
-    tracing::warn!(
-        "this backup is not of one point in time, and may contain parts of transactions: {error:#}"
+    ensure!(
+        predates_transactions(args).await.unwrap_or(false),
+        "cannot take a consistent backup: {error:#}\n\
+         To export the keys as they are, possibly with parts of transactions, use --quick without --keep."
     );
+    tracing::warn!("this backup is not of one point in time: {error:#}");
     Ok(None)
+}
+
+/// Whether the cluster's upgrade level is too low for transactions.
+async fn predates_transactions(args: &BackupArgs) -> Result<bool> {
+    let nodes = Nodes::for_operators(&args.operator)?;
+    let member = Finder::new(&nodes).member_of_one_cluster().await?;
+    Ok(member.status.level < Level::TRANSACTIONS.number())
 }
