@@ -14,6 +14,10 @@ use super::entry::{Entries, Entry};
 /// How long a node may be down before `--check` fails. This leaves time for a restart.
 const MAX_DOWN: Duration = Duration::from_secs(60);
 
+/// Parts of the handshake errors between nodes of different clusters. Nodes report these errors only as text.
+const OTHER_CLUSTER: [&str; 3] =
+    ["backup of another cluster", "belongs to cluster", "cluster fingerprint"];
+
 /// The state of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -23,6 +27,8 @@ pub(super) enum State {
     /// The node reports that it is ready, but none of its peers can reach it.
     Isolated,
     Rebuilding,
+    /// The node is not ready, and its peers reject it because it belongs to another cluster.
+    Foreign,
     /// Two processes run under this node's id.
     Disputed,
     /// The node is not ready for another reason.
@@ -37,6 +43,8 @@ pub(super) struct Member<'a> {
     pub(super) state: State,
     /// The report of the peer that saw this node most recently, or an empty one if there is none.
     pub(super) last_seen: PeerView,
+    /// The handshake error of a [foreign](State::Foreign) node.
+    rejection: Option<&'a str>,
 }
 
 /// The state of a cluster, as far as its nodes' responses show it.
@@ -59,6 +67,7 @@ impl<'a> Report<'a> {
             let is_joining = status.change.as_ref().is_some_and(|it| it.joining.contains(id));
             (
                 !page.responds(),
+                rejection(entries, id).is_some(),
                 Reverse(status.epoch),
                 !status.is_member(),
                 status.state != Readiness::Ready,
@@ -83,7 +92,10 @@ impl<'a> Report<'a> {
                 (view.state != Liveness::Up, view.last_seen_ms.unwrap_or(u64::MAX))
             });
             let last_seen = last_seen.cloned().unwrap_or_default();
-            Member { id, page, state: state(page, &views, &last_seen), last_seen }
+            let rejection = rejection(entries, id);
+            let state =
+                if rejection.is_some() { State::Foreign } else { state(page, &views, &last_seen) };
+            Member { id, page, state, last_seen, rejection }
         });
         Self { members: members.collect(), outsiders, best }
     }
@@ -153,6 +165,9 @@ impl<'a> Report<'a> {
         failures.extend(
             self.warnings().iter().filter(|it| it.kind.is_failure()).map(|it| it.text.clone()),
         );
+        failures.extend(self.members.iter().filter_map(|it| {
+            Some(format!("{} is rejected by its peers: {}", it.id, it.rejection?))
+        }));
         // A node that was never seen has been down for at least as long as a peer has been running.
         let uptime_ms = self.members.iter().filter_map(|it| it.page.status.uptime_ms).max();
         for member in self.members.iter().filter(|it| it.state == State::Down) {
@@ -163,6 +178,18 @@ impl<'a> Report<'a> {
         }
         failures
     }
+}
+
+/// The error with which a ready node rejects the running node `id` as one of another cluster. Both sides report such an error, so it
+/// counts only against a node that is not ready.
+fn rejection<'a>(entries: &'a Entries, id: &str) -> Option<&'a str> {
+    let is_ready = |page: &Entry| page.status.state == Readiness::Ready;
+    entries.get(id).filter(|page| page.responds() && !is_ready(page))?;
+    let views =
+        entries.values().filter(|page| is_ready(page)).filter_map(|it| it.status.peers.get(id));
+    views
+        .filter_map(|view| view.last_error.as_deref())
+        .find(|error| OTHER_CLUSTER.iter().any(|part| error.contains(part)))
 }
 
 /// Judges a member by its own status, or by its peers' `views` of it where they know better.

@@ -111,6 +111,7 @@ pub(super) fn summary(report: &Report<'_>) -> String {
     let clauses = [
         down.or_else(|| clause(State::Down, "down")),
         clause(State::Rebuilding, "being rebuilt from the other replicas"),
+        clause(State::Foreign, "rejected for having the data or configuration of another cluster"),
         clause(State::Disputed, "run by two processes"),
         clause(State::Isolated, "running, but unreachable for the other nodes"),
         // During an outage, this is usually its effect and not its cause.
@@ -179,7 +180,7 @@ fn table(report: &Report<'_>) -> String {
             State::Up => "up",
             State::Isolated => "isolated",
             State::Disputed => "disputed",
-            State::Rebuilding | State::NotReady => "not ready",
+            State::Rebuilding | State::Foreign | State::NotReady => "not ready",
             State::Down => "down",
         };
         let status = page.responds().then_some(&page.status);
@@ -266,7 +267,7 @@ fn plain_default(report: &Report<'_>) -> Option<String> {
 }
 
 /// Explains why a member is down, does not respond to this command, or is not ready.
-fn condition(Member { id, page, state, last_seen }: &Member<'_>, epoch: u64) -> Option<String> {
+fn condition(Member { id, page, state, last_seen, .. }: &Member<'_>, epoch: u64) -> Option<String> {
     if *state == State::Down {
         let ago = last_seen.last_seen_ms.map(span);
         let ago = ago.map(|ago| format!("; last seen {ago} ago")).unwrap_or_default();
@@ -278,6 +279,10 @@ fn condition(Member { id, page, state, last_seen }: &Member<'_>, epoch: u64) -> 
         let error = &page.error;
         Some(format!(
             "{id} is up according to its peers, but the request from here failed: {error}"
+        ))
+    } else if *state == State::Foreign {
+        Some(format!(
+            "{id} belongs to another cluster; check its nodes.json, and start it with an empty data directory or a backup of this cluster"
         ))
     } else if page.status.epoch < epoch {
         // Its own reason may be about a layout that no longer applies.

@@ -120,6 +120,27 @@ fn a_node_that_its_peers_cannot_reach_is_neither_down_nor_ready() {
 }
 
 #[test]
+fn a_node_of_another_cluster_fails_the_check_although_a_rebuild_does_not() {
+    let mut status = healthy();
+    lose_contact(&mut status, 1_000);
+    status["nodes"]["n2"]["state"] = "not ready".into();
+    status["nodes"]["n2"]["standing"] = json!({ "state": "recovering" });
+    assert!(Report::new(&entries(&status)).failures().is_empty());
+    for error in [
+        "node n2 has data from a backup of another cluster than node n1",
+        "node n1 belongs to cluster a, node n2 to cluster b",
+        "node n1 has another cluster fingerprint than node n2",
+    ] {
+        for (id, peer) in [("n1", "n2"), ("n2", "n1")] {
+            status["nodes"][id]["peers"][peer] = json!({ "state": "down", "last_error": error });
+        }
+        assert!(first_line(&status).starts_with("n2 is rejected for having the data"));
+        let failure = format!("n2 is rejected by its peers: {error}");
+        assert_eq!(Report::new(&entries(&status)).failures(), [failure]);
+    }
+}
+
+#[test]
 fn a_removed_node_is_neither_counted_nor_believed() {
     let mut status = one_down(1_000);
     let mut removed = healthy()["nodes"]["n1"].take();
