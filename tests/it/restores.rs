@@ -2,7 +2,10 @@
 
 use std::{fs, net::TcpListener, path::PathBuf};
 
-use quorate_tests::{Cluster, Finished, PATIENCE, earlier_release, eventually, request_with, run};
+use quorate_tests::{
+    Cluster, Finished, PATIENCE, copy_folder, earlier_release, eventually, request_with, run,
+    run_in,
+};
 
 use crate::{
     layout::{change, layout},
@@ -159,6 +162,12 @@ fn a_node_that_is_restored_from_another_cluster_does_not_join() {
     production.node("n2").wait_for_log("node n1 has data from a backup of another cluster");
     production.node("n1").request("GET", "/ready", "").expect_status(503);
     assert_eq!(production.node("n2").get("k").expect_status(200).text(), "production");
+    eventually("status names the cause", PATIENCE, || {
+        let done = run_in(production.folder(), &["status", "--check"], &[]);
+        done.code == Some(1)
+            && done.stdout.starts_with("n1 is rejected")
+            && done.stderr.contains("backup of another cluster")
+    });
 
     // Nor does it join a restore of the whole cluster.
     ["n2", "n3"].iter().for_each(|id| back_up(&production, id, "own"));
@@ -305,4 +314,78 @@ fn backups_restore_from_and_to_an_earlier_release() {
     set_program(&mut cluster, "n2", Some(&earlier));
     cluster.start("n2");
     assert_has_keys(&cluster, "n2");
+}
+
+/// Stops a node, copies its data directory, and starts it again.
+fn copy_directory(cluster: &mut Cluster, id: &str) {
+    cluster.stop(id);
+    copy_folder(cluster.node(id).data_dir(), &backup_dir(cluster, id, "copy"));
+    cluster.start(id);
+}
+
+/// Exchanges the data directory of a node with its copy.
+fn swap_directory(cluster: &Cluster, id: &str) {
+    let [copy, aside] = ["copy", "aside"].map(|name| backup_dir(cluster, id, name));
+    let dir = cluster.node(id).data_dir();
+    fs::rename(dir, &aside).unwrap();
+    fs::rename(&copy, dir).unwrap();
+    fs::rename(&aside, &copy).unwrap();
+}
+
+#[test]
+fn a_node_whose_directory_was_replaced_is_rebuilt_before_it_votes() {
+    let mut cluster = Cluster::of(3).start();
+    wait_until_all_are_connected(&cluster);
+    copy_directory(&mut cluster, "n3");
+    cluster.stop("n2");
+    eventually("n1 and n3 store a write", PATIENCE, || {
+        cluster.node("n1").request("PUT", "/kv/cat?sloppy=false", "black").status == 204
+    });
+    cluster.stop("n1");
+    swap_directory(&cluster, "n3");
+    cluster.stop("n3");
+
+    ["n2", "n3"].into_iter().for_each(|id| cluster.spawn(id));
+    wait_for_reason(&cluster, "n3", "not up: n1");
+    cluster.spawn("n1");
+    eventually("n3 is rebuilt", PATIENCE, || cluster.node("n3").is_ready());
+    assert!(cluster.node("n3").held_value("cat").is_some());
+}
+
+#[test]
+fn a_replaced_directory_that_is_moved_back_keeps_its_incarnation() {
+    let mut cluster = Cluster::of(1).start();
+    copy_directory(&mut cluster, "n1");
+    let incarnation = |it: &Cluster| it.node("n1").json("/admin/status")["incarnation"].as_u64();
+    let before = incarnation(&cluster);
+    swap_directory(&cluster, "n1");
+    eventually("the copy is marked", PATIENCE, || {
+        cluster.node("n1").data_dir().join("replaced").exists()
+    });
+    swap_directory(&cluster, "n1");
+    cluster.stop("n1");
+    cluster.start("n1");
+    assert_eq!(incarnation(&cluster), before);
+
+    // A single node has nobody to wait for.
+    cluster.stop("n1");
+    swap_directory(&cluster, "n1");
+    cluster.start("n1");
+    assert!(incarnation(&cluster) > before);
+}
+
+#[test]
+fn a_cluster_resumes_after_all_directories_were_replaced() {
+    let ids = ["n1", "n2", "n3", "n4"];
+    let mut cluster = grown(&ids[3..]);
+    write_keys(&cluster);
+    ids.iter().for_each(|id| copy_directory(&mut cluster, id));
+    for id in ids {
+        swap_directory(&cluster, id);
+        cluster.stop(id);
+        assert!(cluster.node(id).data_dir().join("replaced").exists());
+    }
+    ids.iter().for_each(|id| cluster.spawn(id));
+    wait_until_all_are_connected(&cluster);
+    assert_has_keys(&cluster, "n1");
 }

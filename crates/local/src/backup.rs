@@ -80,8 +80,7 @@ impl DataDir {
         if let Some(mut restore) = read_restore(Arc::clone(&self.fs), self.path())?
             && restore.enter_epoch(node, &known, &next)
         {
-            let path = self.path().join(RESTORE_FILE);
-            LayoutFile::open_at(Arc::clone(&self.fs), path)?.0.write(&restore.encode())?;
+            write_restore(Arc::clone(&self.fs), self.path(), &restore)?;
         }
         Ok(())
     }
@@ -104,16 +103,15 @@ pub fn restore(
     let cluster_id = backup.attachments().get(CLUSTER).and_then(|bytes| bytes.first_chunk());
     let cluster_id = cluster_id.map(|bytes| u64::from_le_bytes(*bytes));
     let store = backup.restore(&*fs, to, node, wall_ms, |dir, meta| {
-        let write = |name, content: &[u8]| {
-            LayoutFile::open_at(Arc::clone(&fs), dir.join(name))?.0.write(content)
-        };
-        write(RESTORE_FILE, &Restore::new(meta.incarnation, source, state).encode())?;
+        write_restore(Arc::clone(&fs), dir, &Restore::new(meta.incarnation, source, state))?;
         if let Some(origin) = cluster_id {
             let id = ClusterId::after_restore(origin, wall_ms).number();
             ClusterNote { id, is_confirmed: false }.write(&*fs, dir)?;
         }
         let Some((levels, state)) = &attached else { return Ok(()) };
-        write("layout", &state.restored(source, meta.node).encode())?;
+        LayoutFile::open(Arc::clone(&fs), dir)?
+            .0
+            .write(&state.restored(source, meta.node).encode())?;
         level_file::save(&*fs, dir, *levels)
     })?;
     if attached.as_ref().is_some_and(|(levels, _)| levels.reached > Level::OLDEST) {
@@ -131,6 +129,19 @@ fn decode(attachments: &Attachments) -> Result<Option<(Levels, EpochState)>, Res
     let [reached, founded] = [reached, founded].map(|it| Level::new(u32::from_le_bytes(it)));
     let state = EpochState::decode(layout).ok().filter(|_| reached <= Level::NEWEST);
     Ok(Some((Levels::new(reached, founded), state.ok_or(RestoreError::TooNew)?)))
+}
+
+/// Saves the description of the backup that `dir` was created from. A damaged file is replaced.
+pub(crate) fn write_restore(fs: Arc<dyn Fs>, dir: &Path, restore: &Restore) -> io::Result<()> {
+    let path = dir.join(RESTORE_FILE);
+    let (mut file, _) = match LayoutFile::open_at(Arc::clone(&fs), path.clone()) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            fs.remove(&path)?;
+            LayoutFile::open_at(fs, path)?
+        }
+        opened => opened?,
+    };
+    file.write(&restore.encode())
 }
 
 /// Reads the description of the backup that `dir` was created from. A damaged file counts as

@@ -166,6 +166,9 @@ impl DataDir {
                 Some(written("layout", saved))
             }
             StoreOp::SaveClusterId { id } => {
+                if let Some(owner) = &mut self.fault_watch().owner {
+                    owner.cluster = id;
+                }
                 let note = ClusterNote { id: id.number(), is_confirmed: id.is_confirmed() };
                 written("cluster", note.write(&*self.fs, &self.path));
                 None

@@ -11,7 +11,10 @@ use std::{
 use quorate_node::{Refusal, StoreOp};
 use quorate_storage::LogError;
 
-use crate::DataDir;
+use crate::{
+    DataDir,
+    replaced::{self, Owner},
+};
 
 /// Writes count as rejected once this many checks have found failures, and nothing was stored meanwhile.
 const FAILED_CHECKS: u8 = 2;
@@ -41,8 +44,23 @@ pub(crate) struct FaultWatch {
     /// The log that this process has open. One on a simulated file system is never seen.
     own_log: LogIdentity,
     is_deleted: bool,
+    /// The file `LOCK` that this process holds. It stays in place if only other files are replaced.
+    own_lock: Option<FileId>,
+    pub(crate) owner: Option<Owner>,
+    has_mark_failed: bool,
     /// The number of the driver's checks that hang.
     hung_checks: usize,
+}
+
+/// The device and inode of a file.
+type FileId = (u64, u64);
+
+fn file_id(path: &Path) -> io::Result<Option<FileId>> {
+    match path.metadata() {
+        Ok(file) => Ok(Some((file.dev(), file.ino()))),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// Tells a log from a copy of it.
@@ -50,16 +68,12 @@ pub(crate) struct FaultWatch {
 struct LogIdentity {
     has_directory: bool,
     /// The device and inode of the file `newest`. The log keeps it open from its first write on, so no other file gets them.
-    newest: Option<(u64, u64)>,
+    newest: Option<FileId>,
 }
 
 impl LogIdentity {
     fn read(log_dir: &Path) -> io::Result<Self> {
-        let newest = match log_dir.join("newest").metadata() {
-            Ok(file) => Some((file.dev(), file.ino())),
-            Err(error) if error.kind() == ErrorKind::NotFound => None,
-            Err(error) => return Err(error),
-        };
+        let newest = file_id(&log_dir.join("newest"))?;
         Ok(Self { has_directory: log_dir.try_exists()?, newest })
     }
 }
@@ -104,12 +118,35 @@ impl DataDir {
     #[doc(hidden)]
     pub fn check_disk(&self) {
         self.measure_unlocked();
-        let log = LogIdentity::read(&self.store().stats().log_dir);
+        self.check_replacement();
         let (last_seq, is_full) = (self.store().last_seq(), self.is_disk_full());
+        self.fault_watch().check_writes(last_seq, is_full);
+    }
+
+    /// Checks that the directory still has the open log, and marks a copy that has taken its place. This can block.
+    #[doc(hidden)]
+    pub fn check_replacement(&self) {
+        let Ok(log) = LogIdentity::read(&self.store().stats().log_dir) else { return };
+        let lock = file_id(&self.path().join("LOCK")).ok().flatten();
         let mut watch = self.fault_watch();
-        watch.check_writes(last_seq, is_full);
-        if let Ok(log) = log {
-            watch.check_log(log);
+        let was_deleted = watch.is_deleted;
+        watch.check_log(log);
+        watch.own_lock = watch.own_lock.or(lock);
+        let (is_deleted, owner, holds_lock) =
+            (watch.is_deleted, watch.owner, watch.own_lock == lock);
+        drop(watch);
+        let updated = match owner {
+            // A directory that is being emptied must get no new file.
+            Some(owner) if is_deleted && log.newest.is_some() => {
+                owner.mark(self.path(), holds_lock)
+            }
+            _ if was_deleted && !is_deleted => replaced::unmark(self.path()),
+            _ => return,
+        };
+        let had_failed =
+            std::mem::replace(&mut self.fault_watch().has_mark_failed, updated.is_err());
+        if !had_failed && let Err(error) = updated {
+            tracing::error!(%error, "cannot update the file `replaced`; do not start the node on a copy of its data directory");
         }
     }
 

@@ -16,6 +16,7 @@ mod log_holds;
 mod open;
 mod purges;
 mod read_batch;
+mod replaced;
 mod space;
 mod start;
 
@@ -32,7 +33,7 @@ pub use start::{StartConfig, StartError, Started, start};
 /// Items for the other crates of Quorate. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::disk_fault::DiskFault;
+    pub use crate::{disk_fault::DiskFault, replaced::renew_if_replaced};
 }
 
 /// The records and the hint queue of a node.

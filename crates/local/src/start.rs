@@ -25,6 +25,7 @@ use crate::{
     level_file,
     log_holds::LogHolds,
     purges::Purges,
+    replaced::Owner,
 };
 
 /// The clock ceiling is a second ahead. It is further ahead only if clocks are wrong, and waiting would not help then.
@@ -270,6 +271,8 @@ pub fn start(
     }
     let mut data_dir = DataDir::new(local, fs, dir, layout_file);
     data_dir.restored_node = restored_node;
+    let meta = Meta { node: id, cluster: fingerprint, incarnation: node.writer().incarnation };
+    data_dir.fault_watch().owner = Some(Owner { meta, cluster });
     data_dir.space().max_key_memory_bytes = config.max_key_memory_bytes;
     data_dir.log_holds = holds.into();
     if store_found.notes.is_some() {

@@ -2,7 +2,10 @@
 
 use std::{any::Any, collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
-use quorate_local::{Local, OpenError, StartConfig, StartError, internal::DiskFault};
+use quorate_local::{
+    DataDir, Local, OpenError, StartConfig, StartError,
+    internal::{DiskFault, renew_if_replaced},
+};
 use quorate_record::{NodeId, Writer};
 use quorate_redis::ScriptEngine;
 use quorate_storage::{RealFs, lock_dir};
@@ -120,6 +123,7 @@ impl Runtime {
         let RuntimeConfig { data_dir: dir, node: mut settings, cluster_name, .. } = config;
         let lock = lock_dir(&dir).map_err(|error| RuntimeError::Lock(error.into()))?;
         backups::remove_unfinished(&dir); // first, because they may have filled the disk
+        renew_if_replaced(&dir, settings.id, now().wall_ms)?;
         let book = AddressBook::open(&dir, settings.id, config.addresses);
         if !dir.join("meta").exists() {
             // A directory with `meta` and without this file is taken for one of an earlier release.
@@ -136,6 +140,7 @@ impl Runtime {
         let on_progress = move || notified.notify_one();
         let started = quorate_local::start(Arc::new(RealFs), &dir, settings, now, on_progress)?;
         started.data_dir.store().expect_lists();
+        started.data_dir.check_replacement(); // the first check learns which files are open
 
         let (Writer { node: id, incarnation }, fingerprint) =
             (started.node.writer(), started.fingerprint);
@@ -195,6 +200,7 @@ impl Runtime {
         self.finish_forwarded_operations().await;
         let driver = &self.handle.0;
         driver.close_inbound();
+        driver.blocking(DataDir::check_replacement).await;
         if let Some(Renewal { above, why }) = driver.renewal.get() {
             Local::renew(&RealFs, driver.data_dir.path(), *above, now().wall_ms)?;
             return Ok(Some(why.clone()));
