@@ -53,6 +53,6 @@ pub mod internal {
         cut::{KeyState, OpenLocks, merge},
         follower::{Action, BaseBounds, Batch, Follower, FollowerOptions, Notice},
         header::{Base, FileSummary, Header, Jump},
-        undo::{Conflict, GroupMember, GroupVerdict, KeyChange, Links, UndoOutcome},
+        undo::{Conflict, GroupMember, GroupVerdict, KeyChange, LaterDeletes, Links, UndoOutcome},
     };
 }

@@ -1,6 +1,7 @@
 //! Decides what an undo does to a key, given its values before the window, after the window, and now.
 
 mod group;
+mod later_deletes;
 mod links;
 
 use quorate_node::Level;
@@ -8,6 +9,7 @@ use quorate_record::{Key, Sibling, Timestamp, Version};
 
 pub use self::{
     group::{GroupMember, GroupVerdict},
+    later_deletes::LaterDeletes,
     links::Links,
 };
 use crate::catalog::{Catalog, NotRestorable, Plan};
@@ -40,10 +42,13 @@ pub enum Conflict {
     NotSelected,
     /// Its group exceeds the limits of a transaction.
     GroupTooLarge,
-    /// The response to the write of its group was lost, and later changes hide whether that write took effect.
+    /// The response to the write of its group was lost, and later changes hide whether that write took effect. Or its restore
+    /// may have overwritten a delete, which cannot be repeated safely.
     UnknownOutcome,
     /// It has expired after the archive's last second, unless a transaction that is not archived has deleted it first.
     NotArchived,
+    /// Its restore had overwritten a delete, which has been repeated. The rest of its group stays undone.
+    DeletedMeanwhile,
 }
 
 /// A key with its values before and after the window that is undone.
@@ -57,7 +62,7 @@ pub struct KeyChange {
     pub after: Vec<Sibling>,
     /// Whether the contents of those values differ.
     pub differs: bool,
-    /// Whether the archive has a client's write or delete of the key after the window. If the key is absent now, only this
+    /// Whether a client is known to have written or deleted the key after the window. If the key is absent now, only this
     /// shows that its value has not simply expired.
     pub was_rewritten: bool,
     /// Whether its value after the window expires later than the archive ends, so that `was_rewritten` may miss a delete.

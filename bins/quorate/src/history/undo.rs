@@ -7,7 +7,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use quorate_client::internal::{ClusterView, get_json};
+use quorate_client::{
+    Client,
+    internal::{ClusterView, get_json},
+};
 use quorate_transfer::internal::{Conflict, Undo, UndoOutcome, UndoScope, UndoneKey};
 use serde::Serialize;
 use serde_json::json;
@@ -47,7 +50,7 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
         return Err(Usage("--from must be earlier than --to".into()).into());
     }
     let nodes = Nodes::for_clients(&args.client)?;
-    // An absent key has no version to compare, so only the archive shows whether it was deleted after the window.
+    // Once its tombstone is purged, only the archive shows that an absent key was deleted after the window.
     archive.wait_for(started_s)?;
     block_on(async {
         let nodes = nodes.of_one_cluster(None).await?;
@@ -63,12 +66,9 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
         .await;
         let mut undo = archive.explain(loaded)?;
         check_cluster(view, undo.cluster)?;
-        if undo.keys > 0 && undo.archived_ms < started_s * 1_000 {
-            note(&format!(
-                "warning: the archive lacks changes after {}, so keys that were deleted since then may be restored; check that \
-                 the follower is running, and that the archive has no gap\n",
-                times::show(undo.archived_ms / 1_000)
-            ));
+        let was_behind = undo.archived_ms < started_s * 1_000;
+        if undo.keys > 0 && was_behind {
+            warn_of_missing_changes(&undo);
         }
         if undo.doubtful_writes > 0 {
             note(&format!(
@@ -84,23 +84,26 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
                 return Ok(ExitCode::FAILURE);
             }
         }
-        let (client, mut totals, mut progress) =
-            (Arc::new(nodes.client), Totals::default(), Progress::new());
-        let mut done = 0;
-        while done < undo.keys {
-            let outcomes = undo.step(&client, args.dry_run).await;
-            let outcomes = outcomes.context(if args.dry_run {
-                "the dry run has failed"
-            } else {
-                "the undo is incomplete; run it again"
-            })?;
-            progress.clear();
-            print(outcomes.iter().filter_map(|it| line(it, args)).collect::<String>())?;
-            outcomes.iter().for_each(|it| totals.count(it));
-            done += outcomes.len() as u64;
-            progress.show_or_log(|| format!("{done} of {} keys", undo.keys));
-        }
-        drop(progress);
+        let (client, mut totals) = (Arc::new(nodes.client), Totals::default());
+        let stepped = run_steps(&mut undo, &client, args, &mut totals).await;
+        // Also after a failure, because another run would find these keys already undone.
+        let rechecked = async {
+            let Some(at_s) = undo.recheck_at_s() else { return Ok(()) };
+            archive.wait_for(at_s)?;
+            let repeated =
+                undo.repeat_deletes(&mut archive.archive, &client, &scope.selection).await;
+            let conflicts = archive.explain(repeated)?;
+            if undo.archived_ms < at_s * 1_000 && !was_behind {
+                warn_of_missing_changes(&undo);
+            }
+            totals.restored -= conflicts.len() as u64;
+            totals.conflicts += conflicts.len() as u64;
+            print(conflicts.iter().filter_map(|it| line(it, args)).collect::<String>())?;
+            anyhow::Ok(())
+        };
+        let rechecked = rechecked.await;
+        stepped?;
+        rechecked.context("keys that were deleted during the undo may have been restored")?;
         if totals.has_left_group {
             note(
                 "keys that transactions have written together are undone together or not at all; `quorate history` shows \
@@ -110,6 +113,37 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
         print(summary(totals, args))?;
         Ok(if totals.conflicts > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     })
+}
+
+async fn run_steps(
+    undo: &mut Undo,
+    client: &Arc<Client>,
+    args: &UndoArgs,
+    totals: &mut Totals,
+) -> Result<()> {
+    let (mut done, mut progress) = (0, Progress::new());
+    while done < undo.keys {
+        let outcomes = undo.step(client, args.dry_run).await;
+        let outcomes = outcomes.context(if args.dry_run {
+            "the dry run has failed"
+        } else {
+            "the undo is incomplete; run it again"
+        })?;
+        progress.clear();
+        print(outcomes.iter().filter_map(|it| line(it, args)).collect::<String>())?;
+        outcomes.iter().for_each(|it| totals.count(it));
+        done += outcomes.len() as u64;
+        progress.show_or_log(|| format!("{done} of {} keys", undo.keys));
+    }
+    Ok(())
+}
+
+fn warn_of_missing_changes(undo: &Undo) {
+    note(&format!(
+        "warning: the archive lacks changes after {}, so keys that were deleted since then may be restored; check that \
+         the follower is running, and that the archive has no gap\n",
+        times::show(undo.archived_ms / 1_000)
+    ));
 }
 
 /// The conditions of an undo name versions, which only the archive's own cluster has.
@@ -165,6 +199,7 @@ const fn reason_of(conflict: Conflict) -> &'static str {
         Conflict::NotSelected => "outside the prefix or database",
         Conflict::GroupTooLarge => "group too large for one transaction",
         Conflict::NotArchived => "expired or deleted after the archive's last second",
+        Conflict::DeletedMeanwhile => "deleted during the undo",
         Conflict::UnknownOutcome => "changed again, perhaps after it was undone",
     }
 }

@@ -1,6 +1,7 @@
 //! Reverts the changes between two times, and keeps all later ones. Each write is conditional on the version that the
 //! key had at the later time.
 
+mod absent_keys;
 mod group;
 mod spill;
 
@@ -15,10 +16,13 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_client::{
     BatchResult, Client, ClientError, Consistency, Content, internal::split_database,
 };
-use quorate_history::internal::{Commit, Conflict, KeyChange, Links, UndoOutcome};
+use quorate_history::internal::{Commit, Conflict, KeyChange, LaterDeletes, Links, UndoOutcome};
 use quorate_record::Key;
 
-use self::group::Group;
+use self::{
+    absent_keys::{AbsentKeys, Restore},
+    group::Group,
+};
 use super::{
     Archive, ArchiveError, ReadProgress, Selection,
     replay::{KeyValues, Replay, States, scratch},
@@ -77,6 +81,7 @@ pub struct Undo {
     singles: Items,
     /// The remaining groups.
     groups: VecDeque<Group>,
+    absent: AbsentKeys,
     clock: ExpiryClock,
 }
 
@@ -119,12 +124,8 @@ impl Undo {
             add_commits(&states, selection, &mut links).map_err(scratch(&directory))?;
         }
 
-        let end_s = window_ms.end / 1_000;
-        let spans = archive.spans();
-        let span = spans
-            .iter()
-            .find(|it| it.cluster == plan.cluster && (it.from_s..=it.to_s).contains(&end_s));
-        let archived_ms = span.map_or(window_ms.end, |it| it.to_s * 1_000);
+        let archived_ms = archived_until_ms(archive, plan.cluster, window_ms.end);
+        let absent = AbsentKeys::new(LaterDeletes::new(plan.cuts[1], level));
 
         let (mut singles, mut grouped) = (Tape::new(&directory), Tape::new(&directory));
         let (mut groups, mut keys) = (BTreeMap::<usize, PartialGroup>::new(), 0);
@@ -148,7 +149,14 @@ impl Undo {
         let groups = groups.into_iter().filter(|(_, it)| it.differs).zip(1..);
         let groups = groups.map(|((link, PartialGroup { ranges, .. }), number)| {
             let unselected = links.unselected(link).cloned();
-            Group { number, changes: changes.clone(), ranges, unselected, clock }
+            Group {
+                number,
+                changes: changes.clone(),
+                ranges,
+                unselected,
+                absent: absent.clone(),
+                clock,
+            }
         });
         Ok(Self {
             cluster: plan.cluster,
@@ -157,6 +165,7 @@ impl Undo {
             archived_ms,
             singles: singles.finish().map_err(scratch(&directory))?.items(),
             groups: groups.collect(),
+            absent,
             clock,
         })
     }
@@ -179,6 +188,31 @@ impl Undo {
         Ok(undone)
     }
 
+    /// The second that the archive must reach before [`repeat_deletes`](Self::repeat_deletes). `None` if no step so far needs that call.
+    #[must_use]
+    pub fn recheck_at_s(&self) -> Option<u64> {
+        (!self.absent.is_empty()).then(|| self.clock.now_ms() / 1_000 + 1)
+    }
+
+    /// Repeats the deletes that the steps have overwritten, and advances `archived_ms`. Returns the new outcomes of those keys,
+    /// which were reported as restored.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn repeat_deletes(
+        &mut self,
+        archive: &mut Archive,
+        client: &Arc<Client>,
+        selection: &Selection,
+    ) -> Result<Vec<UndoneKey>, ArchiveError> {
+        let mistaken = self.absent.take_mistaken(archive, selection, self.archived_ms / 1_000)?;
+        self.archived_ms = archived_until_ms(archive, self.cluster, self.archived_ms);
+        let mut undone =
+            at_once(mistaken, |(key, restore)| restore.take_back(key, Arc::clone(client))).await?;
+        undone.sort_by(|one, other| one.key.cmp(&other.key));
+        Ok(undone)
+    }
+
     async fn undo_singles(
         &mut self,
         client: &Arc<Client>,
@@ -194,10 +228,12 @@ impl Undo {
         }
         let reads =
             batch_read(client, &changes.iter().map(|it| it.key.clone()).collect::<Vec<_>>()).await;
-        let undone = at_once(changes.into_iter().zip(reads), |(change, read)| {
-            let (client, clock) = (Arc::clone(client), self.clock);
+        let undone = at_once(changes.into_iter().zip(reads), |(mut change, read)| {
+            let (client, clock, absent) = (Arc::clone(client), self.clock, self.absent.clone());
+            change.was_rewritten |= absent.is_deleted_again(read.as_ref());
             async move {
-                let outcome = undo_single(&change, &client, clock, read, is_dry_run).await?;
+                let outcome =
+                    undo_single(&change, &client, clock, &absent, read, is_dry_run).await?;
                 Ok(UndoneKey { key: change.key, group: None, outcome })
             }
         });
@@ -225,6 +261,7 @@ async fn undo_single(
     change: &KeyChange,
     client: &Client,
     clock: ExpiryClock,
+    absent: &AbsentKeys,
     read: Option<BatchResult>,
     is_dry_run: bool,
 ) -> Result<UndoOutcome, TransferError> {
@@ -237,8 +274,14 @@ async fn undo_single(
     let write =
         || KeyWrite { key: &change.key, content: restored_content(change, &outcome), expected };
     let written = patiently(|| write().send(client)).await;
+    let done = |version| {
+        if matches!(expected, Expected::Absent) {
+            absent.add(&change.key, Restore { version, group: None });
+        }
+        outcome.clone()
+    };
     match written {
-        Ok(Some(_)) => return Ok(outcome),
+        Ok(Some(version)) => return Ok(done(Some(version))),
         Ok(None) => {}
         Err(ClientError::TooLarge { .. }) => return Ok(UndoOutcome::Conflict(Conflict::TooLarge)),
         Err(error) => return Err(failed("write", &change.key, error)),
@@ -246,9 +289,17 @@ async fn undo_single(
     // The condition of a retry also fails if the first attempt has succeeded, so check the key's state.
     let current = read_values(client, &change.key, None, Consistency::Atomic).await?;
     Ok(match change.decide(&current, clock.now_ms()) {
-        UndoOutcome::Unchanged => outcome,
+        UndoOutcome::Unchanged => done(None),
         _ => UndoOutcome::Conflict(Conflict::ChangedAgain),
     })
+}
+
+/// The time until which the archive has every change of the cluster since `from_ms`.
+fn archived_until_ms(archive: &Archive, cluster: u64, from_ms: u64) -> u64 {
+    let (spans, from_s) = (archive.spans(), from_ms / 1_000);
+    let span =
+        spans.iter().find(|it| it.cluster == cluster && (it.from_s..=it.to_s).contains(&from_s));
+    span.map_or(from_ms, |it| it.to_s * 1_000)
 }
 
 /// The value to write, if the outcome is that the key gets one.

@@ -2,11 +2,13 @@
 
 use std::{cell::Cell, ops::Range, time::Duration};
 
-use quorate_client::{BatchItem, Client, ClientError, Consistency, Match, TransactionError};
+use quorate_client::{
+    BatchItem, Client, ClientError, Consistency, ItemResult, Match, TransactionError,
+};
 use quorate_history::internal::{Conflict, GroupMember, GroupVerdict, KeyChange, UndoOutcome};
 use quorate_record::Key;
 
-use super::{STEP_KEYS, UndoneKey, restored_content, spill};
+use super::{AbsentKeys, Restore, STEP_KEYS, UndoneKey, restored_content, spill};
 use crate::{
     error::failed,
     expiry_clock::ExpiryClock,
@@ -30,12 +32,14 @@ pub(super) struct Group {
     pub(super) ranges: Vec<Range<u64>>,
     /// A key of the group that is not selected.
     pub(super) unselected: Option<Key>,
+    pub(super) absent: AbsentKeys,
     pub(super) clock: ExpiryClock,
 }
 
 /// The result of a transaction.
 enum Written {
-    Decided(GroupVerdict),
+    Committed(Vec<ItemResult>),
+    Rejected(GroupVerdict),
     /// An earlier try `may_have_committed` if its response was lost.
     ConditionFailed {
         may_have_committed: bool,
@@ -80,8 +84,8 @@ impl Group {
         // The limit depends on the cluster's level, which a client token cannot query. These items only read one key.
         let check = BatchItem::check(members[0].key.as_bytes()).if_absent();
         Ok(match send(client, &vec![check; members.len()], members).await? {
-            Written::Decided(verdict) => verdict,
-            Written::ConditionFailed { .. } => verdict,
+            Written::Rejected(verdict) => verdict,
+            Written::Committed(_) | Written::ConditionFailed { .. } => verdict,
         })
     }
 
@@ -100,18 +104,37 @@ impl Group {
                 verdict => return Ok(verdict),
             }
             let may_have_committed = match send(client, &self.items(members)?, members).await? {
-                Written::Decided(verdict) => return Ok(verdict),
+                Written::Committed(results) => {
+                    self.note_restores(members, &results);
+                    return Ok(GroupVerdict::Undo);
+                }
+                Written::Rejected(verdict) => return Ok(verdict),
                 Written::ConditionFailed { may_have_committed } => may_have_committed,
             };
             let now = self.read(client, Consistency::Atomic).await?;
             if may_have_committed
                 && let Some(verdict) = GroupVerdict::after_lost_response(members, &now)
             {
+                if verdict == GroupVerdict::Undo {
+                    self.note_restores(members, &[]);
+                }
                 return Ok(verdict);
             }
             *members = now;
         }
         Ok(GroupVerdict::Conflict(Conflict::ChangedAgain))
+    }
+
+    /// Notes the absent keys that a commit has restored. `results` is empty if its response was lost.
+    fn note_restores(&self, members: &[GroupMember], results: &[ItemResult]) {
+        for (index, member) in members.iter().enumerate() {
+            if member.version.is_none()
+                && member.outcome(&GroupVerdict::Undo) == Some(UndoOutcome::Restored)
+            {
+                let version = results.get(index).and_then(|it| it.version);
+                self.absent.add(&member.key, Restore { version, group: Some(self.number) });
+            }
+        }
     }
 
     async fn read(
@@ -124,7 +147,8 @@ impl Group {
             let get = |range| self.change(range).map(|it| BatchItem::get(it.key.as_bytes()));
             let gets = ranges.iter().map(get).collect::<Result<_, _>>()?;
             for (range, read) in ranges.iter().zip(batch(client, gets, consistency).await) {
-                let change = self.change(range)?;
+                let mut change = self.change(range)?;
+                change.was_rewritten |= self.absent.is_deleted_again(read.as_ref());
                 let current = read_values(client, &change.key, read, consistency).await?;
                 members.push(GroupMember::new(&change, &current, self.clock.now_ms()));
             }
@@ -174,8 +198,8 @@ async fn send(
             result => Ok(result),
         }
     });
-    Ok(Written::Decided(match result.await {
-        Ok(Ok(_)) => GroupVerdict::Undo,
+    Ok(Written::Rejected(match result.await {
+        Ok(Ok(results)) => return Ok(Written::Committed(results)),
         // Puts, deletes and checks can fail in no other way.
         Ok(Err(TransactionError::ItemFailed { index, .. })) if index < members.len() => {
             GroupVerdict::Blocked(members[index].key.clone(), Conflict::Siblings)
