@@ -263,7 +263,8 @@ fn nodes_on_one_host_have_their_own_ports_and_share_its_zone_and_memory() {
     }
     let proxy = files.read("proxy/haproxy.cfg");
     let servers: Vec<_> = proxy.lines().filter_map(|it| it.strip_prefix("    server ")).collect();
-    assert_eq!(servers, ["a db1:9001", "n2 [fd00::2]:9001", "a db1:6379", "n2 [fd00::2]:6379"]);
+    let hosts = ["a db1:9001", "n2 [fd00::2]:9001", "a db1:6379", "n2 [fd00::2]:6379"];
+    assert_eq!(servers, hosts.repeat(2));
 
     files.separate_processes();
     assert_eq!(files.read("a/process"), "");

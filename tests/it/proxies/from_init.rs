@@ -26,7 +26,7 @@ type Stream = StreamOwned<ClientConnection, TcpStream>;
 
 /// One node behind HAProxy. The name of a second one does not resolve.
 struct Setup {
-    _proxy: Proxy,
+    proxy: Proxy,
     cluster: Cluster,
     http: SocketAddr,
     redis: SocketAddr,
@@ -71,7 +71,7 @@ impl Setup {
         let (http, redis) = ((PROXY, port).into(), (PROXY, redis_port).into());
         let proxy = Proxy { addr: http, child: command.spawn().unwrap(), folder };
         eventually("HAProxy listens", PATIENCE, || TcpStream::connect(redis).is_ok());
-        Self { _proxy: proxy, cluster, http, redis }
+        Self { proxy, cluster, http, redis }
     }
 
     /// Opens a TLS connection that trusts only `browser-ca.crt`, and returns it with its local address.
@@ -101,6 +101,26 @@ impl Setup {
 }
 
 #[test]
+fn clients_are_served_while_all_hosts_are_too_slow_for_the_usual_checks() {
+    if !installed().contains(&Kind::HaProxy) {
+        return;
+    }
+    let setup = Setup::start();
+    let (pid, log) = (setup.cluster.node("n1").pid(), setup.proxy.folder.path().join("log"));
+    // A server that has not passed a check yet is dropped after one failure, but even that takes the slower checks 10 s.
+    assert!(signal(pid, Signal::STOP));
+    eventually("HAProxy drops the node", PATIENCE, || {
+        let log = fs::read_to_string(&log).unwrap();
+        ["http", "redis"].iter().all(|it| log.contains(&format!("'{it}' has no server available")))
+    });
+    let [mut http, redis] = [setup.http, setup.redis].map(|addr| setup.connect(addr).0);
+    assert!(signal(pid, Signal::CONT));
+    assert_eq!(Connection::new(redis).run("AUTH password").kind, b'+');
+    http.write_all(b"GET /ready HTTP/1.0\r\n\r\n").unwrap();
+    http.read_exact(&mut [0; 12]).unwrap();
+}
+
+#[test]
 fn a_node_sees_the_addresses_of_clients_and_still_serves_them_without_trusting_the_proxy() {
     if !installed().contains(&Kind::HaProxy) {
         return;
@@ -116,7 +136,7 @@ fn a_node_sees_the_addresses_of_clients_and_still_serves_them_without_trusting_t
     http.read_exact(&mut [0; 12]).unwrap();
     node.wait_for_log(&own.to_string());
 
-    // The two health checks must neither count as errors, nor fail while the node is full.
+    // The health checks must neither count as errors, nor fail while the node is full.
     let mut statistic = |name: &str| -> u64 {
         let info = String::from_utf8(redis.run("INFO stats").text.to_vec()).unwrap();
         info.lines().find_map(|it| it.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).unwrap()
