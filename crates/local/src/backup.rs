@@ -77,10 +77,10 @@ impl DataDir {
         let Some(node) = self.restored_node else { return Ok(()) };
         let epoch = |state| EpochState::decode(state).map(|it| it.epoch).map_err(io::Error::other);
         let (known, next) = (epoch(before)?, epoch(next)?);
-        if let Some(mut restore) = read_restore(Arc::clone(&self.fs), self.path())?
+        if let Some(mut restore) = read_restore(Arc::clone(&self.fs) as _, self.path())?
             && restore.enter_epoch(node, &known, &next)
         {
-            write_restore(Arc::clone(&self.fs), self.path(), &restore)?;
+            write_restore(Arc::clone(&self.fs) as _, self.path(), &restore)?;
         }
         Ok(())
     }

@@ -11,18 +11,18 @@ use quorate_layout::{Epoch, EpochState, Layout};
 use quorate_node::{Level, Refusal, StoreOp, StoreResult, internal::RecordSizes};
 use quorate_record::NodeId;
 use quorate_storage::{
-    ClusterNote, HintLog, LayoutFile, LogError, Meta, SnapshotError, Store, StoreCapacity, fs::Fs,
+    ClusterNote, HintLog, LayoutFile, LogError, Meta, SnapshotError, Store, StoreCapacity,
 };
 
 use crate::{
     Local, disk_fault::FaultWatch, execute::rejection, level_file, log_holds::LogHolds,
-    purges::Purges, space::Space,
+    pinned_fs::PinnedFs, purges::Purges, space::Space,
 };
 
 /// The open data directory of a running node, which executes its [`StoreOp`]s.
 pub struct DataDir {
     local: Local,
-    pub(crate) fs: Arc<dyn Fs>,
+    pub(crate) fs: Arc<PinnedFs>,
     path: PathBuf,
     /// The file `layout`, and the state that was last written to it.
     layout_file: Mutex<(LayoutFile, Vec<u8>)>,
@@ -71,7 +71,7 @@ impl Lane {
 impl DataDir {
     pub(crate) fn new(
         local: Local,
-        fs: Arc<dyn Fs>,
+        fs: Arc<PinnedFs>,
         path: &Path,
         layout: (LayoutFile, Vec<u8>),
     ) -> Self {

@@ -3,7 +3,6 @@
 use std::{
     error::Error,
     io::{self, ErrorKind},
-    os::unix::fs::MetadataExt,
     path::Path,
     sync::{MutexGuard, PoisonError},
 };
@@ -13,6 +12,7 @@ use quorate_storage::LogError;
 
 use crate::{
     DataDir,
+    pinned_fs::{FileId, file_id},
     replaced::{self, Owner},
 };
 
@@ -50,17 +50,6 @@ pub(crate) struct FaultWatch {
     has_mark_failed: bool,
     /// The number of the driver's checks that hang.
     hung_checks: usize,
-}
-
-/// The device and inode of a file.
-type FileId = (u64, u64);
-
-fn file_id(path: &Path) -> io::Result<Option<FileId>> {
-    match path.metadata() {
-        Ok(file) => Ok(Some((file.dev(), file.ino()))),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
 }
 
 /// Tells a log from a copy of it.
@@ -126,11 +115,15 @@ impl DataDir {
     /// Checks that the directory still has the open log, and marks a copy that has taken its place. This can block.
     #[doc(hidden)]
     pub fn check_replacement(&self) {
-        let Ok(log) = LogIdentity::read(&self.store().stats().log_dir) else { return };
+        let log_dir = self.store().stats().log_dir;
+        let Ok(log) = LogIdentity::read(&log_dir) else { return };
         let lock = file_id(&self.path().join("LOCK")).ok().flatten();
         let mut watch = self.fault_watch();
         let was_deleted = watch.is_deleted;
         watch.check_log(log);
+        if let Some(newest) = watch.own_log.newest {
+            self.fs.pin(log_dir.join("newest"), newest);
+        }
         watch.own_lock = watch.own_lock.or(lock);
         let (is_deleted, owner, holds_lock) =
             (watch.is_deleted, watch.owner, watch.own_lock == lock);

@@ -14,6 +14,7 @@ mod layout_file;
 mod level_file;
 mod log_holds;
 mod open;
+mod pinned_fs;
 mod purges;
 mod read_batch;
 mod replaced;

@@ -24,6 +24,7 @@ use crate::{
     layout_file::{self, Initial, Stored},
     level_file,
     log_holds::LogHolds,
+    pinned_fs::PinnedFs,
     purges::Purges,
     replaced::Owner,
 };
@@ -175,6 +176,8 @@ pub fn start(
     on_progress: impl Fn() + Clone + Send + Sync + 'static,
 ) -> Result<Started, StartError> {
     let (id, mut ring) = (config.id, config.founding.ring());
+    let pinned = Arc::new(PinnedFs::new(fs));
+    let fs = Arc::clone(&pinned) as Arc<dyn Fs>;
     create_dir_durably(&*fs, dir)?;
     let levels = level_file::open(&*fs, dir)?;
     let meta = Meta::read(&*fs, dir).map_err(OpenError::from)?;
@@ -269,7 +272,7 @@ pub fn start(
         local.store.capacities().set(capacity, limit);
         local.hints.capacities().set(capacity, limit);
     }
-    let mut data_dir = DataDir::new(local, fs, dir, layout_file);
+    let mut data_dir = DataDir::new(local, pinned, dir, layout_file);
     data_dir.restored_node = restored_node;
     let meta = Meta { node: id, cluster: fingerprint, incarnation: node.writer().incarnation };
     data_dir.fault_watch().owner = Some(Owner { meta, cluster });
@@ -324,7 +327,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use quorate_layout::LayoutNode;
-    use quorate_node::{Command, Input, Instance, Output, ReadCommand};
+    use quorate_node::{Command, Input, Instance, Output, ReadCommand, StoreOp, StoreResult};
     use quorate_record::{Hint, HintKind, Key, Record, Version};
     use quorate_ring::RingNode;
     use quorate_storage::{
@@ -364,8 +367,12 @@ mod tests {
 
     const DIR: &str = "/data";
 
-    #[expect(clippy::disallowed_methods, reason = "any instant will do")]
     fn start_on(fs: &FaultFs) -> Result<Started, StartError> {
+        start_in(Arc::new(fs.clone()), Path::new(DIR))
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "any instant will do")]
+    fn start_in(fs: Arc<dyn Fs>, dir: &Path) -> Result<Started, StartError> {
         let ids = ["n1", "n2"].map(|name| NodeId::new(name).unwrap());
         let nodes = ids.map(|id| LayoutNode::new(RingNode::new(id)));
         let founding = Layout::new(nodes.into(), 8, 2, 1, 2).unwrap();
@@ -377,7 +384,41 @@ mod tests {
         let config =
             StartConfig::new(ids[0], founding, Process::new(Instance::new(1), None), files);
         let now = Now { instant: Instant::now(), wall_ms: 1_700_000_000_000 };
-        start(Arc::new(fs.clone()), Path::new(DIR), config, || now, || {})
+        start(fs, dir, config, || now, || {})
+    }
+
+    #[test]
+    fn nothing_is_stored_in_a_directory_that_replaces_the_own_between_two_checks() {
+        let root = tempfile::tempdir().unwrap();
+        let [dir, aside] = ["data", "aside"].map(|name| root.path().join(name));
+        let Started { node, data_dir, .. } = start_in(Arc::new(RealFs), &dir).unwrap();
+        let version = Version { timestamp: Timestamp::from_wall_ms(1), writer: node.writer() };
+        let key = |id: u64| Key::new(id.to_string()).unwrap();
+        let stores = |id| {
+            let (store, record) = (data_dir.store(), Record::live(version, vec![1_u8; 900_000]));
+            store.apply(id, key(id), record).and_then(|()| store.sync()).is_ok()
+        };
+        let saves_level = || {
+            let op = StoreOp::SaveLevels { levels: quorate_node::Levels::of_new_folder() };
+            data_dir.execute(0, op) == Some(StoreResult::Written(Ok(()).into()))
+        };
+        assert!(stores(1));
+        data_dir.check_replacement();
+
+        std::fs::rename(&dir, &aside).unwrap();
+        RealFs.create_dir_all(&dir.join("log")).unwrap();
+        RealFs.create(&dir.join("log/newest")).unwrap();
+        assert!(!saves_level());
+        let rejected = (2..50).find(|id| !stores(*id)).expect("no segment can be started");
+        assert!(RealFs.list(&dir).unwrap().is_empty());
+        assert_eq!(RealFs.list(&dir.join("log")).unwrap(), ["newest"]);
+
+        std::fs::remove_dir_all(&dir).unwrap();
+        std::fs::rename(&aside, &dir).unwrap();
+        assert!(saves_level());
+        drop((node, data_dir));
+        let restarted = start_in(Arc::new(RealFs), &dir).unwrap().data_dir;
+        assert!((1..rejected).all(|id| restarted.store().get(&key(id)).unwrap().is_some()));
     }
 
     #[test]
