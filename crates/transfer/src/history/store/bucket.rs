@@ -2,7 +2,8 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `settings` | reads the `AWS_*` variables and the shared files |
+//! | `settings` | reads the `AWS_*` variables |
+//! | `profile` | reads the shared files in `~/.aws` |
 //! | `credentials` | gets and renews credentials |
 //! | `client` | signs and retries requests |
 //! | `upload` | writes an object in parts |
@@ -11,6 +12,7 @@
 mod client;
 mod credentials;
 mod http;
+mod profile;
 mod settings;
 mod upload;
 mod xml;

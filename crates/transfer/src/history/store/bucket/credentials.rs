@@ -16,7 +16,8 @@ use serde::Deserialize;
 use super::{
     client::wall_clock,
     http::{Http, Response, parse_time, permanent},
-    settings::{Profile, credentials},
+    profile::Profile,
+    settings::credentials,
     xml,
 };
 use crate::history::session::now;

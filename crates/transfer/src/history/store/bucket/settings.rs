@@ -1,8 +1,7 @@
 //! Reads the endpoint, the region and the source of credentials like the AWS CLI: from `AWS_*` variables, or else from a profile.
 
 use std::{
-    collections::BTreeMap,
-    fs, io,
+    io,
     net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
@@ -15,7 +14,11 @@ use rustls::{
 };
 use rusty_s3::Credentials;
 
-use super::{credentials::Provider, http::permanent};
+use super::{
+    credentials::Provider,
+    http::permanent,
+    profile::{Fields, Profile},
+};
 use crate::{history::store::Variables, trust::client_config};
 
 /// The addresses of the agents of ECS and of EKS Pod Identity.
@@ -24,18 +27,12 @@ const CONTAINER_HOSTS: [&str; 4] =
 
 pub(super) struct Settings<'a> {
     variables: Variables<'a>,
-    profile: BTreeMap<String, String>,
-}
-
-/// A section of `~/.aws/config` and `~/.aws/credentials`.
-pub(super) struct Profile {
-    name: String,
-    files: Vec<PathBuf>,
+    profile: Fields,
 }
 
 impl<'a> Settings<'a> {
     pub(super) fn new(variables: Variables<'a>) -> io::Result<Self> {
-        let mut settings = Self { variables, profile: BTreeMap::new() };
+        let mut settings = Self { variables, profile: Fields::new() };
         settings.profile = settings.selected_profile().read()?;
         Ok(settings)
     }
@@ -49,19 +46,23 @@ impl<'a> Settings<'a> {
 
     /// The URL of a service, without a slash at the end; `None` for that of Amazon.
     pub(super) fn endpoint(&self, service: &str) -> io::Result<Option<String>> {
-        let name = format!("AWS_ENDPOINT_URL_{service}");
-        match self.variable(&name) {
-            Some(url) => checked_url(&name, &url).map(Some),
-            None => {
-                let url = self.get("AWS_ENDPOINT_URL", "endpoint_url");
-                url.map(|url| checked_url("AWS_ENDPOINT_URL", &url)).transpose()
+        for name in [&*format!("AWS_ENDPOINT_URL_{service}"), "AWS_ENDPOINT_URL"] {
+            if let Some(url) = self.variable(name) {
+                return checked_url(name, &url).map(Some);
             }
         }
+        let services = self.profile.get("services");
+        let services = services.map(|name| self.selected_profile().services(name)).transpose()?;
+        let field = format!("{}.endpoint_url", service.to_ascii_lowercase());
+        // The endpoint plugin of the AWS CLI has the service in the profile itself. Ignoring that would send the data to Amazon.
+        let url = services.iter().chain([&self.profile]).find_map(|it| it.get(&field));
+        let url = url.or_else(|| self.profile.get("endpoint_url"));
+        url.map(|url| checked_url("endpoint_url in the AWS profile", url)).transpose()
     }
 
     /// Whether the bucket is a part of the host name instead of the path; `None` to decide by the endpoint.
     pub(super) fn is_virtual_hosted(&self) -> io::Result<Option<bool>> {
-        match self.get("AWS_S3_ADDRESSING_STYLE", "addressing_style").as_deref() {
+        match self.get("AWS_S3_ADDRESSING_STYLE", "s3.addressing_style").as_deref() {
             None | Some("auto") => Ok(None),
             Some(style @ ("virtual" | "path")) => Ok(Some(style == "virtual")),
             Some(_) => Err(permanent("AWS_S3_ADDRESSING_STYLE must be auto, path or virtual")),
@@ -100,7 +101,7 @@ impl<'a> Settings<'a> {
         }
         let names_identity =
             ["aws_access_key_id", "role_arn", "credential_process", "sso_account_id"];
-        if get("AWS_PROFILE").is_some()
+        if self.profile_name().is_some()
             || names_identity.iter().any(|it| self.profile.contains_key(*it))
         {
             return Ok(Provider::Profile(self.selected_profile()));
@@ -154,8 +155,12 @@ impl<'a> Settings<'a> {
         };
         let files =
             [file("AWS_CONFIG_FILE", "config"), file("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
-        let name = self.variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
+        let name = self.profile_name().unwrap_or_else(|| "default".to_owned());
         Profile { name, files: files.into_iter().flatten().collect() }
+    }
+
+    fn profile_name(&self) -> Option<String> {
+        self.variable("AWS_PROFILE").or_else(|| self.variable("AWS_DEFAULT_PROFILE"))
     }
 
     fn get(&self, variable: &str, field: &str) -> Option<String> {
@@ -165,46 +170,6 @@ impl<'a> Settings<'a> {
     /// A secret from a file often ends with a line feed.
     fn variable(&self, name: &str) -> Option<String> {
         (self.variables)(name).map(|it| it.trim().to_owned()).filter(|it| !it.is_empty())
-    }
-}
-
-impl Profile {
-    pub(super) fn credentials(&self) -> io::Result<Credentials> {
-        let mut fields = self.read()?;
-        match (fields.remove("aws_access_key_id"), fields.remove("aws_secret_access_key")) {
-            (Some(key), Some(secret)) if !fields.contains_key("role_arn") => {
-                Ok(credentials(key, secret, fields.remove("aws_session_token")))
-            }
-            _ => Err(permanent(format!(
-                "the AWS profile {} has no access key of its own; run `aws configure export-credentials --format env`",
-                self.name
-            ))),
-        }
-    }
-
-    fn read(&self) -> io::Result<BTreeMap<String, String>> {
-        let mut fields = BTreeMap::new();
-        for path in &self.files {
-            let text = match fs::read_to_string(path) {
-                Ok(text) => text,
-                // A service often has a home directory that it cannot enter.
-                Err(_) if !path.exists() => continue,
-                Err(error) => {
-                    return Err(permanent(format!("cannot read {}: {error}", path.display())));
-                }
-            };
-            let mut is_selected = false;
-            for line in text.lines().map(str::trim).filter(|it| !it.starts_with(['#', ';'])) {
-                if let Some((title, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
-                    is_selected =
-                        title.strip_prefix("profile ").unwrap_or(title).trim() == self.name;
-                } else if let Some((name, value)) = line.split_once('=').filter(|_| is_selected) {
-                    fields.insert(name.trim().to_ascii_lowercase(), value.trim().to_owned());
-                }
-            }
-        }
-        fields.retain(|_, value: &mut String| !value.is_empty());
-        Ok(fields)
     }
 }
 
@@ -233,5 +198,77 @@ fn checked_url(variable: &str, url: &str) -> io::Result<String> {
     match is_usable {
         true => Ok(url.trim_end_matches('/').to_owned()),
         false => Err(permanent(format!("{variable} must be a URL such as https://HOST:9000"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CONFIG: &str = "
+[default]
+dynamodb =
+  endpoint_url = http://dynamodb
+s3 =
+  addressing_style = virtual
+region = north
+aws_session_token = stale
+[profile shared]
+  services = local
+  endpoint_url = http://all
+[profile plugin]
+s3 =
+  endpoint_url = http://plugin
+[profile broken]
+services = missing
+[services local]
+s3 =
+  endpoint_url = http://s3
+dynamodb =
+  endpoint_url = http://dynamodb
+";
+
+    fn with<T>(variables: &[(&str, &str)], read: impl FnOnce(&Settings<'_>) -> T) -> T {
+        let home = tempfile::tempdir().unwrap();
+        let directory = home.path().join(".aws");
+        std::fs::create_dir(&directory).unwrap();
+        std::fs::write(directory.join("config"), CONFIG).unwrap();
+        let keys = "[default]\naws_access_key_id = id\naws_secret_access_key = secret";
+        std::fs::write(directory.join("credentials"), keys).unwrap();
+        let own = [("HOME", home.path().to_str().unwrap())];
+        let get = |name: &str| {
+            variables.iter().chain(&own).find(|it| it.0 == name).map(|it| it.1.to_owned())
+        };
+        read(&Settings::new(&get).unwrap())
+    }
+
+    #[test]
+    fn a_nested_setting_applies_only_to_its_service() {
+        with(&[], |settings| {
+            assert_eq!(settings.endpoint("S3").unwrap(), None);
+            assert_eq!(settings.is_virtual_hosted().unwrap(), Some(true));
+            assert_eq!(settings.region().unwrap(), "north");
+        });
+    }
+
+    #[test]
+    fn an_endpoint_comes_from_a_variable_then_the_services_then_the_profile() {
+        let shared = ("AWS_DEFAULT_PROFILE", "shared");
+        for (variables, service, expected) in [
+            (&[shared][..], "S3", "http://s3"),
+            (&[shared], "STS", "http://all"),
+            (&[shared, ("AWS_ENDPOINT_URL", "http://variable")], "S3", "http://variable"),
+            (&[shared, ("AWS_PROFILE", "plugin")], "S3", "http://plugin"),
+        ] {
+            assert_eq!(with(variables, |it| it.endpoint(service)).unwrap().unwrap(), expected);
+        }
+        let error = with(&[("AWS_PROFILE", "broken")], |it| it.endpoint("S3")).unwrap_err();
+        assert!(error.to_string().contains("[services missing]"), "{error}");
+    }
+
+    #[test]
+    fn a_key_does_not_get_the_session_token_of_another_file() {
+        let found = with(&[], |it| it.selected_profile().credentials()).unwrap();
+        assert_eq!((found.key(), found.token()), ("id", None));
     }
 }
