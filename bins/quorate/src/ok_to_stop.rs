@@ -17,6 +17,7 @@ use quorate_client::ClientError;
 use quorate_transfer::internal::Retry;
 use tokio::time::Instant;
 
+pub(crate) use self::quorums::essential_zones;
 use self::{
     selection::Selection,
     stalls::{STALLED_AFTER, Stalls},

@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use quorate_client::internal::{LayoutEntry, LayoutPlan, LayoutView, Quorum};
 use quorate_server::size;
 
+use crate::ok_to_stop::essential_zones;
+
 /// Formats a plan for the operator: the old and new layouts, any risks, and the data that will move.
 pub(super) fn describe(present: &LayoutView, plan: &LayoutPlan) -> String {
     let (from, to) =
@@ -52,6 +54,31 @@ fn peak(plan: &LayoutPlan) -> Option<String> {
     ))
 }
 
+/// Warns if the present layout survives the loss of any one zone, and the planned one does not.
+pub(super) fn zone_warning(
+    present: &LayoutView,
+    plan: &LayoutPlan,
+    spread_zones: Option<bool>,
+) -> Option<String> {
+    let has_zones = present.nodes.iter().any(|node| node.zone.is_some());
+    if !has_zones || present.after.is_some() || !essential_zones(present).ok()?.is_empty() {
+        return None;
+    }
+    let planned = LayoutView {
+        nodes: plan.after_nodes.clone(),
+        quorum: plan.quorum.clone(),
+        spread_zones: spread_zones.unwrap_or(present.spread_zones),
+        ..present.clone()
+    };
+    let zones = Vec::from_iter(essential_zones(&planned).ok()?);
+    (!zones.is_empty()).then(|| {
+        format!(
+            "the cluster will no longer survive the loss of zone {}: some keys would have no quorum",
+            zones.join(" or ")
+        )
+    })
+}
+
 /// Formats the warnings in a plan, one per line.
 pub(super) fn warnings(plan: &LayoutPlan) -> String {
     plan.warnings.iter().map(|warning| format!("warning: {warning}\n")).collect()
@@ -69,4 +96,39 @@ pub(super) fn shown(nodes: &[LayoutEntry], sizes: &Quorum) -> String {
     });
     let nodes = nodes.collect::<Vec<_>>().join(", ");
     format!("{nodes} with n={} r={} w={}", sizes.n, sizes.r, sizes.w)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_client::internal::Vnodes;
+
+    use super::*;
+
+    /// Each letter is the zone of one node.
+    fn warning(before: &str, after: &str) -> Option<String> {
+        let node = |(number, zone): (usize, char)| LayoutEntry {
+            id: format!("n{number}"),
+            addr: None,
+            zone: Some(zone.into()),
+            weight: 1.0,
+            group: None,
+        };
+        let [nodes, after_nodes] = [before, after].map(|it| it.char_indices().map(node).collect());
+        let quorum = Quorum { n: 3, r: 2, w: 2 };
+        let present = LayoutView {
+            nodes,
+            quorum: quorum.clone(),
+            vnodes: Vnodes::Count(64),
+            ..LayoutView::default()
+        };
+        zone_warning(&present, &LayoutPlan { after_nodes, quorum, ..LayoutPlan::default() }, None)
+    }
+
+    #[test]
+    fn a_plan_warns_if_it_ends_the_tolerance_of_a_lost_zone() {
+        assert!(warning("aabbcc", "aabb").unwrap().contains("zone a or b:"));
+        assert!(warning("abc", "aaa").unwrap().contains("zone a:"));
+        assert_eq!(warning("aabbcc", "aabbc"), None);
+        assert_eq!(warning("aabb", "aab"), None);
+    }
 }

@@ -150,6 +150,18 @@ impl Layout {
     }
 }
 
+/// The zones of a settled layout without which some keys have no quorum of their owners.
+pub(crate) fn essential_zones(view: &LayoutView) -> Result<BTreeSet<&str>> {
+    let layouts = Layouts::new(view, false)?;
+    let mut zones: BTreeSet<_> = view.nodes.iter().filter_map(|it| it.zone.as_deref()).collect();
+    zones.retain(|zone| {
+        let others = view.nodes.iter().filter(|it| it.zone.as_deref() != Some(*zone));
+        let readers = others.map(|it| it.id.as_str()).collect();
+        !layouts.shortfalls(&Voters { readers, full: BTreeSet::new() }).is_empty()
+    });
+    Ok(zones)
+}
+
 fn ring_node(entry: &LayoutEntry) -> RingNode<String> {
     let node = RingNode::new(entry.id.clone()).with_weight(entry.weight);
     match &entry.zone {
