@@ -17,10 +17,15 @@ use quorate_server::config::parse_duration;
 
 /// Binds each option of `command` and its subcommands to the environment variable that applies to it.
 pub(crate) fn apply(command: Command) -> Command {
-    command.mut_args(unbind_if_empty).mut_subcommands(|command| {
+    hide_values(command).mut_args(unbind_if_empty).mut_subcommands(|command| {
         let name = command.get_name().to_owned();
         apply_to(command, &name)
     })
+}
+
+/// Keeps the values of all variables out of the help and the man pages. Any of them can hold a secret by mistake.
+pub(crate) fn hide_values(command: Command) -> Command {
+    command.mut_args(|arg| arg.hide_env_values(true)).mut_subcommands(hide_values)
 }
 
 /// Binds the options of `command`, which is the top-level command `name` or one of its subcommands.

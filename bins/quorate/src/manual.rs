@@ -3,10 +3,11 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use clap::{Command, CommandFactory};
+use clap::CommandFactory;
 
 use crate::{
     args::{Cli, CompletionsArgs, ManArgs},
+    environment,
     terminal::print,
 };
 
@@ -21,15 +22,7 @@ pub(crate) fn completions(args: &CompletionsArgs) -> Result<ExitCode> {
 pub(crate) fn man_pages(args: &ManArgs) -> Result<ExitCode> {
     let dir = &args.dir;
     let program = Cli::command().disable_help_subcommand(true);
-    clap_mangen::generate_to(without_values_of_the_environment(program), dir)
+    clap_mangen::generate_to(environment::hide_values(program), dir)
         .with_context(|| format!("cannot write man pages to {}", dir.display()))?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Hides the current values of environment variables, so that the build machine's values do not end up in the man
-/// pages.
-fn without_values_of_the_environment(command: Command) -> Command {
-    command
-        .mut_args(|arg| arg.hide_env_values(true))
-        .mut_subcommands(without_values_of_the_environment)
 }

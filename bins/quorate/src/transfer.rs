@@ -12,7 +12,7 @@ mod progress;
 #[cfg(feature = "redis")]
 mod redis;
 
-pub(crate) use decode::decrypted;
+pub(crate) use decode::{decrypted, detect_encryption};
 pub(crate) use export::{export, interrupted, interruptible, write_values};
 pub(crate) use import::import;
 pub(crate) use input::Entries;

@@ -85,6 +85,11 @@ fn a_lost_site_is_restored_from_the_bucket_and_the_key_alone() {
     let backup =
         ["backup", "--all", "--quick", "--keep", "1", "--recipient", &new, "s3://bucket/daily"];
     let backups = [on_site(&backup), on_site(&backup)].map(|it| it.stdout.trim().to_owned());
+    expect(
+        &on_site(&["backup", "--all", "--keep", "1", "s3://bucket/daily"]),
+        1,
+        "needs --recipient",
+    );
     eventually("a base for the new keys", ARCHIVED_WITHIN, || bases().len() == 2);
     transfer(1);
     wait_until_archived(next_second());
@@ -164,6 +169,39 @@ fn an_encrypted_backup_with_a_changed_byte_imports_nothing() {
 }
 
 #[test]
+fn backups_do_not_silently_become_unencrypted() {
+    let cluster = Cluster::of(1).start();
+    let recipient = new_key(&cluster.folder().join("key"));
+    let backup = |more: &[&str], recipient: &str| {
+        let args = [&["backup", "--all", "--quick"], more].concat();
+        run_in(cluster.folder(), &args, &[("QUORATE_BACKUP_RECIPIENT", recipient)])
+    };
+    let warns = |made: &Finished| {
+        let args = ["backup", "--verify", "--identity", "key", made.stdout.trim()];
+        let verified = run_in(cluster.folder(), &args, &[]);
+        expect(&verified, 0, "is complete");
+        verified.stderr.contains("is not encrypted")
+    };
+    let daily = ["--keep", "1", "daily"];
+    assert!(warns(&backup(&daily, "")));
+    let encrypted = backup(&daily, &recipient);
+    expect(&backup(&daily, ""), 1, "needs --recipient");
+    expect(&backup(&["daily/monday.age"], ""), 1, "needs --recipient");
+    assert!(!warns(&encrypted));
+    assert_eq!(fs::read_dir(cluster.folder().join("daily")).unwrap().count(), 2);
+}
+
+#[test]
+fn the_help_shows_no_value_of_a_variable() {
+    let directory = tempfile::tempdir().unwrap();
+    for name in ["QUORATE_BACKUP_IDENTITY", "QUORATE_BACKUP_RECIPIENTS_FILE", "QUORATE_TOKEN"] {
+        let help = run_in(directory.path(), &["backup", "--help"], &[(name, "hunter2")]);
+        expect(&help, 0, name);
+        assert!(!help.stdout.contains("hunter2"), "{name}");
+    }
+}
+
+#[test]
 fn a_url_is_never_a_path_and_a_private_key_is_never_printed() {
     let directory = tempfile::tempdir().unwrap();
     let secret = Identity::generate().to_string().expose_secret().to_owned();
@@ -179,6 +217,10 @@ fn a_url_is_never_a_path_and_a_private_key_is_never_printed() {
         ("export --output s3://bucket/file", "expected a file"),
         ("backup --follow archive --recipient SECRET", "is a private key"),
         ("backup --verify backup --identity SECRET", "found a private key"),
+        (
+            "init db1 --recipient age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq5cu47z",
+            "not the public key of any",
+        ),
         ("init db1 --recipient SECRET", "is a private key"),
         ("init db1 --archive /mnt/archive", "must be s3://"),
     ] {
@@ -187,6 +229,7 @@ fn a_url_is_never_a_path_and_a_private_key_is_never_printed() {
             "AWS_ACCESS_KEY_ID",
             "AWS_SECRET_ACCESS_KEY",
             "AWS_PROFILE",
+            "AWS_DEFAULT_PROFILE",
             "AWS_WEB_IDENTITY_TOKEN_FILE",
             "AWS_CONTAINER_CREDENTIALS_FULL_URI",
             "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",

@@ -9,7 +9,7 @@ use quorate_server::config::Secret;
 pub(crate) struct SecretArgs {
     /// The secret shared by all nodes, or two secrets separated by a space during rotation. Prefer
     /// QUORATE_CLUSTER_SECRET, because other users can see command lines.
-    #[arg(long, env = "QUORATE_CLUSTER_SECRET", hide_env_values = true, value_parser = secret, value_name = "SECRET")]
+    #[arg(long, env = "QUORATE_CLUSTER_SECRET", value_parser = secret, value_name = "SECRET")]
     pub(crate) cluster_secret: Option<Secret>,
 }
 
@@ -39,7 +39,7 @@ impl NodeArgs {
 pub(crate) struct TokenArgs {
     /// The client token, if the cluster requires one. Prefer QUORATE_TOKEN, because other users can see command
     /// lines.
-    #[arg(long, env = "QUORATE_TOKEN", hide_env_values = true, value_parser = secret, value_name = "TOKEN")]
+    #[arg(long, env = "QUORATE_TOKEN", value_parser = secret, value_name = "TOKEN")]
     pub(crate) token: Option<Secret>,
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct OperatorArgs {
     pub(crate) client_key: Option<PathBuf>,
     /// An operator token to send instead of the cluster secret. Prefer QUORATE_OPERATOR_TOKEN, because other users
     /// can see command lines.
-    #[arg(long, env = "QUORATE_OPERATOR_TOKEN", hide_env_values = true, value_parser = secret, value_name = "TOKEN")]
+    #[arg(long, env = "QUORATE_OPERATOR_TOKEN", value_parser = secret, value_name = "TOKEN")]
     pub(crate) operator_token: Option<Secret>,
     #[command(flatten)]
     pub(crate) secret: SecretArgs,

@@ -55,8 +55,7 @@ pub(crate) struct InitArgs {
         global = true,
         env = "QUORATE_INIT_RECIPIENT",
         value_name = "KEY",
-        value_delimiter = ',',
-        hide_env_values = true
+        value_delimiter = ','
     )]
     pub(crate) recipient: Vec<String>,
     /// The port for HTTP and for peers.

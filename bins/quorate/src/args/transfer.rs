@@ -34,13 +34,7 @@ pub(crate) struct BackupArgs {
     #[arg(long, env = "QUORATE_BACKUP_KEEP", value_name = "N")]
     pub(crate) keep: Option<std::num::NonZeroUsize>,
     /// With --all or --follow, encrypt for this public key of `age-keygen`. Can be repeated.
-    #[arg(
-        long,
-        env = "QUORATE_BACKUP_RECIPIENT",
-        value_name = "KEY",
-        value_delimiter = ',',
-        hide_env_values = true
-    )]
+    #[arg(long, env = "QUORATE_BACKUP_RECIPIENT", value_name = "KEY", value_delimiter = ',')]
     pub(crate) recipient: Vec<String>,
     /// Encrypt for the public keys in this file, one per line. Can be repeated.
     #[arg(long, env = "QUORATE_BACKUP_RECIPIENTS_FILE", value_name = "FILE")]

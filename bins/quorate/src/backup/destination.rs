@@ -11,6 +11,8 @@ use quorate_transfer::internal::{Draft, Encrypting, Recipients, is_url, open_par
 
 use crate::transfer::Output;
 
+pub(super) const ENCRYPTED_SUFFIX: &str = ".age";
+
 /// An upload that began this long ago belongs to a backup that was killed.
 pub(super) const UPLOAD_ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
@@ -33,6 +35,11 @@ enum Sink {
 impl Destination {
     /// An existing file or object is an error.
     pub(super) fn new(path: &Path, recipients: &Recipients) -> Result<Self> {
+        ensure!(
+            !recipients.is_empty() || !path.to_string_lossy().ends_with(ENCRYPTED_SUFFIX),
+            "{} is named like an encrypted file, so it needs --recipient",
+            path.display()
+        );
         let (sink, is_named, directory, cannot_write) = if is_url(path) {
             let cannot_write = format!("cannot write {}", path.display());
             (

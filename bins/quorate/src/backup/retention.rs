@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use quorate_transfer::internal::{Store, open_store};
 use rustix::{
     fs::{FlockOperation, flock},
@@ -23,11 +23,10 @@ use rustix::{
 use serde::{Deserialize, Serialize};
 use time::UtcDateTime;
 
-use super::destination::UPLOAD_ABANDONED_AFTER;
+use super::destination::{ENCRYPTED_SUFFIX, UPLOAD_ABANDONED_AFTER};
 
 /// The name of a backup, with a 0 for each digit.
 const PATTERN: &str = "quorate-00000000T000000.000Z.jsonl";
-const ENCRYPTED_SUFFIX: &str = ".age";
 
 /// The label of the backup `NAME` is the hidden file `.NAME.label`.
 const LABEL_SUFFIX: &str = ".label";
@@ -61,6 +60,8 @@ pub(super) struct Retention {
 
 impl Retention {
     /// Creates the directory if necessary, and removes what killed backups have left there.
+    ///
+    /// An unencrypted backup cannot follow an encrypted one of any cluster, because a restored cluster has a new id.
     pub(super) fn begin(location: &Path, unix_ms: u64, is_encrypted: bool) -> Result<Self> {
         let shown = location.display();
         let store = open_store(location).with_context(|| format!("cannot use {shown}"))?;
@@ -72,6 +73,11 @@ impl Retention {
         }
         let objects = store.list().with_context(|| format!("cannot read the directory {shown}"))?;
         let sizes: BTreeMap<_, _> = objects.into_iter().map(|it| (it.name, it.bytes)).collect();
+        ensure!(
+            is_encrypted
+                || !sizes.keys().any(|it| is_backup_name(it) && it.ends_with(ENCRYPTED_SUFFIX)),
+            "{shown} has encrypted backups, so this one needs --recipient; write unencrypted backups elsewhere"
+        );
         let label_of = |backup: &str| -> Option<Label> {
             let name = label_name(backup);
             let bytes = sizes.get(&name).filter(|it| (1..=MAX_LABEL_BYTES).contains(*it))?;

@@ -9,9 +9,9 @@ use crate::{
     Usage,
     args::BackupArgs,
     history::{OpenArchive, read_progress},
-    terminal::print,
+    terminal::{note, print},
     times,
-    transfer::{Entries, InputFile, decrypted},
+    transfer::{Entries, InputFile, decrypted, detect_encryption},
 };
 
 pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
@@ -68,7 +68,12 @@ fn verify_backup(path: &Path, identities: &Identities) -> Result<ExitCode> {
         Some("-") => ("stdin".to_owned(), Box::new(io::stdin().lock())),
         _ => (path.display().to_string(), InputFile::open(path)?.reader()?),
     };
-    let input = decrypted(input, identities).with_context(|| format!("cannot read {name}"))?;
+    let cannot_read = || format!("cannot read {name}");
+    let (is_encrypted, input) = detect_encryption(input).with_context(cannot_read)?;
+    if !is_encrypted && !identities.is_empty() {
+        note(&format!("warning: {name} is not encrypted\n"));
+    }
+    let input = decrypted(input, identities).with_context(cannot_read)?;
     let (mut entries, mut values) = (Entries::new(input, &name)?, 0_u64);
     while entries.read()?.is_some() {
         values += 1;

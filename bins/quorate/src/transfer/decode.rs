@@ -19,8 +19,15 @@ pub(crate) fn decrypted<'a>(
     input: impl Read + 'a,
     identities: &Identities,
 ) -> io::Result<Box<dyn Read + 'a>> {
-    let (start, input) = peek(input)?;
-    if start.starts_with(AGE) { identities.decrypt(input, &[]) } else { Ok(input) }
+    let (is_encrypted, input) = detect_encryption(input)?;
+    if is_encrypted { identities.decrypt(input, &[]) } else { Ok(input) }
+}
+
+/// Returns whether `input` is an age file, and a reader of all of it.
+pub(crate) fn detect_encryption<'a>(
+    input: impl Read + 'a,
+) -> io::Result<(bool, Box<dyn BufRead + 'a>)> {
+    peek(input).map(|(start, input)| (start.starts_with(AGE), input))
 }
 
 /// Decompresses gzip. Fails with the cause if the input is in another known format.

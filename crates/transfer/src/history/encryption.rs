@@ -14,6 +14,17 @@ use super::files::invalid;
 const SECRET: &str = "AGE-SECRET-KEY-";
 /// Headers name a recipient by the end of its key. The whole key would let anyone who can write to the store forge files.
 const HINT_CHARS: usize = 8;
+/// The points of small order, for which the shared secret is zero (RFC 7748 §6.1) and `age` panics. Each ends before the last
+/// byte, whose top bit X25519 ignores.
+const SMALL_ORDER_PREFIXES: [&str; 7] = [
+    "age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq",
+    "age1qyqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq",
+    "age1ur4h5lpmgxu2u9jku0a0r87ydtdqnr0tnsetrlvxvgz3vh6fh",
+    "age1t7wft09r2zxzfvwsk92eeql0tvzyghxytqwgapkcyf8dm5ylz",
+    "age1anlllllllllllllllllllllllllllllllllllllllllllllll",
+    "age1ahlllllllllllllllllllllllllllllllllllllllllllllll",
+    "age1amlllllllllllllllllllllllllllllllllllllllllllllll",
+];
 
 /// The public keys to encrypt for. Without any, nothing is encrypted.
 #[derive(Clone, Debug, Default)]
@@ -50,6 +61,10 @@ impl Recipients {
     /// If a key is invalid, or a file has none. No message quotes a key, which may be a private one.
     pub fn load(keys: &[String], files: &[PathBuf]) -> io::Result<Self> {
         let parse = |key: &str| {
+            let lower_case = key.trim().to_ascii_lowercase();
+            if SMALL_ORDER_PREFIXES.iter().any(|it| lower_case.starts_with(it)) {
+                return Err("is not the public key of any private key");
+            }
             key.trim().parse().map_err(|_| match is_secret(key) {
                 true => "is a private key; `age-keygen -y` prints its public key",
                 false => "is not a public key from `age-keygen`, which begins with age1",
