@@ -2,8 +2,7 @@
 
 use std::{
     error::Error,
-    io::{self, ErrorKind},
-    path::Path,
+    io::ErrorKind,
     sync::{MutexGuard, PoisonError},
 };
 
@@ -12,7 +11,7 @@ use quorate_storage::LogError;
 
 use crate::{
     DataDir,
-    pinned_fs::{FileId, file_id},
+    pinned_fs::{FileId, NEWEST_FILE, file_id},
     replaced::{self, Owner},
 };
 
@@ -24,7 +23,7 @@ const FAILED_CHECKS: u8 = 2;
 pub enum DiskFault {
     /// The log has failed with this error, and takes no writes until it is reopened.
     LogFailed(String),
-    /// The log's directory is gone, emptied or replaced, so its open files do not survive the process.
+    /// The log's directory or active segment is gone or replaced, so its open files do not survive the process.
     Deleted,
     /// An operation does not finish.
     Hung,
@@ -41,8 +40,6 @@ pub(crate) struct FaultWatch {
     failed_checks: u8,
     last_seq: u64,
     rejecting: Option<String>,
-    /// The log that this process has open. One on a simulated file system is never seen.
-    own_log: LogIdentity,
     is_deleted: bool,
     /// The file `LOCK` that this process holds. It stays in place if only other files are replaced.
     own_lock: Option<FileId>,
@@ -50,21 +47,6 @@ pub(crate) struct FaultWatch {
     has_mark_failed: bool,
     /// The number of the driver's checks that hang.
     hung_checks: usize,
-}
-
-/// Tells a log from a copy of it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct LogIdentity {
-    has_directory: bool,
-    /// The device and inode of the file `newest`. The log keeps it open from its first write on, so no other file gets them.
-    newest: Option<FileId>,
-}
-
-impl LogIdentity {
-    fn read(log_dir: &Path) -> io::Result<Self> {
-        let newest = file_id(&log_dir.join("newest"))?;
-        Ok(Self { has_directory: log_dir.try_exists()?, newest })
-    }
 }
 
 impl FaultWatch {
@@ -75,12 +57,6 @@ impl FaultWatch {
             LogError::Exhausted { cause } if cause.kind() == ErrorKind::InvalidData => {}
             _ => _ = self.failure.get_or_insert_with(|| cause_of(error)),
         }
-    }
-
-    fn check_log(&mut self, found: LogIdentity) {
-        self.own_log.has_directory |= found.has_directory;
-        self.own_log.newest = self.own_log.newest.or(found.newest);
-        self.is_deleted = found != self.own_log;
     }
 
     fn check_writes(&mut self, last_seq: u64, is_full: bool) {
@@ -116,21 +92,18 @@ impl DataDir {
     #[doc(hidden)]
     pub fn check_replacement(&self) {
         let log_dir = self.store().stats().log_dir;
-        let Ok(log) = LogIdentity::read(&log_dir) else { return };
+        let Ok(is_deleted) = self.fs.pin(&log_dir).and_then(|()| self.fs.is_replaced()) else {
+            return;
+        };
         let lock = file_id(&self.path().join("LOCK")).ok().flatten();
         let mut watch = self.fault_watch();
-        let was_deleted = watch.is_deleted;
-        watch.check_log(log);
-        if let Some(newest) = watch.own_log.newest {
-            self.fs.pin(log_dir.join("newest"), newest);
-        }
+        let was_deleted = std::mem::replace(&mut watch.is_deleted, is_deleted);
         watch.own_lock = watch.own_lock.or(lock);
-        let (is_deleted, owner, holds_lock) =
-            (watch.is_deleted, watch.owner, watch.own_lock == lock);
+        let (owner, holds_lock) = (watch.owner, watch.own_lock == lock);
         drop(watch);
         let updated = match owner {
             // A directory that is being emptied must get no new file.
-            Some(owner) if is_deleted && log.newest.is_some() => {
+            Some(owner) if is_deleted && log_dir.join(NEWEST_FILE).exists() => {
                 owner.mark(self.path(), holds_lock)
             }
             _ if was_deleted && !is_deleted => replaced::unmark(self.path()),
@@ -191,8 +164,6 @@ impl DataDir {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     /// Whether writes count as rejected after each check, given whether one has failed and the log's last sequence number.
@@ -211,24 +182,6 @@ mod tests {
     fn repeated_failures_are_a_fault_until_writes_succeed() {
         let checks = [(true, 1), (true, 1), (false, 1), (true, 2), (false, 3)];
         assert_eq!(verdicts(false, checks), [false, true, true, true, false]);
-    }
-
-    #[test]
-    fn a_log_that_is_moved_emptied_or_replaced_counts_as_deleted_until_it_is_back() {
-        let (dir, mut watch) = (tempfile::tempdir().unwrap(), FaultWatch::default());
-        let [log, moved] = ["log", "moved"].map(|name| dir.path().join(name));
-        let mut is_deleted_after = |change: io::Result<()>| {
-            change.unwrap();
-            watch.check_log(LogIdentity::read(&log).unwrap());
-            watch.is_deleted
-        };
-        assert!(!is_deleted_after(fs::create_dir(&log)));
-        assert!(!is_deleted_after(fs::write(log.join("newest"), "")));
-        assert!(is_deleted_after(fs::rename(&log, &moved)));
-        assert!(is_deleted_after(fs::create_dir(&log)));
-        assert!(is_deleted_after(fs::write(log.join("newest"), "")));
-        assert!(is_deleted_after(fs::remove_dir_all(&log)));
-        assert!(!is_deleted_after(fs::rename(&moved, &log)));
     }
 
     #[test]

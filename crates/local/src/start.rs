@@ -422,6 +422,37 @@ mod tests {
     }
 
     #[test]
+    fn a_replaced_or_deleted_active_segment_is_a_disk_fault_and_marks_the_directory() {
+        for (restarts, is_copied) in [(false, false), (false, true), (true, false), (true, true)] {
+            let root = tempfile::tempdir().unwrap();
+            let [dir, copy] = ["data", "copy"].map(|name| root.path().join(name));
+            let Started { node, mut data_dir, .. } = start_in(Arc::new(RealFs), &dir).unwrap();
+            data_dir.check_replacement();
+            let version = Version { timestamp: Timestamp::from_wall_ms(1), writer: node.writer() };
+            let (key, record) = (Key::new("cat").unwrap(), Record::tombstone(version));
+            data_dir.store().apply(1, key, record).unwrap();
+            data_dir.store().sync().unwrap();
+            if restarts {
+                drop((node, data_dir));
+                data_dir = start_in(Arc::new(RealFs), &dir).unwrap().data_dir;
+                data_dir.check_replacement();
+            }
+            assert_eq!(data_dir.disk_fault(false), None);
+
+            let segment = dir.join("log/0000000000000001.qlog");
+            if is_copied {
+                std::fs::write(&copy, "older").unwrap();
+                std::fs::rename(&copy, &segment).unwrap();
+            } else {
+                std::fs::remove_file(&segment).unwrap();
+            }
+            data_dir.check_replacement();
+            assert_eq!(data_dir.disk_fault(false), Some(DiskFault::Deleted));
+            assert!(dir.join("replaced").exists());
+        }
+    }
+
+    #[test]
     fn a_failed_hint_log_is_a_disk_fault() {
         let fs = FaultFs::new();
         let Started { node, data_dir, .. } = start_on(&fs).unwrap();
