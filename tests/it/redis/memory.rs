@@ -185,3 +185,27 @@ fn p8_many_replies_of_small_values_stay_within_the_memory_limit() {
     }
     assert!(crate::memory::peak_mib(node) <= LIMIT_MIB);
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn p8_commands_that_follow_a_rejected_one_stay_within_the_memory_limit() {
+    let _core = ReservedCore::wait();
+    // With a short timeout, many of the writes are rejected. Their connections then search the rest for further writes.
+    let cluster =
+        cluster_of(1).field("max_memory_bytes", LIMIT_MIB << 20).field("timeout_ms", 500).start();
+    let node = cluster.node("n1");
+    let set = multibulk(&["SET", "page", &"x".repeat(900_000)]);
+    let exists = multibulk(&words(&format!("EXISTS{}", " a".repeat(10_000))));
+    let pipeline = &[set, exists].concat();
+    let clients: Vec<_> = (0..400).map(|_| node.redis()).collect();
+    std::thread::scope(|scope| {
+        for mut redis in clients {
+            scope.spawn(move || {
+                redis.send(pipeline);
+                let _ = (redis.reply(), redis.reply());
+                redis.expect("PING", "+PONG");
+            });
+        }
+    });
+    assert!(crate::memory::peak_mib(node) <= LIMIT_MIB);
+}

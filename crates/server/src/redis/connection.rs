@@ -326,7 +326,7 @@ impl<'a> Connection<'a> {
         {
             return Poll::Ready(Event::DrainTimedOut);
         }
-        if self.input.next_chunk() {
+        if self.may_parse_backlog() && self.input.next_chunk() {
             return Poll::Ready(Event::NextChunk);
         }
         if !self.has_commands() && !self.input.has_request() {
@@ -503,6 +503,9 @@ impl<'a> Connection<'a> {
             true => RequestLimits::AUTHENTICATED,
             false => RequestLimits::UNAUTHENTICATED,
         });
+        if matches!(parsed, Ok(Some(_))) {
+            self.end_upload();
+        }
         match parsed {
             Ok(Some(args)) if args.is_empty() => Some(Err(Reply::NO_MEMORY)),
             Ok(args) => args.map(Command::new),
@@ -666,7 +669,7 @@ impl<'a> Connection<'a> {
             && self.exclusive.is_none()
             && !self.held.as_ref().is_some_and(|command| command.spec().has_effect())
             && !self.session.has_queued_writes()
-            && self.input.has_only_reads(socket)
+            && self.input.has_only_reads(socket, self.max_lookahead_bytes())
     }
 
     fn is_idle(&self) -> bool {

@@ -17,8 +17,8 @@ use tokio::{
 
 /// The size of one read from the socket.
 pub(super) const READ_BYTES: usize = 16 << 10;
-/// The amount of input that is searched for writes.
-const MAX_LOOKAHEAD_BYTES: usize = 1 << 20;
+/// The amount of input that is searched for writes, unless memory is short.
+pub(super) const MAX_LOOKAHEAD_BYTES: usize = 1 << 20;
 
 pub(super) struct Input {
     pub(super) parser: RequestParser,
@@ -89,7 +89,12 @@ impl Input {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.parser.buffered_bytes() + self.backlog.len() * READ_BYTES
+        self.parser.buffered_bytes() + self.backlog_bytes()
+    }
+
+    /// The size of the chunks that were read ahead.
+    pub(super) fn backlog_bytes(&self) -> usize {
+        self.backlog.len() * READ_BYTES
     }
 
     /// Drops all unparsed input, now and later. Reading continues, because a client that is still sending may not read its replies.
@@ -154,9 +159,14 @@ impl Input {
     }
 
     /// Reads everything that has arrived, without waiting. Returns whether the unparsed requests are complete, and none writes.
-    pub(super) fn has_only_reads(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> bool {
+    /// Gives up and returns `false` once the input exceeds `max_bytes`.
+    pub(super) fn has_only_reads(
+        &mut self,
+        socket: &mut (impl AsyncRead + Unpin),
+        max_bytes: usize,
+    ) -> bool {
         while self.is_open() {
-            if self.memory_bytes() > MAX_LOOKAHEAD_BYTES {
+            if self.memory_bytes() > max_bytes {
                 return false;
             }
             // A task that has used up its budget would take the socket for empty.
@@ -210,8 +220,18 @@ mod tests {
             (200_000, "", false),
         ] {
             let (mut input, text) = (Input::new(), "GET a\r\n".repeat(reads) + last);
-            assert_eq!(input.has_only_reads(&mut text.as_bytes()), expected, "{reads} {last}");
+            let has_only_reads = input.has_only_reads(&mut text.as_bytes(), MAX_LOOKAHEAD_BYTES);
+            assert_eq!(has_only_reads, expected, "{reads} {last}");
             assert_eq!(input.parse(RequestLimits::AUTHENTICATED).unwrap().unwrap(), ["GET", "a"]);
+        }
+    }
+
+    #[test]
+    fn looking_ahead_stops_at_its_limit() {
+        for (reads, expected) in [(3_000, true), (9_000, false)] {
+            let (mut input, text) = (Input::new(), "GET a\r\n".repeat(reads));
+            assert_eq!(input.has_only_reads(&mut text.as_bytes(), READ_BYTES), expected);
+            assert!(input.memory_bytes() <= 2 * READ_BYTES);
         }
     }
 

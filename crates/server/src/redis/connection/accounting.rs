@@ -14,7 +14,10 @@ use quorate_runtime::internal::Lease;
 use tokio::time::Instant;
 
 use super::{Cause, Connection, READ_BYTES};
-use crate::stall::{MAX_STALL, MIN_PROGRESS_BYTES};
+use crate::{
+    redis::input::MAX_LOOKAHEAD_BYTES,
+    stall::{MAX_STALL, MIN_PROGRESS_BYTES},
+};
 
 /// The memory that a connection may use without a reservation. Reservations change in steps of this size.
 const OWN_BYTES: usize = 64 << 10;
@@ -259,6 +262,40 @@ impl Connection<'_> {
         lease.claim(bytes + OWN_BYTES, final_bytes.unwrap_or(known_bytes));
         *upload =
             Some(Upload { final_bytes, deadline: Instant::now() + self.service.max_memory_wait });
+    }
+
+    /// Makes the next request claim its own memory. It can be large before the connection reports its buffers again.
+    pub(super) fn end_upload(&mut self) {
+        if let Some(upload) = self.buffers.as_mut().and_then(|it| it.upload.as_mut())
+            && !self.session.is_in_multi()
+        {
+            upload.final_bytes = None;
+        }
+    }
+
+    /// Whether the next chunk that was read ahead may be parsed. It waits like input in the socket, because short arguments grow to
+    /// many times their size. The wait ends with a grant, the upload's deadline or a reply of the node, and never depends on the client.
+    pub(super) fn may_parse_backlog(&self) -> bool {
+        if self.has_room_for_requests() || self.input.is_rejecting() {
+            return true;
+        }
+        if !self.is_uploading() {
+            return self.operations.is_idle();
+        }
+        let parser = &self.input.parser;
+        let (_, is_last) = parser.announced_bytes();
+        let keeps_size = !self.session.is_in_multi() && (is_last || parser.has_one_value());
+        // A long backlog may itself hold the memory that the claim waits for. Only a few of them fit in the share.
+        keeps_size || self.input.backlog_bytes() > MAX_LOOKAHEAD_BYTES
+    }
+
+    /// How much input may be read to search it for writes. That follows a rejection, which many connections can get at once.
+    pub(super) fn max_lookahead_bytes(&self) -> usize {
+        let id = self.client.sender().id(0);
+        match self.service.store.handle.inspect(|node| node.memory_pressure(Buffer::Requests, id)) {
+            Pressure::Low => MAX_LOOKAHEAD_BYTES,
+            _ => READ_BYTES,
+        }
     }
 
     pub(super) fn is_uploading(&self) -> bool {

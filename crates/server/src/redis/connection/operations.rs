@@ -90,7 +90,7 @@ impl Operations<'_> {
             self.converted = converted;
             return Poll::Ready(());
         }
-        if self.free_tags.len() == self.started.len() {
+        if self.is_idle() {
             return Poll::Pending;
         }
         self.mailbox.poll_with_guards(cx, &mut self.replies, &mut self.guards)
@@ -98,11 +98,16 @@ impl Operations<'_> {
 
     /// Submits all further commands to another node. Returns `false`, and changes nothing, if a command is running.
     pub(super) fn move_to(&mut self, store: &Store) -> bool {
-        let is_idle = self.free_tags.len() == self.started.len();
+        let is_idle = self.is_idle();
         if is_idle {
             self.mailbox = Mailbox::new(store.handle.clone(), Principal::client());
         }
         is_idle
+    }
+
+    /// Whether no command waits for the node.
+    pub(super) const fn is_idle(&self) -> bool {
+        self.free_tags.len() == self.started.len()
     }
 
     pub(super) fn release_replies(&mut self) {
