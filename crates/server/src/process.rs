@@ -19,6 +19,8 @@ pub struct SharedProcess {
     pub(crate) http: Threads<crate::http::Service>,
     #[cfg(feature = "redis")]
     pub(crate) redis: Threads<crate::redis::Service>,
+    #[cfg(feature = "redis")]
+    pub(crate) redis_pool: Arc<std::sync::OnceLock<crate::redis::ConnectionPool>>,
 }
 
 impl SharedProcess {
@@ -27,11 +29,13 @@ impl SharedProcess {
     pub fn for_nodes(ids: &[NodeId]) -> Vec<Self> {
         let http = Arc::default();
         #[cfg(feature = "redis")]
-        let redis = Arc::default();
+        let (redis, redis_pool) = (Arc::default(), Arc::default());
         let of_member = |member: ProcessMember| Self {
             http: Threads::new(&member, &http),
             #[cfg(feature = "redis")]
             redis: Threads::new(&member, &redis),
+            #[cfg(feature = "redis")]
+            redis_pool: Arc::clone(&redis_pool),
             member,
         };
         ProcessMember::for_nodes(ids).into_iter().map(of_member).collect()

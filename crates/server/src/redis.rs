@@ -3,6 +3,7 @@
 mod census;
 mod client;
 mod connection;
+mod connection_limit;
 mod cursors;
 mod input;
 mod keyspace;
@@ -31,11 +32,11 @@ use quorate_redis::{CommandSpec, Family, Reply, internal::ScriptHistory};
 use quorate_runtime::{Budget, Handle, now};
 use quorate_transport::Tls;
 
-pub(crate) use self::listener::serve;
 use self::{
-    census::Census, cursors::Cursors, registry::Registry, scripts::ScriptCache, slow_log::SlowLog,
-    statistics::Statistics, store::Store,
+    census::Census, connection_limit::ConnectionLimit, cursors::Cursors, registry::Registry,
+    scripts::ScriptCache, slow_log::SlowLog, statistics::Statistics, store::Store,
 };
+pub(crate) use self::{connection_limit::ConnectionPool, listener::serve};
 use crate::{
     LiveAccess,
     admin::{CommandLabels, Environment, Events, RedisStatus, traffic::Traffic},
@@ -43,7 +44,6 @@ use crate::{
     http::{HttpLimits, HttpSettings},
     memory::MemoryLimit,
     process::Threads,
-    token_slots::TokenSlots,
 };
 
 /// The memory for the watched keys of all connections, unless the node has little.
@@ -66,8 +66,7 @@ pub(crate) struct Service {
     pipeline_slots: slots::SharedSlots,
     /// Clients keep watched keys for as long as they like, so those are outside the ledger, where requests would wait for them.
     watch_memory: Arc<Budget>,
-    /// A slot for each connection that has sent a token.
-    connection_slots: Arc<TokenSlots>,
+    connection_limit: ConnectionLimit,
     memory_limit: MemoryLimit,
     nodes_per_process: NonZeroU16,
     /// `None` if the node is alone in its process.
@@ -84,7 +83,6 @@ pub(crate) struct Service {
     counters: Vec<(Option<Family>, [Counter; 4])>,
     node: NodeId,
     started: Instant,
-    max_connections: usize,
     orders_pipelines: bool,
     allows_flush: bool,
     allows_scripts: bool,
@@ -121,7 +119,11 @@ impl Service {
             timeout: config.timeout,
             max_memory_wait: config.timeout * 3 / 4,
             pipeline_slots: slots::SharedSlots::new(memory_limit),
-            connection_slots: TokenSlots::new(http.max_connections),
+            connection_limit: ConnectionLimit::new(
+                http.max_connections,
+                config,
+                environment.process.as_ref(),
+            ),
             watch_memory: Arc::new(Budget::new(memory_limit.buffer(WATCH_MEMORY_BYTES, 1))),
             memory_limit,
             nodes_per_process: config.nodes_per_process,
@@ -136,7 +138,6 @@ impl Service {
             counters: counters.collect(),
             status,
             started: now().instant,
-            max_connections: http.max_connections,
             orders_pipelines: config.redis_ordered_pipelines,
             allows_flush: config.redis_allow_flush,
             allows_scripts: config.redis_allow_scripts,

@@ -29,7 +29,7 @@ pub(super) struct Client<'a> {
     password: Option<Bytes>,
     principal: Principal,
     /// The connection's place in the share of its token.
-    slot: Option<Result<TokenSlot, NoSlot>>,
+    slot: Option<Result<[TokenSlot; 2], NoSlot>>,
 }
 
 impl<'a> Client<'a> {
@@ -116,8 +116,8 @@ impl Host for Client<'_> {
             let password = password.filter(|_| self.requires_password());
             (self.principal, self.password) = (principal, password.cloned());
             self.slot = None; // it must not count against the new one
-            self.slot =
-                password.map(|it| self.addressed.connection_slots.take(Some(it), &self.access));
+            self.slot = password
+                .map(|it| self.addressed.connection_limit.take_token_slots(it, &self.access));
         } else {
             self.service
                 .events
@@ -186,7 +186,7 @@ impl Host for Client<'_> {
         info.uptime_s = (now.instant - service.started).as_secs();
         info.now_us = service.store.handle.redis_time_us();
         info.connections = usize::try_from(self.addressed.status.connections.get()).unwrap_or(0);
-        info.max_connections = service.max_connections;
+        info.max_connections = service.connection_limit.max;
         info.max_value_bytes = rules.settings().max_value_bytes;
         info.max_memory_bytes = service.memory_limit.bytes().unwrap_or(0);
         info.majority = Quorum::majority(rules.settings().quorum.n());

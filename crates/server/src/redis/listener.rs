@@ -94,7 +94,7 @@ async fn listen(
                 }
                 sleep(CHECK_CLOSED_EVERY).await;
             }
-            match bound.and_then(|bound| bound.listen(service.max_connections)) {
+            match bound.and_then(|bound| bound.listen(service.connection_limit.max)) {
                 Ok(listener) => {
                     service.status.is_listening.store(true, Ordering::Relaxed);
                     tracing::info!(%addr, "accepting Redis connections");
@@ -166,7 +166,7 @@ impl Connections {
         loop {
             // With TLS, a rejection needs a task for the handshake.
             let may_accept = service.tls.is_none()
-                || self.tasks.len() < service.max_connections
+                || service.connection_limit.has_room(self.tasks.len())
                 || self.has_room_to_reject(service);
             tokio::select! {
                 biased; // reap closed connections before accepting new ones
@@ -225,14 +225,15 @@ impl Connections {
         if let Err(error) = tuned {
             tracing::debug!(%error, "cannot set socket options");
         }
-        if self.tasks.len() >= service.max_connections {
+        let Some(admitted) = service.connection_limit.admit(self.tasks.len()) else {
             return self.reject(socket, service);
-        }
+        };
         self.last_id += 1;
         let (id, service) = (self.last_id, Arc::clone(service));
         let placement = Placement::new(service.threads.as_ref());
         let mut stopped = self.stop_signal(&placement);
         self.tasks.spawn(self.slices.run(placement.clone().run(async move {
+            let _admitted = admitted;
             let proxies = service.access.proxies();
             let addr = tokio::select! {
                 biased;
