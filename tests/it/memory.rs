@@ -134,6 +134,29 @@ fn p8_batches_do_not_hold_all_values_that_they_read() {
 }
 
 #[test]
+fn p8_batches_of_small_values_wait_for_slots_instead_of_failing() {
+    let _core = ReservedCore::wait();
+    let builder = Cluster::of(1).field("max_in_flight", 128).field("timeout_ms", 60_000);
+    let cluster = builder.field("sync", "os").start();
+    let n1 = cluster.node("n1");
+    for key in 0..64 {
+        n1.request("PUT", &format!("/kv/{key}"), vec![7; 7_000]).expect_status(204);
+    }
+    let items: Vec<_> = (0..64).map(|key| json!({"op": "get", "key": key.to_string()})).collect();
+    let body = json!({ "items": items }).to_string();
+    thread::scope(|scope| {
+        for _ in 0..24 {
+            scope.spawn(|| {
+                let reply = n1.request("POST", "/batch?consistency=plain", &body);
+                let results = reply.expect_status(200).json()["results"].take();
+                assert!((0..64).all(|index| results[index]["status"] == 200));
+                n1.get("0").expect_status(200);
+            });
+        }
+    });
+}
+
+#[test]
 fn an_application_may_keep_more_values_than_its_embedded_node_has_memory_for() {
     let _core = ReservedCore::wait();
     let dir = tempfile::tempdir().unwrap();

@@ -23,6 +23,8 @@ use crate::{
 pub(crate) const READ_COPIES: usize = 2;
 /// A decoded collection of short members takes about this many times its stored size.
 pub(crate) const DECODED_COPIES: usize = 8;
+/// The small values of a transaction count as a large one once they add up to this many times the threshold.
+pub(crate) const SMALL_VALUES: usize = 16;
 
 /// A part of [`Limits::request_bytes`](crate::Limits::request_bytes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,8 +4,10 @@
 //! A batch can be rejected as a whole only before its first item starts. From then on the response is `200`, because
 //! clients retry a rejected batch and would repeat its writes.
 
+mod forecast;
 mod plain;
 mod snapshot;
+mod turns;
 
 use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 
@@ -21,6 +23,8 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
+use self::forecast::Forecast;
+pub(super) use self::turns::{Turn, Turns};
 use super::{
     Answer, answer,
     body::Upload,
@@ -115,13 +119,15 @@ pub(super) struct ValueMemory<'a> {
     value_bytes: usize,
     /// Their length in the response.
     encoded_bytes: usize,
+    forecast: Forecast,
     /// It covers all but the first [`FREE_ANSWER_BYTES`].
     held: Option<Reservation>,
 }
 
 impl<'a> ValueMemory<'a> {
     pub(super) const fn new(service: &'a Service, sender: Sender, encoding: Encoding) -> Self {
-        Self { service, sender, encoding, value_bytes: 0, encoded_bytes: 0, held: None }
+        let forecast = Forecast::new();
+        Self { service, sender, encoding, value_bytes: 0, encoded_bytes: 0, forecast, held: None }
     }
 
     /// Counts a response whose values have this length once encoded. Returns `false` if the memory is exceeded.
@@ -132,7 +138,28 @@ impl<'a> ValueMemory<'a> {
             || self
                 .held
                 .get_or_insert_with(new)
-                .set(encoded_bytes.saturating_sub(FREE_ANSWER_BYTES))
+                .set(encoded_bytes.saturating_sub(FREE_ANSWER_BYTES) + self.forecast.bytes())
+    }
+
+    /// Reserves memory for the small values that this many further `reads` are expected to find. Returns `false` if that takes
+    /// more than `max_wait`.
+    async fn reserve_ahead(&mut self, reads: usize, max_wait: Duration) -> bool {
+        let Some(held) = &mut self.held else { return true };
+        if !self.forecast.renew(reads) {
+            return true;
+        }
+        let bytes = self.encoded_bytes.saturating_sub(FREE_ANSWER_BYTES) + self.forecast.bytes();
+        let is_granted = held.receive(bytes, bytes, max_wait).await;
+        if !is_granted {
+            self.release_unused();
+        }
+        is_granted
+    }
+
+    /// Releases the memory that was reserved ahead, or ends the wait for it.
+    fn release_unused(&mut self) {
+        self.forecast = Forecast::new();
+        self.set(self.encoded_bytes);
     }
 
     /// Reserves memory for the values of one more result.
@@ -146,6 +173,9 @@ impl<'a> ValueMemory<'a> {
         }
         let earlier_bytes = self.encoded_bytes;
         let encoded_bytes: usize = values.iter().map(|it| self.encoding.size_bytes(it)).sum();
+        if !self.service.memory().counts_body(value_bytes) {
+            self.forecast.note(encoded_bytes);
+        }
         if !self.set(earlier_bytes + encoded_bytes) {
             self.set(earlier_bytes);
             return Err(no_memory());
@@ -197,10 +227,13 @@ pub(super) async fn call(
     // The body is freed after parsing, but its memory reservation is kept to cover the parsed
     // items.
     let mut received = service.collect(upload, MAX_BYTES, params.options.timeout).await?;
+    let timeout = rules.timeout(&params.options);
+    let mut turn = service.batch_turn(upload.sender(), received.bytes.len(), timeout).await?;
     let came = Instant::now();
     let form: Form<MAX_ITEMS> = json::parse(&mem::take(&mut received.bytes))?;
     let items = form.items.into_iter().map(|item| command(item, service, &params));
     let items: Vec<Command> = items.collect::<Result<_, _>>()?;
+    turn.shrink_to(items.len());
     let key = |item| match Command::scope(item) {
         Scope::ReadKey(key) | Scope::WriteKey(key) => Some(key),
         _ => None,
@@ -220,13 +253,7 @@ pub(super) async fn call(
     principal.sender = service.memory().batch_of(principal.sender);
 
     // No error may be returned from here on.
-    let batch = Batch {
-        service,
-        principal,
-        came,
-        timeout: rules.timeout(&params.options),
-        encoding: params.encoding,
-    };
+    let batch = Batch { service, principal, came, timeout, encoding: params.encoding };
     let Finished { results, memory, is_snapshot } = if snapshot::applies(&items, &params, &rules) {
         // Boxed to keep the futures of all other requests small.
         Box::pin(batch.read_snapshot(items)).await
@@ -304,15 +331,28 @@ impl Batch<'_> {
     async fn run(&self, items: Vec<Command>) -> Finished<'_> {
         let (mut results, mut running) = (Vec::with_capacity(items.len()), VecDeque::new());
         let mut memory = self.value_memory();
+        let is_read = |item: &Command| matches!(item, Command::Read(_));
+        let mut reads_left = items.iter().filter(|it| is_read(it)).count();
+        let mut has_memory = true;
         for item in items {
             if running.len() == MAX_RUNNING {
                 results.extend(self.end(running.pop_front(), &mut memory).await);
+            }
+            if is_read(&item) {
+                let reads = running.len() + reads_left;
+                reads_left -= 1;
+                has_memory = has_memory && memory.reserve_ahead(reads, self.timeout / 2).await;
+                if !has_memory {
+                    running.push_back(Running::Rejected(no_memory()));
+                    continue;
+                }
             }
             running.push_back(self.start(item));
         }
         while !running.is_empty() {
             results.extend(self.end(running.pop_front(), &mut memory).await);
         }
+        memory.release_unused();
         Finished { results, memory, is_snapshot: false }
     }
 

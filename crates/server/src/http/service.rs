@@ -18,10 +18,11 @@ use quorate_node::{
     internal::{Buffer, ReadyFor, Sender},
 };
 use quorate_runtime::{Budget, Principal, SMALL_VALUE_BYTES, Share};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{self, Instant, sleep_until};
 
 use super::{
     Answer, HttpSettings, NodeApi, admit,
+    batch::{Turn, Turns},
     body::{Received, Upload},
     connection::{Pace, Spread},
     hosts::Hosts,
@@ -42,6 +43,7 @@ pub(crate) struct Service {
     node: Arc<dyn NodeApi>,
     hosts: Hosts,
     requests: Budget,
+    batch_turns: Turns,
     polls: Arc<TokenSlots>,
     watches: Arc<TokenSlots>,
     inspections: Budget,
@@ -77,6 +79,7 @@ impl Service {
         Self {
             hosts: Hosts::new(&settings.allowed_hosts),
             requests: Budget::new(settings.max_in_flight),
+            batch_turns: Turns::new(settings.max_in_flight),
             polls: TokenSlots::new(max_polls(settings.max_connections)),
             watches: TokenSlots::new(MAX_WATCHES),
             inspections: Budget::new(MAX_INSPECTIONS),
@@ -126,6 +129,19 @@ impl Service {
     /// Takes one of the `max_in_flight` request slots, or fails with `503`.
     pub(super) fn request_place(&self) -> Result<Share<&Budget>, Problem> {
         self.requests.take(1).ok_or_else(|| Problem::overloaded("too many requests at once"))
+    }
+
+    /// Waits until a batch may run, or fails with `503` after three quarters of its `timeout`.
+    pub(super) async fn batch_turn(
+        &self,
+        sender: Sender,
+        body_bytes: usize,
+        timeout: Duration,
+    ) -> Result<Turn, Problem> {
+        // Boxed to keep the futures of all other requests small.
+        Box::pin(time::timeout(timeout * 3 / 4, self.batch_turns.take(sender, body_bytes)))
+            .await
+            .map_err(|_| Problem::overloaded("too many batches and transactions at once"))
     }
 
     /// Takes one of the slots for long polls, or fails with `503`.

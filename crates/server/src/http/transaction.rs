@@ -31,6 +31,10 @@ use super::{
 /// The maximum size of the request body. It has room for the largest writes in base64.
 const MAX_BODY_BYTES: usize = 12 << 20;
 const _: () = assert!(MAX_TRANSACTION_BYTES / 3 * 4 + (1 << 20) < MAX_BODY_BYTES);
+/// A transaction with a longer body takes turns with batches, because it may have many items.
+const MAX_SHORT_BODY_BYTES: usize = 2 << 10;
+/// This many items count as one running item of a batch, so that a full batch and a transaction of its size count the same.
+const ITEMS_PER_SLOT: usize = 8;
 
 /// Executes a transaction, after waiting out any backoff on its connection.
 pub(super) async fn call(
@@ -57,8 +61,17 @@ pub(super) async fn call(
         // The body is freed after parsing, but its memory reservation is kept to cover the items.
         let mut received =
             service.collect(upload, MAX_BODY_BYTES, Some(timeout)).await.map_err(rejected)?;
+        let mut turn = None;
+        if received.bytes.len() > MAX_SHORT_BODY_BYTES {
+            let bytes = received.bytes.len() / ITEMS_PER_SLOT;
+            turn =
+                Some(service.batch_turn(upload.sender(), bytes, timeout).await.map_err(rejected)?);
+        }
         let form = json::parse(&mem::take(&mut received.bytes))?;
         let command = command(service, form, params.options, elapsed)?;
+        if let Some(turn) = &mut turn {
+            turn.shrink_to(command.items.len() / ITEMS_PER_SLOT);
+        }
         has_writes = command.items.iter().any(TransactionItem::is_write);
         let results = execute(service, &service.current_rights(parts)?, command).await?;
         drop(received);

@@ -6,7 +6,7 @@ use crate::{
     MAX_TRANSACTION_BYTES, MAX_TRANSACTION_READ_BYTES, Update,
     context::{
         Context,
-        memory::{DECODED_COPIES, READ_COPIES},
+        memory::{DECODED_COPIES, READ_COPIES, SMALL_VALUES},
     },
     request::{Action, KeyRequest, TimeoutScale, transaction::Program},
 };
@@ -75,13 +75,17 @@ impl Need {
 
     fn of_transaction(program: &Program, cx: &Context<'_>) -> Self {
         let (sizes, mut need) = (&cx.memory.sizes, Self::default());
-        let key_bytes = Some(program.declared_keys().count())
+        let count = program.declared_keys().count();
+        let key_bytes = Some(count)
             .filter(|keys| *keys > MAX_SMALL_KEYS && sizes.is_large(keys * KEY_BYTES))
             .map_or(0, |keys| keys * KEY_BYTES);
         let keys = program.declared_keys();
         let stored_bytes: usize = match (key_bytes, sizes.has_large_values()) {
             // This many small values can add up to a large one.
             (1.., _) => keys.map(|key| cx.expected_bytes(key)).sum(),
+            (0, _) if count > SMALL_VALUES && reads_many_bytes(program, cx) => {
+                keys.map(|key| cx.expected_bytes(key)).sum()
+            }
             (0, true) => keys.map(|key| cx.large_bytes(key)).sum(),
             (0, false) => 0,
         };
@@ -98,4 +102,12 @@ impl Need {
         }
         need
     }
+}
+
+/// Whether the small values of a read-only transaction probably add up to a large one. It checks only a sample, because looking up
+/// all sizes would cost as much as reading short values.
+fn reads_many_bytes(program: &Program, cx: &Context<'_>) -> bool {
+    let sizes = &cx.memory.sizes;
+    let sample = program.declared_keys().step_by(SMALL_VALUES).map(|it| sizes.stored_bytes(it));
+    sizes.is_large(sample.filter(|it| !sizes.is_large(*it)).sum()) && !program.may_write()
 }

@@ -1,6 +1,7 @@
 use std::{iter, time::Duration};
 
 use quorate_quorum::Quorum;
+use quorate_record::Key;
 use quorate_redis::{
     Command, Database,
     internal::{MultiOperation, Rights},
@@ -8,6 +9,7 @@ use quorate_redis::{
 
 use super::*;
 use crate::{
+    ItemAction, TransactionItem,
     context::memory::RecordSizes,
     internal::TransactionBody,
     request::{header::Mode, transaction::Program},
@@ -230,4 +232,22 @@ fn short_transactions_that_pad_strings_wait_like_large_writes() {
     let program = Program::new(TransactionBody::Redis(operation.into()));
     it.push(&[1, 2, 3], &Action::Transaction(Box::new(program)));
     assert_eq!(it.started().len(), 2);
+}
+
+#[test]
+fn a_reader_reserves_in_advance_if_its_small_values_add_up() {
+    let needed_bytes = |keys: usize, bytes: usize| {
+        let mut node = Surroundings::new(3);
+        let (quorum, cx) = (Quorum::new(3, 2, 2, true).unwrap(), &mut node.context());
+        let index = RecordSizes { of_key: Box::new(move |_| bytes), largest_bytes: bytes };
+        cx.memory.sizes.enable(index, 128 << 20);
+        let get =
+            |it: usize| TransactionItem::new(Key::new(it.to_string()).unwrap(), ItemAction::Get);
+        let program = Program::new(TransactionBody::Items((0..keys).map(get).collect()));
+        let action = Action::Transaction(Box::new(program));
+        let body = KeyRequest::new(key("0"), action, quorum, Mode::Atomic, MS, TimeoutScale::FIXED);
+        Need::of(&body, cx).map(|it| it.value_bytes)
+    };
+    assert_eq!(needed_bytes(256, 7_000), Some(2 * 256 * 7_000));
+    assert_eq!([needed_bytes(256, 100), needed_bytes(16, 7_000)], [None; 2]);
 }

@@ -12,7 +12,10 @@ use super::{Purpose, Runner};
 use crate::{
     Capacity, MAX_TRANSACTION_READ_BYTES, Rejection,
     api::step::Step,
-    context::{Context, memory::Share},
+    context::{
+        Context,
+        memory::{SMALL_VALUES, Share},
+    },
     request::{
         TimeoutScale,
         report::Report,
@@ -27,8 +30,6 @@ use crate::{
 const MAX_KEY_BYTES: usize = 64 << 10;
 /// Each key counts as at least this much, for the state of its step.
 const MIN_KEY_BYTES: usize = 16 << 10;
-/// The small values of a transaction count as a large one once they add up to this many times the threshold.
-const SMALL_VALUES: usize = 16;
 /// An attempt opens no further step while the large values of its open ones have this size.
 const MAX_OPEN_BYTES: usize = 4 << 20;
 /// The most steps that an attempt has open while it locks or reads, if memory allows.
