@@ -74,8 +74,7 @@ impl Retention {
         let objects = store.list().with_context(|| format!("cannot read the directory {shown}"))?;
         let sizes: BTreeMap<_, _> = objects.into_iter().map(|it| (it.name, it.bytes)).collect();
         ensure!(
-            is_encrypted
-                || !sizes.keys().any(|it| is_backup_name(it) && it.ends_with(ENCRYPTED_SUFFIX)),
+            is_encrypted || !sizes.keys().any(|it| is_encrypted_name(it)),
             "{shown} has encrypted backups, so this one needs --recipient; write unencrypted backups elsewhere"
         );
         let label_of = |backup: &str| -> Option<Label> {
@@ -179,6 +178,13 @@ fn is_backup_name(name: &str) -> bool {
     name.replace(|it: char| it.is_ascii_digit(), "0") == PATTERN
 }
 
+/// Whether `name` is that of an encrypted backup, or of a base of an encrypted archive.
+fn is_encrypted_name(name: &str) -> bool {
+    name.strip_suffix(ENCRYPTED_SUFFIX).is_some_and(|it| {
+        is_backup_name(it) || (it.starts_with("base-") && it.ends_with(".jsonl.gz"))
+    })
+}
+
 fn label_name(backup: &str) -> String {
     format!(".{backup}{LABEL_SUFFIX}")
 }
@@ -265,6 +271,20 @@ mod tests {
         assert!(own.exists() && !label.exists());
         finish(begin(&directory, 8), "a", 1);
         assert!(!own.exists() && kept.iter().all(|path| path.exists()));
+    }
+
+    #[test]
+    fn a_backup_beside_an_encrypted_archive_must_be_encrypted() {
+        for (name, is_allowed) in [
+            ("base-0000000001.jsonl.gz.age", false),
+            ("base-0000000001.jsonl.gz", true),
+            ("notes.age", true),
+        ] {
+            let directory = tempdir().unwrap();
+            fs::write(directory.path().join(name), "values").unwrap();
+            assert_eq!(Retention::begin(directory.path(), 1, false).is_ok(), is_allowed, "{name}");
+            Retention::begin(directory.path(), 1, true).unwrap();
+        }
     }
 
     #[test]
