@@ -15,12 +15,19 @@ use super::MAX_RUNNING;
 /// No valid item is shorter.
 const MIN_ITEM_BYTES: usize = r#"{"op":"get","key":"k"}"#.len();
 
-/// The request slots that the items of batches may take: three quarters, and half for one token.
+/// The request slots that the items of batches may take: three quarters, and half for one queue.
 pub(in crate::http) struct Turns {
     all: Arc<Semaphore>,
-    token_slots: usize,
+    queue_slots: usize,
     /// Entries stay, because tokens map to only 4,096 senders.
-    tokens: Mutex<BTreeMap<Sender, Arc<Semaphore>>>,
+    queues: Mutex<BTreeMap<Queue, Arc<Semaphore>>>,
+}
+
+/// Each token has two queues, so that its short requests do not wait behind long ones that contend for a key.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Queue {
+    sender: Sender,
+    is_short: bool,
 }
 
 /// Lets a batch run until it is dropped.
@@ -32,24 +39,25 @@ impl Turns {
             |count: usize| (max_in_flight / 4 * count).clamp(MAX_RUNNING, Semaphore::MAX_PERMITS);
         Self {
             all: Arc::new(Semaphore::new(quarters(3))),
-            token_slots: quarters(2),
-            tokens: Mutex::default(),
+            queue_slots: quarters(2),
+            queues: Mutex::default(),
         }
     }
 
     /// Waits until any batch with a body of this size may run.
     pub(in crate::http) async fn take(&self, sender: Sender, body_bytes: usize) -> Turn {
         let slots = (body_bytes / MIN_ITEM_BYTES).min(MAX_RUNNING);
+        let queue = Queue { sender, is_short: slots < MAX_RUNNING };
         let slots = u32::try_from(slots).expect("it is small");
-        let own = self.of_token(sender).acquire_many_owned(slots).await;
+        let own = self.slots_of(queue).acquire_many_owned(slots).await;
         let shared = Arc::clone(&self.all).acquire_many_owned(slots).await;
         Turn([own, shared].map(|it| it.expect("it is never closed")))
     }
 
-    fn of_token(&self, sender: Sender) -> Arc<Semaphore> {
-        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = || Arc::new(Semaphore::new(self.token_slots));
-        Arc::clone(tokens.entry(sender).or_insert_with(new))
+    fn slots_of(&self, queue: Queue) -> Arc<Semaphore> {
+        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = || Arc::new(Semaphore::new(self.queue_slots));
+        Arc::clone(queues.entry(queue).or_insert_with(new))
     }
 }
 
@@ -81,6 +89,15 @@ mod tests {
         assert_eq!([first.len(), second.len()], [64, 32]);
         first.iter_mut().for_each(|it| it.shrink_to(MAX_RUNNING / 2));
         assert_eq!(take_all(&turns, b"secret").len(), 32);
+    }
+
+    #[test]
+    fn a_short_batch_does_not_wait_behind_the_long_ones_of_its_token() {
+        let (turns, sender) = (Turns::new(4_096), Sender::with_token(b"secret"));
+        let _running = take_all(&turns, b"secret");
+        let mut waiting = Box::pin(turns.take(sender, 10_000));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert!(turns.take(sender, 200).now_or_never().is_some());
     }
 
     #[test]
