@@ -204,6 +204,32 @@ fn a_rejected_upload_is_lost_so_that_the_follower_does_not_retry_it() {
 }
 
 #[test]
+fn an_upload_whose_response_was_lost_is_told_from_a_rival_and_the_loser_is_aborted() {
+    for (suffix, outcome) in [("", None), ("0", Some(ErrorKind::AlreadyExists))] {
+        let (mut token, mut completions) = (String::new(), [DROP, "412|"].into_iter());
+        let server = Server::start(move |request| match request.split_once(' ').unwrap().0 {
+            "POST" if token.is_empty() => {
+                token.extend(request.lines().find(|it| it.starts_with("x-amz-meta-")));
+                "200|<Result><UploadId>u</UploadId></Result>".into()
+            }
+            "POST" => completions.next().unwrap().into(),
+            "HEAD" => format!("200\r\n{token}{suffix}|"),
+            _ => STORED.into(),
+        });
+        let mut draft = server.store(&KEYS).create("name").unwrap();
+        draft.write_all(&vec![0; (8 << 20) + 1]).and_then(|()| draft.finish()).unwrap();
+        assert_eq!(draft.commit().err().map(|it| it.kind()), outcome);
+        drop(draft);
+        assert_eq!(server.requests().last().unwrap().starts_with("DELETE"), outcome.is_some());
+    }
+}
+
+#[test]
+fn a_name_is_accepted_if_the_credentials_cannot_check_it() {
+    Server::start(|_| error(403, "AccessDenied")).store(&KEYS).check_name("name").unwrap();
+}
+
+#[test]
 fn conditions_stay_in_use_if_only_uploads_in_parts_lack_them() {
     let (server, store, error) = complete(&["501|", "404|", "200|<Result></Result>", STORED]);
     assert_eq!(error, None);

@@ -40,7 +40,8 @@ fn check(store: &Arc<dyn Store>) {
         draft
     };
     let (mut small, mut big) = (draft("first", b"small"), draft("large", &large));
-    let (mut rival, mut abandoned) = (draft("large", &large[1..]), draft("abandoned", &large));
+    let similar = [&[1], &large[1..]].concat();
+    let (mut rival, mut abandoned) = (draft("large", &similar), draft("abandoned", &large));
     assert!(small.rename("second") && small.commit().is_ok());
     assert_eq!([big.commit().ok(), big.commit().ok()], [Some(()); 2]);
     assert_eq!(rival.commit().unwrap_err().kind(), ErrorKind::AlreadyExists);
@@ -105,5 +106,13 @@ fn a_bucket_with_an_object_lock_is_a_store() {
         open(url).put("neighbor", &"1".into()).unwrap();
     }
     check(&open("s3://locked/a b+é/archive/"));
+    for (url, name, collides) in [
+        ("s3://locked/a b+é", "archive2", true),
+        ("s3://locked/a b+é/archive2/neighbor", "lock", true),
+        ("s3://locked/a b+é", "arch", false),
+        ("s3://locked/a b+é/archive", "lock", false),
+    ] {
+        assert_eq!(open(url).check_name(name).is_err(), collides, "{url}/{name}");
+    }
     assert!(open("s3://missing").list().unwrap_err().to_string().contains("NoSuchBucket"));
 }

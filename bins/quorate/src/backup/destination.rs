@@ -76,6 +76,7 @@ fn new_object(url: &Path) -> Result<Box<dyn Draft>> {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
         size => ensure!(size?.is_none(), "it is there already; choose another name"),
     }
+    store.check_name(&name)?;
     drop(store.discard_drafts(&|it| it == name, UPLOAD_ABANDONED_AFTER));
     Ok(store.create(&name)?)
 }

@@ -41,6 +41,12 @@ pub trait Store: Debug + Send + Sync {
     /// Creates a directory, or checks that a bucket accepts writes. Returns a warning if it cannot keep a second writer out.
     fn prepare(&self) -> io::Result<Option<&'static str>>;
 
+    /// Fails if writing `name` would give an object and a prefix the same name, as far as the credentials can see. Some stores
+    /// then list nothing below that prefix. A file system prevents this itself.
+    fn check_name(&self, _name: &str) -> io::Result<()> {
+        Ok(())
+    }
+
     /// All objects, in any order. Those that are created or deleted during the call may be listed or not.
     fn list(&self) -> io::Result<Vec<Object>>;
 

@@ -93,6 +93,7 @@ impl Writer {
         Destination { store, keep, recipients }: &Destination,
     ) -> Result<Self, ArchiveError> {
         let location = store.location();
+        store.check_name(LOCK_FILE).map_err(ArchiveError::at(location))?;
         let mut warnings =
             Vec::from_iter(store.prepare().map_err(ArchiveError::at(location))?.map(str::to_owned));
         let lock = (!store.is_remote()).then(|| DirectoryLock::take(location)).transpose()?;

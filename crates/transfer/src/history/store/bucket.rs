@@ -30,7 +30,7 @@ use rusty_s3::Method;
 
 use self::{
     client::{Call, Client},
-    http::Response,
+    http::{Response, permanent},
     upload::Upload,
 };
 use super::{Draft, Object, Store, Variables, has_contents};
@@ -128,15 +128,39 @@ impl Bucket {
         Ok(uploads)
     }
 
+    /// The headers of an object; `None` if it does not exist.
+    fn head(&self, name: &str) -> io::Result<Option<Response>> {
+        let head = self.call(Method::Head, name);
+        let mut response = self.client.send(&head)?;
+        if ![200, 404].contains(&response.status) {
+            // Only the response to a GET has the reason, which may be a region that the client then uses.
+            match self.read(name, 0..1) {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                    // If a policy limits listings to a prefix, some stores return 403 for a missing object.
+                    return if self.is_unlisted(&head.key) { Ok(None) } else { Err(error) };
+                }
+                _ => response = self.client.send(&head)?,
+            }
+        }
+        if response.status == 404 {
+            return Ok(None);
+        }
+        response.success().map(Some)
+    }
+
+    /// The first key in the bucket that begins with `start`.
+    fn first_key(&self, start: &str) -> io::Result<Option<String>> {
+        let call = Call::new(Method::Get, String::new()).query("list-type", "2");
+        let call = call.query("max-keys", "1").query("prefix", start);
+        let response = self.client.send(&call)?.success()?;
+        let page = response.text();
+        let first = xml::elements(&page, "Contents").next();
+        first.map(|it| xml::text(it, "Key").ok_or_else(malformed)).transpose()
+    }
+
     /// Whether a listing succeeds, and shows that there is no object with this key.
     fn is_unlisted(&self, key: &str) -> bool {
-        let call = Call::new(Method::Get, String::new()).query("list-type", "2");
-        let call = call.query("max-keys", "1").query("prefix", key);
-        self.client.send(&call).and_then(Response::success).is_ok_and(|response| {
-            let page = response.text();
-            let mut keys = xml::elements(&page, "Contents").map(|it| xml::text(it, "Key"));
-            keys.all(|it| it.is_some_and(|it| it != key))
-        })
+        self.first_key(key).is_ok_and(|first| first.as_deref() != Some(key))
     }
 
     fn name_of<'a>(&self, key: &'a str) -> Option<&'a str> {
@@ -175,6 +199,25 @@ impl Store for Bucket {
         Ok(Some(NO_CONDITIONS))
     }
 
+    fn check_name(&self, name: &str) -> io::Result<()> {
+        let root = Self { prefix: String::new(), ..self.clone() };
+        for (end, _) in self.prefix.match_indices('/') {
+            let key = &self.prefix[..end];
+            if none_if_denied(root.head(key))?.is_some() {
+                return Err(permanent(format!(
+                    "the object {key} can hide everything below {key}/; choose another prefix"
+                )));
+            }
+        }
+        let below = format!("{}{name}/", self.prefix);
+        match none_if_denied(self.first_key(&below))? {
+            Some(_) => Err(permanent(format!(
+                "it can hide the objects below {below}; choose another name"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     fn list(&self) -> io::Result<Vec<Object>> {
         let call = Call::new(Method::Get, String::new()).query("list-type", "2");
         let call = call.query("delimiter", "/").query("prefix", &*self.prefix);
@@ -200,22 +243,8 @@ impl Store for Bucket {
     }
 
     fn size(&self, name: &str) -> io::Result<Option<u64>> {
-        let head = self.call(Method::Head, name);
-        let mut response = self.client.send(&head)?;
-        if ![200, 404].contains(&response.status) {
-            // Only the response to a GET has the reason, which may be a region that the client then uses.
-            match self.read(name, 0..1) {
-                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                    // If a policy limits listings to a prefix, some stores return 403 for a missing object.
-                    return if self.is_unlisted(&head.key) { Ok(None) } else { Err(error) };
-                }
-                _ => response = self.client.send(&head)?,
-            }
-        }
-        if response.status == 404 {
-            return Ok(None);
-        }
-        let bytes = response.success()?.header("content-length").and_then(|it| it.parse().ok());
+        let Some(response) = self.head(name)? else { return Ok(None) };
+        let bytes = response.header("content-length").and_then(|it| it.parse().ok());
         bytes.map(Some).ok_or_else(malformed)
     }
 
@@ -260,6 +289,14 @@ impl Store for Bucket {
         uploads.into_iter().try_for_each(|(name, id, _)| {
             self.send_delete(&self.call(Method::Delete, &name).query("uploadId", id))
         })
+    }
+}
+
+/// Credentials may be limited to writes, or to a prefix.
+fn none_if_denied<T>(found: io::Result<Option<T>>) -> io::Result<Option<T>> {
+    match found {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
+        found => found,
     }
 }
 

@@ -33,13 +33,19 @@ impl Profile {
     }
 
     pub(super) fn read(&self) -> io::Result<Fields> {
-        self.section(|title| title.strip_prefix("profile ").unwrap_or(title).trim() == self.name)
+        self.find().map(Option::unwrap_or_default)
+    }
+
+    /// `None` if no file has the profile.
+    pub(super) fn find(&self) -> io::Result<Option<Fields>> {
+        self.section(|title| unquoted(title.strip_prefix("profile ").unwrap_or(title)) == self.name)
     }
 
     /// Reads the section `[services NAME]`, which must have settings.
     pub(super) fn services(&self, name: &str) -> io::Result<Fields> {
-        let fields =
-            self.section(|title| title.strip_prefix("services ").map(str::trim) == Some(name))?;
+        let fields = self
+            .section(|title| title.strip_prefix("services ").map(unquoted) == Some(name))?
+            .unwrap_or_default();
         match fields.is_empty() {
             true => Err(permanent(format!(
                 "the AWS profile {} refers to [services {name}], which is missing or empty",
@@ -49,10 +55,10 @@ impl Profile {
         }
     }
 
-    fn section(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<Fields> {
-        let mut fields = Fields::new();
+    fn section(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<Option<Fields>> {
+        let mut merged = None;
         for path in &self.files {
-            let mut found = match fs::read_to_string(path) {
+            let found = match fs::read_to_string(path) {
                 Ok(text) => parse(&text, &is_wanted),
                 // A service often has a home directory that it cannot enter.
                 Err(_) if !path.exists() => continue,
@@ -60,24 +66,32 @@ impl Profile {
                     return Err(permanent(format!("cannot read {}: {error}", path.display())));
                 }
             };
+            let Some(mut found) = found else { continue };
+            let fields = merged.get_or_insert_with(Fields::new);
             let overruled =
-                if found.contains_key("aws_access_key_id") { &mut fields } else { &mut found };
+                if found.contains_key("aws_access_key_id") { &mut *fields } else { &mut found };
             overruled.retain(|name, _| !KEY_FIELDS.contains(&name.as_str()));
             fields.extend(found);
         }
-        Ok(fields)
+        Ok(merged)
     }
 }
 
-/// Collects the settings of the sections whose title is wanted.
-fn parse(text: &str, is_wanted: impl Fn(&str) -> bool) -> Fields {
-    let (mut fields, mut is_selected) = (Fields::new(), false);
+fn unquoted(name: &str) -> &str {
+    let name = name.trim();
+    ['"', '\''].into_iter().find_map(|it| name.strip_prefix(it)?.strip_suffix(it)).unwrap_or(name)
+}
+
+/// Collects the settings of the sections whose title is wanted; `None` if there is no such section.
+fn parse(text: &str, is_wanted: impl Fn(&str) -> bool) -> Option<Fields> {
+    let (mut fields, mut is_selected, mut exists) = (Fields::new(), false, false);
     // The name and the indentation of a line such as `s3 =`.
     let mut parent: Option<(String, usize)> = None;
     for line in text.lines().filter(|it| !it.trim_start().starts_with(['#', ';'])) {
         let (indent, line) = (line.len() - line.trim_start().len(), line.trim());
         if let Some((title, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
             (is_selected, parent) = (is_wanted(title), None);
+            exists |= is_selected;
         } else if let Some((name, value)) = line.split_once('=').filter(|_| is_selected) {
             let (mut name, value) = (name.trim().to_ascii_lowercase(), value.trim());
             match &parent {
@@ -91,5 +105,5 @@ fn parse(text: &str, is_wanted: impl Fn(&str) -> bool) -> Fields {
         }
     }
     fields.retain(|_, value| !value.is_empty());
-    fields
+    exists.then_some(fields)
 }

@@ -33,7 +33,13 @@ pub(super) struct Settings<'a> {
 impl<'a> Settings<'a> {
     pub(super) fn new(variables: Variables<'a>) -> io::Result<Self> {
         let mut settings = Self { variables, profile: Fields::new() };
-        settings.profile = settings.selected_profile().read()?;
+        settings.profile = match (settings.selected_profile().find()?, settings.profile_name()) {
+            // Without the endpoint of the intended profile, the data would go to Amazon.
+            (None, Some(name)) if name != "default" => {
+                return Err(permanent(format!("the AWS profile {name} does not exist")));
+            }
+            (fields, _) => fields.unwrap_or_default(),
+        };
         Ok(settings)
     }
 
@@ -149,9 +155,12 @@ impl<'a> Settings<'a> {
     }
 
     fn selected_profile(&self) -> Profile {
-        let file = |variable, name| {
-            let usual = || Some(Path::new(&self.variable("HOME")?).join(".aws").join(name));
-            self.variable(variable).map(PathBuf::from).or_else(usual)
+        let file = |variable, name: &str| {
+            let path = self.variable(variable).unwrap_or_else(|| format!("~/.aws/{name}"));
+            match Path::new(&path).strip_prefix("~") {
+                Ok(rest) => Some(Path::new(&self.variable("HOME")?).join(rest)),
+                Err(_) => Some(PathBuf::from(&path)),
+            }
         };
         let files =
             [file("AWS_CONFIG_FILE", "config"), file("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
@@ -219,6 +228,11 @@ aws_session_token = stale
 [profile plugin]
 s3 =
   endpoint_url = http://plugin
+[profile \"p\"]
+region = double
+[profile 'a b']
+region = single
+[profile empty]
 [profile broken]
 services = missing
 [services local]
@@ -264,6 +278,16 @@ dynamodb =
         }
         let error = with(&[("AWS_PROFILE", "broken")], |it| it.endpoint("S3")).unwrap_err();
         assert!(error.to_string().contains("[services missing]"), "{error}");
+    }
+
+    #[test]
+    fn a_profile_can_be_quoted_or_empty_but_must_exist() {
+        for (name, region) in [("p", "double"), ("a b", "single"), ("empty", "us-east-1")] {
+            let variables = [("AWS_PROFILE", name), ("AWS_CONFIG_FILE", "~/.aws/config")];
+            with(&variables, |it| assert_eq!(it.region().unwrap(), region));
+        }
+        let names = ["AWS_PROFILE", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+        assert!(Settings::new(&|name| names.contains(&name).then(|| "typo".into())).is_err());
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Writes an object in parts. One part is sent while the next is filled, so two are in memory.
 
 use std::{
+    hash::{BuildHasher, RandomState},
     io::{self, ErrorKind, Write},
     thread::{self, JoinHandle},
     time::Duration,
@@ -15,14 +16,14 @@ use super::{
     http::Response,
     malformed, xml,
 };
-use crate::history::store::{Draft, Store};
+use crate::history::store::Draft;
 
 /// S3 takes 10,000 parts of at least 5 MiB. The size doubles after every thousand, five times, which allows for 1.5 TiB.
 const FIRST_PART_BYTES: usize = 8 << 20;
 /// The size of all parts in a store that needs equal ones, which allows for 625 GiB.
 const EQUAL_PART_BYTES: usize = 64 << 20;
-/// This much of the end of an object is compared to recognize it.
-const TAIL_BYTES: usize = 4 << 10;
+/// The metadata that tells which upload in parts has made an object. An ETag cannot, because stores derive it differently.
+const TOKEN_HEADER: &str = "x-amz-meta-quorate-upload";
 
 pub(super) struct Upload {
     bucket: Bucket,
@@ -33,26 +34,19 @@ pub(super) struct Upload {
     /// The part that is being sent. The thread returns its ETag.
     sending: Option<JoinHandle<io::Result<String>>>,
     etags: Vec<String>,
-    sent_bytes: u64,
-    /// The end of the latest part, or all of an object without parts once it is finished.
-    tail: Bytes,
+    /// The random value of [`TOKEN_HEADER`].
+    token: String,
+    /// All of an object without parts, once it is finished.
+    whole: Bytes,
     is_committed: bool,
 }
 
 impl Upload {
     pub(super) fn new(bucket: Bucket, name: &str) -> Self {
-        let (id, buffer, sending, etags, sent_bytes, tail, is_committed) = Default::default();
-        Self {
-            bucket,
-            name: name.into(),
-            id,
-            buffer,
-            sending,
-            etags,
-            sent_bytes,
-            tail,
-            is_committed,
-        }
+        let (id, buffer, sending, etags, whole, is_committed) = Default::default();
+        let random = RandomState::new();
+        let token = format!("{:016x}{:016x}", random.hash_one(0), random.hash_one(1));
+        Self { bucket, name: name.into(), id, buffer, sending, etags, token, whole, is_committed }
     }
 
     fn part_bytes(&self) -> usize {
@@ -65,6 +59,7 @@ impl Upload {
             Some(id) => id,
             None => {
                 let call = self.bucket.call(Method::Post, &self.name).query("uploads", "");
+                let call = call.header(TOKEN_HEADER, &*self.token);
                 let response = self.bucket.client.send(&call)?.success()?;
                 self.id
                     .insert(xml::text(&response.text(), "UploadId").ok_or_else(malformed)?)
@@ -72,8 +67,6 @@ impl Upload {
             }
         };
         let part = Bytes::from(std::mem::take(&mut self.buffer));
-        self.sent_bytes += part.len() as u64;
-        self.tail = Bytes::copy_from_slice(&part[part.len().saturating_sub(TAIL_BYTES)..]);
         let call = self.bucket.call(Method::Put, &self.name).query("uploadId", id);
         let call = call.query("partNumber", (self.etags.len() + 1).to_string());
         let bucket = self.bucket.clone();
@@ -107,13 +100,8 @@ impl Upload {
         let sent = self.bucket.send_if_absent(&self.name, call).and_then(Response::success);
         let Err(error) = sent else { return Ok(()) };
         // An attempt whose response was lost may have completed it. Stores then return 412, 404 or even 500.
-        let tail = self.sent_bytes - self.tail.len() as u64..self.sent_bytes;
-        match self.bucket.size(&self.name)? {
-            Some(bytes)
-                if bytes == self.sent_bytes && self.bucket.read(&self.name, tail)? == self.tail =>
-            {
-                Ok(())
-            }
+        match self.bucket.head(&self.name)? {
+            Some(object) if object.header(TOKEN_HEADER) == Some(&*self.token) => Ok(()),
             Some(_) => Err(ErrorKind::AlreadyExists.into()),
             // The store works, and rejects this upload. Only a new one can succeed.
             None => Err(io::Error::new(ErrorKind::NotFound, error.to_string())),
@@ -139,7 +127,7 @@ impl Write for Upload {
 impl Draft for Upload {
     fn finish(&mut self) -> io::Result<()> {
         if self.id.is_none() {
-            self.tail = std::mem::take(&mut self.buffer).into();
+            self.whole = std::mem::take(&mut self.buffer).into();
         } else if !self.buffer.is_empty() {
             self.send_part()?;
         }
@@ -157,7 +145,7 @@ impl Draft for Upload {
         match &self.id {
             _ if self.is_committed => {}
             Some(id) => self.complete(id)?,
-            None => self.bucket.put_within(&self.name, &self.tail, PATIENCE)?,
+            None => self.bucket.put_within(&self.name, &self.whole, PATIENCE)?,
         }
         self.is_committed = true;
         Ok(())
@@ -165,7 +153,7 @@ impl Draft for Upload {
 }
 
 impl Drop for Upload {
-    /// Tries once to abort the upload. If that fails, [`Store::discard_drafts`] finds it later.
+    /// Tries once to abort the upload. If that fails, [`discard_drafts`](super::Store::discard_drafts) finds it later.
     fn drop(&mut self) {
         if let Some(id) = self.id.take().filter(|_| !self.is_committed) {
             let call = self.bucket.call(Method::Delete, &self.name).query("uploadId", id);
