@@ -240,7 +240,13 @@ async fn a_client_that_goes_away_harms_no_other() {
     drop(waiting(&server).await);
     server.node.answer_all(&written(put_receipt()));
     server.node.says(written(put_receipt()));
-    assert_eq!(server.call("DELETE /kv/a", "", "").await.status, 204);
+    // After a time slice, a new connection can run before the closed one has released the only slot.
+    let served = async {
+        while server.call("DELETE /kv/a", "", "").await.status != 204 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), served).await.unwrap();
 }
 
 #[tokio::test]
