@@ -211,9 +211,10 @@ struct Outcomes {
     waiters: usize,
 }
 
-/// The buffer capacity that is kept between batches. Anything that a burst allocated beyond this is freed.
-const KEPT_BYTES: usize = 16 << 20;
-const KEPT_FRAMES: usize = KEPT_BYTES / 128;
+/// The buffer capacity that is kept between batches, without and with a backlog. Anything beyond it is freed.
+const MIN_KEPT_BYTES: usize = 2 << 20;
+const MAX_KEPT_BYTES: usize = 16 << 20;
+const KEPT_FRAMES: usize = MAX_KEPT_BYTES / 128;
 
 /// A corked queue wakes the writer when it is `1 / CORKED_PART` full, long before it rejects submissions.
 const CORKED_PART: u64 = 16;
@@ -386,7 +387,6 @@ impl Shared {
         let end = queue.end;
         queue.bytes.truncate(end);
         batch.bytes.clear();
-        batch.bytes.shrink_to(KEPT_BYTES);
         std::mem::swap(&mut queue.bytes, &mut batch.bytes);
         (queue.end, queue.large_bytes) = (0, 0);
         batch.frames.clear();
@@ -397,6 +397,19 @@ impl Shared {
         batch.sync_wanted = queue.sync_wanted;
         batch.closed = queue.closed;
         queue.turn_expected = false;
+    }
+
+    /// Frees the capacity that a burst has left in the queue and in a written `batch`, unless the backlog needs it.
+    pub(crate) fn shrink_buffers(&self, batch: &mut Batch) {
+        let mut queue = self.lock_queue();
+        let backlog_bytes = queue.end;
+        if backlog_bytes == 0 {
+            queue.bytes.shrink_to(MIN_KEPT_BYTES);
+        }
+        drop(queue);
+        batch.bytes.clear();
+        let is_busy = backlog_bytes >= MIN_KEPT_BYTES / 2;
+        batch.bytes.shrink_to(if is_busy { MAX_KEPT_BYTES } else { MIN_KEPT_BYTES });
     }
 
     /// Rejects all further submissions.
@@ -563,6 +576,22 @@ mod tests {
 
         shared.lock_queue().writer_waits = true;
         assert!(submit(&shared, 10), "the cork is gone");
+    }
+
+    #[test]
+    fn large_buffers_are_kept_only_while_there_is_a_backlog() {
+        let (shared, mut batch) = (Shared::new(0, 8 << 20, 32 << 20), Batch::default());
+        submit(&shared, 8 << 20);
+        shared.take(&mut batch);
+        submit(&shared, 8 << 20);
+        shared.shrink_buffers(&mut batch);
+        assert!(batch.bytes.capacity() >= 8 << 20);
+
+        shared.take(&mut batch);
+        assert!(batch.bytes.len() > 8 << 20);
+        shared.shrink_buffers(&mut batch);
+        let kept = [batch.bytes.capacity(), shared.lock_queue().bytes.capacity()];
+        assert_eq!(kept, [MIN_KEPT_BYTES; 2]);
     }
 
     #[test]

@@ -140,6 +140,7 @@ impl Writer {
             self.settle(&batch, settled, written, refusal);
         }
         let finished = batch.closed;
+        self.shared.shrink_buffers(&mut batch);
         self.batch = batch;
         Turn { deadline: self.deadline(), finished }
     }
