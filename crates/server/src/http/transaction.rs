@@ -97,7 +97,9 @@ fn command(
         }
         item.parse(service).map_err(|problem| rejected(problem).of_item(index))
     };
-    let items = form.items.into_iter().enumerate().map(parse).collect::<Result<_, _>>()?;
+    let mut items: Vec<_> =
+        form.items.into_iter().enumerate().map(parse).collect::<Result<_, _>>()?;
+    items.shrink_to_fit(); // `collect` reuses the allocation of the forms, which are much larger
     let mut command = TransactionCommand::new(items);
     command.options = options;
     command.options.elapsed = elapsed;
