@@ -289,7 +289,7 @@ impl Connection<'_> {
         keeps_size || self.input.backlog_bytes() > MAX_LOOKAHEAD_BYTES
     }
 
-    /// How much input may be read to search it for writes. That follows a rejection, which many connections can get at once.
+    /// How far to read ahead for writes after a rejection. It is less under memory pressure, when many connections do that at once.
     pub(super) fn max_lookahead_bytes(&self) -> usize {
         let id = self.client.sender().id(0);
         match self.service.store.handle.inspect(|node| node.memory_pressure(Buffer::Requests, id)) {
