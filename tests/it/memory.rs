@@ -157,6 +157,21 @@ fn p8_batches_of_small_values_wait_for_slots_instead_of_failing() {
 }
 
 #[test]
+fn only_a_node_with_a_small_limit_makes_its_allocator_return_memory_early() {
+    for (limit, is_small) in [("512MiB", true), ("2GiB", false)] {
+        let cluster = Cluster::of(1).field("max_memory_bytes", limit).start();
+        let node = cluster.node("n1");
+        node.put("cat", "meow").expect_status(204);
+        let read = |name| fs::read(format!("/proc/{}/{name}", node.pid())).unwrap();
+        let has_delay =
+            read("environ").split(|it| *it == 0).any(|it| it == b"MIMALLOC_PURGE_DELAY=100");
+        assert_eq!(has_delay, is_small, "{limit}");
+        let status = String::from_utf8(read("status")).unwrap();
+        assert!(!is_small || !status.contains("THP_enabled:\t1"), "{status}");
+    }
+}
+
+#[test]
 fn an_application_may_keep_more_values_than_its_embedded_node_has_memory_for() {
     let _core = ReservedCore::wait();
     let dir = tempfile::tempdir().unwrap();

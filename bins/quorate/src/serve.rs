@@ -1,3 +1,4 @@
+mod allocator;
 mod node_args;
 mod notify;
 mod reload;
@@ -17,6 +18,7 @@ use quorate_server::{
     Address, Ended, JoinError, JoinInfo, LiveAccess, RequiredAuth, ServeConfig,
     config::{ClusterConfig, ClusterNode, Overrides, ValueError, addr_beside},
     http::Access,
+    internal::has_small_memory_limit,
     local::Local,
 };
 use quorate_storage::RealFs;
@@ -38,6 +40,14 @@ use crate::{
 /// Runs `quorate serve`: runs its nodes until the process is signaled to stop.
 pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
     let node_args = node_args::split(args)?;
+    let source = ConfigSource {
+        file: args.config.clone().or_else(nodes::usual_config),
+        overrides: args.overrides.clone().into(),
+        is_to_join: args.join.is_some(),
+    };
+    if has_small_memory_limit(source.file.as_deref(), args.nodes_per_host, node_args.len()) {
+        allocator::configure_for_small_node()?;
+    }
     let signals = Signals::handle(node_args.len())?;
     if args.exit_with_stdin {
         signals.stop_with_stdin()?;
@@ -45,11 +55,6 @@ pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
     files::raise_limit();
     #[cfg(feature = "test-clock")]
     quorate_server::set_clock_offset_ms(args.test_clock_offset_ms);
-    let source = ConfigSource {
-        file: args.config.clone().or_else(nodes::usual_config),
-        overrides: args.overrides.clone().into(),
-        is_to_join: args.join.is_some(),
-    };
     match &node_args[..] {
         [node] => run_node(node, &source, &signals)?,
         _ => threads::run(node_args, &source, &signals)?,

@@ -374,6 +374,11 @@ impl ClusterConfig {
         Ok(config)
     }
 
+    pub(crate) fn set_nodes_per_process(&mut self, count: usize) {
+        let count = u16::try_from(count).ok().and_then(NonZeroU16::new);
+        self.nodes_per_process = count.unwrap_or(NonZeroU16::MAX);
+    }
+
     /// Parses the node list received from a member. Non-loopback addresses are allowed, because the list does not
     /// include the secret.
     pub(crate) fn parse_told(text: &str) -> Result<Self, ConfigErrors> {

@@ -45,6 +45,7 @@ pub use size::size;
 pub mod internal {
     pub use crate::admin::{Operation, Outcome};
     pub use crate::config::snapshot::ConfigSnapshot;
+    pub use crate::memory::has_small_memory_limit;
     pub use crate::process::SharedProcess;
     pub use quorate_runtime::internal::watch_for_hang;
 }

@@ -2,13 +2,13 @@
 
 mod available;
 
-use std::path::Path;
+use std::{num::NonZeroU16, path::Path};
 
 use quorate_record::MAX_VALUE_BYTES;
 
 use self::available::{Available, available};
 use crate::{
-    config::{ClusterConfig, DEFAULT_MAX_CONNECTIONS},
+    config::{ClusterConfig, DEFAULT_MAX_CONNECTIONS, snapshot::ConfigSnapshot},
     size,
 };
 
@@ -71,6 +71,22 @@ impl MemoryLimit {
 fn available_to(config: &ClusterConfig) -> Option<Available> {
     let in_process = config.nodes_per_process;
     available(Path::new("/"), config.nodes_per_host.max(in_process), in_process)
+}
+
+/// Whether nodes with this configuration file will have too little memory for full buffers. This reads no pipe, so the
+/// configuration and its secrets can still be loaded afterward.
+#[must_use]
+pub fn has_small_memory_limit(
+    file: Option<&Path>,
+    nodes_per_host: NonZeroU16,
+    nodes_per_process: usize,
+) -> bool {
+    let mut config = ClusterConfig::new(Vec::new());
+    config.max_memory_bytes =
+        file.and_then(ConfigSnapshot::take).and_then(|it| it.max_memory_bytes());
+    config.nodes_per_host = nodes_per_host;
+    config.set_nodes_per_process(nodes_per_process);
+    MemoryLimit::of(&config).bytes().is_some_and(|bytes| bytes < FULL_BUFFERS_FROM_BYTES)
 }
 
 /// The configured `max_connections`, or else as many as the node's memory allows. Logs a lowered default.

@@ -3,7 +3,6 @@
 use std::{
     io,
     net::SocketAddr,
-    num::NonZeroU16,
     panic::resume_unwind,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
@@ -139,8 +138,7 @@ async fn serve(
         options.config.access.clients = Some(Vec::new());
     }
     if let Some(process) = &options.process {
-        let count = u16::try_from(process.member.ids().len()).ok().and_then(NonZeroU16::new);
-        options.config.nodes_per_process = count.unwrap_or(NonZeroU16::MAX);
+        options.config.set_nodes_per_process(process.member.ids().len());
     }
     let empty_start = EmptyStart::of(&options);
     let founding = complete_config(&mut options)?;
