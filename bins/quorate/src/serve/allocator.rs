@@ -1,20 +1,21 @@
-//! Keeps the allocator from holding on to memory that a small node cannot spare (decision 53).
+//! Allocator options for nodes with a small memory limit (decision 53).
 
 use std::{env, os::unix::process::CommandExt, process::Command};
 
 use anyhow::{Context, Result};
 
-/// By default, mimalloc keeps freed blocks for a second, in huge pages. With large requests, that doubles a node's memory.
+/// By default, mimalloc keeps freed blocks for a second, in huge pages. With large requests, that can double resident memory.
 const SMALL_NODE_OPTIONS: [(&str, &str); 2] =
     [("MIMALLOC_PURGE_DELAY", "100"), ("MIMALLOC_ALLOW_THP", "0")];
 
-/// Executes the same command again in this process, with those options: mimalloc reads them before `main`.
+/// Re-executes this process with [`SMALL_NODE_OPTIONS`] in its environment, because mimalloc reads them before `main`.
 ///
-/// Returns if the environment has them already, with any values. A failure is fatal, because it leaves `SIGPIPE` enabled.
+/// Variables that are already set keep their values; if all are set, this does nothing. The caller must exit on an error,
+/// because a failed `exec` resets `SIGPIPE` to its default action.
 pub(super) fn configure_for_small_node() -> Result<()> {
     let missing: Vec<_> =
         SMALL_NODE_OPTIONS.into_iter().filter(|(name, _)| env::var_os(name).is_none()).collect();
-    // Without /proc, the binary's path is unknown, and so is the limit of its cgroup.
+    // `current_exe` fails if /proc is not mounted. The node then runs with the allocator's defaults.
     let Some(binary) = env::current_exe().ok().filter(|_| !missing.is_empty()) else {
         return Ok(());
     };

@@ -211,8 +211,9 @@ struct Outcomes {
     waiters: usize,
 }
 
-/// The buffer capacity that is kept between batches, without and with a backlog. Anything beyond it is freed.
+/// The buffer capacity that is kept between batches if there is no backlog.
 const MIN_KEPT_BYTES: usize = 2 << 20;
+/// The buffer capacity that is kept while there is a backlog.
 const MAX_KEPT_BYTES: usize = 16 << 20;
 const KEPT_FRAMES: usize = MAX_KEPT_BYTES / 128;
 
@@ -399,7 +400,7 @@ impl Shared {
         queue.turn_expected = false;
     }
 
-    /// Frees the capacity that a burst has left in the queue and in a written `batch`, unless the backlog needs it.
+    /// Frees excess buffer capacity after `batch` has been written. More is kept while there is a backlog.
     pub(crate) fn shrink_buffers(&self, batch: &mut Batch) {
         let mut queue = self.lock_queue();
         let backlog_bytes = queue.end;
