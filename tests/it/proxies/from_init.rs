@@ -33,7 +33,7 @@ struct Setup {
 }
 
 impl Setup {
-    fn start() -> Self {
+    fn start(max_connections: usize) -> Self {
         let [port, redis_port] = free_ports(2)[..] else { unreachable!() };
         let tls = json!({"cert": "cluster/{id}/tls/{id}.crt", "key": "cluster/{id}/tls/{id}.key", "ca": "cluster/tls/ca.crt"});
         let mut cluster = Cluster::of(1)
@@ -42,7 +42,7 @@ impl Setup {
             .field("redis_addr", format!(":{redis_port}"))
             .field("client_auth", "token")
             .field("client_tokens", json!(["password"]))
-            .field("max_connections", MAX_CONNECTIONS)
+            .field("max_connections", max_connections)
             .field("trusted_proxies", json!(["127.0.0.10"]))
             .lay_out();
         let init =
@@ -105,7 +105,8 @@ fn clients_are_served_while_all_hosts_are_too_slow_for_the_usual_checks() {
     if !installed().contains(&Kind::HaProxy) {
         return;
     }
-    let setup = Setup::start();
+    // The health checks that queue up during the pause all take a connection afterward.
+    let setup = Setup::start(1000);
     let (pid, log) = (setup.cluster.node("n1").pid(), setup.proxy.folder.path().join("log"));
     // A server that has not passed a check yet is dropped after one failure, but even that takes the slower checks 10 s.
     assert!(signal(pid, Signal::STOP));
@@ -115,7 +116,7 @@ fn clients_are_served_while_all_hosts_are_too_slow_for_the_usual_checks() {
     });
     let [mut http, redis] = [setup.http, setup.redis].map(|addr| setup.connect(addr).0);
     assert!(signal(pid, Signal::CONT));
-    assert_eq!(Connection::new(redis).run("AUTH password").kind, b'+');
+    assert_eq!(Connection::new(redis).run("AUTH password").to_string(), "+OK");
     http.write_all(b"GET /ready HTTP/1.0\r\n\r\n").unwrap();
     http.read_exact(&mut [0; 12]).unwrap();
 }
@@ -125,7 +126,7 @@ fn a_node_sees_the_addresses_of_clients_and_still_serves_them_without_trusting_t
     if !installed().contains(&Kind::HaProxy) {
         return;
     }
-    let setup = Setup::start();
+    let setup = Setup::start(MAX_CONNECTIONS);
     let node = setup.cluster.node("n1");
     let (mut redis, own) = setup.log_in();
     let list = redis.run("CLIENT LIST").to_string();
