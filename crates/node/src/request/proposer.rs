@@ -34,7 +34,7 @@ use super::{
     report::{Report, Reports},
 };
 use crate::{
-    OperationOutcome, Refusal, RoundCounters,
+    Capacity, OperationOutcome, Refusal, RoundCounters,
     context::{
         Context,
         ids::{IdMap, sorted},
@@ -178,12 +178,14 @@ impl Proposer {
     }
 
     /// The outcome of an operation that has waited for a round until its deadline. A short queue means slow rounds, and not overload.
-    fn outcome_in_queue(&self, id: u64, cx: &Context<'_>) -> Result<OperationOutcome, Refusal> {
+    fn outcome_in_queue(&self, id: u64, cx: &mut Context<'_>) -> Result<OperationOutcome, Refusal> {
         let waiting = self.queues.get(id).map_or(0, |it| self.queues.waiting_count(&it.key));
-        match waiting > cx.limits.round_operations {
-            true => Err(Refusal::Overloaded),
-            false => Ok(super::pending::timed_out(cx)),
+        if waiting <= cx.limits.round_operations {
+            return Ok(super::pending::timed_out(cx));
         }
+        cx.note_full(Capacity::RoundOperations);
+        cx.counters.refused_overloaded += 1;
+        Err(Refusal::Overloaded)
     }
 
     /// Lets an operation that is about to fail name its cause.

@@ -249,6 +249,24 @@ fn a_full_queue_rejects_operations() {
 }
 
 #[test]
+fn a_timeout_in_the_queue_counts_as_overload_only_if_the_queue_exceeds_one_round() {
+    for (round_operations, is_overloaded) in [(2, true), (3, false)] {
+        let mut case = Case::preferred();
+        case.surroundings.limits().round_operations = round_operations;
+        (1..=3).for_each(|request| case.add(request));
+        case.start(4, add(), None, 5 * MS);
+        let short = case.coordinator.proposer.operation_ids()[3];
+        case.surroundings.pass(5 * MS);
+        case.coordinator.fire(Timer::Operation(short), &mut case.surroundings.context());
+        let [(4, reply)] = &case.surroundings.replies()[..] else { panic!("no reply") };
+        assert_eq!(*reply == Refusal::Overloaded.into(), is_overloaded, "{reply:?}");
+        let count = u64::from(is_overloaded);
+        assert_eq!(case.surroundings.counters().refused_overloaded, count);
+        assert_eq!(case.surroundings.times_full(Capacity::RoundOperations), count);
+    }
+}
+
+#[test]
 fn an_operation_that_times_out_has_an_unknown_outcome_only_if_its_record_was_sent() {
     for (is_sent, expected, sum) in
         [(false, Outcome::Rejected, "1"), (true, Outcome::Indeterminate, "2")]
