@@ -124,11 +124,18 @@ struct State {
     /// The last bulk write, until small writes have used the usual look-ahead after it.
     bulk: Option<BulkWrite>,
     working: bool,
-    /// Whether the running job writes zeros to the active segment.
-    is_filling_active: bool,
+    /// The file to which the running job writes zeros.
+    filling: Option<Arc<dyn File>>,
     closed: bool,
     /// A device error from background preallocation that the writer has not seen yet.
     failed: Option<io::Error>,
+}
+
+impl State {
+    /// Whether zeros are being written to the active segment. That job may have begun before its file became active.
+    fn is_filling_active(&self) -> bool {
+        matches!((&self.filling, &self.active), (Some(file), Some(active)) if Arc::ptr_eq(file, &active.file))
+    }
 }
 
 /// The preallocation state of the active segment.
@@ -261,7 +268,7 @@ impl Space {
         let mut state = self.lock();
         state.bulk = Some(BulkWrite { end: range.end, bytes: range.end - range.start });
         // Zeros that are still being written would overwrite the frames.
-        while state.is_filling_active {
+        while state.is_filling_active() {
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         state.active.iter_mut().for_each(|active| active.ready = active.ready.max(range.end));
@@ -434,12 +441,13 @@ impl Space {
 
     /// Runs a job, releasing the lock during I/O. Only one job runs at a time.
     fn run<'a>(&'a self, mut state: MutexGuard<'a, State>, job: &Job) -> Result<(), SpaceError> {
-        (state.working, state.is_filling_active) = (true, matches!(job, Job::Active(..)));
+        state.working = true;
         let mut outcome = Ok(());
         let mut created = None;
         match job {
             Job::Nothing => {}
             Job::Active(file, from, len) | Job::Next(file, from, len) => {
+                state.filling = Some(file.clone());
                 drop(state);
                 outcome = self.fill(&**file, *from, *len);
                 state = self.lock();
@@ -487,7 +495,7 @@ impl Space {
                 Job::Create => state.next = created,
             }
         }
-        (state.working, state.is_filling_active) = (false, false);
+        (state.working, state.filling) = (false, None);
         drop(state);
         self.changed.notify_all();
         outcome
@@ -532,28 +540,4 @@ impl Space {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fault::FaultFs;
-
-    #[test]
-    fn no_file_is_created_while_the_writer_goes_on_to_the_next_segment() {
-        const END: u64 = 16 << 10;
-        let (fs, dir) = (FaultFs::new(), Path::new("/log"));
-        fs.create_dir_all(dir).unwrap();
-        let options = SpaceOptions {
-            segment_bytes: END,
-            ahead_bytes: 4_096,
-            chunk_bytes: 4_096,
-            max_spares: 1,
-        };
-        let space = Space::new(Arc::new(fs), dir, options, Vec::new());
-        space.set_active(space.take_next(END).unwrap().file, END, END, END);
-        let next = space.take_next(4_096).unwrap();
-        assert!(!space.step().unwrap());
-        assert_eq!(space.spares(), 0);
-        space.set_active(next.file, END, END, END);
-        assert!(space.step().unwrap());
-        assert_eq!(space.spares(), 1);
-    }
-}
+mod tests;
