@@ -1,7 +1,7 @@
 openapi: 3.1.0
 info:
   title: Quorate
-  version: 0.1.4
+  version: 0.1.5
   license: {name: MIT OR Apache-2.0, identifier: MIT OR Apache-2.0}
   description: |
     Every node serves the same API. docs/reference/http.md describes authentication, headers and errors, with examples.
