@@ -1,9 +1,8 @@
 use std::{
-    env, fs,
+    env,
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
     sync::OnceLock,
-    time::SystemTime,
 };
 
 /// The root directory of the workspace.
@@ -16,10 +15,10 @@ pub fn root() -> &'static Path {
 }
 
 /// The path of the `quorate` binary: `QUORATE_BIN` if that is set, or else the one in Cargo's
-/// target directory, which is built first if it is missing or outdated.
+/// target directory. `cargo test --workspace` and `just test` build it, but `cargo test --package` does not.
 ///
 /// # Panics
-/// If it cannot be built.
+/// If it has not been built.
 pub fn program() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| match env::var_os("QUORATE_BIN") {
@@ -35,55 +34,8 @@ fn built() -> PathBuf {
     let profile = if folder.ends_with("deps") { folder.parent() } else { Some(folder) };
     let profile = profile.expect("tests are in <target>/<profile>/deps");
     let program = profile.join("quorate");
-    if !is_fresh(&program) {
-        build(profile);
-    }
+    assert!(program.exists(), "{} is missing: use `just test cluster`", program.display());
     program
-}
-
-fn build(profile: &Path) {
-    let target = profile.parent().expect("a profile is in a target folder");
-    let name = match profile.file_name().and_then(|name| name.to_str()) {
-        Some("debug") | None => "dev",
-        Some(name) => name,
-    };
-    let cargo = env::var_os("CARGO").unwrap_or("cargo".into());
-    let status = Command::new(cargo)
-        .args(["build", "--package", "quorate", "--profile", name, "--target-dir"])
-        .arg(target)
-        .current_dir(root())
-        .stdin(Stdio::null())
-        .status()
-        .expect("cargo runs");
-    assert!(status.success(), "quorate does not build");
-}
-
-/// Whether the binary is at least as new as every source file that it may be built from.
-fn is_fresh(program: &Path) -> bool {
-    let Some(built) = modified(program) else { return false };
-    let crates = fs::read_dir(root().join("crates"))
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path());
-    let mut folders: Vec<PathBuf> =
-        crates.filter(|path| !path.ends_with("sim")).map(|path| path.join("src")).collect();
-    folders.push(root().join("bins/quorate/src"));
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-            let path = entry.path();
-            if path.is_dir() {
-                folders.push(path);
-            } else if modified(&path).is_none_or(|changed| changed > built) {
-                return false;
-            }
-        }
-    }
-    modified(&root().join("Cargo.lock")).is_some_and(|changed| changed <= built)
-}
-
-fn modified(path: &Path) -> Option<SystemTime> {
-    fs::metadata(path).and_then(|file| file.modified()).ok()
 }
 
 /// The exit code and output of a finished process.

@@ -58,7 +58,6 @@ mod network;
 mod options;
 mod process;
 mod profile;
-mod random;
 mod run;
 mod scenario;
 #[cfg(any(test, feature = "planted-bugs"))]
@@ -85,9 +84,10 @@ pub use machine::Loss;
 pub use network::NetworkOptions;
 pub use process::FileOptions;
 pub use profile::{Profile, layouts::ElasticMix};
+#[doc(inline)]
+pub use quorate_checkers::Random;
 pub use quorate_node::Level;
 pub use quorate_planted::Site;
-pub use random::Random;
 pub use run::{RunReport, run, run_with};
 pub use scenario::Scenario;
 pub use settings::{FastPath, Settings};

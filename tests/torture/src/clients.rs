@@ -11,11 +11,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_checkers::{Call, OpOutcome, OpRequest, Random};
 use quorate_record::{Key, NodeId, Version};
-use quorate_simulator::{
-    Random,
-    check::{Call, OpOutcome, OpRequest},
-};
 use quorate_tests::{Reply, now, talk};
 
 use crate::{conditions::Conditions, value};

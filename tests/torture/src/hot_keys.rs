@@ -6,8 +6,8 @@ use std::{
     thread::{self, JoinHandle},
 };
 
+use quorate_checkers::Random;
 use quorate_record::NodeId;
-use quorate_simulator::Random;
 use quorate_tests::Node;
 
 use crate::{

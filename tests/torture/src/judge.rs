@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
+use quorate_checkers::{self as check, Call, History, Last, Violation};
 use quorate_record::{Key, NodeId};
-use quorate_simulator::check::{self, Call, History, Last, Violation};
 use quorate_tests::Cluster;
 
 use crate::{

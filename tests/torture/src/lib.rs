@@ -5,7 +5,7 @@
 //! disks, restores of old data, and wrong clocks. Then the faults end, the replicas must converge, and every key is
 //! read again.
 //!
-//! The simulator's checkers ([`quorate_simulator::check`]) then check the history. A few hot keys also receive
+//! The simulator's checkers ([`quorate_checkers`]) then check the history. A few hot keys also receive
 //! conditional writes (`registers.rs`), and a linearizability search checks their histories (`order.rs`).
 //!
 //! [`RedisHistory`] is a separate run, in which Redis and HTTP clients share hot keys, and other Redis clients run

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_simulator::Random;
+use quorate_checkers::Random;
 use quorate_tests::{Cluster, copy_folder, now, remove_folder};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use quorate_simulator::Random;
+use quorate_checkers::Random;
 
 use crate::links::{ConnectionFault, LinkState};
 

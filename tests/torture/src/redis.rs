@@ -16,8 +16,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_checkers::Random;
 use quorate_record::NodeId;
-use quorate_simulator::Random;
 use quorate_tests::{Cluster, eventually, now, request, resp::Connection, talk};
 
 use self::{

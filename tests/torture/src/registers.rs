@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_simulator::Random;
+use quorate_checkers::Random;
 use quorate_tests::{Reply, talk};
 
 use crate::{

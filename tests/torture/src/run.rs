@@ -9,11 +9,8 @@ use std::{
     time::Duration,
 };
 
+use quorate_checkers::{Call, OpRequest, Random};
 use quorate_record::NodeId;
-use quorate_simulator::{
-    Random,
-    check::{Call, OpRequest},
-};
 use quorate_tests::{Cluster, now};
 
 use crate::{

@@ -6,9 +6,9 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use quorate_checkers::{self as check, Violation, ViolationKind};
 use quorate_record::{Key, NodeId, Version};
 use quorate_ring::{Ring, RingNode};
-use quorate_simulator::check::{self, Violation, ViolationKind};
 use quorate_tests::{Cluster, Node, now};
 use serde_json::{Value, json};
 

@@ -80,7 +80,7 @@ impl Run {
         let may_be_undone = |id| {
             let op = history.op(id);
             self.world.config.requests.is_plain_by_default
-                && op.seen().and_then(|it| it.version).is_some_and(|it| it.is_atomic())
+                && op.read_version().is_some_and(|it| it.is_atomic())
                 && (op.request.needed < Quorum::majority(history.n())
                     || self.settings.level < Level::PENDING_WRITES)
         };

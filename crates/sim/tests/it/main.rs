@@ -7,6 +7,7 @@ mod contention;
 mod coverage;
 mod deltas;
 mod disasters;
+mod elastic;
 mod resources;
 mod runs;
 mod web_clients;

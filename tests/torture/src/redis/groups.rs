@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_simulator::Random;
+use quorate_checkers::Random;
 use quorate_tests::{eventually, now};
 
 use self::{

@@ -1,6 +1,6 @@
 //! The workloads for groups of keys, and their random requests.
 
-use quorate_simulator::Random;
+use quorate_checkers::Random;
 
 use super::{
     model::{Command, KEYS, Values},

@@ -1,6 +1,6 @@
 //! Compares the checkers with slower and simpler ones on random short histories.
 
-use quorate_simulator::check::{
+use quorate_checkers::{
     Call, History, OpId, OpOutcome, OpRequest, Violation, ViolationKind, atomic, order, regular,
 };
 

@@ -1,5 +1,5 @@
 use crate::notation::{Bad, Good, check_all};
-use quorate_simulator::check::durable;
+use quorate_checkers::durable;
 
 const GOOD: &[Good] = &[
     ("the last write is there", "put 1 0..10 v1; put 2 20..30 v2; last 2 v2"),

@@ -1,5 +1,5 @@
 use crate::notation::{Bad, Good, check_all, node};
-use quorate_simulator::check::honest;
+use quorate_checkers::honest;
 
 const GOOD: &[Good] = &[
     ("enough acks", "put 1 0..10 v1 from=n3,n1"),

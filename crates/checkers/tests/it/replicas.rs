@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::notation::{fault_name, key, node, version};
-use quorate_simulator::check::{Monotonic, converged};
+use quorate_checkers::{Monotonic, converged};
 
 /// Runs the monotonicity checker on events such as `n1.2 a 5` (node 1 in incarnation 2 now has version 5 of key `a`)
 /// and `n1.2 a -` (it has purged its tombstone of `a`). Returns the kinds of violation.

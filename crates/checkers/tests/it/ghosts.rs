@@ -1,5 +1,5 @@
 use crate::notation::{Bad, Good, check_all};
-use quorate_simulator::check::ghosts;
+use quorate_checkers::ghosts;
 
 const GOOD: &[Good] = &[
     ("a ghost within the bound", "bound 20; put 1 0..?; put 2 20..30 v2; last 1 v9"),

@@ -1,5 +1,5 @@
 use crate::notation::{Bad, Good, check_all};
-use quorate_simulator::check::resurrection;
+use quorate_checkers::resurrection;
 
 const GOOD: &[Good] = &[
     ("deleted for good", "put 1 0..10 v1; delete 2 20..30 v2; get 40..50 = none v2; last none v2"),

@@ -23,7 +23,7 @@
 //!
 //! ```
 //! use quorate_record::{Key, NodeId, Timestamp, Version, Writer};
-//! use quorate_simulator::check::{self, Call, History, OpOutcome, OpRequest};
+//! use quorate_checkers::{self as check, Call, History, OpOutcome, OpRequest};
 //!
 //! let [n1, n2] = [NodeId::new("n1")?, NodeId::new("n2")?];
 //! let version = Version {
@@ -60,6 +60,7 @@ mod honest;
 mod monotonic;
 mod order;
 mod origin;
+mod random;
 mod regular;
 mod resurrection;
 mod table;
@@ -73,20 +74,8 @@ pub use history::{Call, History, Op, OpAnswer, OpId, OpOutcome, OpRequest};
 pub use honest::honest;
 pub use monotonic::Monotonic;
 pub use order::{order, read_order};
+pub use random::Random;
 pub use regular::regular;
 pub use resurrection::resurrection;
 pub use table::Table;
 pub use violation::{Violation, ViolationKind};
-
-/// The former name of [`OpAnswer`].
-#[deprecated(note = "use `OpAnswer`")]
-pub type Answer = OpAnswer;
-/// The former name of [`OpOutcome`].
-#[deprecated(note = "use `OpOutcome`")]
-pub type Outcome = OpOutcome;
-/// The former name of [`OpRequest`].
-#[deprecated(note = "use `OpRequest`")]
-pub type Request = OpRequest;
-/// The former name of [`ViolationKind`].
-#[deprecated(note = "use `ViolationKind`")]
-pub type Fault = ViolationKind;

@@ -18,8 +18,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_checkers::{Call, History, Last, OpId, OpOutcome, OpRequest, Violation};
 use quorate_record::{Key, NodeId, Timestamp, Version, Writer};
-use quorate_simulator::check::{Call, History, Last, OpId, OpOutcome, OpRequest, Violation};
 
 pub(crate) struct Example {
     pub(crate) history: History,

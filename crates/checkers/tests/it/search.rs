@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use quorate_checkers::{Call, History, OpId, OpOutcome};
 use quorate_record::Version;
-use quorate_simulator::check::{Call, History, OpId, OpOutcome};
 
 const NEVER: u64 = u64::MAX;
 

@@ -6,7 +6,7 @@ use super::history::OpId;
 ///
 /// Building the index takes `O(n log n)` time, and a query takes `O(log n)` for each distinct quorum size.
 #[derive(Debug)]
-pub(super) struct Earlier<T> {
+pub(crate) struct Earlier<T> {
     by_weight: BTreeMap<usize, Vec<Ended<T>>>,
 }
 
@@ -19,7 +19,7 @@ struct Ended<T> {
 
 impl<T: Copy + Ord> Earlier<T> {
     /// Creates the index from `(end, weight, value, op)` of each operation. The weight is the size of its quorum.
-    pub(super) fn new(ops: impl IntoIterator<Item = (u64, usize, T, OpId)>) -> Self {
+    pub(crate) fn new(ops: impl IntoIterator<Item = (u64, usize, T, OpId)>) -> Self {
         let mut by_weight: BTreeMap<usize, Vec<Ended<T>>> = BTreeMap::new();
         for (end_us, weight, what, op) in ops {
             by_weight.entry(weight).or_default().push(Ended { end_us, greatest: (what, op) });
@@ -34,7 +34,7 @@ impl<T: Copy + Ord> Earlier<T> {
     }
 
     /// The greatest value among the operations that ended before `time_us` and had a quorum size of at least `weight`.
-    pub(super) fn greatest(&self, time_us: u64, weight: usize) -> Option<(T, OpId)> {
+    pub(crate) fn greatest(&self, time_us: u64, weight: usize) -> Option<(T, OpId)> {
         let heavy = self.by_weight.range(weight..);
         heavy
             .filter_map(|(_, ended)| {

@@ -7,7 +7,7 @@ use super::violation::{Violation, ViolationKind};
 ///
 /// With any quorum, this must be a write of the same key that was not rejected and that began before the read
 /// returned.
-pub(super) fn origin(
+pub(crate) fn origin(
     history: &History,
     (read, op): (OpId, &Op),
     seen: &Seen,
@@ -33,7 +33,7 @@ pub(super) fn origin(
 
 /// Whether a purged tombstone newer than `version` could explain a read that found no record. That requires a delete in
 /// `ops` that began by `by_us` and may have written such a tombstone.
-pub(super) fn may_be_deleted(
+pub(crate) fn may_be_deleted(
     history: &History,
     ops: &[OpId],
     version: Version,
@@ -45,7 +45,7 @@ pub(super) fn may_be_deleted(
 }
 
 /// The delete whose tombstone a read returned; `None` if it is unknown.
-pub(super) fn origin_of_tombstone(
+pub(crate) fn origin_of_tombstone(
     history: &History,
     (read, op): (OpId, &Op),
     seen: &Seen,

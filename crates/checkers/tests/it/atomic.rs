@@ -1,5 +1,5 @@
 use crate::notation::{Bad, Example, Good, check_all, fault_name};
-use quorate_simulator::check::{atomic, is_rewritten_tombstone};
+use quorate_checkers::{atomic, is_rewritten_tombstone};
 
 const GOOD: &[Good] = &[
     ("one after another", "put 1 0..10 v1; get 20..30 = 1 v1; put 2 40..50 v2; get 60..70 = 2 v2"),

@@ -117,18 +117,18 @@ pub struct OpAnswer {
 
 /// A write that succeeded.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ack {
-    pub(super) at_us: u64,
-    pub(super) version: Version,
-    pub(super) strict: bool,
+pub(crate) struct Ack {
+    pub(crate) at_us: u64,
+    pub(crate) version: Version,
+    pub(crate) strict: bool,
 }
 
 /// A read that succeeded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Seen {
-    pub(super) at_us: u64,
-    pub(super) strict: bool,
-    pub(super) value: Option<u64>,
+    pub(crate) at_us: u64,
+    pub(crate) strict: bool,
+    pub(crate) value: Option<u64>,
     pub(crate) version: Option<Version>,
 }
 
@@ -260,16 +260,16 @@ impl Op {
     }
 
     /// Whether this is a write that was rejected, so that no node has stored it.
-    pub(super) fn is_rejected(&self) -> bool {
+    pub(crate) fn is_rejected(&self) -> bool {
         self.is_write() && matches!(self.outcome(), Some(OpOutcome::Rejected))
     }
 
     /// Whether this is a write that some nodes may have stored.
-    pub(super) fn may_exist(&self) -> bool {
+    pub(crate) fn may_exist(&self) -> bool {
         self.is_write() && !self.is_rejected()
     }
 
-    pub(super) fn acked(&self) -> Option<Ack> {
+    pub(crate) fn acked(&self) -> Option<Ack> {
         let answer = self.answers.first().filter(|_| self.is_write())?;
         match answer.outcome {
             OpOutcome::Acked { version, strict, .. } => {
@@ -280,12 +280,18 @@ impl Op {
     }
 
     /// The version of a write, if its response reported one.
-    pub(super) fn version(&self) -> Option<Version> {
+    pub(crate) fn version(&self) -> Option<Version> {
         match self.outcome().filter(|_| self.is_write())? {
             OpOutcome::Acked { version, .. } => Some(*version),
             OpOutcome::Indeterminate { version } => *version,
             _ => None,
         }
+    }
+
+    /// The version that a successful read returned, which may be that of a tombstone.
+    #[must_use]
+    pub fn read_version(&self) -> Option<Version> {
+        self.seen()?.version
     }
 
     pub(crate) fn seen(&self) -> Option<Seen> {

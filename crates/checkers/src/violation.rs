@@ -217,7 +217,7 @@ pub enum ViolationKind {
 }
 
 impl Violation {
-    pub(super) fn new(key: &Key, ops: impl Into<Vec<OpId>>, fault: ViolationKind) -> Self {
+    pub(crate) fn new(key: &Key, ops: impl Into<Vec<OpId>>, fault: ViolationKind) -> Self {
         Self { key: key.clone(), ops: ops.into(), fault: Box::new(fault) }
     }
 }

@@ -1,5 +1,5 @@
 use crate::notation::{Bad, Good, check_all};
-use quorate_simulator::check::{order, read_order};
+use quorate_checkers::{order, read_order};
 
 const GOOD: &[Good] = &[
     ("versions grow", "put 1 0..10 v1; delete 2 20..30 v2; put 3 40..50 v3"),

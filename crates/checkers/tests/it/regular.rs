@@ -1,5 +1,5 @@
 use crate::notation::{Bad, Good, check_all};
-use quorate_simulator::check::regular;
+use quorate_checkers::regular;
 
 const GOOD: &[Good] = &[
     ("no operations", ""),
