@@ -69,15 +69,15 @@ demo-bank:
 demo-regions:
     scripts/demo-regions
 
-# Run all tests
+# Run all tests, or those of a crate, of real clusters or of the simulator (CRATE, cluster, sim)
 test *args:
-    cargo test --workspace "$@"
+    scripts/test "$@"
 
 # Run all benchmarks
 bench *args:
     cargo bench --package quorate-benches "$@"
 
-# Simulate clusters under faults: all CI seeds, or one seed with its trace
+# Simulate clusters under faults: all fixed seeds, or one seed with its trace
 sim *args:
     scripts/sim "$@"
 
@@ -137,9 +137,9 @@ lint:
 check:
     scripts/check/quick
 
-# Run everything that must pass before a merge
-ci:
-    .ci/run
+# Run everything that must pass before a merge (PART..., or full for the long runs too)
+ci *parts:
+    .ci/run "$@"
 
 # Run everything that must pass before a release (STEP..., --from STEP, --list)
 release-check *args:

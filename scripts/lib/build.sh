@@ -125,13 +125,9 @@ use_ci_build_options() {
 # shellcheck disable=SC2034
 packages_without_clusters=(--workspace --exclude quorate-tests --exclude quorate-torture --exclude 'quorate-sim*')
 
-# cluster_tests [ARGUMENT...]: runs the tests in tests/it from the workspace's build. `cargo test --package` would select other
-# features, and compile most crates again.
-cluster_tests() (
-    cd "$root"
-    executable=$(cargo test --quiet --workspace --no-run --message-format json-render-diagnostics |
-        grep -F '/tests/Cargo.toml"' | json_field executable | grep -vx null)
-    cd tests
-    # Cargo has just built the binary. The tests would build it again, with other features, if a unit test's file were newer.
-    QUORATE_BIN=${QUORATE_BIN:-${executable%/deps/*}/quorate} PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} "$executable" "$@"
-)
+# Selects the simulator. All commands use the same features, so that it is built once.
+# shellcheck disable=SC2034
+simulator_packages=(--package quorate-simulator --package quorate-sim --features 'buggify,planted-bugs')
+
+# cluster_tests [ARGUMENT...]: runs the tests in tests/it, and passes the arguments to the test harness.
+cluster_tests() { "$root/scripts/test" cluster -- "$@"; }

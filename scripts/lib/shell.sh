@@ -40,12 +40,11 @@ within() {
     done
 }
 
-# step COMMAND...: runs a command, and prints how long it took.
+# step COMMAND...: runs a command, and prints its elapsed and CPU time.
 step() {
-    local start=$SECONDS
+    local TIMEFORMAT="=== %0R s elapsed, %0U s user, %0S s system: ${*//%/%%}"
     say "=== $*"
-    "$@"
-    say "=== took $((SECONDS - start)) s"
+    time "$@"
 }
 
 # json_field PATH: prints the scalars at a path such as `record.deleted` in the JSON on stdin, one per line. An array stands for

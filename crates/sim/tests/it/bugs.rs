@@ -1,9 +1,6 @@
 //! The simulator finds all planted bugs.
 
-use std::{
-    io::{self, Write},
-    thread,
-};
+use std::thread;
 
 use quorate_planted::Bug;
 use quorate_simulator::{
@@ -11,35 +8,37 @@ use quorate_simulator::{
     bugs::{hunt, hunt_in_profile, known},
 };
 
-/// How many seeds to try per bug. The recorded seed finds it at once, unless the simulator or the node has changed
-/// since.
-const MAX_SEEDS: u64 = 2_000;
-
-fn is_missed(bug: &Bug) -> bool {
-    let (profile, seed) = known(*bug);
-    let found = hunt(*bug, &profile, seed..seed + MAX_SEEDS);
-    if found.as_ref().is_some_and(|found| found.seed != seed) {
-        // Unlike `eprintln!`, this is not captured if the test passes.
-        let _ = writeln!(io::stderr(), "the recorded seed of {bug} is stale; run `just seeds`");
-    }
-    found.is_none()
-}
-
-#[test]
-fn every_planted_bug_is_found() {
+/// The bugs that this many seeds do not find, starting with the recorded one.
+fn missed_bugs(seeds: u64) -> Vec<Bug> {
+    let is_missed = |bug: &Bug| {
+        let (profile, seed) = known(*bug);
+        hunt(*bug, &profile, seed..seed + seeds).is_none()
+    };
     // Planted bugs are thread-local, so two threads can search for different bugs at once.
-    let missed: Vec<Bug> = thread::scope(|scope| {
+    thread::scope(|scope| {
         let hunts = [0, 1].map(|first| {
             let bugs = Bug::ALL.iter().copied().skip(first).step_by(2);
             scope.spawn(|| bugs.filter(is_missed).collect::<Vec<_>>())
         });
         hunts.into_iter().flat_map(|hunt| hunt.join().unwrap()).collect()
-    });
-    assert!(missed.is_empty(), "not found: {missed:?}");
+    })
+}
+
+#[test]
+fn every_planted_bug_is_found_by_its_recorded_seed() {
+    assert_eq!(missed_bugs(1), [], "these seeds are stale: run `just seeds`");
+}
+
+/// This tells a stale seed from a bug that the checkers can no longer find.
+#[test]
+#[ignore = "slow: `.ci/run full` runs it"]
+fn every_planted_bug_is_found_by_a_search() {
+    assert_eq!(missed_bugs(2_000), []);
 }
 
 /// These bugs also have scripts, which say nothing about the faults and workloads of a profile.
 #[test]
+#[ignore = "slow: `.ci/run full` runs it"]
 fn random_profiles_find_bugs_of_suspensions_and_local_quorums() {
     /// `scripts/sim` runs this many seeds of each profile.
     const CI_SEEDS: u64 = 30;
@@ -57,6 +56,7 @@ fn random_profiles_find_bugs_of_suspensions_and_local_quorums() {
 }
 
 #[test]
+#[ignore = "slow: `.ci/run full` runs it"]
 fn available_alone_finds_an_indeterminate_race_within_the_seeds_of_ci() {
     let found = ["updates", "redis", "counters"].into_iter().find_map(|name| {
         hunt(Bug::OutbidWriteNotRetried, &Profile::named(name).expect("a profile"), 0..30)

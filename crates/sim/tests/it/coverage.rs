@@ -43,6 +43,7 @@ fn missing(
 }
 
 #[test]
+#[ignore = "slow: `.ci/run full` runs it"]
 fn seeds_reach_every_input_and_command() {
     let mut coverage = Coverage::default();
     coverage.merge(disasters::declare_a_node_gone(0).coverage());
@@ -76,6 +77,7 @@ fn seeds_reach_every_input_and_command() {
 }
 
 #[test]
+#[ignore = "slow: `.ci/run full` runs it"]
 fn seeds_reach_every_capacity() {
     assert_eq!(
         missing(

@@ -51,6 +51,7 @@ fn some_seeds_of_every_profile_have_no_violations() {
 }
 
 #[test]
+#[ignore = "slow: `.ci/run full` runs it"]
 fn replica_groups_are_adopted_split_and_dissolved_without_violations() {
     let profile = Profile { sites: 0.0, ..Profile::named("forced").unwrap() };
     let mut settings = profile.settings();
@@ -109,6 +110,7 @@ fn a_scenario_without_faults_has_none() {
 }
 
 #[test]
+#[ignore = "slow: `.ci/run full` runs it"]
 fn available_checks_most_requests_with_a_healthy_quorum_and_excuses_few() {
     for profile in ["updates", "redis", "conditions", "failover"] {
         let mut coverage = Coverage::default();
