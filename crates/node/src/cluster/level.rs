@@ -104,7 +104,7 @@ impl Level {
     /// The first level with replica groups.
     pub(crate) const GROUPS: Self = Self(7);
     /// The newest level that this release supports.
-    pub const NEWEST: Self = Self(7);
+    pub const NEWEST: Self = Self(8);
 
     /// The level with this number, at least [`OLDEST`](Self::OLDEST).
     #[must_use]
