@@ -246,6 +246,24 @@ impl Command {
         }
     }
 
+    /// Whether it is a form of `SET` or of `DEL`.
+    pub(crate) fn replaces_value(&self) -> bool {
+        matches!(
+            self.spec.name(),
+            "set"
+                | "setex"
+                | "psetex"
+                | "setnx"
+                | "getset"
+                | "mset"
+                | "msetnx"
+                | "restore"
+                | "del"
+                | "unlink"
+                | "getdel"
+        )
+    }
+
     /// Divides a command into equivalent commands with one key each.
     pub(crate) fn split_by_key(self) -> Result<Vec<Self>, Reply> {
         if !self.is_divisible() {

@@ -217,6 +217,13 @@ impl Operation {
         !self.commands.is_empty() && self.commands.iter().all(Command::is_blind_write)
     }
 
+    /// Whether any command sets or deletes the whole value, with or without a condition.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn replaces_value(&self) -> bool {
+        self.commands.iter().any(Command::replaces_value)
+    }
+
     /// Whether a write may depend on the content of the value that the operation finds. On a key
     /// with siblings, such a write would discard the values that it has not seen.
     #[doc(hidden)]

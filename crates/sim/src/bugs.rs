@@ -349,6 +349,8 @@ fn setting(bug: Bug) -> Setting {
         Bug::PipelineOvertakesTransaction | Bug::AnyTransactionSplits => {
             Setting::Profile("pipelines")
         }
+        Bug::TransactionDatedByLocks => Setting::Profile("mixed"),
+        Bug::WriteDatedByPromise => Setting::Profile("mixed"),
         Bug::RejectionKeepsMemory => Setting::Profile("pipelines-limits"),
         Bug::ReservationKept => Setting::Profile("transactions"),
     }

@@ -8,6 +8,7 @@ pub(crate) mod backups;
 mod clocks;
 mod commands;
 mod counts;
+pub(crate) mod dates;
 #[cfg(test)]
 mod expiry_tests;
 mod extra;
@@ -147,6 +148,7 @@ pub struct World {
     purges: Purges,
     pending_writes: pending_writes::PendingWrites,
     attempts: attempts::Attempts,
+    restarts: dates::Restarts,
     health: health::Health,
     availability: available::Availability,
     /// The work of requests; `None` while it is not being counted. Scripts take no time while it is.
@@ -229,6 +231,7 @@ impl World {
             purges: Purges::default(),
             pending_writes: pending_writes::PendingWrites::default(),
             attempts: attempts::Attempts::default(),
+            restarts: dates::Restarts::default(),
             health: health::Health::default(),
             availability: available::Availability::default(),
             meter: None,

@@ -174,6 +174,12 @@ impl KeyOperation {
         matches!(self.action, KeyAction::Put { .. } | KeyAction::Delete) && self.condition.is_none()
     }
 
+    /// Whether the operation sets or deletes the whole value, with or without a condition.
+    pub(crate) fn replaces_value(&self) -> bool {
+        matches!(self.action, KeyAction::Put { .. } | KeyAction::Delete)
+            || self.redis().is_some_and(|it| it.replaces_value())
+    }
+
     /// Whether this is a put of a key that must be absent.
     pub(crate) fn is_create(&self) -> bool {
         matches!(self.action, KeyAction::Put { .. }) && self.condition == Some(Condition::Absent)

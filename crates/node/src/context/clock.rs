@@ -96,6 +96,12 @@ impl NodeClock {
         self.time.now_ms(now)
     }
 
+    /// This node's time at an earlier instant.
+    pub(crate) fn time_ms_at(&self, earlier: Instant, now: Now) -> u64 {
+        let since_ms = now.instant.saturating_duration_since(earlier).as_millis();
+        self.now_ms(now).saturating_sub(since_ms.try_into().unwrap_or(u64::MAX))
+    }
+
     /// The Unix time by which values expire, for a request in which at least `replicas` nodes take part.
     pub(crate) fn unix_time(&self, replicas: usize, now: Now) -> UnixTime {
         self.unix.time(replicas, now)

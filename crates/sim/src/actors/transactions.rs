@@ -377,6 +377,7 @@ impl Group {
         match self.ops.last().map(|it| &it.told) {
             Some(Told::Done(last)) if self.has_final_read => {
                 let lost = self.keys.each_ref().map(|key| world.lost_pending_write(key));
+                modes::check_real_time(&self.ops, last, lost, world)?;
                 modes::check_last_writes(&self.ops, last, lost)
             }
             _ => Ok(()),

@@ -44,6 +44,35 @@ pub(crate) fn lock_hides_a_write(cluster: &mut Scripted) {
     check_ends_with(cluster, "alone");
 }
 
+/// A node that is cut off acknowledges a write. Then a majority writes the key at a coordinator that holds an older promise.
+pub(crate) fn write_follows_an_unseen_one(cluster: &mut Scripted) {
+    write_alone_beside_a_promise(cluster);
+    put(cluster, 1, write("later"));
+    check_ends_with(cluster, "later");
+}
+
+/// Like [`write_follows_an_unseen_one`], but the later write is a transaction.
+pub(crate) fn transaction_follows_an_unseen_write(cluster: &mut Scripted) {
+    write_alone_beside_a_promise(cluster);
+    let item =
+        TransactionItem::new(key(), ItemAction::Put { value: "later".into(), media_type: None });
+    let reply = cluster.execute(1, Command::Transaction(TransactionCommand::new(vec![item])));
+    assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+    check_ends_with(cluster, "later");
+}
+
+fn write_alone_beside_a_promise(cluster: &mut Scripted) {
+    cut_off(cluster, write("0"));
+    // No promise is used beyond the end of its second.
+    cluster.wait_ms(1_000 - cluster.world.true_ms() % 1_000);
+    for _ in 0..3 {
+        cluster.execute(1, Command::Update(UpdateCommand::add(key(), 1)));
+    }
+    cluster.wait_ms(20);
+    put_alone(cluster, 0, write("alone"));
+    cluster.wait_ms(5);
+}
+
 /// A failed update stores an earlier delete again, which only one of its two owners has.
 pub(crate) fn failed_update_repeats_a_delete(cluster: &mut Scripted) {
     cut_off(cluster, write("old"));

@@ -80,6 +80,7 @@ pub(super) struct OpenCommand {
     deadline: Option<Deadline>,
     due_us: u64,
     written_key: Option<Key>,
+    earliest_date_us: u64,
 }
 
 impl OpenCommand {
@@ -266,7 +267,9 @@ impl World {
             Scope::WriteKey(key) => Some(key.clone()),
             _ => None,
         };
-        self.open.insert(request, OpenCommand { node, deadline, due_us, written_key });
+        let earliest_date_us = self.earliest_date_us(command);
+        self.open
+            .insert(request, OpenCommand { node, deadline, due_us, written_key, earliest_date_us });
         self.note_request(node, request, command);
         self.count_variant(command.variant());
     }
@@ -283,13 +286,16 @@ impl World {
         self.trace.note(&[self.now_us, 9, node as u64, request]);
         let id = name(node);
         self.remark(|| format!("client ← {id} #{request} {}", describe_reply(&reply)));
-        let Some(OpenCommand { due_us, written_key, .. }) = self.open.remove(&request) else {
+        let Some(OpenCommand { due_us, written_key, earliest_date_us, .. }) =
+            self.open.remove(&request)
+        else {
             return self.breaks(format!("[answers] {id} replies to #{request} twice"));
         };
         if self.now_us > due_us {
             let late_us = self.now_us - due_us + LATENESS_US;
             self.breaks(format!("[answers] {id} replies to #{request} {late_us} µs late"));
         }
+        self.check_date(request, earliest_date_us, &reply);
         self.count_reply(&reply);
         if let (Reply::Written(written) | Reply::Updated(UpdateReply { written, .. }), Some(key)) =
             (&reply, written_key)

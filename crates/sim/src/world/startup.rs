@@ -205,6 +205,7 @@ impl World {
         let machine = &mut self.machines[node];
         machine.started_us = self.now_us;
         machine.process = Some(Box::new(Process::new(started, &machine.options)));
+        self.note_restart(node);
         self.check_answered_for(node);
         self.check_owed(node);
         self.check_noticed(node, has_noticed_damage);

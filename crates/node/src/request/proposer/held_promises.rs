@@ -110,6 +110,11 @@ impl HeldPromises {
         (now < until && newest <= promise.timestamp).then_some((promise, record?))
     }
 
+    /// The timestamp of the promise that the next round of a key may be able to use.
+    pub(super) fn timestamp(&self, key: &Key) -> Option<Timestamp> {
+        self.held.get(key).filter(|it| it.record.is_some()).map(|it| it.promise.timestamp)
+    }
+
     /// Whether the promise of a key is from its only recent round.
     pub(super) fn is_from_first_round(&self, key: &Key) -> bool {
         self.held.get(key).is_some_and(|hold| !hold.is_key_reused)

@@ -49,7 +49,11 @@ impl Proposer {
             return;
         }
         let (id, limit) = (cx.fresh_id(), cx.limits.round_operations);
-        let members = self.queues.take(&key, limit, lock.as_ref(), id);
+        // A put that is too new for the held promise loses no time by waiting for the next one, which this round asks for.
+        let promised = self.held_promises.timestamp(&key).filter(|_| lock.is_none());
+        let count = promised.map(|it| self.count_accepting(&key, it, limit, cx));
+        let count = count.filter(|it| *it > 0).unwrap_or(limit);
+        let members = self.queues.take(&key, count, lock.as_ref(), id);
         let Some(deadline) = self.queues.latest_deadline(&members) else {
             self.queues.close(&key, cx);
             return;
@@ -71,8 +75,10 @@ impl Proposer {
         // An unlock gets the first of the reserved versions.
         let first_above = open.clone().filter_map(|it| Some(it.operation.step()?.above())).max();
         let last_above = first_above.map(|it| it.bits().saturating_add(limit as u64));
-        let mut arrival = open.clone().map(|it| it.began).max().map(|at| second_of(at, cx));
-        planted!(RoundBeforeItsSecond, arrival = None);
+        let latest = open.clone().map(|it| it.began).max();
+        let mut second = latest.map(|at| second_of(at, cx));
+        planted!(RoundBeforeItsSecond, second = None);
+        let arrival = open.clone().filter_map(|it| earliest_date(it, cx)).max().max(second);
         let ends_first_use = open.clone().all(|it| Rank::of(it) == Rank::Unlock)
             && self.held_promises.is_from_first_round(&key);
         let from = open.map(PendingOperation::valid_from).next().unwrap_or_default();
@@ -85,6 +91,12 @@ impl Proposer {
             && !ends_first_use
             && cx.recent_rounds.active_promise(&key, cx.now.instant).is_some();
         self.begin_swap(id, key, Purpose::Round(round), held, deadline, cx);
+    }
+
+    /// How many operations at the front of a key's queue may get a version with this timestamp, up to `limit`.
+    fn count_accepting(&self, key: &Key, date: Timestamp, limit: usize, cx: &Context<'_>) -> usize {
+        let waiting = self.queues.waiting_for(key).take(limit);
+        waiting.take_while(|(_, it)| earliest_date(it, cx) <= Some(date)).count()
     }
 
     /// Closes a round to further operations, and applies its members to the record that the owners have reported.
@@ -101,6 +113,7 @@ impl Proposer {
         let is_open = swapping.stores_results == cx.stores_results
             && last.timestamp >= second_of(cx.now.instant, cx);
         let room = if is_open { round.room() } else { 0 };
+        let room = self.count_accepting(&swapping.key, last.timestamp, room, cx);
         let late = self.queues.take(&swapping.key, room, None, id.0);
         self.counters.operations += late.len() as u64;
         round.members.extend(&late);
@@ -342,14 +355,22 @@ impl Proposer {
     }
 }
 
+/// The lowest timestamp of a round that may apply a put or a delete (decision 70).
+///
+/// Such a write must win against all writes that were acknowledged before it arrived, including those that the round's majority
+/// has not seen. Other operations accept an older version, which lets a hot key keep its single round trip.
+fn earliest_date(pending: &PendingOperation, cx: &Context<'_>) -> Option<Timestamp> {
+    planted!(WriteDatedByPromise, return None);
+    let arrival = || Timestamp::from_wall_ms(cx.clock().time_ms_at(pending.began, cx.now));
+    pending.operation.replaces_value().then(arrival)
+}
+
 /// The start of the second in which an operation has arrived. Its round needs a version from then on, or a restore to that second
 /// would include an operation that began later (decision 61).
 fn second_of(arrival: Instant, cx: &Context<'_>) -> Timestamp {
     if cx.level < Level::TRANSACTIONS {
         return Timestamp::ZERO;
     }
-    let waited_ms = cx.now.instant.saturating_duration_since(arrival).as_millis();
-    let arrival_ms =
-        cx.clock().now_ms(cx.now).saturating_sub(waited_ms.try_into().unwrap_or(u64::MAX));
+    let arrival_ms = cx.clock().time_ms_at(arrival, cx.now);
     Timestamp::from_wall_ms(arrival_ms - arrival_ms % 1_000)
 }

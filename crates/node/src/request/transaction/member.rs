@@ -41,6 +41,7 @@ pub(super) struct Member {
     pub(super) keys: BTreeMap<Key, KeyUse>,
     /// Orders the transactions of the cluster by their arrival. It is unique on this node.
     pub(super) age: Timestamp,
+    pub(super) arrived: Instant,
     pub(super) timeout: Duration,
     pub(super) deadline: Instant,
     scale: TimeoutScale,
@@ -101,6 +102,7 @@ impl Member {
             scale,
             program: Arc::new(program),
             age,
+            arrived: now,
             timeout,
             deadline: now + timeout,
             place: Place::Waiting,

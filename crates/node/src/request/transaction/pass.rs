@@ -36,7 +36,7 @@ pub(crate) struct Pass {
     pub(super) values: Arc<BTreeMap<Key, Record>>,
     /// The locked keys whose values have an expiry time. The atomic read has judged that of the other keys.
     pub(super) expiring: Vec<Key>,
-    /// The timestamp of the newest record that the attempt has read.
+    /// The timestamp that its writes must exceed: that of the newest record that it has read, or of the latest arrival.
     pub(super) greatest: Timestamp,
     pub(super) writer: Writer,
     pub(crate) time: UnixTime,

@@ -28,7 +28,7 @@ pub(super) struct Values<'a> {
 }
 
 impl<'a> Values<'a> {
-    /// `greatest` is the timestamp of the newest record that the attempt has read or locked.
+    /// `greatest` is at least the timestamp of the newest record that the attempt has read or locked.
     pub(super) const fn new(
         read: &'a BTreeMap<Key, Record>,
         greatest: Timestamp,
@@ -44,7 +44,7 @@ impl<'a> Values<'a> {
 
     /// The version for the writes of the next transaction.
     ///
-    /// It is the lowest that is possible, and not one from this node's clock. The promises that came with the locks are then high
+    /// It is the lowest that is possible, and not the current time. The promises that came with the locks are then high
     /// enough for the unlocks.
     pub(super) const fn next_version(&self) -> Version {
         Version::of_transaction(self.greatest.next(), self.writer)

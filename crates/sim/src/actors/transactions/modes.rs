@@ -3,6 +3,7 @@
 //! 1. A default request is linearizable together with atomic ones, unless its receipt is sloppy. The [search](super::search) checks
 //!    that, and lets a plain write take effect late, twice or never.
 //! 2. An acknowledged write is replaced only by a write with a later version: [`check_versions_rise`] and [`check_last_writes`].
+//! 3. No write loses to one that was acknowledged before it began. [`check_real_time`] uses only values and times for that.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,7 +11,7 @@ use quorate_node::{Consistency, Replicas, Reply, RequestOptions};
 use quorate_record::Version;
 
 use super::history::{Call, Expected, Item, KEYS, Op, Seen, Told};
-use crate::{NoReply, Random, options};
+use crate::{NoReply, Random, World, options, world::dates::UPDATE_BACKDATING_US};
 
 /// What a client may expect of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,6 +149,41 @@ pub(super) fn check_last_writes(
         };
         if !is_kept {
             return Err(format!("key {key} ends as {:?}, which is older than {op}", last[key]));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no key ends with the value of a put that was acknowledged before a later write began, beyond the difference of the
+/// clocks. The arguments are those of [`check_last_writes`].
+pub(super) fn check_real_time(
+    ops: &[Op],
+    last: &[Seen],
+    lost: [Option<Version>; KEYS],
+    world: &World,
+) -> Result<(), String> {
+    for key in 0..KEYS {
+        let Some(end) = last[key].number else { continue };
+        let acknowledged = || writes(ops, key).filter(|(op, ..)| op.is_known());
+        let is_source = |call| matches!(call, Call::Put { number, .. } if number == end);
+        let Some((winner, ..)) = acknowledged().find(|it| is_source(it.1)) else { continue };
+        let Some(won_us) = world.shown_during(winner.start_us..winner.end_us) else { continue };
+        let has_lost = |&(op, call, _): &(&Op, Call, _)| {
+            let start_us = match call {
+                Call::Add { .. } if op.is_single => {
+                    op.start_us.saturating_sub(UPDATE_BACKDATING_US)
+                }
+                _ => op.start_us,
+            };
+            let is_protected =
+                op.mode.is_linearizable() || (op.mode == Mode::Plain && lost[key].is_none());
+            is_protected
+                && world.shown_during(start_us..op.end_us).is_some_and(|it| won_us.end < it.start)
+        };
+        if let Some((loser, ..)) = acknowledged().find(has_lost) {
+            return Err(format!(
+                "key {key} ends with {winner}, which was acknowledged before {loser}"
+            ));
         }
     }
     Ok(())

@@ -1,9 +1,10 @@
 //! Runs the transactions of an attempt after each pass, and decides whether that run counts.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use quorate_planted::planted;
 use quorate_quorum::internal::RunVerdict;
+use quorate_record::Timestamp;
 
 use super::Runner;
 use crate::{
@@ -27,9 +28,10 @@ impl Runner {
         let expires =
             |key: &&_| running.values.get(*key).is_some_and(|it| it.visible_expiry_ms().is_some());
         let programs = members().map(|(request, it)| (request, Arc::clone(&it.program))).collect();
+        let arrived = members().map(|(_, it)| it.arrived).max().unwrap_or(running.began);
         let mut pass = Pass {
             expiring: locked.filter(expires).cloned().collect(),
-            greatest: running.greatest,
+            greatest: running.greatest.max(earliest_date(arrived, cx)),
             ..Pass::new(id, programs, Arc::clone(&running.values), cx)
         };
         pass.time = running.read_time.unwrap_or(pass.time);
@@ -142,4 +144,20 @@ impl Runner {
         }
         self.finish(id, run, cx);
     }
+}
+
+/// The lowest timestamp for the writes of a transaction, so that they win against all that were acknowledged before it `arrived`
+/// (decision 70). Its locks can be older, because they may use promises from earlier rounds.
+///
+/// A wrong clock must not decide this: the owners would reject the unlocks.
+fn earliest_date(arrived: Instant, cx: &Context<'_>) -> Timestamp {
+    planted!(TransactionDatedByLocks, return Timestamp::ZERO);
+    let arrival_ms = cx.clock().time_ms_at(arrived, cx.now);
+    Timestamp::from_wall_ms(match cx.clock().agreed_ms(cx.now) {
+        // Most nodes are down, but not the owners.
+        0 if cx.clock().is_accepted_by_all(cx.now) => arrival_ms,
+        // The agreed time lags by the delay of a message.
+        agreed_ms if arrival_ms <= agreed_ms + cx.options.max_clock_skew_ms / 2 => arrival_ms,
+        agreed_ms => agreed_ms,
+    })
 }
