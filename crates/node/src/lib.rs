@@ -88,6 +88,7 @@ pub mod internal {
                 RecordsRequest, put_history_record,
             },
             memory::{Buffer, BufferChange, Pressure, Sender},
+            operation::{AttemptResult, KeepResult},
             peer::{Prepare, PutDelta},
             pubsub::{Delivery, RelayAck, RelayBatch, RelayEvent},
             read_batch::{

@@ -351,6 +351,7 @@ fn setting(bug: Bug) -> Setting {
         }
         Bug::TransactionDatedByLocks => Setting::Profile("mixed"),
         Bug::WriteDatedByPromise => Setting::Profile("mixed"),
+        Bug::UnstoredReplyNotSent => Setting::Script(scripts::pops::node_hangs_during_pops),
         Bug::RejectionKeepsMemory => Setting::Profile("pipelines-limits"),
         Bug::ReservationKept => Setting::Profile("transactions"),
     }

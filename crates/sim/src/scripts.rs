@@ -12,6 +12,7 @@ mod large_transactions;
 pub(crate) mod machines;
 pub(crate) mod modes;
 pub(crate) mod plain_writes;
+pub(crate) mod pops;
 pub(crate) mod promises;
 pub(crate) mod purges;
 pub(crate) mod regions;
@@ -291,6 +292,7 @@ mod tests {
         plain_writes::hot_key_leaves_its_rounds,
         plain_writes::result_outlasts_plain_writes,
         plain_writes::slow_key_leaves_its_rounds,
+        pops::node_hangs_during_pops,
         promises::earlier_owners_miss_the_write,
         promises::later_owners_miss_the_write,
         promises::promise_is_lost_with_a_disk,

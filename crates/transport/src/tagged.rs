@@ -78,6 +78,7 @@ mod request {
     pub(super) const HISTORY: u16 = 31;
     pub(super) const DELEGATE: u16 = 32;
     pub(super) const PROPOSE_COMMIT: u16 = 33;
+    pub(super) const KEEP_RESULT: u16 = 34;
 }
 
 mod response {
@@ -252,6 +253,10 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
         PeerRequest::ProposeCommit(proposal) => {
             out.extend(request::PROPOSE_COMMIT.to_le_bytes());
             delegation::put_proposal(proposal, out);
+        }
+        PeerRequest::KeepResult(keep) => {
+            out.extend(request::KEEP_RESULT.to_le_bytes());
+            forward::put_keep_result(keep, out);
         }
         PeerRequest::History(body) => {
             out.extend(request::HISTORY.to_le_bytes());
@@ -584,6 +589,9 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
             .map_or(PeerRequest::Unknown, |it| PeerRequest::Delegate(Box::new(it))),
         request::PROPOSE_COMMIT => {
             PeerRequest::ProposeCommit(Box::new(delegation::read_proposal(input)?))
+        }
+        request::KEEP_RESULT => {
+            PeerRequest::KeepResult(Box::new(forward::read_keep_result(input)?))
         }
         request::HISTORY => {
             PeerRequest::History(Box::new(HistoryRequest::decode(read_rest(input))?))

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_planted::planted;
-use quorate_quorum::{Condition, PutError};
+use quorate_quorum::{Condition, PutError, internal::OperationId};
 use quorate_record::{
     Attributes, Key, MediaType, NodeId, Record, Timestamp, Version, internal::Lock, parse_integer,
 };
@@ -93,6 +93,28 @@ pub enum OperationResult {
     /// The operation has taken effect in an earlier attempt, whose result only its coordinator knows.
     #[doc(hidden)]
     AppliedIn { hop: u16, round: Timestamp },
+}
+
+/// The result of an operation in one attempt of a round, which may or may not take effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AttemptResult {
+    /// The hop of the operation's ticket.
+    pub hop: u16,
+    /// The timestamp of the attempt.
+    pub round: Timestamp,
+    /// The result.
+    pub result: OperationResult,
+}
+
+/// A result on its way to the sender of a forwarded operation, ahead of the record that lists it without its reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeepResult {
+    /// The operation.
+    pub id: OperationId,
+    /// Rises with each such message of the coordinator. It can evaluate an attempt several times, and stores only the last result.
+    pub number: u64,
+    /// The attempt and its result.
+    pub attempt: AttemptResult,
 }
 
 /// How the round of a [`KeyOperation`] has ended.

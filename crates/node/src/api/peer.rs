@@ -18,6 +18,7 @@ pub(crate) use self::standing::incarnations_digest;
 use crate::{
     Forward, KeyListEntry, Level, LogChanges, LogRead, OperationOutcome, PutOutcome, Refusal,
     SiblingOverflow, SiblingWrite, Usage,
+    api::operation::KeepResult,
     internal::{CommitProposal, Delegation, DelegationEnd, Lookup, LookupResults, ScriptChange},
 };
 
@@ -288,6 +289,10 @@ pub enum PeerRequest {
     /// [`PeerResponse::Declined`].
     #[doc(hidden)]
     ProposeCommit(Box<CommitProposal>),
+    /// Gives the sender of a forwarded operation a result that does not fit in the key's record. The response is
+    /// [`PeerResponse::CommitAllowed`] or [`PeerResponse::Declined`].
+    #[doc(hidden)]
+    KeepResult(Box<KeepResult>),
     /// A request of a follower. The response is [`PeerResponse::History`].
     #[doc(hidden)]
     History(Box<crate::internal::HistoryRequest>),
@@ -442,7 +447,7 @@ pub enum PeerResponse {
     /// The end of a [`PeerRequest::Delegate`].
     #[doc(hidden)]
     Delegated(Box<DelegationEnd>),
-    /// The node has accepted a [`PeerRequest::ProposeCommit`].
+    /// The node has accepted a [`PeerRequest::ProposeCommit`] or a [`PeerRequest::KeepResult`].
     #[doc(hidden)]
     CommitAllowed,
     /// The response to a [`PeerRequest::History`].
@@ -568,6 +573,7 @@ impl PeerRequest {
             // Both sides hold the whole value until the response, so their limits must count it.
             Self::PutDelta(put) => put.delta.value_bytes(),
             Self::Merge { records } => all_value_bytes(records),
+            Self::KeepResult(keep) => keep.attempt.result.value_bytes(),
             Self::Issue(write) => write.value.as_ref().map_or(0, Bytes::len),
             Self::ChangeScripts(ScriptChange::Add(body)) => body.len(),
             Self::Forward(forward) | Self::ForwardWithTicket(forward, _) => {

@@ -63,6 +63,7 @@ pub(crate) enum Waiter {
     SwapWrite { id: u64, phase: u32 },
     OwnRecord { id: u64 },
     Forward { id: u64 },
+    KeepResult { id: u64, phase: u32, member: u64 },
     Probe,
     Erasure { id: u64 },
     LockCheck { id: u64 },
@@ -107,6 +108,7 @@ impl Waiter {
             | Self::OwnRecord { .. }
             | Self::Delegation { .. }
             | Self::CommitProposal { .. }
+            | Self::KeepResult { .. }
             | Self::Forward { .. } => Work::Phase,
             Self::PendingWrite { .. }
             | Self::Issue { .. }
@@ -574,6 +576,7 @@ impl Routing {
                     | Waiter::Forward { .. }
                     | Waiter::Delegation { .. }
                     | Waiter::CommitProposal { .. }
+                    | Waiter::KeepResult { .. }
                     | Waiter::Probe
                     | Waiter::Relay
                     | Waiter::OwnRecord { .. }

@@ -117,6 +117,7 @@ impl Node {
                     | PeerRequest::CheckLock { .. }
                     | PeerRequest::Delegate(_)
                     | PeerRequest::ProposeCommit(_)
+                    | PeerRequest::KeepResult(_)
                     | PeerRequest::Forward(_)
                     | PeerRequest::ForwardWithTicket(..)
             ),
@@ -132,6 +133,7 @@ impl Node {
                         | Waiter::LockCheck { .. }
                         | Waiter::Delegation { .. }
                         | Waiter::CommitProposal { .. }
+                        | Waiter::KeepResult { .. }
                         | Waiter::Forward { .. }
                 )
             ),
@@ -316,6 +318,7 @@ impl Node {
             PeerRequest::ProposeCommit(proposal) => {
                 self.coordinate(now, |it, cx| it.commit_proposed(origin, *proposal, cx));
             }
+            PeerRequest::KeepResult(keep) => self.coordinator.keep_result(origin, *keep, cx),
             PeerRequest::Relay(batch) => self.pubsub.serve(origin, *batch, cx),
             PeerRequest::Report { kind } => cx.respond(origin, self.reports.response(kind)),
             PeerRequest::ChangeScripts(change) => {

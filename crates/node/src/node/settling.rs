@@ -94,6 +94,7 @@ pub(super) const fn concerns_one_request(body: &PeerRequest) -> bool {
             | PeerRequest::LeaveRounds { .. }
             | PeerRequest::Delegate(_)
             | PeerRequest::ProposeCommit(_)
+            | PeerRequest::KeepResult(_)
             | PeerRequest::Forward(_)
             | PeerRequest::ForwardWithTicket(..)
     )

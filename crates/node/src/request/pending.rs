@@ -12,6 +12,7 @@ use super::TimeoutScale;
 use crate::{
     KeyOperation, OperationOutcome, OperationResult, PeerResponse, Refusal, Rejection,
     RequestFailure,
+    api::operation::AttemptResult,
     context::{Context, routing::Origin},
 };
 
@@ -42,8 +43,8 @@ pub(super) struct RetryState {
     /// `None` for a read, for a step of a transaction, and below level 5.
     pub(super) ticket: Option<Ticket<Timestamp, Version>>,
     pub(super) route: Route,
-    /// This node's earlier attempts. The record lists the one that has taken effect, but not always with its result.
-    pub(super) attempts: Vec<EarlierAttempt>,
+    /// The results of its attempts, here or at a peer. The record lists the one that has taken effect, but not always with its result.
+    pub(super) attempts: Vec<AttemptResult>,
     doubts: Doubts<Timestamp>,
     pub(super) was_taken_back: bool,
     /// Whether it has moved to the coordinator at which the others wait for a lock.
@@ -106,13 +107,6 @@ pub(super) enum Route {
     Preferred,
     /// On this node in any case.
     Local,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct EarlierAttempt {
-    pub(super) hop: u16,
-    pub(super) round: Timestamp,
-    pub(super) result: OperationResult,
 }
 
 impl PendingOperation {
@@ -188,7 +182,7 @@ impl PendingOperation {
     ) {
         let Some(ticket) = &mut self.retry.ticket else { return };
         if ticket.needs_result(result.written().is_some()) {
-            self.retry.attempts.push(EarlierAttempt {
+            self.retry.attempts.push(AttemptResult {
                 hop: ticket.hop,
                 round,
                 result: result.clone(),

@@ -13,6 +13,7 @@ mod locks;
 mod memory;
 mod queue;
 mod record;
+mod replies_ahead;
 mod responses;
 mod results;
 mod round;

@@ -18,15 +18,17 @@ pub(crate) type Results = ResultList<Timestamp, Version, Bytes>;
 
 /// The number of results in a record. Beyond it, the oldest are dropped.
 pub(crate) const MAX_RESULTS: usize = 1_024;
-/// A larger reply is not stored, and is lost if its coordinator fails.
+/// A larger reply is not stored, but sent to the client's node before the record is.
 const MAX_REPLY_BYTES: usize = 16 << 10;
 
 /// The largest size of a timestamp and a version.
 const HEADER_BYTES: usize = 8 + 18 + MAX_NODE_ID_BYTES;
 /// The size of a result without its reply.
 const RESULT_BYTES: usize = 8 + 4 + 2 + 8 + 2;
-const _: () =
-    assert!(HEADER_BYTES + MAX_RESULTS * RESULT_BYTES + MAX_REPLY_BYTES < MAX_RESULTS_BYTES);
+/// The size of all replies in a record. It leaves room for the maximum number of results, so no reply ever has to make way.
+const ALL_REPLIES_BYTES: usize = MAX_RESULTS_BYTES - HEADER_BYTES - MAX_RESULTS * RESULT_BYTES;
+
+const _: () = assert!(MAX_REPLY_BYTES < ALL_REPLIES_BYTES);
 
 /// The first byte of a reply.
 mod kind {
@@ -94,10 +96,9 @@ pub(crate) fn has_data(results: &Results) -> bool {
     replies.any(|reply| reply.first() == Some(&kind::REDIS_WITH_DATA))
 }
 
-/// Encodes at most [`MAX_RESULTS`] results. If the replies do not all fit, the oldest are left out.
+/// Encodes at most [`MAX_RESULTS`] results. A list from an earlier release can have more replies than fit, and then loses the oldest.
 pub(crate) fn encode(list: &Results) -> Vec<u8> {
-    let reply_bytes: usize = list.results.iter().flat_map(|it| &it.reply).map(Bytes::len).sum();
-    let mut bytes = HEADER_BYTES + list.results.len() * RESULT_BYTES + reply_bytes;
+    let mut bytes = HEADER_BYTES + list.results.len() * RESULT_BYTES + reply_bytes(list);
     let mut out = Vec::with_capacity(bytes.min(MAX_RESULTS_BYTES));
     out.put_u64_le(list.since.bits());
     put_version(list.write.as_ref(), &mut out);
@@ -163,11 +164,13 @@ pub(crate) fn encode_reply(result: &OperationResult) -> Option<Bytes> {
     (out.len() <= MAX_REPLY_BYTES).then(|| out.into())
 }
 
-/// Whether replies with these encoded sizes fit in half of a record's space for results, which leaves room for later rounds.
-/// `None` stands for a reply that is too large to store.
-pub(crate) fn has_room_for(replies: impl Iterator<Item = Option<usize>>) -> bool {
-    let total: Option<usize> = replies.map(|bytes| Some(RESULT_BYTES + bytes?)).sum();
-    total.is_some_and(|it| it <= MAX_RESULTS_BYTES / 2)
+/// The size of the further replies that a list can take.
+pub(crate) fn room_bytes(list: &Results) -> usize {
+    ALL_REPLIES_BYTES.saturating_sub(reply_bytes(list))
+}
+
+fn reply_bytes(list: &Results) -> usize {
+    list.results.iter().flat_map(|it| &it.reply).map(Bytes::len).sum()
 }
 
 pub(crate) fn decode_reply(mut input: Bytes) -> Option<OperationResult> {

@@ -10,7 +10,7 @@ use quorate_record::{Key, Version, parse_integer};
 use super::Scripted;
 use crate::{Random, World, cost::atomic};
 
-const NODES: usize = 5;
+pub(super) const NODES: usize = 5;
 const MS: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, Debug)]
@@ -215,7 +215,7 @@ impl Call {
     }
 }
 
-fn begin(cluster: &mut Scripted) -> Random {
+pub(super) fn begin(cluster: &mut Scripted) -> Random {
     cluster.begin(NODES, 0);
     Random::stream(cluster.scenario.seed, "script")
 }

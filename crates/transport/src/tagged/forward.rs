@@ -5,8 +5,9 @@ use std::time::Duration;
 use quorate_node::{
     BoundedAdd, Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult,
     RequestFailure, Update, UpdateError,
+    internal::{AttemptResult, KeepResult},
 };
-use quorate_quorum::{Outcome, PutError};
+use quorate_quorum::{Outcome, PutError, internal::OperationId};
 use quorate_record::{MAX_EXPIRY_MS, MediaType, NodeId};
 
 use super::{
@@ -142,6 +143,27 @@ pub(super) fn read_outcome(input: &mut Cursor<'_>) -> Option<OperationOutcome> {
     };
     let failure = RequestFailure { error, reason: input.option(read_refusal)? };
     Some(OperationOutcome::Failed { failure, version: input.option(read_version)? })
+}
+
+pub(super) fn put_keep_result(KeepResult { id, number, attempt }: &KeepResult, out: &mut Vec<u8>) {
+    out.extend(id.session.to_le_bytes());
+    out.extend(id.number.to_le_bytes());
+    out.extend(number.to_le_bytes());
+    out.extend(attempt.hop.to_le_bytes());
+    rounds::put_timestamp(&attempt.round, out);
+    put_result(&attempt.result, out);
+}
+
+pub(super) fn read_keep_result(input: &mut Cursor<'_>) -> Option<KeepResult> {
+    Some(KeepResult {
+        id: OperationId { session: input.u64()?, number: u32::from_le_bytes(input.array()?) },
+        number: input.u64()?,
+        attempt: AttemptResult {
+            hop: u16::from_le_bytes(input.array()?),
+            round: rounds::read_timestamp(input)?,
+            result: read_result(input)?,
+        },
+    })
 }
 
 fn put_result(result: &OperationResult, out: &mut Vec<u8>) {

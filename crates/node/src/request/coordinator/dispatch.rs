@@ -9,6 +9,7 @@ use super::Coordinator;
 use crate::{
     PeerResponse, PutOutcome, Refusal,
     api::delegation::{CommitProposal, Delegation},
+    api::operation::KeepResult,
     context::{
         Context,
         routing::{Origin, Timer, Waiter},
@@ -61,6 +62,9 @@ impl Coordinator {
             Waiter::SwapWrite { id, phase } => {
                 proposer.write_responded(id, (from, phase), outcome, forwarder.preference(), cx);
             }
+            Waiter::KeepResult { id, phase, member } => {
+                proposer.reply_ahead_ended((id, phase), member, outcome.ok(), cx)
+            }
             Waiter::OwnRecord { id } => proposer.own_record_read(id, outcome.ok(), cx),
             Waiter::Erasure { id } => proposer.erasable_record_read(id, outcome.ok(), cx),
             Waiter::LockCheck { id } => {
@@ -97,6 +101,13 @@ impl Coordinator {
         cx: &mut Context<'_>,
     ) {
         match self.transactions.runner.allow_commit(proposal) {
+            true => cx.respond(origin, PeerResponse::CommitAllowed),
+            false => cx.respond(origin, PeerResponse::Declined),
+        }
+    }
+
+    pub(crate) fn keep_result(&mut self, origin: Origin, keep: KeepResult, cx: &mut Context<'_>) {
+        match self.forwarder.keep_result(keep) {
             true => cx.respond(origin, PeerResponse::CommitAllowed),
             false => cx.respond(origin, PeerResponse::Declined),
         }

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     Forward, OperationOutcome, PeerRequest, PeerResponse,
+    api::operation::KeepResult,
     context::{Context, routing::Waiter},
     request::{
         pending::{PendingOperation, unknown_outcome},
@@ -28,6 +29,8 @@ pub(in crate::request) struct SentOperation {
     pub(in crate::request) ticket: Option<Ticket<Timestamp, Version>>,
     pub(in crate::request) to: NodeId,
     pub(super) at: Instant,
+    /// The number of the latest [`KeepResult`] for this copy.
+    kept_number: u64,
 }
 
 impl SentOperation {
@@ -88,8 +91,22 @@ impl Forwarder {
         if let Some(operation) = self.taken_back.id_of(&pending) {
             self.taken_back.moved(operation, Place::Forwarded { copy: id });
         }
-        self.sent.insert(id, SentOperation { pending, ticket, to, at: cx.now.instant });
+        self.sent
+            .insert(id, SentOperation { pending, ticket, to, at: cx.now.instant, kept_number: 0 });
         self.forwarded += 1;
+    }
+
+    /// Keeps the result of a forwarded operation, in case its coordinator fails after storing it. Returns `false` if this node no
+    /// longer waits for that copy.
+    pub(crate) fn keep_result(&mut self, KeepResult { id, number, attempt }: KeepResult) -> bool {
+        let is_copy = |it: Ticket<_, _>| (it.id, it.hop) == (id, attempt.hop);
+        let sent = self.sent.values_mut().find(|it| it.ticket.is_some_and(is_copy));
+        let Some(sent) = sent.filter(|it| it.kept_number <= number) else { return false };
+        let attempts = &mut sent.pending.retry.attempts;
+        attempts.retain(|it| (it.hop, it.round) != (attempt.hop, attempt.round));
+        attempts.push(attempt);
+        sent.kept_number = number;
+        true
     }
 
     /// Handles the response of a preferred coordinator, or the failure of the call.

@@ -2,7 +2,7 @@
 //!
 //! Their senders cannot tell: this node still responds to their pings, and the failure detector needs longer than a timeout.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorate_record::{Key, NodeId};
 
@@ -19,8 +19,8 @@ use crate::{
 
 /// An owner is unresponsive after this fraction of the default timeout, unless it is far away.
 const PATIENCE_DIVISOR: u32 = 8;
-/// A larger value can keep the links busy for that long.
-const MAX_QUICK_VALUE_BYTES: usize = 64 << 10;
+/// A slow link or disk moves this much in a millisecond.
+const BYTES_PER_MS: u64 = 8 << 10;
 
 impl Proposer {
     pub(super) fn watch_round_of(&mut self, pending: &PendingOperation, cx: &mut Context<'_>) {
@@ -70,22 +70,21 @@ impl Proposer {
 
 impl RunningSwap {
     fn is_cut_off(&self, id: u64, cx: &Context<'_>) -> bool {
-        let is_slow = self.lacks_memory || reserved_value_bytes(id, cx) > MAX_QUICK_VALUE_BYTES;
-        if self.round().is_none_or(|it| it.has_ended) || is_slow || !self.stores_results {
+        let bytes = reserved_value_bytes(id, cx);
+        if self.round().is_none_or(|it| it.has_ended) || self.lacks_memory || !self.stores_results {
             return false;
         }
         let fails = |owner| {
             let mut open = self.calls.iter().filter_map(|call| cx.unanswered(*call));
             self.swap.is_recovering(&owner)
-                || open.any(|(to, sent)| to == owner && is_overdue(owner, sent, cx))
+                || open.any(|(to, sent)| to == owner && is_overdue(owner, sent, bytes, cx))
         };
         lacks_majority(&self.key, fails, cx)
     }
 }
 
 fn is_read_cut_off(key: &Key, sent: Instant, cx: &Context<'_>) -> bool {
-    lacks_majority(key, |owner| is_overdue(owner, sent, cx), cx)
-        && cx.large_bytes(key) <= MAX_QUICK_VALUE_BYTES
+    lacks_majority(key, |owner| is_overdue(owner, sent, cx.large_bytes(key), cx), cx)
 }
 
 fn lacks_majority(key: &Key, fails: impl Fn(NodeId) -> bool, cx: &Context<'_>) -> bool {
@@ -93,10 +92,15 @@ fn lacks_majority(key: &Key, fails: impl Fn(NodeId) -> bool, cx: &Context<'_>) -
     !participants(key, majorities(cx), true, cx).has_write_quorum(works)
 }
 
+/// How long a healthy peer may take to respond to a request that moves this many bytes.
+pub(super) fn patience(peer: NodeId, bytes: usize, cx: &Context<'_>) -> Duration {
+    (cx.requests.timeout / PATIENCE_DIVISOR).max(PATIENCE + 2 * usual_rtt(peer, cx))
+        + Duration::from_millis(bytes as u64 / BYTES_PER_MS)
+}
+
 /// Whether an owner is late with its response, and is not merely busy with other requests.
-fn is_overdue(owner: NodeId, sent: Instant, cx: &Context<'_>) -> bool {
-    let patience =
-        (cx.requests.timeout / PATIENCE_DIVISOR).max(PATIENCE + 2 * usual_rtt(owner, cx));
+fn is_overdue(owner: NodeId, sent: Instant, bytes: usize, cx: &Context<'_>) -> bool {
+    let patience = patience(owner, bytes, cx);
     let is_old = |at| at + patience <= cx.now.instant;
     let responded = || cx.peers.evidence(owner, cx.now.instant).and_then(|it| it.last_answered);
     is_old(sent)

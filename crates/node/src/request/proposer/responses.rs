@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use quorate_quorum::{Failure, ReplicaRecord, SwapEvent};
 use quorate_record::{NodeId, Record, Timestamp, Version};
 
-use super::{Event, Proposer, results::has_unstored_replies, swap::RunningSwap};
+use super::{Event, Proposer, swap::RunningSwap};
 use crate::{
     PeerResponse, PutOutcome, Refusal,
     context::Context,
@@ -103,9 +103,6 @@ impl Proposer {
             return;
         }
         drop(members);
-        if has_unstored_replies(self.queues.open(&round.members)) {
-            return;
-        }
         let first = Preference::first_choice(key, cx);
         self.events.extend(first.map(|to| Event::Yields { to }));
         if preference.preferred_with(first, key, cx) != cx.id {
@@ -121,9 +118,8 @@ impl Proposer {
         let members = || self.queues.open(&round.members);
         let is_local = |it: &PendingOperation| it.retry.route == Route::Local;
         let local: Vec<u64> = members().filter(|(_, it)| is_local(it)).map(|(id, _)| id).collect();
-        let can_move = !has_unstored_replies(members())
-            && members()
-                .all(|(_, it)| it.is_retryable() && (it.retry.was_taken_back || !is_local(it)));
+        let can_move = members()
+            .all(|(_, it)| it.is_retryable() && (it.retry.was_taken_back || !is_local(it)));
         let to = preference.preferred(&swapping.key, cx);
         if local.is_empty() || !can_move || to == cx.id || !cx.health.is_healthy(to) {
             return;

@@ -14,20 +14,9 @@ use crate::{
     context::Context,
     request::{
         evaluation::Evaluation,
-        pending::PendingOperation,
-        stored_results::{Results, decode_reply, encode_reply, has_room_for},
+        stored_results::{Results, decode_reply, encode_reply, room_bytes},
     },
 };
-
-/// Whether failed attempts have produced replies to forwarded operations that may not fit in the record. Only this node can send
-/// such replies, so it must keep the operations in case another coordinator adopts the attempt.
-pub(super) fn has_unstored_replies<'a>(
-    operations: impl Iterator<Item = (u64, &'a PendingOperation)>,
-) -> bool {
-    let copies = operations.filter(|(_, it)| it.is_from_peer());
-    let attempts = copies.flat_map(|(_, it)| &it.retry.attempts);
-    !has_room_for(attempts.map(|it| Some(encode_reply(&it.result)?.len())))
-}
 
 impl Proposer {
     /// Decides which members the attempt with this timestamp applies.
@@ -60,7 +49,7 @@ impl Proposer {
                 verdict => round.verdicts.push((id, verdict)),
             }
         }
-        round.results = Some(results);
+        (round.found_results, round.results) = (results.results.len(), Some(results));
     }
 
     /// Lets the members remember the attempts that have not reached a majority.
@@ -76,9 +65,10 @@ impl Proposer {
         }
     }
 
-    /// Adds the results of an evaluation to those that its record lists.
-    pub(super) fn list_results(&self, round: &mut Round, evaluation: &Evaluation) {
-        let Some(list) = &mut round.results else { return };
+    /// Adds the results of an evaluation to those that its record lists. Returns the forwarded members whose replies do not fit.
+    pub(super) fn list_results(&self, round: &mut Round, evaluation: &Evaluation) -> Vec<u64> {
+        let Some(list) = &mut round.results else { return Vec::new() };
+        let (mut room_bytes, mut unstored) = (room_bytes(list), Vec::new());
         for (id, result) in &evaluation.results {
             if let (Some(pending), Ok(result)) = (self.queues.get(*id), result)
                 && let Some(ticket) = &pending.retry.ticket
@@ -86,9 +76,13 @@ impl Proposer {
             {
                 // The reply for a client of this node is useless once this node has failed.
                 let reply = pending.is_copy().then(|| encode_reply(result)).flatten();
+                let reply = reply.filter(|it| it.len() <= room_bytes);
+                room_bytes -= reply.as_ref().map_or(0, |it| it.len());
+                unstored.extend((pending.is_copy() && reply.is_none()).then_some(*id));
                 list.add(ticket, evaluation.version.timestamp, reply);
             }
         }
+        unstored
     }
 
     /// Ends the members that a successful round has not applied.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_quorum::{Condition, Outcome, SwapError, internal::Verdict};
 use quorate_record::{Record, Timestamp, Version, internal::Lock};
 
+use super::replies_ahead::RepliesAhead;
 use crate::{
     KeyOperation, OperationResult, Refusal,
     request::{evaluation::Evaluation, stored_results::Results},
@@ -33,8 +34,12 @@ pub(super) struct Round {
     pub(super) has_blind_write: bool,
     /// The results that the record of the latest attempt lists; `None` below level 5.
     pub(super) results: Option<Results>,
+    /// How many of those results it has found in the key's record.
+    pub(super) found_results: usize,
     /// The members that the latest attempt does not apply, and why.
     pub(super) verdicts: Vec<(u64, Verdict<Timestamp, Bytes>)>,
+    /// The evaluation of the latest attempt, while its record waits for the senders of large replies.
+    pub(super) replies_ahead: Option<Box<RepliesAhead>>,
     /// The number of evaluations that [`failed_evaluations`](Self::failed_evaluations) has returned.
     failed: usize,
 }
@@ -57,7 +62,9 @@ impl Round {
             has_ended: false,
             has_blind_write: false,
             results: None,
+            found_results: 0,
             verdicts: Vec::new(),
+            replies_ahead: None,
             failed: 0,
         }
     }
@@ -74,7 +81,7 @@ impl Round {
 
     /// The record of the previous attempt is freed, because the driver may have to wait for its memory.
     pub(super) fn begin_attempt(&mut self, number: u32) {
-        self.attempt = Some(number);
+        (self.attempt, self.replies_ahead) = (Some(number), None);
         self.evaluations.iter_mut().for_each(|it| it.record = None);
     }
 

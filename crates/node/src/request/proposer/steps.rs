@@ -13,7 +13,6 @@ use super::{
     Proposer, ReadyKey, Return,
     locks::Rank,
     memory::AfterGrant,
-    results::has_unstored_replies,
     round::{Round, shared_condition},
     swap::{Purpose, RunningSwap},
 };
@@ -166,7 +165,7 @@ impl Proposer {
             attempt.found.as_ref(),
         ) {
             let evaluation = attempt.evaluate(operations, None);
-            return self.end_evaluation(attempt.id.1, evaluation, swapping, cx);
+            return self.end_evaluation(attempt, evaluation, swapping, cx);
         }
         let operations = operations.map(|(id, operation)| (id, operation.clone())).collect();
         let deadline = self.queues.latest_deadline(&round.members).unwrap_or(now);
@@ -185,11 +184,7 @@ impl Proposer {
         if matches!(&swapping.purpose, Purpose::Round(round) if round.attempt == Some(number)) {
             self.return_large_scripts(&swapping, &attempt, &evaluation, cx);
             self.hold_replies(&swapping, &attempt, &mut evaluation, cx);
-            // A member that has timed out meanwhile was reported to have no effect.
-            let mut is_outdated = evaluation.results.iter().any(|(member, result)| {
-                result.as_ref().is_ok_and(|it| it.written().is_some())
-                    && self.queues.get(*member).is_none()
-            });
+            let mut is_outdated = self.has_lost_writer(&evaluation);
             planted!(TimedOutOperationStored, is_outdated = false);
             if is_outdated {
                 self.evaluate(attempt, &mut swapping, cx);
@@ -198,14 +193,39 @@ impl Proposer {
             } else {
                 self.extend_timeouts(id, &mut swapping, cx);
                 if evaluation.record.is_none() || !self.give_up_if_late(id, &mut swapping, cx) {
-                    self.end_evaluation(number, evaluation, &mut swapping, cx);
+                    self.end_evaluation(attempt, evaluation, &mut swapping, cx);
                 }
             }
         }
         self.run_swap(id, swapping, cx);
     }
 
+    /// Whether a member that has written in an evaluation has left since. It was then reported to have no effect.
+    pub(super) fn has_lost_writer(&self, evaluation: &Evaluation) -> bool {
+        evaluation.results.iter().any(|(member, result)| {
+            result.as_ref().is_ok_and(|it| it.written().is_some())
+                && self.queues.get(*member).is_none()
+        })
+    }
+
     fn end_evaluation(
+        &mut self,
+        attempt: Attempt,
+        evaluation: Evaluation,
+        swapping: &mut RunningSwap,
+        cx: &mut Context<'_>,
+    ) {
+        let Purpose::Round(round) = &mut swapping.purpose else { return };
+        let mut unstored = self.list_results(round, &evaluation);
+        planted!(UnstoredReplyNotSent, unstored.clear());
+        match unstored.is_empty() {
+            true => self.propose(attempt.id.1, evaluation, swapping, cx),
+            false => self.send_replies_ahead(unstored, attempt, evaluation, round, cx),
+        }
+    }
+
+    /// Lets the swap store the result of an evaluation.
+    pub(super) fn propose(
         &mut self,
         attempt: u32,
         evaluation: Evaluation,
@@ -226,7 +246,6 @@ impl Proposer {
                 self.end_decided(evaluation.results.clone(), (&[], 0, 0), cx)
             }
         );
-        self.list_results(round, &evaluation);
         round.add(evaluation);
         swapping.swap.handle(SwapEvent::Evaluated { round: attempt, is_changed }, cx.now.instant);
     }
@@ -325,13 +344,10 @@ impl Proposer {
         }
     }
 
-    /// Returns the waiting operations that can go to the preferred coordinator. With `returns_copies`, that includes those of peers,
-    /// unless their replies would be lost.
+    /// Returns the waiting operations that can go to the preferred coordinator. With `returns_copies`, that includes those of peers.
     fn give_way(&mut self, key: &Key, returns_copies: bool, cx: &mut Context<'_>) {
-        let keeps_applied = returns_copies && has_unstored_replies(self.queues.waiting_for(key));
         let why = |(id, it): (u64, &PendingOperation)| match it.is_from_peer() {
             false => it.can_give_way().then_some((id, Return::GaveWay)),
-            true if keeps_applied && !it.retry.attempts.is_empty() => None,
             true => (returns_copies && it.is_retryable())
                 .then_some((id, Return::Undecided(Some(Refusal::NotOwner)))),
         };

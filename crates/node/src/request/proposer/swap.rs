@@ -418,7 +418,7 @@ impl RunningSwap {
         self.end = self.end.max(deadline);
     }
 
-    /// Makes the current attempt the last. If it fails, forwarded operations are also returned, unless their replies would be lost.
+    /// Makes the current attempt the last. If it fails, forwarded operations are also returned.
     pub(super) const fn yield_round(&mut self) {
         if let Purpose::Round(round) = &mut self.purpose {
             (round.gives_way, round.returns_copies) = (true, true);

@@ -94,6 +94,20 @@ fn the_messages_have_fixed_bytes() {
 }
 
 #[test]
+fn a_result_to_keep_has_fixed_bytes() {
+    let round = quorate_record::Timestamp::from_bits(5);
+    let attempt = AttemptResult { hop: 4, round, result: OperationResult::Read(None) };
+    let keep = KeepResult { id: OperationId { session: 1, number: 2 }, number: 3, attempt };
+    let body = PeerRequest::KeepResult(Box::new(keep));
+    let message = PeerMessage::Request { id: 7, time_left: Duration::ZERO, body };
+    let bytes = encoded(&message);
+    let expected = "2200 0100000000000000 02000000 0300000000000000 0400 0500000000000000 0000";
+    assert_eq!(format!("{:x}", bytes.slice(17..)), expected.replace(' ', ""));
+    check_changed_bytes(&message);
+    assert_eq!(decode(&bytes), Some(Ok(message)));
+}
+
+#[test]
 fn every_decoded_message_can_be_encoded() {
     messages().iter().for_each(check_changed_bytes);
 }

@@ -28,8 +28,10 @@ fn a_round_returns_forwarded_operations_if_it_reaches_only_a_recovering_owner() 
 }
 
 #[test]
-fn a_cut_off_round_returns_forwarded_operations_unless_its_value_is_large() {
-    for (bytes, returned) in [(16 << 10, 1), (1 << 20, 0)] {
+fn a_cut_off_round_returns_forwarded_operations_later_if_its_value_is_large() {
+    for (bytes, waited, returned) in
+        [(16 << 10, TIMEOUT / 7, 1), (1 << 20, TIMEOUT / 7, 0), (1 << 20, TIMEOUT / 2, 1)]
+    {
         let mut case = Case::preferred();
         case.surroundings.enable_stored_results();
         case.add(1);
@@ -37,7 +39,7 @@ fn a_cut_off_round_returns_forwarded_operations_unless_its_value_is_large() {
         let swap = case.swap();
         case.call(|it, cx| it.proposer.own_record_read(swap, Some(found), cx));
         assert_eq!(case.serve(KeyAction::Update(Update::Add(1)), START_MS + 800), []);
-        case.surroundings.pass(TIMEOUT / 8);
+        case.surroundings.pass(waited);
         case.call(|it, cx| it.timer_fired(Timer::Rounds, cx));
         assert_eq!(case.surroundings.responses().len(), returned);
     }

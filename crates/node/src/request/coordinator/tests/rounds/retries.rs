@@ -59,9 +59,9 @@ impl Case {
         }
     }
 
-    /// Applies `count` forwarded operations that each return a value of `bytes`, in an attempt that loses to a distant coordinator.
-    /// Returns the record of that attempt.
-    fn apply_and_yield(&mut self, count: usize, bytes: usize) -> Record {
+    /// Applies `count` forwarded operations that each return a value of `bytes`, while a distant coordinator is preferred.
+    /// Returns the id of the swap.
+    fn apply_copies(&mut self, count: usize, bytes: usize) -> u64 {
         self.surroundings.distances().set(id("n2"), 100 * MS);
         let mut tickets = Tickets::new(1);
         // A recent promise lets all the operations share the first round.
@@ -73,16 +73,27 @@ impl Case {
         }
         let swap = self.begin_round();
         self.promise(Some(Record::live(past(2), vec![0; bytes])));
-        let sent = self.surroundings.requests().into_iter().find_map(|(_, it)| match it {
+        swap
+    }
+
+    /// The record of a round that was sent since the last call.
+    fn sent_record(&mut self) -> Option<Record> {
+        self.surroundings.requests().into_iter().find_map(|(_, it)| match it {
             PeerRequest::Put { record, .. } | PeerRequest::PutAndPromise { record, .. } => {
                 Some(record)
             }
             _ => None,
-        });
-        let [stored, outbid] =
-            [PutOutcome::Stored, PutOutcome::Below(past(0).timestamp)].map(PeerResponse::Put);
-        self.lose_race(Waiter::SwapWrite { id: swap, phase: 2 }, stored, outbid);
-        sent.unwrap()
+        })
+    }
+
+    fn respond_to_reply(
+        &mut self,
+        swap: u64,
+        member: u64,
+        response: Result<PeerResponse, Failure>,
+    ) {
+        let waiter = Waiter::KeepResult { id: swap, phase: 1, member };
+        self.coordinator.respond(waiter, id("n3"), response, &mut self.surroundings.context());
     }
 
     fn respond_late(&mut self, forward: u64, response: PeerResponse) {
@@ -188,35 +199,34 @@ fn a_coordinator_that_yields_puts_an_operation_in_doubt_only_if_it_has_sent_its_
 }
 
 #[test]
-fn a_coordinator_that_yields_returns_applied_operations_only_if_the_record_has_their_replies() {
-    for (count, bytes, returned) in [(4, 4 << 10, 4), (1, 20 << 10, 0), (16, 4 << 10, 0)] {
+fn a_record_is_sent_only_once_the_senders_have_the_replies_that_do_not_fit_in_it() {
+    for (count, bytes, sent_ahead) in [(4, 4 << 10, 0), (1, 20 << 10, 1), (16, 4 << 10, 9)] {
         let mut case = Case::distant();
-        case.apply_and_yield(count, bytes);
-        assert_eq!(case.surroundings.responses().len(), returned, "{count} of {bytes} bytes");
-        assert_eq!(case.coordinator.proposer.len(), count - returned);
+        let swap = case.apply_copies(count, bytes);
+        let members = case.coordinator.proposer.operation_ids();
+        for &member in &members[count - sent_ahead..] {
+            assert_eq!(case.sent_record(), None);
+            case.respond_to_reply(swap, member, Ok(PeerResponse::CommitAllowed));
+        }
+        assert!(case.sent_record().is_some());
+
+        let [stored, outbid] =
+            [PutOutcome::Stored, PutOutcome::Below(past(0).timestamp)].map(PeerResponse::Put);
+        case.lose_race(Waiter::SwapWrite { id: swap, phase: 2 }, stored, outbid);
+        assert_eq!(case.surroundings.responses().len(), count, "all can move to the winner");
     }
 }
 
 #[test]
-fn a_coordinator_sends_the_large_reply_of_an_attempt_that_its_competitor_has_adopted() {
-    let mut case = Case::distant();
-    let adopted = case.apply_and_yield(1, 20 << 10);
-    case.begin_round();
-    case.promise(Some(adopted));
-    case.store();
-    let [PeerResponse::Forwarded(outcome)] = &case.surroundings.responses()[..] else {
-        panic!("it has not responded once");
-    };
-    assert!(outcome.value_bytes() >= 20 << 10);
-}
-
-#[test]
-fn a_round_with_unstored_replies_does_not_yield_again() {
-    let mut case = Case::distant();
-    let own = PeerResponse::Promised(Some(case.apply_and_yield(1, 20 << 10)));
-    let (swap, outbid) = (case.begin_round(), PeerResponse::Below(past(0).timestamp));
-    case.lose_race(Waiter::Promise { id: swap, phase: 1 }, own, outbid);
-    assert_eq!(case.coordinator.proposer.swap_ids(), [swap]);
+fn an_operation_whose_sender_does_not_confirm_its_large_reply_has_no_effect() {
+    for response in
+        [Ok(PeerResponse::Declined), Ok(PeerResponse::Unsupported), Err(Failure::Unknown)]
+    {
+        let mut case = Case::distant();
+        let swap = case.apply_copies(1, 20 << 10);
+        case.respond_to_reply(swap, case.coordinator.proposer.operation_ids()[0], response);
+        assert!(case.sent_record().is_none_or(|it| it.expiry_ms().is_none()));
+    }
 }
 
 #[test]
