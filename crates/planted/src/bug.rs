@@ -538,6 +538,8 @@ bugs! {
         "The delegate commits a transaction although its sender has not allowed that.";
     AllowedCommitRepeated, "allowed-commit-repeated",
         "A node runs a transaction again after its delegate has failed, although it has allowed the commit.";
+    RewriteErasesSiblings, "rewrite-erases-siblings",
+        "A round that stores a value again replaces the later siblings that its majority lacks.";
     UnstoredReplyNotSent, "unstored-reply-not-sent",
         "A reply that does not fit in the key's record stays at the coordinator, and is lost if that hangs.";
     WriteDatedByPromise, "write-dated-by-promise",

@@ -26,6 +26,8 @@ const TRANSACTION_WRITER: u64 = 1 << 62;
 const ATOMIC_WRITER: u64 = 1 << 61;
 /// The incarnation of the version that an expired value leaves behind has this bit.
 const EXPIRED_WRITER: u64 = 1 << 60;
+/// From level 8 on, the incarnation of the version of a round also has this bit.
+const ROUND_WRITER: u64 = 1 << 59;
 
 /// Identifies one of the journals of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -147,6 +149,19 @@ impl Version {
     pub const fn to_atomic(mut self) -> Self {
         self.writer.incarnation |= ATOMIC_WRITER;
         self
+    }
+
+    /// Marks this as the version of a round. If such a record only stores an earlier write again, it replaces no more than that write did.
+    #[must_use]
+    pub const fn to_round(mut self) -> Self {
+        self.writer.incarnation |= ATOMIC_WRITER | ROUND_WRITER;
+        self
+    }
+
+    /// Whether this comes from [`to_round`](Self::to_round), and is not the version of a sibling set.
+    #[must_use]
+    pub const fn is_of_round(&self) -> bool {
+        self.to_round().writer.incarnation == self.writer.incarnation && !self.is_dot()
     }
 
     /// The client-visible version of a key after the value with this version has expired. It is greater than this one, and

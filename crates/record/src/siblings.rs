@@ -56,8 +56,11 @@ pub const MAX_SIBLINGS: usize = 32;
 pub struct SiblingSet {
     /// At least every version in `history`.
     version: Version,
-    /// Covers all of `values`.
+    /// Covers the writes of all `values`.
     history: History,
+    /// The version of the latest [rewrite](Record::rewritten_write), if that is above the base. It covers the versions of earlier
+    /// rounds, whose unfinished writes it has cancelled, but no other writes (decision 72).
+    rewrite: Option<Version>,
     /// Records with a value and with distinct versions, oldest first.
     values: Vec<Record>,
 }
@@ -88,15 +91,17 @@ impl Default for SiblingSet {
     /// The set of a key that was never written.
     fn default() -> Self {
         let history = History::default();
-        Self { version: history.base, history, values: Vec::new() }
+        Self { version: history.base, history, rewrite: None, values: Vec::new() }
     }
 }
 
 impl From<&Record> for SiblingSet {
     fn from(record: &Record) -> Self {
+        let write = record.rewritten_write();
         codec::decode(record).unwrap_or_else(|| Self {
             version: record.version,
-            history: History::up_to(record.version),
+            history: History::up_to(write.unwrap_or(record.version)),
+            rewrite: write.map(|_| record.version),
             values: Vec::from_iter((!record.is_absent()).then(|| match record.is_locked() {
                 true => record.rewritten(record.version, None),
                 false => record.clone(),
@@ -109,8 +114,10 @@ impl SiblingSet {
     /// The record that stores this set. It is an ordinary record if the set is no more than that.
     #[must_use]
     pub fn to_record(&self) -> Record {
-        let is_plain = self.version == self.history.base;
+        let (base, is_rewrite) = (self.history.base, self.rewrite == Some(self.version));
+        let is_plain = self.version == base || (is_rewrite && self.history.latest.is_empty());
         match &self.values[..] {
+            [] if is_plain && is_rewrite => Record::tombstone(base).rewritten(self.version, None),
             [] if is_plain => Record::tombstone(self.version),
             [value] if is_plain && value.version == self.version => value.clone(),
             _ => codec::encode(self),
@@ -143,7 +150,9 @@ impl SiblingSet {
 
     /// The values, newest first.
     pub fn siblings(&self) -> impl Iterator<Item = Sibling> {
-        self.values.iter().rev().map(|record| {
+        let mut values = Vec::from_iter(&self.values);
+        values.sort_by_cached_key(|value| value.name());
+        values.into_iter().rev().map(|record| {
             let (Record { version, expires_ms, value }, media_type) = record.clone().into_written();
             Sibling { version, value: value.unwrap_or_default(), media_type, expires_ms }
         })
@@ -168,18 +177,22 @@ impl SiblingSet {
     /// is commutative, associative and idempotent.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
-        let survives = |value: &&Record, set: &Self| {
-            set.has(value.version) || !set.history.covers(value.version)
-        };
-        let own = self.values.iter().filter(|value| survives(value, &other));
-        let others = other.values.iter().filter(|value| survives(value, &self));
+        let own = self.values.iter().filter(|value| !other.has_replaced(value));
+        let others = other.values.iter().filter(|value| !self.has_replaced(value));
         let mut values: Vec<Record> = own.chain(others).cloned().collect();
         values.sort_by(|one, other| other.cmp(one));
         values.dedup_by_key(|value| value.version);
         values.reverse();
-        let mut history = self.history;
-        history.merge(&other.history);
-        Self { version: self.version.max(other.version), history, values }
+        if let Some((copy, write)) =
+            values.iter().find_map(|it| Some((it.version, it.rewritten_write()?)))
+        {
+            // A round below level 8 may have left another copy.
+            values.retain(|value| value.version >= copy || value.name() != write);
+        }
+        let (version, rewrite) = (self.version.max(other.version), self.rewrite.max(other.rewrite));
+        let mut merged = Self { version, history: self.history, rewrite, values };
+        merged.learn(&other.history);
+        merged
     }
 
     /// Replaces the values that `context` has seen with `record`, which is a tombstone for a delete.
@@ -194,7 +207,7 @@ impl SiblingSet {
         planted!(DotBeforeMerge, seen.add(dot));
         // The client may have read a value before the cluster stored it again under a new version.
         self.values.retain(|value| !seen.covers(value.version) && !seen.covers(value.name()));
-        self.history.merge(&seen);
+        self.learn(&seen);
         self.history.add(dot);
         self.values.extend(record.value.is_some().then_some(Record { version: dot, ..record }));
         self.version = dot;
@@ -208,7 +221,7 @@ impl SiblingSet {
     /// If `horizon` is later than the version of the set.
     pub fn raise_base(&mut self, horizon: Timestamp) {
         assert!(horizon <= self.version.timestamp, "the base must stay below the latest write");
-        self.history.merge(&History::up_to(Version::buried(horizon)));
+        self.learn(&History::up_to(Version::buried(horizon)));
     }
 
     /// Gives the set the dot of `version` as its version, if that is greater. Unlike an ordinary
@@ -228,13 +241,34 @@ impl SiblingSet {
         self.values.retain(|value| !value.has_expired(wall_ms));
     }
 
+    fn learn(&mut self, history: &History) {
+        self.history.merge(history);
+        self.rewrite = self.rewrite.filter(|it| *it > self.history.base);
+    }
+
+    fn covers_version(&self, version: Version) -> bool {
+        self.history.covers(version) || (version.is_of_round() && Some(version) <= self.rewrite)
+    }
+
+    /// Whether this set knows that a value of another set is gone.
+    fn has_replaced(&self, value: &Record) -> bool {
+        if self.covers_version(value.version) {
+            return !self.has(value.version);
+        }
+        // A later write of a round proves nothing, because the rewrite may have cancelled it.
+        let base = self.history.base;
+        let knows = |write: Version| write == base || (write < base && !base.is_of_round());
+        let lacks = |write| self.values.iter().all(|it| it.name() != write);
+        value.rewritten_write().is_some_and(|write| knows(write) && lacks(write))
+    }
+
     fn has(&self, version: Version) -> bool {
         self.values.binary_search_by_key(&version, |value| value.version).is_ok()
     }
 
     /// The newest value, or a tombstone if there is none.
-    pub(crate) fn into_newest(mut self) -> Record {
-        self.values.pop().unwrap_or(Record::tombstone(self.version))
+    pub(crate) fn into_newest(self) -> Record {
+        self.values.into_iter().max_by_key(Record::name).unwrap_or(Record::tombstone(self.version))
     }
 }
 
@@ -264,10 +298,25 @@ impl Record {
     /// result is the greater record.
     #[must_use]
     pub fn merge_siblings(&self, other: &Self) -> Option<Self> {
-        let needs_merge =
-            |set: &Self, other: &Self| set.is_sibling_set() && set.version >= other.version;
+        let needs_merge = |set: &Self, other: &Self| {
+            let has_dot_after =
+                |write| SiblingSet::from(set).history.latest.iter().any(|it| *it > write);
+            set.is_sibling_set()
+                && (set.version >= other.version
+                    || other.rewritten_write().is_some_and(has_dot_after))
+        };
         (needs_merge(self, other) || needs_merge(other, self))
             .then(|| SiblingSet::from(self).merge(other.into()).to_record())
+    }
+
+    /// The version of the write that this record repeats, if it is a *rewrite*: a round has stored it for a read, a lock or a failed
+    /// condition. It must not replace later siblings that the round has not seen.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rewritten_write(&self) -> Option<Version> {
+        planted!(RewriteErasesSiblings, return None);
+        let name = self.version.is_of_round().then(|| self.name());
+        name.filter(|name| *name < self.version && !name.is_dot())
     }
 
     /// The timestamp of the oldest value in the record, or of its version if it has no value.

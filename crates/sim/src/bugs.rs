@@ -352,6 +352,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::TransactionDatedByLocks => Setting::Profile("mixed"),
         Bug::WriteDatedByPromise => Setting::Profile("mixed"),
         Bug::UnstoredReplyNotSent => Setting::Script(scripts::pops::node_hangs_during_pops),
+        Bug::RewriteErasesSiblings => Setting::Script(modes::lock_meets_an_unseen_sibling),
         Bug::RejectionKeepsMemory => Setting::Profile("pipelines-limits"),
         Bug::ReservationKept => Setting::Profile("transactions"),
     }

@@ -150,6 +150,12 @@ impl Step {
                     (StepResult::Locked(version), Some(locked))
                 }
             },
+            // A sibling set has no lock. It may be older than the transaction, and have been merged with the locked record.
+            Self::Unlock { write: Some(write), .. }
+                if record.as_ref().is_some_and(Record::is_sibling_set) =>
+            {
+                (StepResult::Unlocked, deliver(write, record.as_ref(), latest, version))
+            }
             Self::Unlock { lock, write, .. } => {
                 let mut is_held = held.is_some_and(|it| it.version == *lock);
                 planted!(UnlockTakesAnyLock, is_held = held.is_some());
@@ -157,13 +163,8 @@ impl Step {
                 (StepResult::Unlocked, content.map(|it| it.rewritten(version, None)))
             }
             Self::Deliver(write) => {
-                let mut was_stored =
-                    record.as_ref().map(Record::name).or(latest) < Some(write.version);
-                planted!(DeliveryAlwaysStores, was_stored = true);
-                (
-                    StepResult::Delivered { was_stored },
-                    was_stored.then(|| write.rewritten(version, None)),
-                )
+                let new = deliver(write, record.as_ref(), latest, version);
+                (StepResult::Delivered { was_stored: new.is_some() }, new)
             }
             _ => {
                 let (journal, new) = self.apply_to_journal(record.as_ref(), version);
@@ -219,6 +220,24 @@ impl StepResult {
             _ => 0,
         }
     }
+}
+
+/// The record that adds an acknowledged write to a key; `None` if the key has that write, or one that has replaced it.
+fn deliver(
+    write: &Record,
+    held: Option<&Record>,
+    latest: Option<Version>,
+    version: Version,
+) -> Option<Record> {
+    let mut is_latest = held.map(Record::name).or(latest) < Some(write.version);
+    planted!(DeliveryAlwaysStores, is_latest = true);
+    held.and_then(|it| with_sibling(it, write))
+        .or_else(|| is_latest.then(|| write.rewritten(version, None)))
+}
+
+/// Adds a write to a later sibling set; `None` if `held` is no such set, or knows the write.
+pub(crate) fn with_sibling(held: &Record, write: &Record) -> Option<Record> {
+    held.merge_siblings(write).filter(|merged| merged != held && merged.is_within_limit())
 }
 
 fn journal_bytes(journal: &JournalState) -> usize {

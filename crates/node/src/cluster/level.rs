@@ -103,6 +103,8 @@ impl Level {
     pub const PENDING_WRITES: Self = Self(7);
     /// The first level with replica groups.
     pub(crate) const GROUPS: Self = Self(7);
+    /// The first level at which a round that stores a value again replaces no siblings.
+    pub(crate) const MARKED_ROUNDS: Self = Self(8);
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self(8);
 

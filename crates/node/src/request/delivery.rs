@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     PeerRequest, PendingWriteStatus, Refusal,
-    api::step::{Step, StepResult},
+    api::step::{Step, StepResult, with_sibling},
     context::{Context, routing::Waiter},
 };
 
@@ -83,9 +83,10 @@ impl Deliveries {
                 if found.as_ref().is_none_or(|it| it.version < write.version) {
                     offer_to_owners(&key, &write, cx);
                 }
+                let is_unseen = found.as_ref().and_then(|it| with_sibling(it, &write)).is_some();
                 let mut value_version = found.as_ref().map(Record::name);
                 planted!(DeliveryComparesBallot, value_version = found.map(|it| it.version));
-                if value_version < Some(write.version) {
+                if is_unseen || value_version < Some(write.version) {
                     return self.steps.send(key, Step::Deliver(write.clone()), write, cx);
                 }
                 self.reports.push(Report::Confirmed { key, record: write });

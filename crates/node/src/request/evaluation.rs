@@ -270,6 +270,9 @@ impl Attempt {
         };
         let record = is_changed.then(|| record.unwrap_or_else(expired));
         let record = record.map(|record| {
+            if record.is_sibling_set() {
+                return record;
+            }
             let seen = results.iter_mut().filter_map(|(_, it)| it.as_mut().ok()?.version_mut());
             seen.filter(|version| **version == record.version).for_each(|version| *version = last);
             Record { version: last, ..record }

@@ -24,12 +24,12 @@ pub(crate) const fn is_empty_set(version: Version, expires_ms: Option<u64>) -> b
 }
 
 pub(super) fn encode(set: &SiblingSet) -> Record {
-    let SiblingSet { version, history, values } = set;
+    let SiblingSet { version, history, rewrite, values } = set;
     let value_bytes: usize = values.iter().flat_map(|it| &it.value).map(|it| it.len()).sum();
     let mut bytes =
         Vec::with_capacity(value_bytes + 40 * (2 + history.latest.len() + values.len()));
-    Attributes { name: values.last().map(Record::name), ..Attributes::default() }
-        .encode(&mut bytes);
+    let (name, over) = (values.iter().map(Record::name).max(), Vec::from_iter(*rewrite));
+    Attributes { name, over, ..Attributes::default() }.encode(&mut bytes);
     history.encode(&mut bytes);
     for Record { version, expires_ms, value } in values {
         encode_version_with_length(version, &mut bytes);
@@ -46,13 +46,14 @@ pub(super) fn encode(set: &SiblingSet) -> Record {
         Some(expiry_ms) => SET | expiry_ms.clamp(1, TIME_BITS),
         None => SET,
     };
-    Record { version: *version, expires_ms: Some(bits), value: Some(bytes.into()) }
+    Record { version: version.to_dot(), expires_ms: Some(bits), value: Some(bytes.into()) }
 }
 
 /// Returns `None` if the record is not a well-formed set. Its values share memory with the record.
 pub(crate) fn decode(record: &Record) -> Option<SiblingSet> {
     let bytes = record.value.as_ref().filter(|_| record.is_sibling_set())?;
-    let mut input = &bytes[Attributes::decode(bytes)?.1..];
+    let (attributes, attribute_bytes) = Attributes::decode(bytes)?;
+    let (mut input, rewrite) = (&bytes[attribute_bytes..], attributes.over.first().copied());
     let history = History::decode(&mut input)?;
     let mut values: Vec<Record> = Vec::new();
     while !input.is_empty() {
@@ -65,13 +66,16 @@ pub(crate) fn decode(record: &Record) -> Option<SiblingSet> {
         let len = usize::try_from(u32::from_le_bytes(take(&mut input)?)).ok()?;
         let value = Some(bytes.slice_ref(input.split_off(..len)?));
         let is_next = values.last().is_none_or(|last| last.version < version);
-        if !is_next || !history.covers(version) || is_set(version, expires_ms) {
+        if !is_next || is_set(version, expires_ms) {
             return None;
         }
         values.push(Record { version, expires_ms, value });
     }
-    let version = record.version;
-    (history.greatest() <= version).then_some(SiblingSet { version, history, values })
+    let set = SiblingSet { version: record.version, history, rewrite, values };
+    let is_valid = set.history.greatest() <= set.version
+        && rewrite.is_none_or(|it| set.history.base < it && it < set.version)
+        && set.values.iter().all(|value| set.covers_version(value.version));
+    is_valid.then_some(set)
 }
 
 fn take<const N: usize>(input: &mut &[u8]) -> Option<[u8; N]> {

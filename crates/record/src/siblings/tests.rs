@@ -107,6 +107,71 @@ fn a_context_replaces_a_value_that_was_stored_again_since_it_was_read() {
     assert_eq!(values(&(&set.to_record().merge(again)).into()), ["y"]);
 }
 
+/// The record with which a round stores `record` again.
+fn rewrite(record: &Record, timestamp: u64) -> Record {
+    record.rewritten(version("b", timestamp).to_round(), None)
+}
+
+/// Merges records in all rotations of both directions, and returns the values on which those agree.
+fn merged_values(records: &[&Record]) -> Vec<Bytes> {
+    let mut records = records.to_vec();
+    let mut results = BTreeSet::new();
+    for turn in 1..=2 * records.len() {
+        let merged = records.iter().copied().cloned().reduce(Record::merge).unwrap();
+        assert!(records.iter().all(|it| merged.includes(it)));
+        results.insert(merged);
+        records.rotate_left(1);
+        if turn == records.len() {
+            records.reverse();
+        }
+    }
+    assert_eq!(results.len(), 1, "{results:?}");
+    values(&results.first().unwrap().into())
+}
+
+#[test]
+fn a_rewrite_neither_erases_a_later_sibling_nor_restores_the_value_that_it_has_replaced() {
+    for written in [version("a", 1), version("a", 1).to_round()] {
+        let old = Record::live(written, "old");
+        let (first, second) = (rewrite(&old, 3), rewrite(&old, 4));
+        let beside = with((&old).into(), version("a", 2), "new").to_record();
+        assert_eq!(merged_values(&[&old, &beside, &first, &second]), ["new", "old"]);
+        assert_eq!(beside.merge(first.clone()).as_written().value.unwrap(), "new");
+        for value in [Some(Bytes::from("new")), None] {
+            let mut set = SiblingSet::from(&old);
+            set.write(
+                &set.context(&key()),
+                Record { value: value.clone(), ..Record::tombstone(version("a", 2)) },
+            );
+            assert_eq!(merged_values(&[&old, &set.to_record(), &first, &second]), value.as_slice());
+        }
+    }
+}
+
+#[test]
+fn a_client_that_has_read_a_rewrite_does_not_replace_the_siblings_that_it_lacked() {
+    for old in [Record::live(version("a", 1), "old"), Record::tombstone(version("a", 1))] {
+        let (unseen, again) = (with((&old).into(), version("a", 2), "unseen"), rewrite(&old, 3));
+        let mut set = SiblingSet::from(&again);
+        assert_eq!(set.to_record(), again);
+        set.write(&set.context(&key()), Record::live(version("c", 4), "new"));
+        assert_eq!(
+            merged_values(&[&unseen.to_record(), &again, &set.to_record()]),
+            ["new", "unseen"]
+        );
+    }
+}
+
+#[test]
+fn a_rewrite_cancels_an_unfinished_write_of_a_round_and_replaces_what_its_own_write_did() {
+    let (old, earlier) =
+        (Record::live(version("a", 2), "old"), with(SiblingSet::default(), version("a", 1), "x"));
+    let (failed, again) = (Record::live(version("a", 3).to_round(), "failed"), rewrite(&old, 5));
+    assert_eq!(earlier.to_record().merge(again.clone()), again);
+    let set = with((&failed).into(), version("a", 4), "new").to_record();
+    assert_eq!(merged_values(&[&failed, &set, &again]), ["new", "old"]);
+}
+
 #[test]
 fn a_context_is_only_for_its_key() {
     let context = with(SiblingSet::default(), version("a", 1), "x").context(&key());

@@ -5,7 +5,7 @@ use quorate_node::{
     Command, Condition, Expiry, ItemAction, PeerRequest, ReadCommand, Replicas, Reply,
     TransactionCommand, TransactionItem, UpdateCommand, WriteCommand,
 };
-use quorate_record::Key;
+use quorate_record::{Key, SiblingSet};
 
 use super::{Scripted, moves_records, transactions::is_for};
 
@@ -45,6 +45,7 @@ pub(crate) fn lock_hides_a_write(cluster: &mut Scripted) {
 }
 
 /// A node that is cut off acknowledges a write. Then a majority writes the key at a coordinator that holds an older promise.
+#[cfg(test)]
 pub(crate) fn write_follows_an_unseen_one(cluster: &mut Scripted) {
     write_alone_beside_a_promise(cluster);
     put(cluster, 1, write("later"));
@@ -52,6 +53,7 @@ pub(crate) fn write_follows_an_unseen_one(cluster: &mut Scripted) {
 }
 
 /// Like [`write_follows_an_unseen_one`], but the later write is a transaction.
+#[cfg(test)]
 pub(crate) fn transaction_follows_an_unseen_write(cluster: &mut Scripted) {
     write_alone_beside_a_promise(cluster);
     let item =
@@ -61,6 +63,7 @@ pub(crate) fn transaction_follows_an_unseen_write(cluster: &mut Scripted) {
     check_ends_with(cluster, "later");
 }
 
+#[cfg(test)]
 fn write_alone_beside_a_promise(cluster: &mut Scripted) {
     cut_off(cluster, write("0"));
     // No promise is used beyond the end of its second.
@@ -71,6 +74,56 @@ fn write_alone_beside_a_promise(cluster: &mut Scripted) {
     cluster.wait_ms(20);
     put_alone(cluster, 0, write("alone"));
     cluster.wait_ms(5);
+}
+
+/// A node that is cut off replaces the old value with a context. A failed transaction then locks and unlocks that value.
+pub(crate) fn lock_meets_an_unseen_sibling(cluster: &mut Scripted) {
+    write_sibling_alone(cluster, write("old"));
+    lock_and_fail(cluster);
+    check_ends_with(cluster, "alone");
+    assert!(
+        (0..3).all(|node| cluster
+            .world
+            .record(node, &key())
+            .is_some_and(|it| it.sibling_count() == 0))
+    );
+}
+
+/// Like [`lock_meets_an_unseen_sibling`], but a default read deletes the old value, which has expired.
+#[cfg(test)]
+pub(crate) fn expiry_meets_an_unseen_sibling(cluster: &mut Scripted) {
+    write_sibling_alone(cluster, expiring());
+    cluster.wait_ms(TTL_MS);
+    assert_eq!(read(cluster), None);
+    check_ends_with(cluster, "alone");
+}
+
+/// An earlier sibling is merged with a locked record between the commit and the unlock.
+#[cfg(test)]
+pub(crate) fn sibling_replaces_a_lock(cluster: &mut Scripted) {
+    write_sibling_alone(cluster, write("old"));
+    let item =
+        TransactionItem::new(key(), ItemAction::Put { value: "later".into(), media_type: None });
+    cluster.world.submit(1, Command::Transaction(TransactionCommand::new(vec![item])));
+    cluster.wait_until("it commits", |it| {
+        it.records(2).iter().any(|(_, it)| it.is_journal() && it.is_unfinished())
+    });
+    cluster.world.end(1, crate::Loss::Process);
+    let locked = cluster.world.record(2, &key()).filter(|it| it.is_locked()).expect("it is locked");
+    cluster.execute(0, Command::Replica(PeerRequest::Merge { records: vec![(key(), locked)] }));
+    cluster.world.join_all();
+    cluster.wait_ms(3 * SETTLE_MS);
+    cluster.world.start_all([1]);
+    check_ends_with(cluster, "later");
+}
+
+fn write_sibling_alone(cluster: &mut Scripted, old: WriteCommand) {
+    cut_off(cluster, old);
+    let mut sibling = write("alone");
+    sibling.context =
+        cluster.world.record(0, &key()).map(|it| SiblingSet::from(&it).context(&key()));
+    put_alone(cluster, 0, sibling);
+    cluster.wait_ms(100);
 }
 
 /// A failed update stores an earlier delete again, which only one of its two owners has.

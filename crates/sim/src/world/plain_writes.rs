@@ -13,8 +13,8 @@ use crate::actors::carts::is_cart;
 #[derive(Debug)]
 pub(crate) struct PlainWrite {
     pub(crate) at_us: u64,
-    /// Whether its version was promised, so that it may repeat an older record.
-    pub(crate) is_of_round: bool,
+    /// Whether it is from a round below level 8.
+    pub(crate) is_of_unmarked_round: bool,
     /// The value and its client-visible version; `None` for a tombstone.
     pub(crate) value: Option<(Bytes, Version)>,
 }
@@ -46,11 +46,12 @@ impl World {
         };
         let written = record.clone().as_written();
         let value = written.value.map(|value| (value, written.version));
-        let is_of_round = self.promised.contains(&record.version);
+        let is_of_unmarked_round =
+            self.promised.contains(&record.version) && !record.version.is_of_round();
         let writes = self.plain_writes.entry(key.clone()).or_default();
         writes.entry(record.version).or_insert(PlainWrite {
             at_us: self.now_us,
-            is_of_round,
+            is_of_unmarked_round,
             value,
         });
     }

@@ -84,7 +84,7 @@ impl World {
         let own = Version { writer: process.node.writer(), ..version };
         if is_void_or_old
             || process.node.is_settled()
-            || ![own, own.to_atomic()].contains(&version)
+            || ![own, own.to_atomic(), own.to_round()].contains(&version)
             || version.timestamp < floor
             || held >= Some(version)
         {

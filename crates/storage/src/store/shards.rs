@@ -282,9 +282,15 @@ impl Shards {
         let verdict = part.judge(&entry, &self.writers);
         let needs_merge = match verdict {
             Verdict::Answer(answer) | Verdict::Wait(_, answer) => {
-                matches!(answer, Applied::Superseded(by) if by.is_dot())
+                let may_keep =
+                    |by: Version| by.is_dot() || (by.is_of_round() && record.is_sibling_set());
+                matches!(answer, Applied::Superseded(by) if may_keep(by))
             }
-            Verdict::Write { .. } => record.is_sibling_set(),
+            Verdict::Write { .. } => {
+                record.is_sibling_set()
+                    || (record.rewritten_write().is_some()
+                        && part.has_sibling_set(entry.position(), &self.writers))
+            }
         };
         if needs_merge {
             return Ok(Outcome::NeedsMerge);

@@ -50,7 +50,7 @@ impl MergedSets {
         planted!(SetsMoveOneWay, return);
         let Some(SentRequest { body: PeerRequest::Merge { records }, .. }) = sent else { return };
         for ((key, record), outcome) in records.iter().zip(outcomes) {
-            let is_merged = record.is_sibling_set() && matches!(outcome, PutOutcome::Superseded(_));
+            let is_merged = matches!(outcome, PutOutcome::Superseded(by) if by.is_dot() || record.is_sibling_set());
             if is_merged && self.first_direction.is_none() {
                 self.tokens.insert(quorate_ring::token(key.as_bytes()));
             }

@@ -75,7 +75,10 @@ impl Proposer {
             let room = if record.is_locked() { VERSIONS_PER_LOCK } else { 0 };
             let count = cx.limits.round_operations + room;
             let reserved = asks_ahead.then(|| reserve_versions(count, cx).ok()?);
-            let next = reserved.flatten().map(|(_, last)| last);
+            // The owners take the writer of the promise from the record.
+            let next = reserved
+                .flatten()
+                .map(|(_, last)| Version { timestamp: last.timestamp, ..record.version });
             let (at, promised_by, delta_sent_to) = (cx.now.instant, Vec::new(), Vec::new());
             SentRecord { phase, record, at, next, promised_by, delta, delta_sent_to }
         });
@@ -136,18 +139,17 @@ fn stored_form(
         SwapRecord::New { version, over } => {
             (version, swapping.round().and_then(Round::record).cloned(), over)
         }
-        // An ordinary record would replace the concurrent values that this majority lacks.
-        SwapRecord::Again { version, found: Some(found) } if found.payload.is_sibling_set() => {
-            let mut set = SiblingSet::from(&found.payload);
-            set.raise_version(version);
-            return set.to_record();
-        }
         SwapRecord::Again { version, found: Some(found) } => {
             attributes.name = found.name;
             (version, Some(found.payload.clone()), found.replaced().collect())
         }
         SwapRecord::Again { version, found: None } => (version, None, Vec::new()),
     };
+    // An ordinary record would replace the concurrent values that this majority lacks.
+    if let Some(mut set) = content.as_ref().filter(|it| it.is_sibling_set()).map(SiblingSet::from) {
+        set.raise_version(version);
+        return set.to_record();
+    }
     if let Some(journal) = content.as_ref().filter(|it| it.is_journal()) {
         return Record { version, ..journal.clone() };
     }

@@ -271,20 +271,23 @@ impl Proposer {
         let lock = round.lock().filter(|_| result.is_ok());
         match result {
             Ok(SwapReceipt { outcome, acks, needed, n }) => {
+                let stored = match &outcome {
+                    SwapOutcome::Written { .. } => round.record(),
+                    SwapOutcome::Read(found) => found.as_ref().map(|it| &it.payload),
+                    SwapOutcome::Refused(_) => None,
+                };
+                // A sibling set does not replace an earlier attempt, so that may still appear.
+                if stored.is_some_and(Record::is_sibling_set) {
+                    let open =
+                        self.queues.open(&members).filter(|(_, it)| !it.operation.is_repeatable());
+                    let lost = open.filter(|(id, it)| round.has_written(*id) || it.is_in_doubt());
+                    for id in lost.map(|(id, _)| id).collect::<Vec<_>>() {
+                        self.end(id, Ok(indeterminate(None, cx)), cx);
+                    }
+                }
                 let results = match outcome {
                     SwapOutcome::Written { name } => round.take_results(Some(name)),
-                    SwapOutcome::Read(found) => {
-                        // Writing a sibling set again does not replace an earlier attempt, so that may still appear.
-                        if found.is_some_and(|found| found.payload.is_sibling_set()) {
-                            let open = self.queues.open(&members);
-                            let lost =
-                                open.filter(|(id, it)| round.has_written(*id) || it.is_in_doubt());
-                            for id in lost.map(|(id, _)| id).collect::<Vec<_>>() {
-                                self.end(id, Ok(indeterminate(None, cx)), cx);
-                            }
-                        }
-                        round.take_results(None)
-                    }
+                    SwapOutcome::Read(_) => round.take_results(None),
                     SwapOutcome::Refused(found) => {
                         let current =
                             found.and_then(|found| found.name.map(|_| found.payload.name()));

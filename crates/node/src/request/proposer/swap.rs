@@ -9,7 +9,7 @@ use quorate_record::{ClockError, Key, NodeId, Record, Stamp, Timestamp, Version}
 
 use super::{Event, Proposer, deltas::Base, memory::AfterGrant, record::SentRecord, round::Round};
 use crate::{
-    OperationOutcome, PeerRequest, PeerResponse, Refusal, RequestFailure,
+    Level, OperationOutcome, PeerRequest, PeerResponse, Refusal, RequestFailure,
     api::peer::{Prepare, value_bytes},
     context::{
         Context,
@@ -487,8 +487,10 @@ pub(super) fn reserve_versions(
     count: usize,
     cx: &mut Context<'_>,
 ) -> Result<Option<(Version, Version)>, ClockError> {
-    let Some(first) = cx.issue_version().map(Version::to_atomic) else { return Ok(None) };
+    let is_marked = cx.stores_results && cx.level >= Level::MARKED_ROUNDS;
+    let mark = if is_marked { Version::to_round } else { Version::to_atomic };
+    let Some(first) = cx.issue_version().map(mark) else { return Ok(None) };
     let Some(between) = (count as u64).checked_sub(2) else { return Ok(Some((first, first))) };
     cx.observe_version(Timestamp::from_bits(first.timestamp.bits().saturating_add(between)))?;
-    Ok(cx.issue_version().map(|last| (first, last.to_atomic())))
+    Ok(cx.issue_version().map(|last| (first, mark(last))))
 }

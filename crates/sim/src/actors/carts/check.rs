@@ -181,8 +181,8 @@ impl Check<'_> {
         let replaces = |plain: &PlainWrite| match &plain.value {
             _ if plain.at_us > during_us.end => false,
             Some((other, _)) if other == value => false,
-            // A conditional or atomic request may write an older record again. It sees only what a majority holds.
-            _ if !is_strict && plain.is_of_round => true,
+            // Below level 8, a round that stores an older record again erases what no majority holds.
+            _ if !is_strict && plain.is_of_unmarked_round => true,
             Some((_, name)) => *name > version,
             None => may_be_deleted(),
         };

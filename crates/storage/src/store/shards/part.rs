@@ -122,6 +122,12 @@ impl Part {
         in_flight.or_else(|| self.index.get(position))
     }
 
+    /// Whether the durable record at a position is a sibling set, or the newest one in flight.
+    pub(super) fn has_sibling_set(&self, position: Position, writers: &Writers) -> bool {
+        let in_flight = self.greatest_in_flight(position).map(|number| &self.write(number).entry);
+        in_flight.into_iter().chain(self.index.get(position)).any(|it| it.is_sibling_set(writers))
+    }
+
     /// Whether a new record for a position is in flight.
     pub(super) fn is_writing(&self, position: Position) -> bool {
         self.greatest_in_flight(position).is_some()

@@ -67,7 +67,7 @@ impl Direct {
         let quorum = write.header.quorum;
         let is_majority =
             !receipt.sloppy && quorum.w() >= Quorum::majority(quorum.n()) && !quorum.is_local();
-        // A round cannot store a sibling set again, because its record would cover the dots (P12).
+        // A sibling set needs no protection, because replicas merge it with the record of such a round (decision 72).
         let mut is_safe = is_majority
             || !cx.has_pending_writes
             || write.record.is_sibling_set()
