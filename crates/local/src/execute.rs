@@ -202,10 +202,15 @@ pub(crate) fn read(response: Result<PeerResponse, ReadError>) -> StoreResult {
 }
 
 pub(crate) fn version(store: &Store, key: &Key) -> StoreResult {
-    read(store.intact_version(key).map(|version| match version {
-        Some(_) => PeerResponse::Version(version),
-        None => PeerResponse::Found(None),
-    }))
+    match store.key_status(key) {
+        Ok(it) if it.has_promise || it.is_unfinished => {
+            StoreResult::VersionInRounds { version: it.version, is_locked: it.is_unfinished }
+        }
+        status => read(status.map(|it| match it.version {
+            Some(_) => PeerResponse::Version(it.version),
+            None => PeerResponse::Found(None),
+        })),
+    }
 }
 
 pub(crate) fn found_hint(found: Result<Option<Hint>, ReadError>) -> StoreResult {

@@ -117,10 +117,16 @@ pub(crate) fn get_hint(origin: Origin, key: Key, cx: &mut Context<'_>) {
     cx.store(StoreOp::FindHint { key }, StoreWaiter::Response(origin));
 }
 
-/// Reads the version of a key.
-pub(crate) fn version(origin: Origin, key: Key, votes: bool, cx: &mut Context<'_>) {
+/// Reads the version of a key. An announcement is rejected if the store shows that the key is still in rounds.
+pub(crate) fn version(
+    origin: Origin,
+    key: Key,
+    votes: bool,
+    is_announcement: bool,
+    cx: &mut Context<'_>,
+) {
     let token = quorate_ring::token(key.as_bytes());
-    let waiter = StoreWaiter::Version { origin, token, votes };
+    let waiter = StoreWaiter::Version { origin, is_announcement, token, votes };
     look_up(origin, key, |key| StoreOp::Version { key }, waiter, cx);
 }
 

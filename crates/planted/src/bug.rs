@@ -538,6 +538,8 @@ bugs! {
         "The delegate commits a transaction although its sender has not allowed that.";
     AllowedCommitRepeated, "allowed-commit-repeated",
         "A node runs a transaction again after its delegate has failed, although it has allowed the commit.";
+    AnnouncementIgnoresStore, "announcement-ignores-store",
+        "An owner lets an atomic write bypass a lock, or a round from before its restart.";
     RewriteErasesSiblings, "rewrite-erases-siblings",
         "A round that stores a value again replaces the later siblings that its majority lacks.";
     UnstoredReplyNotSent, "unstored-reply-not-sent",

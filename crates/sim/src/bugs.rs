@@ -353,6 +353,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::WriteDatedByPromise => Setting::Profile("mixed"),
         Bug::UnstoredReplyNotSent => Setting::Script(scripts::pops::node_hangs_during_pops),
         Bug::RewriteErasesSiblings => Setting::Script(modes::lock_meets_an_unseen_sibling),
+        Bug::AnnouncementIgnoresStore => Setting::Script(modes::write_follows_a_forgotten_round),
         Bug::RejectionKeepsMemory => Setting::Profile("pipelines-limits"),
         Bug::ReservationKept => Setting::Profile("transactions"),
     }

@@ -53,8 +53,6 @@ pub(crate) enum Exception {
     FailureBesideWrite,
     /// A coordinator fails with an operation whose node has versions too far ahead for it, and so could give it no lower bound (P13).
     FailureBehindClock,
-    /// An atomic write overwrites the record of a round, because an owner has forgotten that round (P13).
-    ForgottenRound,
     /// An atomic write is retried during a failure or a layout change, and overwritten before it learns its version (P13).
     OverwrittenWrite,
     /// An atomic request races with a plain write (P13).
@@ -97,6 +95,8 @@ pub(crate) enum Exception {
 
     /// An injection site has made the request's node act as if it were overloaded.
     InjectedOverload,
+    /// An injection site has made an owner overlook a round, so that an atomic write overwrites its record.
+    InjectedForgottenRound,
     /// An injection site has made the request's node compete with a healthy coordinator.
     InjectedTakeBack,
     /// An injection site has kept the request's node from forwarding, and its clock is behind that of an owner.
@@ -114,7 +114,7 @@ impl Exception {
             Self::BelowLevel5 => "exception: atomic request below level 5",
             Self::FailureBesideWrite => "exception: coordinator fails beside an atomic write",
             Self::FailureBehindClock => "exception: coordinator fails with a clock that is behind",
-            Self::ForgottenRound => "exception: write overwrites a forgotten round",
+            Self::InjectedForgottenRound => "exception: injected write over a round",
             Self::OverwrittenWrite => "exception: retried write is overwritten",
             Self::PlainWrite => "exception: race with a plain write",
             Self::OutbidContext => "exception: a round outbids a write with a context",
@@ -180,7 +180,7 @@ pub(crate) struct Races {
     pub(crate) is_beside_write: bool,
     /// Whether no update had been acknowledged shortly before such a write.
     pub(crate) is_beside_write_of_idle_key: bool,
-    /// Whether such a write has followed a round that an owner may have forgotten.
+    /// Whether such a write has followed a round that a site has made an owner overlook.
     pub(crate) is_beside_forgotten_round: bool,
     /// Whether a write that is not atomic has been open since its round began.
     pub(crate) is_beside_plain_write: bool,
@@ -312,7 +312,7 @@ impl FailedRequest {
                 E::FailureBehindClock,
                 *cause == ResultErased && clocks.are_versions_ahead && faults.has_failing_node,
             ),
-            (E::ForgottenRound, is_erased && races.is_beside_forgotten_round),
+            (E::InjectedForgottenRound, is_erased && races.is_beside_forgotten_round),
             (E::PlainWrite, is_erased && races.is_beside_plain_write),
             (E::PurgedResult, *cause == ResultErased && limits.is_below_horizon),
             (

@@ -74,7 +74,11 @@ pub use store::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::probe::probe_disk;
-    pub use crate::store::{footprint::Footprint, promises::PromiseReview, reclaim::DiskPressure};
+    pub use crate::store::{
+        footprint::Footprint,
+        promises::{KeyStatus, PromiseReview},
+        reclaim::DiskPressure,
+    };
 }
 
 /// Compiles the example in the README.

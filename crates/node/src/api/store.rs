@@ -301,6 +301,9 @@ pub enum StoreResult {
     /// A read has completed. Contains the response that a peer would get, which is
     /// [`PeerResponse::Refused`] if the read failed.
     Read(PeerResponse),
+    /// The result of [`StoreOp::Version`] for a key that has a promise or a lock.
+    #[doc(hidden)]
+    VersionInRounds { version: Option<Version>, is_locked: bool },
     /// A count or a log sequence number, depending on the operation.
     Counted(u64),
     /// A batch was purged.

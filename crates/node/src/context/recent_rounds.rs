@@ -25,6 +25,8 @@ pub(crate) struct RecentRounds {
     current: IdMap<RecentPromise>,
     previous: IdMap<RecentPromise>,
     current_since: Instant,
+    /// The start of the process. Only the store knows of earlier promises.
+    started: Instant,
     /// Empty until the first atomic write.
     writes: Vec<WriteSlot>,
 }
@@ -76,6 +78,7 @@ impl RecentRounds {
             current: IdMap::default(),
             previous: IdMap::default(),
             current_since: now,
+            started: now,
             writes: Vec::new(),
         }
     }
@@ -159,6 +162,13 @@ impl RecentRounds {
     /// Whether an atomic write could erase results that an operation still needs.
     pub(crate) fn has_recent_promise(&self, key: &Key, now: Instant) -> bool {
         self.recent(token(key), now).is_some_and(|it| !it.has_left)
+    }
+
+    /// Whether an atomic write must join the rounds of a key for which the store has a promise or a lock, although this table has
+    /// no recent promise. A lock can outlast the retention, and a promise can be from just before a restart.
+    pub(crate) fn may_have_forgotten(&self, token: u64, is_locked: bool, now: Instant) -> bool {
+        planted!(AnnouncementIgnoresStore, return false);
+        is_locked || (now < self.started + self.retention && self.recent(token, now).is_none())
     }
 
     /// Notes the timestamp of an atomic write that is about to be sent.

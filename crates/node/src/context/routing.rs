@@ -188,6 +188,7 @@ pub(crate) enum StoreWaiter {
     },
     Version {
         origin: Origin,
+        is_announcement: bool,
         token: u64,
         votes: bool,
     },

@@ -44,7 +44,18 @@ impl Node {
                 let horizon = self.incarnations.purge_horizon_at(token, cx);
                 replica::found(origin, votes, horizon, response, cx);
             }
-            (StoreWaiter::Version { origin, votes, token }, StoreResult::Read(response)) => {
+            (
+                StoreWaiter::Version { origin, token, is_announcement: true, .. },
+                StoreResult::VersionInRounds { is_locked, .. },
+            ) if cx.recent_rounds.may_have_forgotten(token, is_locked, now.instant) => {
+                cx.respond(origin, PeerResponse::Contended)
+            }
+            (waiter, StoreResult::VersionInRounds { version, .. }) => {
+                let found =
+                    version.map_or(PeerResponse::Found(None), |_| PeerResponse::Version(version));
+                self.store_completed(waiter, StoreResult::Read(found), now);
+            }
+            (StoreWaiter::Version { origin, votes, token, .. }, StoreResult::Read(response)) => {
                 let horizon = self.incarnations.purge_horizon_at(token, cx);
                 replica::found_version(origin, votes, horizon, response, cx);
             }

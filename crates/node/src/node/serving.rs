@@ -267,11 +267,11 @@ impl Node {
                     cx.recent_rounds.note_write(&key, timestamp);
                 }
                 let votes = self.incarnations.votes_for(&key, cx);
-                replica::version(origin, key, votes, cx);
+                replica::version(origin, key, votes, true, cx);
             }
             PeerRequest::Version { key } | PeerRequest::VersionOrContended { key } => {
                 let votes = self.incarnations.votes_for(&key, cx);
-                replica::version(origin, key, votes, cx);
+                replica::version(origin, key, votes, false, cx);
             }
             // This node's own merges are exempt, so that a rebuild makes progress while an owner is down (decision 33).
             PeerRequest::Merge { records }

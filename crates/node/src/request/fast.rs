@@ -157,6 +157,17 @@ impl FastPath {
             (FastRequest::Query(_), StoreResult::Read(PeerResponse::Version(own))) => {
                 self.own_version_found(id, own, cx);
             }
+            (FastRequest::Query(query), StoreResult::VersionInRounds { version, is_locked }) => {
+                let token = quorate_ring::token(query.write.key.as_bytes());
+                match cx.environment.recent_rounds.may_have_forgotten(
+                    token,
+                    is_locked,
+                    cx.now.instant,
+                ) {
+                    true => self.hand_over(id, cx),
+                    false => self.own_version_found(id, version, cx),
+                }
+            }
             (FastRequest::Write(_), StoreResult::Written(PutOutcome::Stored)) => self.held(id, cx),
             (_, reply) => {
                 self.hand_over(id, cx);

@@ -63,7 +63,7 @@ fn each_exception_needs_its_own_cause_and_all_its_circumstances() {
         FailureBesideWrite: ResultErased, not Contended, if races.is_beside_write_of_idle_key, faults.has_failing_node;
         OverwrittenWrite: VersionErased, not ResultErased, if races.is_beside_write, faults.has_faulty_node;
         FailureBehindClock: ResultErased, not Contended, if clocks.are_versions_ahead, faults.has_failing_node;
-        ForgottenRound: ResultErased, not Contended, if races.is_beside_forgotten_round;
+        InjectedForgottenRound: ResultErased, not Contended, if races.is_beside_forgotten_round;
         PlainWrite: ResultErased, not Contended, if races.is_beside_plain_write;
         PurgedResult: ResultErased, not VersionErased, if limits.is_below_horizon;
         InjectedTakeBack: Contended, not Impossible, if has_timed_out, races.has_raced_with_rounds, faults.has_injected_take_back;

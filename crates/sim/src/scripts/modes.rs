@@ -126,6 +126,44 @@ fn write_sibling_alone(cluster: &mut Scripted, old: WriteCommand) {
     cluster.wait_ms(100);
 }
 
+/// All owners restart between an update and a default write, which must still keep the stored results of the key.
+pub(crate) fn write_follows_a_forgotten_round(cluster: &mut Scripted) {
+    begin(cluster, 3);
+    cluster.execute(0, Command::Update(UpdateCommand::add(key(), 1)));
+    (0..3).for_each(|node| cluster.world.end(node, crate::Loss::Process));
+    cluster.world.start_all(0..3);
+    cluster.wait_ms(1_200);
+    put(cluster, 1, write("later"));
+    cluster.wait_ms(100);
+    if cluster.world.record(1, &key()).and_then(|it| it.results()).is_none() {
+        cluster
+            .world
+            .breaks("[updates] a write has erased the results of a recent round".to_owned());
+    }
+}
+
+/// An atomic write meets a lock that is older than the owners' memory of rounds.
+#[cfg(test)]
+pub(crate) fn write_meets_an_old_lock(cluster: &mut Scripted) {
+    begin(cluster, 3);
+    let delete = || {
+        let mut command =
+            TransactionCommand::new(vec![TransactionItem::new(key(), ItemAction::Delete)]);
+        command.options.timeout = Some(std::time::Duration::from_secs(20));
+        Command::Transaction(command)
+    };
+    cluster.execute(0, delete());
+    put(cluster, 0, write("old"));
+    hold(cluster, |_, _, it| is_for(it, b"\xff"));
+    cluster.world.submit(0, delete());
+    cluster.wait_ms(SETTLE_MS);
+    let request = cluster.world.submit(1, crate::cost::atomic(Command::Write(write("later"))));
+    cluster.wait_ms(50);
+    assert!((0..3).all(|node| cluster.world.record(node, &key()).is_some_and(|it| it.is_locked())));
+    cluster.world.holds_back = None;
+    assert!(matches!(cluster.reply_to(request), Some(Reply::Written(_))));
+}
+
 /// A failed update stores an earlier delete again, which only one of its two owners has.
 pub(crate) fn failed_update_repeats_a_delete(cluster: &mut Scripted) {
     cut_off(cluster, write("old"));

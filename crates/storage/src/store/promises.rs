@@ -7,6 +7,7 @@ use quorate_record::{Key, Timestamp, Version};
 use super::Applied;
 use super::{Store, too_many_writers};
 use crate::{
+    ReadError,
     capacity::StoreCapacity,
     log::queue::LogError,
     store::index::{SHARDS, Shard, shard_of},
@@ -54,7 +55,33 @@ pub struct PromiseReview {
     pub next: Option<u64>,
 }
 
+/// The version of a key, and the traces that conditional writes have left on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyStatus {
+    /// The version of its durable record.
+    pub version: Option<Version>,
+    /// Whether it has a promise, which may be fulfilled.
+    pub has_promise: bool,
+    /// Whether its record is among the [unfinished](Store::unfinished) ones.
+    pub is_unfinished: bool,
+}
+
 impl Store {
+    /// Like [`intact_version`](Self::intact_version), with the key's promise and lock.
+    #[doc(hidden)]
+    pub fn key_status(&self, key: &Key) -> Result<KeyStatus, ReadError> {
+        let (shards, position) = (&self.core.shards, self.core.position(key.as_bytes()));
+        let part = shards.part(shard_of(position.token));
+        match part.index.get(position) {
+            Some(entry) if entry.is_damaged() => Err(ReadError::Damaged),
+            entry => Ok(KeyStatus {
+                version: entry.map(|it| it.version(&shards.writers)),
+                has_promise: part.promises.get(position).is_some(),
+                is_unfinished: part.index.is_unfinished(position),
+            }),
+        }
+    }
+
     /// Promises to reject every record of `key` that is older than `version`, whatever its source.
     /// This is the Paxos prepare step of a conditional write. Call [`Self::expect_promises`] first.
     ///

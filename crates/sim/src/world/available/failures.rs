@@ -50,10 +50,8 @@ impl World {
         let write_since_us = request.round_start_us.saturating_sub(HOLD_US);
         // An owner remembers a round for two timeouts and a second, and a write may take another timeout.
         let round_since_us = write_since_us.saturating_sub(3 * self.timeout_us() + HOLD_US);
-        let may_have_forgotten = |node: usize| {
-            self.machines[node].started_us >= round_since_us
-                || self.availability.has_had(node, |it| it.forgetful_us, round_since_us)
-        };
+        let may_have_forgotten =
+            |node: usize| self.availability.has_had(node, |it| it.forgetful_us, round_since_us);
         Races {
             has_raced_with_rounds: key.promise_us.is_some()
                 && (key.reply_us >= Some(request.start_us) || others().next().is_some()),

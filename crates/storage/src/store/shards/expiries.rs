@@ -7,7 +7,7 @@ use quorate_record::{Stamp, internal::STRIPPED_EXPIRY_MS};
 use super::{Shards, part::Part};
 use crate::store::{
     ExpiredValues,
-    index::{Entry, Expiry, Position, SHARDS, UNFINISHED, shard_of},
+    index::{Entry, Expiry, Position, SHARDS, shard_of},
 };
 
 /// The typical size of the frame of a stripped record.
@@ -41,7 +41,7 @@ impl Shards {
     }
 
     pub(crate) fn is_unfinished(&self, position: Position) -> bool {
-        self.part(shard_of(position.token)).index.expiry_of(position) == Some(UNFINISHED)
+        self.part(shard_of(position.token)).index.is_unfinished(position)
     }
 
     /// Whether any value has expired by `at_ms` (milliseconds since the Unix epoch).

@@ -19,8 +19,12 @@ impl Shard {
         self.unfinished.iter().filter_map(|position| self.get(*position))
     }
 
+    pub(crate) fn is_unfinished(&self, position: Position) -> bool {
+        self.unfinished.contains(&position)
+    }
+
     pub(crate) fn expiry_of(&self, position: Position) -> Option<u64> {
-        if self.unfinished.contains(&position) {
+        if self.is_unfinished(position) {
             return Some(UNFINISHED);
         }
         let (leaf, found) = self.find(position);
