@@ -199,6 +199,12 @@ impl MultiOperation {
         self.commands.iter().map(Command::size_bytes).sum::<usize>() + size_of_val(&self.keys[..])
     }
 
+    /// The part of its [size](Self::size_bytes) that is the text of scripts.
+    #[must_use]
+    pub fn script_bytes(&self) -> usize {
+        self.commands.iter().filter(|it| it.is_script()).map(|it| it.args()[1].len()).sum()
+    }
+
     /// The total length to which `SETBIT` and `SETRANGE` extend strings, which the size of the request does not show.
     #[must_use]
     pub fn padded_bytes(&self) -> usize {

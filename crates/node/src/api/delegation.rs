@@ -9,6 +9,8 @@ use crate::{ItemError, ItemResult, RedisReply, Reply, request::transaction::prog
 
 /// The maximum size of a delegated transaction, and of its result. They need no reservation in the ledger.
 pub(crate) const MAX_DELEGATED_BYTES: usize = 16 << 10;
+/// The text of its scripts has a limit of its own: a client that calls a script by its digest cannot make that smaller.
+pub(crate) const MAX_DELEGATED_SCRIPT_BYTES: usize = 1 << 20;
 /// The maximum number of its keys.
 pub(crate) const MAX_DELEGATED_KEYS: usize = 64;
 

@@ -574,6 +574,7 @@ impl PeerRequest {
             Self::PutDelta(put) => put.delta.value_bytes(),
             Self::Merge { records } => all_value_bytes(records),
             Self::KeepResult(keep) => keep.attempt.result.value_bytes(),
+            Self::Delegate(delegation) => delegation.body.script_bytes(),
             Self::Issue(write) => write.value.as_ref().map_or(0, Bytes::len),
             Self::ChangeScripts(ScriptChange::Add(body)) => body.len(),
             Self::Forward(forward) | Self::ForwardWithTicket(forward, _) => {

@@ -11,7 +11,7 @@ use quorate_redis::{Environment, internal::MultiOperation};
 use super::values::{Values, Writes};
 use crate::{
     ItemError, Rejection, Reply, TransactionItem,
-    api::delegation::MAX_DELEGATED_BYTES,
+    api::delegation::{MAX_DELEGATED_BYTES, MAX_DELEGATED_SCRIPT_BYTES},
     cluster::space::Restriction,
     context::memory::{DECODED_COPIES, READ_COPIES},
 };
@@ -60,6 +60,16 @@ pub(crate) fn placeholder_key() -> Key {
     Key::new("script").expect("it is short")
 }
 
+impl Body {
+    /// The size of the text of its scripts.
+    pub(crate) fn script_bytes(&self) -> usize {
+        match self {
+            Self::Items(_) => 0,
+            Self::Redis(operation) => operation.script_bytes(),
+        }
+    }
+}
+
 impl KeyUse {
     pub(super) const fn add(&mut self, other: Self) {
         self.writes |= other.writes;
@@ -105,11 +115,14 @@ impl Program {
     pub(super) fn can_be_delegated(&self) -> bool {
         let bytes = match &self.body {
             Body::Items(items) => size_of_val(&items[..]) + items::write_bytes(items),
-            Body::Redis(operation) => operation.size_bytes(),
+            Body::Redis(operation) => operation.size_bytes() - operation.script_bytes(),
         };
         let is_restricted =
             self.restrictions.values().chain([&self.other_restriction]).any(Option::is_some);
-        bytes <= MAX_DELEGATED_BYTES && !is_restricted && self.fixed_times_us.is_empty()
+        bytes <= MAX_DELEGATED_BYTES
+            && self.body.script_bytes() <= MAX_DELEGATED_SCRIPT_BYTES
+            && !is_restricted
+            && self.fixed_times_us.is_empty()
     }
 
     /// Whether it certainly writes nothing, and uses only its declared keys.
@@ -218,6 +231,25 @@ impl Program {
                 Effect { reply: Rejection::NoSpace(why).into(), ..effect }.without_writes()
             }
             None => effect,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_redis::{Command, Database, internal::Rights};
+
+    use super::*;
+
+    #[test]
+    fn a_long_argument_prevents_delegation_but_a_long_script_does_not() {
+        let long = " ".repeat(4 * MAX_DELEGATED_BYTES);
+        for (script, argument, expected) in [(&*long, "", true), ("", &*long, false)] {
+            let words = ["EVAL", script, "2", "a", "b", argument].map(|it| it.to_owned().into());
+            let commands = vec![Command::new(words.into()).unwrap()];
+            let scope = (Database::default(), Rights { prefix: "".into(), may_write: true });
+            let body = Body::Redis(MultiOperation::new(scope, commands, Vec::new()).into());
+            assert_eq!(Program::new(body).can_be_delegated(), expected);
         }
     }
 }

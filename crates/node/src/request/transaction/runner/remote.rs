@@ -2,7 +2,7 @@
 //!
 //! It declines a transaction at the first sign of trouble. Only the client's node reserves memory for it, and reports errors.
 
-use std::{collections::BTreeSet, time::Instant};
+use std::collections::BTreeSet;
 
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId, internal::LockHolder};
@@ -31,6 +31,8 @@ use crate::{
 
 /// The number of peers' transactions that a node runs at once.
 const MAX_REMOTE_MEMBERS: usize = 1_024;
+/// The total size of their scripts.
+const MAX_REMOTE_SCRIPT_BYTES: usize = 16 << 20;
 
 /// The sender of a transaction that a peer has delegated.
 #[derive(Debug)]
@@ -39,7 +41,7 @@ pub(super) struct Remote {
     node: NodeId,
     /// The id of its [`Delegation`].
     id: u64,
-    arrived: Instant,
+    script_bytes: usize,
     /// See [`DelegationEnd::shared`].
     shared: Vec<u64>,
     /// The attempt whose commit has been proposed to the sender. No other attempt may run the transaction.
@@ -72,10 +74,12 @@ impl Runner {
             self.drop_withdrawn(origin, id, cx);
             return cx.respond(origin, PeerResponse::Declined);
         }
-        let program = Program::new(body);
+        let (script_bytes, program) = (body.script_bytes(), Program::new(body));
+        let held_bytes = || self.remote.values().map(|it| it.script_bytes).sum::<usize>();
         let can_run = cx.has_pending_writes
             && cx.epoch.is_member
             && self.remote.len() < MAX_REMOTE_MEMBERS
+            && (script_bytes == 0 || held_bytes() + script_bytes <= MAX_REMOTE_SCRIPT_BYTES)
             && (cx.requests.runs_scripts || !program.has_script())
             && program.declared_keys().all(|key| cx.large_bytes(key) == 0);
         let (Origin::Peer { node, .. }, true) = (origin, can_run) else {
@@ -84,10 +88,8 @@ impl Runner {
         let shared = program.declared_keys().filter(|key| self.is_used_beside(node, key));
         let shared = shared.map(|key| quorate_ring::token(key.as_bytes())).collect();
         let request = Sender::at_peer(token).id(cx.fresh_id());
-        self.remote.insert(
-            request,
-            Remote { origin, node, id, arrived: cx.now.instant, shared, proposed: None },
-        );
+        self.remote
+            .insert(request, Remote { origin, node, id, script_bytes, shared, proposed: None });
         let member = self.add_member(request, program, timeout, TimeoutScale::FIXED, cx);
         // Its sender has found that it needs locks.
         if !member.needs_locks() {
@@ -184,7 +186,7 @@ impl Runner {
         let mut late = self
             .remote
             .iter()
-            .filter(|(_, it)| it.arrived + slow_after(cx) <= cx.now.instant)
+            .filter(|(request, _)| self.members[request].arrived + slow_after(cx) <= cx.now.instant)
             .peekable();
         if late.peek().is_none() {
             return BTreeSet::new();
