@@ -13,7 +13,11 @@
 //! | `peers`, `processes`, `health` | connections, and the health of nodes |
 //! | `background`, `layouts`, `levels`, `promises`, `suspensions` | work that no client waits for |
 
-use std::{mem, sync::OnceLock, time::Instant};
+use std::{
+    mem,
+    sync::OnceLock,
+    time::{Duration, Instant},
+};
 
 use quorate_membership::Membership;
 use quorate_planted::buggify;
@@ -121,6 +125,8 @@ mod transactions;
 #[derive(Debug)]
 pub struct Node {
     pub(crate) environment: Environment,
+    /// The timeout of the settings. The one in `environment` may be longer, because of the distance between the nodes.
+    configured_timeout: Duration,
     startup: Startup,
     founding: Founding,
     reachability: Reachability,
@@ -245,6 +251,7 @@ impl Node {
             layout: ClusterLayout::default(),
             absences: Absences::new(config.suspend_after, start),
             shortages: Shortages::default(),
+            configured_timeout: requests.timeout,
             environment: Environment {
                 id,
                 peers,

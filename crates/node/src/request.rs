@@ -23,7 +23,7 @@ mod rules;
 mod shared_reads;
 mod startup;
 pub(crate) mod stored_results;
-mod timeout;
+pub(crate) mod timeout;
 pub(crate) mod transaction;
 
 use std::time::{Duration, Instant};

@@ -52,6 +52,8 @@ pub const MIN_SECRET_CHARS: usize = 32;
 
 /// The default of `max_connections` on a node with enough memory.
 pub(crate) const DEFAULT_MAX_CONNECTIONS: usize = 4096;
+/// Unlike a timeout that the operator has chosen, this one grows with the distance between the nodes.
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_millis(800);
 
 const OPEN_TO_CLIENTS: &str = "anyone who can reach a node can read and write all data under /kv; to require client tokens, set client_auth \
     to \"token\"";
@@ -244,7 +246,7 @@ impl ClusterConfig {
             sloppy: true,
             is_plain_by_default: false,
             read_repair: ReadRepair::Async,
-            timeout: Duration::from_millis(800),
+            timeout: DEFAULT_TIMEOUT,
             hint_ttl: Duration::from_secs(3 * 3600),
             hint_max_bytes: 1 << 30,
             anti_entropy: true,

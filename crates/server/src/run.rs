@@ -391,6 +391,7 @@ fn start_config(
     start.options.max_peer_bytes = memory.buffer(start.options.max_peer_bytes, 2);
     start.requests = RequestSettings::new(default_quorum(config));
     start.requests.timeout = config.timeout;
+    start.requests.timeout_follows_distance = config.timeout == crate::config::DEFAULT_TIMEOUT;
     start.requests.is_plain_by_default = config.is_plain_by_default;
     start.requests.max_value_bytes = config.max_value_bytes;
     start

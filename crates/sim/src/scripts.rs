@@ -3,6 +3,8 @@
 pub(crate) mod backups;
 pub(crate) mod busy;
 pub(crate) mod changes;
+#[cfg(test)]
+mod distance;
 pub(crate) mod floors;
 pub(crate) mod history;
 #[cfg(test)]
@@ -255,6 +257,7 @@ mod tests {
         changes::only_joining_nodes_are_reached,
         changes::read_outlasts_a_change,
         changes::reads_shrink,
+        distance::transfers_between_regions,
         floors::slow_write_is_repeated_below_a_floor,
         floors::slow_write_meets_new_owners,
         history::commit_is_stored_in_vain,

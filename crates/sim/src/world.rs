@@ -263,6 +263,7 @@ impl World {
         }
         let earlier = self.config.requests;
         self.config.requests = ClusterConfig::new(founding.clone()).requests;
+        self.config.requests.timeout_follows_distance = earlier.timeout_follows_distance;
         self.config.requests.watch_retention = earlier.watch_retention;
         self.config.requests.is_plain_by_default = earlier.is_plain_by_default;
         self.layouts = Layouts::new(founding.clone());

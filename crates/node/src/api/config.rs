@@ -67,6 +67,8 @@ pub struct RequestSettings {
     pub quorum: Quorum,
     /// The default timeout, for requests that do not specify one.
     pub timeout: Duration,
+    /// Whether the default timeout grows with the round trips between the nodes, up to tenfold.
+    pub timeout_follows_distance: bool,
     /// The maximum size of a value, in bytes.
     pub max_value_bytes: usize,
     /// While a prefix watch reads this node's log, and for this long afterwards, the cluster purges no
@@ -117,6 +119,7 @@ impl RequestSettings {
         Self {
             quorum,
             timeout: Duration::from_millis(800),
+            timeout_follows_distance: false,
             max_value_bytes: MAX_VALUE_BYTES,
             watch_retention: Duration::from_secs(7 * 60),
             runs_scripts: false,

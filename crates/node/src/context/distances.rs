@@ -106,6 +106,17 @@ impl Distances {
         self.to_majority.get(&node).copied().unwrap_or_default()
     }
 
+    /// The longest round trip to a majority among the nodes that are not down. All nodes get about the same result.
+    pub(crate) fn longest_to_majority(&self, own: NodeId, peers: &Membership<NodeId>) -> Duration {
+        let is_up = |node| node == own || peers.state(node).is_some_and(|it| it != PeerState::Down);
+        self.to_majority
+            .iter()
+            .filter(|(node, _)| is_up(**node))
+            .map(|it| *it.1)
+            .max()
+            .unwrap_or_default()
+    }
+
     /// Whether `node` reaches a majority about as quickly as the best of `owners`.
     pub(crate) fn is_well_placed(
         &self,

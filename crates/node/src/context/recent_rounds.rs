@@ -74,13 +74,17 @@ impl RecentRounds {
     /// `timeout` is the default one of requests.
     pub(crate) fn new(timeout: Duration, now: Instant) -> Self {
         Self {
-            retention: HOLD + 2 * timeout,
+            retention: retention(timeout),
             current: IdMap::default(),
             previous: IdMap::default(),
             current_since: now,
             started: now,
             writes: Vec::new(),
         }
+    }
+
+    pub(crate) fn set_timeout(&mut self, timeout: Duration) {
+        self.retention = retention(timeout);
     }
 
     /// For this long after a promise, an operation may need the results in the key's record.
@@ -213,6 +217,10 @@ impl RecentRounds {
     fn promise_mut(&mut self, token: u64) -> Option<&mut RecentPromise> {
         self.current.get_mut(&token).or_else(|| self.previous.get_mut(&token))
     }
+}
+
+fn retention(timeout: Duration) -> Duration {
+    HOLD + 2 * timeout
 }
 
 fn token(key: &Key) -> u64 {

@@ -13,7 +13,7 @@ use crate::{
         Environment,
         routing::{Call, Waiter},
     },
-    request::{coordinator::Coordinator, lists::LockedKeys},
+    request::{coordinator::Coordinator, lists::LockedKeys, timeout},
 };
 
 impl Node {
@@ -129,6 +129,7 @@ impl Node {
             distances.update(*id, peers, now.instant);
             self.instances.answered(peer, sent);
             clock.peer_reported(peer, wall_ms, sent, peers, now);
+            self.follow_distance(now);
             self.coordinate(now, Coordinator::resume_writes);
         }
         match status {
@@ -138,6 +139,26 @@ impl Node {
         if was_late {
             self.incarnations.repeat_status_request(peer, context!(self, now));
         }
+    }
+
+    /// Adapts the default timeout, and the durations that must outlast a request, to the distance between the nodes.
+    fn follow_distance(&mut self, now: Now) {
+        let Environment { id, peers, distances, requests, options, recent_rounds, .. } =
+            &mut self.environment;
+        if !requests.timeout_follows_distance {
+            return;
+        }
+        // More time would only lengthen the queues of an overloaded cluster.
+        let timeout = match distances.are_due_to_load(self.admission.load(now.instant).is_slow) {
+            true => self.configured_timeout,
+            false => timeout::for_distance(
+                self.configured_timeout,
+                distances.longest_to_majority(*id, peers),
+            ),
+        };
+        options.write_grace = options.write_grace + timeout * 2 - requests.timeout * 2;
+        recent_rounds.set_timeout(timeout);
+        requests.timeout = timeout;
     }
 
     fn status_received(&mut self, peer: NodeId, status: &Standing, sent: Instant, now: Now) {

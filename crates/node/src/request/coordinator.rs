@@ -265,8 +265,8 @@ impl Coordinator {
                 self.forwarder.submit(*step, Earlier::Nothing, &mut self.proposer, cx);
             }
             transaction::Event::Unlocked { key, lock } => self.proposer.unblock(&key, lock),
-            transaction::Event::JournalUnreachable { key, lock } => {
-                self.proposer.journal_unreachable(&key, lock, cx)
+            transaction::Event::JournalUnreachable(holder) => {
+                self.proposer.journal_unreachable(holder, cx)
             }
             transaction::Event::Unresponsive(peer) => self.forwarder.avoid(peer, cx.now.instant),
         }

@@ -1,4 +1,5 @@
-//! Scales the default timeout with the size of a request, so that a large one succeeds wherever a small one does (decision 63).
+//! Scales the default timeout with the size of a request, so that a large one succeeds wherever a small one does (decision 63), and
+//! with the distance between the nodes (decision 54).
 
 use std::time::Duration;
 
@@ -9,7 +10,16 @@ use crate::{MAX_TRANSACTION_ITEMS, RequestOptions};
 const KEYS_PER_TIMEOUT: usize = 1_024;
 const BYTES_PER_TIMEOUT: usize = 256 << 10;
 const MAX_SCALE: u8 = 10;
+/// A contended transaction takes about 15 round trips, and can lose 30 more if its delegate fails.
+const ROUND_TRIPS_PER_TIMEOUT: u32 = 48;
 const _: () = assert!(MAX_TRANSACTION_ITEMS <= MAX_SCALE as usize * KEYS_PER_TIMEOUT);
+
+/// The default timeout of a cluster whose nodes need this round trip to reach a majority.
+pub(crate) fn for_distance(configured: Duration, round_trip: Duration) -> Duration {
+    round_trip
+        .saturating_mul(ROUND_TRIPS_PER_TIMEOUT)
+        .clamp(configured, TimeoutScale(MAX_SCALE).timeout(configured))
+}
 
 /// The multiple of the default timeout that a request gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -22,7 +22,7 @@ mod sweeper;
 mod values;
 mod waiting;
 
-use quorate_record::{Key, NodeId, Version, internal::Lock};
+use quorate_record::{Key, NodeId, Version, internal::LockHolder};
 
 pub(super) use self::steps::{
     OpenStep, StepFailure, StepOutcome, Steps, failed_read, outcome_of_round, refused_step,
@@ -70,7 +70,7 @@ pub(super) enum Event {
     /// A key may no longer have this lock. Its next round finds out.
     Unlocked { key: Key, lock: Version },
     /// A lock cannot be released, because too few owners of its journal respond.
-    JournalUnreachable { key: Key, lock: Lock },
+    JournalUnreachable(LockHolder),
     /// The holder of a lock has not responded, so it should coordinate no steps.
     Unresponsive(NodeId),
 }

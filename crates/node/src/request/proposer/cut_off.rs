@@ -57,7 +57,7 @@ impl Proposer {
             let Some(pending) = self.queues.get(id) else { continue };
             match pending.operation.step().filter(|_| !pending.is_from_peer()).cloned() {
                 // No other node would take this step, so it keeps its chance.
-                Some(Step::Close { key, lock }) => self.journal_unreachable(&key, lock, cx),
+                Some(Step::Close { lock, .. }) => self.journal_unreachable(lock.holder, cx),
                 _ => self.end(id, Ok(cut_off(cx)), cx),
             }
         }

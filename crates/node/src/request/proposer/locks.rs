@@ -101,19 +101,17 @@ impl Proposer {
         }
     }
 
-    /// Ends the operations that wait for a lock whose journal this node does not reach. Its own keep waiting until the journal's owners
+    /// Ends the operations that wait for any lock of an attempt whose journal this node does not reach. Its own keep waiting until the journal's owners
     /// are marked down. A peer may reach them, so forwarded ones return at once.
     pub(in crate::request) fn journal_unreachable(
         &mut self,
-        key: &Key,
-        lock: Lock,
+        holder: LockHolder,
         cx: &mut Context<'_>,
     ) {
-        if !self.is_blocked_by(key, lock.version) {
-            return;
-        }
-        let is_stuck = is_stuck(&lock, cx);
-        let ended = self.queues.waiting_for(key).filter(|(_, it)| is_stuck || it.is_from_peer());
+        let is_stuck = is_stuck(holder, cx);
+        let keys = self.blocked.iter().filter(|(_, lock)| lock.holder == holder);
+        let waiting = keys.flat_map(|(key, _)| self.queues.waiting_for(key));
+        let ended = waiting.filter(|(_, it)| is_stuck || it.is_from_peer());
         for id in ended.map(|(id, _)| id).collect::<Vec<_>>() {
             self.note_obstacle(id, Obstacle::StuckLock);
             self.end(id, Ok(cut_off(cx)), cx);
@@ -126,7 +124,7 @@ impl Proposer {
         id: u64,
         cx: &Context<'_>,
     ) -> Option<OperationOutcome> {
-        if !is_stuck(self.blocked.get(&self.queues.get(id)?.key)?, cx) {
+        if !is_stuck(self.blocked.get(&self.queues.get(id)?.key)?.holder, cx) {
             return Some(contended(cx));
         }
         self.note_obstacle(id, Obstacle::StuckLock);
@@ -160,8 +158,8 @@ impl Proposer {
     }
 }
 
-fn is_stuck(lock: &Lock, cx: &Context<'_>) -> bool {
-    !sees_majority(&lock.holder.journal.key(), cx)
+fn is_stuck(holder: LockHolder, cx: &Context<'_>) -> bool {
+    !sees_majority(&holder.journal.key(), cx)
 }
 
 fn is_older(pending: &PendingOperation, lock: &Lock) -> bool {

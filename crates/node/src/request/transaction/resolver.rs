@@ -384,10 +384,10 @@ impl Resolver {
 
     /// Has no effect while a holder that does reach the journal may be about to unlock the key.
     fn report_unreachable_journal(&mut self, id: u64, cx: &Context<'_>) {
-        if let Some(Check { key, lock, since, .. }) = self.checks.get(&id)
+        if let Some(Check { lock, since, .. }) = self.checks.get(&id)
             && *since + attempt_duration(lock.holder.journal.node, cx) <= cx.now.instant
         {
-            self.events.push_back(Event::JournalUnreachable { key: key.clone(), lock: *lock });
+            self.events.push_back(Event::JournalUnreachable(lock.holder));
         }
     }
 

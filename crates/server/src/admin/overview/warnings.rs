@@ -142,6 +142,7 @@ impl View<'_> {
         let text = format!(
             "A round trip from {own} to {peer} takes {distance_ms} ms, so updates may time out. Raise timeout_ms to {needed_ms}."
         );
-        (self.config.timeout < needed).then(|| warning(WarningKind::ShortTimeout, own, text))
+        (self.node.rules().settings().timeout < needed)
+            .then(|| warning(WarningKind::ShortTimeout, own, text))
     }
 }
