@@ -16,7 +16,7 @@ use std::{
     io,
     ops::Range,
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicU64},
+    sync::{Arc, PoisonError, atomic::AtomicU64},
 };
 
 use self::{
@@ -29,6 +29,7 @@ use crate::{
         frame::{ALIGN_BYTES, FrameHeader},
         segment::{DATA_OFFSET, epoch, index},
     },
+    sync::{Mutex, MutexGuard},
 };
 
 /// The sector size: the unit that the simulated device writes atomically.

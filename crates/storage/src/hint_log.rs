@@ -9,7 +9,7 @@ use std::{
     io,
     ops::Range,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, PoisonError},
     time::Duration,
 };
 
@@ -39,6 +39,7 @@ use crate::{
         segment::DATA_OFFSET,
     },
     store::random,
+    sync::{Mutex, MutexGuard},
 };
 
 /// The kind of a frame that adds a hint.

@@ -39,7 +39,10 @@ pub mod fs;
 mod hint_log;
 mod log;
 mod probe;
+#[cfg(all(test, quorate_shuttle))]
+mod schedules;
 mod store;
+mod sync;
 
 pub use capacity::{Capacities, StoreCapacity};
 pub use data_dir::{

@@ -20,8 +20,7 @@ pub(crate) mod writer;
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    thread::JoinHandle,
+    sync::{Arc, PoisonError},
     time::Duration,
 };
 
@@ -41,6 +40,10 @@ use crate::{
         segments::{SegmentInfo, Segments, Slot},
         space::{Space, SpaceOptions},
         writer::{ActiveFile, Turn, Writer},
+    },
+    sync::{
+        Mutex, MutexGuard,
+        thread::{self, JoinHandle},
     },
 };
 
@@ -475,12 +478,12 @@ impl Log {
 
     fn start_threads(&mut self) -> std::io::Result<()> {
         let (space, shared) = (self.space.clone(), self.shared.clone());
-        let preparer = std::thread::Builder::new().name("log-prepare".into());
+        let preparer = thread::Builder::new().name("log-prepare".into());
         self.threads.push(preparer.spawn(move || space.run_background(|| shared.nudge()))?);
         let (shared, writer) = (self.shared.clone(), self.writer.clone());
         let clock = *self.clock.insert(Clock::start());
         self.lock_writer().clock = Some(clock);
-        let thread = std::thread::Builder::new().name("log-write".into());
+        let thread = thread::Builder::new().name("log-write".into());
         self.threads.push(thread.spawn(move || {
             loop {
                 let Turn { deadline, finished } = match writer.lock() {

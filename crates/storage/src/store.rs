@@ -28,10 +28,7 @@ use std::{
     io,
     ops::RangeInclusive,
     path::{Path, PathBuf},
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::{Arc, PoisonError},
     time::Duration,
 };
 
@@ -58,6 +55,10 @@ use crate::{
         recovery::OpenError,
     },
     store::index::{ENTRY_BYTES, Entry, Position, SHARDS, Shard, TooManyWriters, shard_of},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
 };
 
 pub use self::{

@@ -1,9 +1,7 @@
 //! Lets a submitting thread write its own frames.
 
-use std::sync::MutexGuard;
-
 use super::Log;
-use crate::log::writer::Writer;
+use crate::{log::writer::Writer, sync::MutexGuard};
 
 /// A guard that lets the calling thread write queued frames itself, instead of leaving that to the
 /// log's background writer thread.

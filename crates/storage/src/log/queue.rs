@@ -4,15 +4,18 @@ use std::{
     collections::VecDeque,
     io,
     ops::RangeInclusive,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, PoisonError},
     time::Duration,
 };
 
 use quorate_planted::buggify;
 
-use crate::log::{
-    frame::{HEADER_BYTES, frame_bytes},
-    segment::index,
+use crate::{
+    log::{
+        frame::{HEADER_BYTES, frame_bytes},
+        segment::index,
+    },
+    sync::{Condvar, Mutex, MutexGuard},
 };
 
 /// Larger frames do not count against frames of up to this size, because one of them can fill the whole queue.

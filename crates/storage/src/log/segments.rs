@@ -4,7 +4,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{
-        Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+        Arc, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -15,6 +15,7 @@ use crate::{
         page_cache::{PageCache, ReadMode},
         segment::{DATA_OFFSET, segment_path},
     },
+    sync::{RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
 /// Information about one segment of a log.

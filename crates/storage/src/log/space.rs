@@ -16,7 +16,7 @@ use std::{
     io,
     ops::Range,
     path::{Path, PathBuf},
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, PoisonError},
 };
 
 use quorate_planted::planted;
@@ -26,6 +26,7 @@ use crate::{
         File, Fs, durable_remove, durable_replace, is_full, is_out_of_descriptors, is_out_of_memory,
     },
     log::segment::spare_path,
+    sync::{Condvar, IS_SHUTTLE, Mutex, MutexGuard},
 };
 
 /// A file that will become a segment.
@@ -165,10 +166,10 @@ enum Job {
 /// and accounts the whole folio as rewritten whenever a frame is written into it.
 const MAX_ZEROS_BYTES: u64 = 16 << 10;
 
-/// The minimum size of a bulk write.
-pub(crate) const MIN_BULK_BYTES: u64 = 512 << 10;
+/// The minimum size of a bulk write. The schedule tests scale it down to their segments.
+pub(crate) const MIN_BULK_BYTES: u64 = if IS_SHUTTLE { 512 } else { 512 << 10 };
 /// The look-ahead just after a bulk write. It grows by the size of the small writes that follow.
-const AHEAD_OF_BULK_BYTES: u64 = 64 << 10;
+const AHEAD_OF_BULK_BYTES: u64 = if IS_SHUTTLE { 256 } else { 64 << 10 };
 
 impl Space {
     pub(crate) fn new(

@@ -1,9 +1,6 @@
 //! Lists keys in byte order.
 
-use std::{
-    io,
-    sync::{MutexGuard, PoisonError},
-};
+use std::{io, sync::PoisonError};
 
 use quorate_record::{Key, MAX_HEAD_BYTES, Version, decode_record_head};
 
@@ -17,6 +14,7 @@ use crate::{
     capacity::StoreCapacity,
     log::{Drive, frame::frame_bytes, read::ReadError},
     store::index::{Entry, Position, SHARDS},
+    sync::MutexGuard,
 };
 
 /// The maximum initial capacity of the vector for a page of keys.

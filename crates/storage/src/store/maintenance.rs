@@ -2,8 +2,7 @@
 
 use std::{
     io,
-    sync::{Arc, Condvar, Mutex, PoisonError},
-    thread::JoinHandle,
+    sync::{Arc, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -11,6 +10,10 @@ use super::{
     Core,
     compaction::{Step, Threshold, Waste},
     reclaim::DiskPressure,
+};
+use crate::sync::{
+    Condvar, Mutex,
+    thread::{self, JoinHandle},
 };
 
 /// The bytes of a segment that one step scans. A client write waits for at most one step's frames.
@@ -44,7 +47,7 @@ impl Maintenance {
     pub(crate) fn start(core: Arc<Core>) -> io::Result<Self> {
         let bell = Arc::new(Bell::default());
         let heard = bell.clone();
-        let thread = std::thread::Builder::new().name("store-compact".into());
+        let thread = thread::Builder::new().name("store-compact".into());
         let thread = thread.spawn(move || run(&core, &heard))?;
         Ok(Self { bell, thread: Some(thread) })
     }

@@ -7,11 +7,14 @@
 use std::{
     io,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, PoisonError},
 };
 
 use super::{LogMark, name_table::NameTable};
-use crate::fs::{File, Fs};
+use crate::{
+    fs::{File, Fs},
+    sync::Mutex,
+};
 
 /// The size of the blocks in which files are read and written. A block has a checksum, length-prefixed names, and
 /// zero padding.

@@ -4,10 +4,7 @@ use std::{
     hash::{BuildHasher, RandomState},
     io,
     path::Path,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::{Arc, PoisonError},
 };
 
 use quorate_planted::planted;
@@ -33,6 +30,10 @@ use crate::{
     },
     store::index::{
         Entry, SHARDS, Secret, Shard, TooManyWriters, Writers, indexed_expiry, shard_of,
+    },
+    sync::{
+        IS_SHUTTLE, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -377,6 +378,9 @@ fn is_there(entry: &Entry, segments: &[SegmentInfo], damages: &[Damage]) -> bool
 
 /// Returns 128 random bits that clients cannot guess.
 pub(crate) fn random() -> [u8; 16] {
+    if IS_SHUTTLE {
+        return [7; 16]; // a schedule must depend only on its seed
+    }
     let halves = [(); 2].map(|()| RandomState::new().hash_one(()));
     let mut bits = [0; 16];
     bits[..8].copy_from_slice(&halves[0].to_le_bytes());

@@ -10,6 +10,7 @@ use super::{Core, KIND_RECORD};
 use crate::{
     log::{page_cache::ReadMode, read::ReadError},
     store::index::{Entry, Position, SHARDS, shard_of},
+    sync::thread_local,
 };
 
 /// A batch of records, and the number of damaged records that were skipped.
@@ -92,7 +93,8 @@ impl Core {
         if self.options.cache_bytes == 0 {
             return None;
         }
-        BUFFER.with_borrow_mut(|buf| {
+        BUFFER.with(|buf| {
+            let buf = &mut *buf.borrow_mut();
             let view = decode_record_view(self.shards.recall(position, buf)?).ok()?;
             (view.key == key.as_bytes()).then(|| kept(&view, Bytes::copy_from_slice))
         })
@@ -406,7 +408,8 @@ impl Core {
             let frame = Bytes::from(buf).slice(payload);
             return self.record_of(entry, key, kind, &frame, |part| frame.slice_ref(part));
         }
-        BUFFER.with_borrow_mut(|buf| {
+        BUFFER.with(|buf| {
+            let buf = &mut *buf.borrow_mut();
             let (kind, payload) = self.log.read_with(mode, place, bytes, buf)?;
             let frame = &buf[payload];
             let record = self.record_of(entry, key, kind, frame, Bytes::copy_from_slice)?;

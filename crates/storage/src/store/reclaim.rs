@@ -1,14 +1,12 @@
 //! Lets the owner of a store free space that compaction would otherwise leave.
 
-use std::{
-    collections::BTreeMap,
-    sync::{MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::PoisonError};
 
 use quorate_planted::planted;
 use quorate_record::Timestamp;
 
 use super::{Core, Store, index::SHARDS};
+use crate::sync::MutexGuard;
 
 /// Counting the strippable bytes scans the expired values, so it is repeated after one millisecond for this many keys.
 const KEYS_PER_MS: u64 = 100;

@@ -17,10 +17,7 @@ mod siblings;
 use std::{
     collections::BTreeSet,
     ops::{Bound, Range, RangeInclusive},
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
-    },
+    sync::PoisonError,
 };
 
 use quorate_planted::planted;
@@ -54,6 +51,10 @@ use crate::{
     store::index::{
         Counts, Entry, Merged, Position, SHARDS, Secret, Shard, TooManyWriters, Writers,
         indexed_expiry, shard_of,
+    },
+    sync::{
+        Mutex, MutexGuard,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
 };
 
@@ -97,8 +98,8 @@ pub(crate) struct Shards {
     account: Mutex<Account>,
     parts: Box<[Mutex<Part>]>,
     /// Whether each shard has ever had an index entry. Scans skip unused shards, which are most of them in a small
-    /// store.
-    in_use: Box<[AtomicBool]>,
+    /// store. Shuttle does not see these flags, or most of its thread switches would be spent on empty shards.
+    in_use: Box<[std::sync::atomic::AtomicBool]>,
     ceiling: Mutex<Latest<Timestamp>>,
     notes: Mutex<Latest<Notes>>,
     /// The durable purge horizon, readable without a lock.
@@ -147,7 +148,7 @@ impl Shards {
         cache_bytes: u64,
         on_progress: Box<dyn Fn() + Send + Sync>,
     ) -> Self {
-        let in_use = parts.iter().map(|part| AtomicBool::new(part.counts().entries > 0)).collect();
+        let in_use = parts.iter().map(|part| (part.counts().entries > 0).into()).collect();
         Self {
             secret,
             writers,

@@ -2,14 +2,14 @@
 
 use std::{
     io,
-    sync::{MutexGuard, PoisonError, atomic::Ordering},
+    sync::{PoisonError, atomic::Ordering},
 };
 
 use super::{
     Core, SnapshotError, SnapshotInfo,
     snapshot::{Unpublished, publish, snapshot_number, snapshot_path, unfinished_path},
 };
-use crate::fs::is_full;
+use crate::{fs::is_full, sync::MutexGuard};
 
 /// The newest snapshot, the next snapshot number, and the number written since the store was opened.
 pub(super) struct Snapshots {

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, PoisonError,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -24,6 +24,7 @@ use crate::{
             segment_path, spare_number,
         },
     },
+    sync::{Mutex, thread},
 };
 
 /// The segments of a log in order, including the released ones between them.
@@ -165,7 +166,7 @@ impl<'a> Files<'a> {
             }
             Ok(())
         };
-        std::thread::scope(|scope| {
+        thread::scope(|scope| {
             let helpers: Vec<_> =
                 (1..threads.min(plain.len())).map(|_| scope.spawn(work)).collect();
             let mine = work();

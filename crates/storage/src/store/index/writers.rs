@@ -2,13 +2,15 @@ use std::{
     cmp::Ordering,
     collections::BTreeMap,
     hash::{Hash, Hasher},
-    sync::{
-        Mutex, OnceLock, PoisonError,
-        atomic::{self, AtomicU32},
-    },
+    sync::{OnceLock, PoisonError},
 };
 
 use quorate_record::Writer;
+
+use crate::sync::{
+    Mutex,
+    atomic::{self, AtomicU32},
+};
 
 /// The maximum number of distinct writers (node id and incarnation) in a store.
 const MAX_WRITERS: usize = 1 << 20;

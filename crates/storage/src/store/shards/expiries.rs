@@ -1,13 +1,16 @@
 //! Queries about expiring values. Each locks one shard at a time, and nothing else.
 
-use std::{collections::BTreeMap, ops::Bound, sync::MutexGuard};
+use std::{collections::BTreeMap, ops::Bound};
 
 use quorate_record::{Stamp, internal::STRIPPED_EXPIRY_MS};
 
 use super::{Shards, part::Part};
-use crate::store::{
-    ExpiredValues,
-    index::{Entry, Expiry, Position, SHARDS, shard_of},
+use crate::{
+    store::{
+        ExpiredValues,
+        index::{Entry, Expiry, Position, SHARDS, shard_of},
+    },
+    sync::MutexGuard,
 };
 
 /// The typical size of the frame of a stripped record.

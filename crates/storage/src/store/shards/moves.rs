@@ -1,10 +1,11 @@
-use std::sync::{
-    Mutex,
-    atomic::{AtomicU64, Ordering},
-};
-
 use super::lock;
-use crate::log::queue::LogError;
+use crate::{
+    log::queue::LogError,
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 /// Tracks the frames that compaction is copying.
 #[derive(Default)]

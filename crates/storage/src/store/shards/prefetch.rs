@@ -3,10 +3,13 @@
 //! A lookup follows four pointers, and in a large index each one is a cache miss. Here, several lookups take each
 //! step together, so that their misses overlap.
 
-use std::{hint::black_box, sync::MutexGuard};
+use std::hint::black_box;
 
 use super::{Shards, part::Part};
-use crate::store::index::{Position, shard_of};
+use crate::{
+    store::index::{Position, shard_of},
+    sync::MutexGuard,
+};
 
 /// The number of lookups prefetched together: about as many memory loads as a core can have in flight.
 pub(super) const AT_ONCE: usize = 16;

@@ -6,7 +6,7 @@
 use std::{
     collections::BTreeMap,
     io, mem,
-    sync::{Arc, MutexGuard, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
 };
 
 use quorate_planted::planted;
@@ -27,6 +27,7 @@ use crate::{
         index::{Entry, Position, indexed_expiry, shard_of},
         too_many_writers,
     },
+    sync::MutexGuard,
 };
 
 /// A record that has to be merged.
