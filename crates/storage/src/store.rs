@@ -15,6 +15,7 @@ mod names;
 mod open;
 mod options;
 mod partial;
+mod pins;
 pub(crate) mod promises;
 mod read;
 pub(crate) mod reclaim;

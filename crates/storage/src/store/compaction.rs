@@ -168,7 +168,7 @@ impl Compaction {
         {
             return Ok(Step::Waiting);
         }
-        if core.shards.account().purged_in.contains(&segment) {
+        if core.shards.account().pins.is_pinned(segment) {
             core.snapshot().map_err(io::Error::other)?;
         } else if core.lock_snapshots().newest.is_none() {
             // Without a snapshot, recovery would mistake the removed segment for a lost one as soon as there is a purge

@@ -15,7 +15,6 @@ mod promises;
 mod siblings;
 
 use std::{
-    collections::BTreeSet,
     ops::{Bound, Range, RangeInclusive},
     sync::PoisonError,
 };
@@ -39,6 +38,7 @@ pub(crate) use self::{
 use super::{
     Applied, Bounds,
     footprint::{KEY_MEMORY_BYTES, PROMISE_MEMORY_BYTES},
+    pins::Pins,
     promises::{PromiseSurvey, UnfulfilledPromise},
     usage::Usage,
 };
@@ -131,9 +131,8 @@ pub(crate) struct Account {
     pub(crate) bytes_since_snapshot: u64,
     /// The bytes logged since the store was opened.
     pub(crate) logged_bytes: u64,
-    /// The segments that contain tombstones purged since the last snapshot. They must be kept until the next
-    /// snapshot: without the tombstone's frame, replaying the log would bring back the deleted record.
-    pub(crate) purged_in: BTreeSet<u64>,
+    /// The segments of purged and forgotten records. They are pinned under the same lock that reduces their `usage`.
+    pub(crate) pins: Pins,
     /// The number of damaged records replaced since the store was opened.
     pub(crate) healed: u64,
     pub(crate) added: Added,
@@ -733,7 +732,7 @@ impl Shards {
     }
 
     /// Purges up to `limit` records of one shard that are older than `horizon`: tombstones, and
-    /// values that have expired by `at_ms`. Returns their number. Their segments are added to [`Account::purged_in`],
+    /// values that have expired by `at_ms`. Returns their number. Their segments are added to [`Account::pins`],
     /// because they must be kept until the next snapshot.
     pub(crate) fn purge(
         &self,
@@ -766,7 +765,7 @@ impl Shards {
         for tombstone in &purged {
             part.cache.remove(tombstone.position());
             account.usage.remove(tombstone);
-            account.purged_in.insert(tombstone.place().segment);
+            account.pins.pin(tombstone.place().segment);
         }
         purged.len()
     }
@@ -789,7 +788,7 @@ impl Shards {
             part.cache.remove(position);
             if let Some(entry) = part.index.remove(position, &self.writers) {
                 account.usage.remove(&entry);
-                account.purged_in.insert(entry.place().segment);
+                account.pins.pin(entry.place().segment);
             }
         }
         positions.len()

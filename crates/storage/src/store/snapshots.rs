@@ -21,9 +21,9 @@ pub(super) struct Snapshots {
 impl Core {
     pub(super) fn snapshot(&self) -> Result<SnapshotInfo, SnapshotError> {
         let _alone = self.snapshotting.lock().unwrap_or_else(PoisonError::into_inner);
-        let (covered, purged_in) = {
-            let account = self.shards.account();
-            (account.bytes_since_snapshot, account.purged_in.clone())
+        let (covered, generation) = {
+            let mut account = self.shards.account();
+            (account.bytes_since_snapshot, account.pins.begin_snapshot())
         };
         let reloaded_bytes = self.shards.reloaded_bytes.load(Ordering::Relaxed);
         let number = self.lock_snapshots().take_number();
@@ -43,7 +43,7 @@ impl Core {
         {
             let mut account = self.shards.account();
             account.bytes_since_snapshot -= covered;
-            account.purged_in.retain(|segment| !purged_in.contains(segment));
+            account.pins.finish_snapshot(generation);
         }
         self.tidy(&info).map_err(|error| self.failed(error))?;
         Ok(info)
