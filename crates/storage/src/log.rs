@@ -350,6 +350,14 @@ impl Log {
         self.shared.wait_for_sync(wanted)
     }
 
+    /// Syncs like [`Self::sync`], and also waits until `on_progress` has received the results of all earlier submissions.
+    pub(crate) fn drain(&self) -> Result<(), LogError> {
+        self.sync()?;
+        // A turn wakes waiting threads before it calls `on_progress`.
+        drop(self.lock_writer());
+        Ok(())
+    }
+
     /// Waits until every frame up to `seq` is synced. This does not trigger a sync.
     ///
     /// # Errors

@@ -2,7 +2,8 @@
 //! segment.
 //!
 //! This never reverts a key to an older version. The index points to one frame per key, and only that frame is
-//! copied. If recovery finds both copies, it keeps the newest record as usual. A segment is removed only after all
+//! copied, unless a newer record is in flight. The records of a key are therefore in the log from oldest to newest.
+//! If recovery finds both copies, it keeps the later one. A segment is removed only after all
 //! frames that replace its contents are durable. Tombstones, the clock ceiling and the notes are copied like records.
 //! A segment with an unreadable live frame is kept.
 
@@ -146,6 +147,10 @@ impl Compaction {
         planted!(MovesNotAwaited, return self.release(core, segment));
         if in_flight > 0 {
             return Ok(Step::Waiting);
+        }
+        if core.shards.account().usage.of(segment).live_bytes > 0 {
+            // The scan skips records that are being overwritten. Let those writes finish before searching the index.
+            core.log.drain()?;
         }
         let left = left_behind(core, segment);
         if !left.is_empty() {
@@ -353,8 +358,8 @@ fn left_behind(core: &Core, segment: u64) -> Vec<(Position, LogAddress, u64)> {
     left
 }
 
-/// Copies records that the scan missed because an earlier frame is damaged. Records that cannot be read by address
-/// either are marked as damaged.
+/// Copies records that the scan missed because an earlier frame is damaged, or skipped for a write that then failed.
+/// Records that cannot be read by address are marked as damaged.
 fn move_one_by_one(core: &Core, left: &[(Position, LogAddress, u64)]) -> Result<u64, CompactError> {
     let mut buf = Vec::new();
     let mut moved = 0;

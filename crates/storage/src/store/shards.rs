@@ -618,8 +618,9 @@ impl Shards {
         Ok(are_any)
     }
 
-    /// Rewrites a record for compaction if the index still points to `place`, and returns whether it does. The
-    /// entry's address is updated once the copy is durable. `stripped_bytes` is the size of the copy if it is stripped.
+    /// Rewrites a record for compaction if the index still points to `place` and no newer record is in flight, and
+    /// returns whether it did. The entry's address is updated once the copy is durable.
+    /// `stripped_bytes` is the size of the copy if it is stripped.
     ///
     /// # Errors
     /// Any error from `submit`.
@@ -642,8 +643,11 @@ impl Shards {
                 return Ok(false);
             }
         });
-        // Of two sets with the same version, the later one in the log wins, so a copy must not follow a merge.
-        if entry.is_sibling_set(&self.writers) && part.is_writing(position) {
+        // A copy must never follow a newer record of its key in the log. Replay could start between the two, and if
+        // the newer one was a tombstone that has been purged, nothing would hide the copy.
+        let mut is_superseded = part.is_writing(position);
+        planted!(MovedThoughOverwritten, is_superseded &= entry.is_sibling_set(&self.writers));
+        if is_superseded {
             return Ok(false);
         }
         submit(number as u64)?;

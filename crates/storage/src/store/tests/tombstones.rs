@@ -114,3 +114,21 @@ fn a_store_that_falls_back_to_an_older_snapshot_is_doubtful_once_tombstones_were
         assert_eq!((found.bad_snapshots.len(), found.is_doubtful), (1, is_doubtful));
     }
 }
+
+/// A store whose next two compaction steps select the first segment and copy its only live record, that of key 1.
+fn about_to_copy() -> (FaultFs, Store) {
+    let (fs, store) = store();
+    put(&store, 1, 1);
+    (1..)
+        .take_while(|_| store.stats().segments < 2)
+        .for_each(|timestamp| put(&store, 2, timestamp));
+    (fs, store)
+}
+
+#[test]
+fn compaction_waits_for_a_delete_in_flight_instead_of_copying_its_value() {
+    let (_, store) = about_to_copy();
+    store.apply(0, key(1), Record::tombstone(version(2))).unwrap();
+    let steps = [(); 3].map(|()| store.compact(2048).unwrap());
+    assert_eq!(steps[1..], [Step::Moved { bytes: 0 }, Step::Released { segment: 1 }]);
+}
