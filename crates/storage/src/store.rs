@@ -412,9 +412,13 @@ impl Store {
         }
         let has_forgotten = self.core.has_forgotten.swap(false, Ordering::Relaxed);
         if left < limit || has_forgotten {
-            self.core.snapshot().inspect_err(|_| {
-                self.core.has_forgotten.store(true, Ordering::Relaxed);
-            })?;
+            // Compaction may have copies of these records in flight. The snapshot must cover them, or they are replayed.
+            let drained = self.core.log.drain();
+            drained.map_err(SnapshotError::Log).and_then(|()| self.core.snapshot()).inspect_err(
+                |_| {
+                    self.core.has_forgotten.store(true, Ordering::Relaxed);
+                },
+            )?;
         }
         Ok(true)
     }

@@ -132,3 +132,13 @@ fn compaction_waits_for_a_delete_in_flight_instead_of_copying_its_value() {
     let steps = [(); 3].map(|()| store.compact(2048).unwrap());
     assert_eq!(steps[1..], [Step::Moved { bytes: 0 }, Step::Released { segment: 1 }]);
 }
+
+#[test]
+fn a_record_that_is_forgotten_while_compaction_copies_it_stays_forgotten() {
+    let (fs, store) = about_to_copy();
+    let steps = [(); 2].map(|()| store.compact(2048).unwrap());
+    assert!(matches!(steps[1], Step::Moved { bytes: 1.. }));
+    let token = store.token(&key(1));
+    assert!(store.forget(&[token..=token], 10).unwrap());
+    assert_eq!(get(&open(&fs.crash(Crash::Nothing)).0, 1), None);
+}
