@@ -109,7 +109,7 @@ impl Store {
     /// Copies all currently durable data into `dir`, a new or empty directory, while reads and writes continue.
     /// `meta` and `taken_ms` are recorded in the manifest as the data's owner and the time of the backup.
     ///
-    /// No segment file is deleted while the log is being copied, and no new snapshot is written
+    /// No segment file is deleted until the log has been copied, and no new snapshot is written
     /// while the current one is being copied.
     ///
     /// # Errors
@@ -146,13 +146,14 @@ impl Core {
     ) -> Result<BackupInfo, BackupError> {
         let fs = &*self.fs;
         let copy_to = begin_copy(fs, dir)?;
+        // No segment can be released while this lock is held. It comes first, because a newer snapshot would let
+        // compaction release tombstones that the copied one needs.
+        let release = self.log.release.lock().unwrap_or_else(PoisonError::into_inner);
         let snapshot = {
             let _alone = self.snapshotting.lock().unwrap_or_else(PoisonError::into_inner);
             let newest = self.lock_snapshots().newest.clone();
             newest.map(|info| copy_snapshot(fs, &info.path, info.bytes, dir)).transpose()?
         };
-        // No segment can be released while this lock is held.
-        let release = self.log.release.lock().unwrap_or_else(PoisonError::into_inner);
         self.log.sync()?;
         let (segments, seq) = self.log.written();
         let log_dir = dir.join("log");
