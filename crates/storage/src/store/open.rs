@@ -186,6 +186,8 @@ fn load_snapshot(
         let path = snapshot_path(dir, number);
         match load(fs, &path, number, options) {
             Ok((contents, parts)) => {
+                // An earlier process may have exited before it synced the name. Compaction relies on this snapshot.
+                fs.sync_dir(dir).map_err(OpenError::io("sync", dir))?;
                 recovered.records = contents.info.records;
                 recovered.snapshot = Some(contents.info);
                 let Contents { secret, writers, ceiling, notes, promises, .. } = contents;

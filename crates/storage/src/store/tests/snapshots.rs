@@ -211,3 +211,17 @@ fn the_bytes_of_a_snapshot_are_frozen() {
     }
     assert_eq!(bytes.len(), at);
 }
+
+#[test]
+fn a_snapshot_that_was_loaded_survives_a_power_failure() {
+    let (fs, store) = store();
+    put(&store, 1, 1);
+    let info = store.close().unwrap();
+    // The process is killed between renaming the snapshot and syncing its directory.
+    let dir = Path::new(DIR).join("snapshot");
+    fs.rename(&info.path, &unfinished_path(&dir)).unwrap();
+    fs.sync_dir(&dir).unwrap();
+    fs.rename(&unfinished_path(&dir), &info.path).unwrap();
+    assert_eq!(open(&fs).1.snapshot.as_ref(), Some(&info));
+    assert_eq!(open(&fs.crash(Crash::Nothing)).1.snapshot, Some(info));
+}
