@@ -353,9 +353,9 @@ impl Log {
     /// Syncs like [`Self::sync`], and also waits until `on_progress` has received the results of all earlier submissions.
     pub(crate) fn drain(&self) -> Result<(), LogError> {
         self.sync()?;
-        // A turn wakes waiting threads before it calls `on_progress`.
-        drop(self.lock_writer());
-        Ok(())
+        // A turn wakes waiting threads before it calls `on_progress`, so wait for another turn. Waiting for the writer's
+        // lock instead could starve while the log is busy.
+        self.sync()
     }
 
     /// Waits until every frame up to `seq` is synced. This does not trigger a sync.
