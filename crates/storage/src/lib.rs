@@ -39,7 +39,9 @@ pub mod fs;
 mod hint_log;
 mod log;
 mod probe;
-#[cfg(all(test, quorate_shuttle))]
+mod race;
+#[cfg(test)]
+#[cfg(quorate_shuttle)]
 mod schedules;
 mod store;
 mod sync;

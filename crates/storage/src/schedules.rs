@@ -7,6 +7,7 @@ mod completions;
 mod hint_log;
 mod history;
 mod log;
+mod races;
 mod random;
 mod runner;
 mod scheduler;

@@ -55,6 +55,7 @@ use crate::{
         read::ReadError,
         recovery::OpenError,
     },
+    race::Race,
     store::index::{ENTRY_BYTES, Entry, Position, SHARDS, Shard, TooManyWriters, shard_of},
     sync::{
         Mutex,
@@ -413,7 +414,8 @@ impl Store {
         let has_forgotten = self.core.has_forgotten.swap(false, Ordering::Relaxed);
         if left < limit || has_forgotten {
             // Compaction may have copies of these records in flight. The snapshot must cover them, or they are replayed.
-            let drained = self.core.log.drain();
+            let drained =
+                if Race::CopyAfterForget.is_planted() { Ok(()) } else { self.core.log.drain() };
             drained.map_err(SnapshotError::Log).and_then(|()| self.core.snapshot()).inspect_err(
                 |_| {
                     self.core.has_forgotten.store(true, Ordering::Relaxed);

@@ -26,6 +26,7 @@ use crate::{
         File, Fs, durable_remove, durable_replace, is_full, is_out_of_descriptors, is_out_of_memory,
     },
     log::segment::spare_path,
+    race::Race,
     sync::{Condvar, IS_SHUTTLE, Mutex, MutexGuard},
 };
 
@@ -125,8 +126,8 @@ struct State {
     /// The last bulk write, until small writes have used the usual look-ahead after it.
     bulk: Option<BulkWrite>,
     working: bool,
-    /// The file to which the running job writes zeros.
-    filling: Option<Arc<dyn File>>,
+    /// The file to which the running job writes zeros, and their first offset.
+    filling: Option<(Arc<dyn File>, u64)>,
     closed: bool,
     /// A device error from background preallocation that the writer has not seen yet.
     failed: Option<io::Error>,
@@ -135,7 +136,17 @@ struct State {
 impl State {
     /// Whether zeros are being written to the active segment. That job may have begun before its file became active.
     fn is_filling_active(&self) -> bool {
-        matches!((&self.filling, &self.active), (Some(file), Some(active)) if Arc::ptr_eq(file, &active.file))
+        matches!((&self.filling, &self.active), (Some((file, _)), Some(active)) if Arc::ptr_eq(file, &active.file))
+    }
+
+    /// Panics if zeros are being written over frames.
+    fn assert_zeros_are_ahead(&self) {
+        if let (Some((file, from)), Some(active)) = (&self.filling, &self.active) {
+            assert!(
+                *from >= active.head || !Arc::ptr_eq(file, &active.file),
+                "zeros are written only ahead of the frames"
+            );
+        }
     }
 }
 
@@ -169,7 +180,7 @@ const MAX_ZEROS_BYTES: u64 = 16 << 10;
 /// The minimum size of a bulk write. The schedule tests scale it down to their segments.
 pub(crate) const MIN_BULK_BYTES: u64 = if IS_SHUTTLE { 512 } else { 512 << 10 };
 /// The look-ahead just after a bulk write. It grows by the size of the small writes that follow.
-const AHEAD_OF_BULK_BYTES: u64 = if IS_SHUTTLE { 256 } else { 64 << 10 };
+const AHEAD_OF_BULK_BYTES: u64 = if IS_SHUTTLE { 1536 } else { 64 << 10 };
 
 impl Space {
     pub(crate) fn new(
@@ -224,6 +235,7 @@ impl Space {
         if let Some(active) = &mut state.active {
             active.head = head;
         }
+        state.assert_zeros_are_ahead();
         state.bulk.take_if(|bulk| head > bulk.end + self.options.ahead_bytes);
         if self.is_behind(&state) {
             self.changed.notify_all();
@@ -442,13 +454,18 @@ impl Space {
 
     /// Runs a job, releasing the lock during I/O. Only one job runs at a time.
     fn run<'a>(&'a self, mut state: MutexGuard<'a, State>, job: &Job) -> Result<(), SpaceError> {
+        assert!(!state.working, "only one job runs at a time");
         state.working = true;
         let mut outcome = Ok(());
         let mut created = None;
         match job {
             Job::Nothing => {}
             Job::Active(file, from, len) | Job::Next(file, from, len) => {
-                state.filling = Some(file.clone());
+                state.filling = Some((file.clone(), *from));
+                if Race::ZerosOverBulkWrite.is_planted() && matches!(job, Job::Next(..)) {
+                    state.filling = None;
+                }
+                state.assert_zeros_are_ahead();
                 drop(state);
                 outcome = self.fill(&**file, *from, *len);
                 state = self.lock();

@@ -22,7 +22,7 @@ pub(super) fn scenario() {
     let mut crashes = Vec::new();
     thread::scope(|scope| {
         scope.spawn(|| at_random_times(10, || scene.write()));
-        scope.spawn(|| (0..8).for_each(|_| scene.write()));
+        scope.spawn(|| (0..16).for_each(|_| scene.write()));
         scope.spawn(|| at_random_times(6, || scene.read()));
         scope.spawn(|| at_random_times(3, || scene.release()));
         scope.spawn(|| at_random_times(2, || scene.sync()));
@@ -70,7 +70,7 @@ impl Scene {
             Log::open(Arc::new(fs.clone()), DIR.as_ref(), &options, on_progress, |_| {}).unwrap();
         let has_fault = one_in(3);
         fs.set_fault(has_fault.then(|| Fault {
-            at: fs.operations() + below(120) as u64,
+            at: fs.operations() + below(160) as u64,
             kind: one_of(&[
                 FaultKind::Io,
                 FaultKind::NoSpace,
@@ -84,7 +84,7 @@ impl Scene {
     }
 
     fn write(&self) {
-        let payload = below(usize::MAX).to_le_bytes().repeat(one_of(&[1, 20, 50, 50, 120]));
+        let payload = below(usize::MAX).to_le_bytes().repeat(one_of(&[1, 20, 50, 80, 120]));
         let Some(seq) = self.succeeded(self.append(&payload)) else { return };
         let mut model = self.model();
         let is_new = model.acknowledged.insert(seq, payload).is_none();

@@ -43,7 +43,7 @@ pub(super) fn log_options(segment_bytes: u64) -> LogOptions {
         sync: one_of(&[SyncPolicy::Always, SyncPolicy::Always, SyncPolicy::Os, interval]),
         segment_bytes,
         max_payload_bytes: segment_bytes / 3,
-        prepare_ahead_bytes: one_of(&[512, segment_bytes]),
+        prepare_ahead_bytes: one_of(&[512, segment_bytes / 2, segment_bytes]),
         prepare_chunk_bytes: one_of(&[512, 1024]),
         max_spares: below(3),
         max_open_files: one_of(&[1, 8]),

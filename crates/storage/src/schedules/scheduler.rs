@@ -12,31 +12,44 @@ const MAX_STALL_LOG2: u64 = 12;
 pub(super) struct StallingScheduler<Seeds> {
     seeds: Seeds,
     random: RandomDataSource,
-    /// The mean number of steps between stalls in this schedule.
-    stall_interval: u64,
     step: u64,
-    /// The step at which each thread may run again, by task id.
-    stalled_until: Vec<u64>,
+    /// The threads that have run, by task id.
+    threads: Vec<Pace>,
+}
+
+#[derive(Clone, Copy)]
+struct Pace {
+    /// The mean number of steps between stalls. It varies widely, so that some threads overtake others many times.
+    stall_interval: u64,
+    stalled_until: u64,
 }
 
 impl<Seeds> StallingScheduler<Seeds> {
     pub(super) fn new(seeds: Seeds) -> Self {
         let random = RandomDataSource::initialize(0);
-        Self { seeds, random, stall_interval: 1, step: 0, stalled_until: Vec::new() }
+        Self { seeds, random, step: 0, threads: Vec::new() }
     }
 
     fn below(&mut self, limit: u64) -> u64 {
         self.random.next_u64() % limit
     }
 
-    fn stall(&mut self, task: usize) {
-        let max_steps = 2 << self.below(MAX_STALL_LOG2);
-        self.stalled_until.resize(self.stalled_until.len().max(task + 1), 0);
-        self.stalled_until[task] = self.step + 1 + self.below(max_steps);
+    /// Decides whether the running thread stalls at this step.
+    fn stalls(&mut self, task: usize, is_yielding: bool) -> bool {
+        while self.threads.len() <= task {
+            let stall_interval = 4 << self.below(9);
+            self.threads.push(Pace { stall_interval, stalled_until: 0 });
+        }
+        let stalls = is_yielding || self.below(self.threads[task].stall_interval) == 0;
+        if stalls {
+            let max_steps = 2 << self.below(MAX_STALL_LOG2);
+            self.threads[task].stalled_until = self.step + 1 + self.below(max_steps);
+        }
+        stalls
     }
 
     fn ready_at(&self, task: TaskId) -> u64 {
-        self.stalled_until.get(usize::from(task)).map_or(self.step, |step| self.step.max(*step))
+        self.threads.get(usize::from(task)).map_or(0, |pace| pace.stalled_until).max(self.step)
     }
 }
 
@@ -44,9 +57,8 @@ impl<Seeds: Iterator<Item = u64>> Scheduler for StallingScheduler<Seeds> {
     fn new_execution(&mut self) -> Option<Schedule> {
         let seed = self.seeds.next()?;
         self.random = RandomDataSource::initialize(seed);
-        self.stall_interval = 8 << self.below(5);
         self.step = 0;
-        self.stalled_until.clear();
+        self.threads.clear();
         Some(Schedule::new(seed))
     }
 
@@ -58,12 +70,11 @@ impl<Seeds: Iterator<Item = u64>> Scheduler for StallingScheduler<Seeds> {
     ) -> Option<TaskId> {
         self.step += 1;
         let tasks = runnable.iter().map(|task| task.id());
-        if let Some(current) = current {
-            if is_yielding || self.below(self.stall_interval) == 0 {
-                self.stall(current.into());
-            } else if tasks.clone().any(|task| task == current) {
-                return Some(current);
-            }
+        if let Some(current) = current
+            && !self.stalls(current.into(), is_yielding)
+            && tasks.clone().any(|task| task == current)
+        {
+            return Some(current);
         }
         // If all threads are stalled, skip to the end of the shortest stall.
         self.step = tasks.clone().map(|task| self.ready_at(task)).min()?;

@@ -1,232 +1,105 @@
-//! The store: two clients write, delete and forget keys during reads, purges, compaction, snapshots and backups.
+//! The store: writes and removals during reads, purges, compaction, snapshots and backups.
 
-use std::sync::{Arc, Mutex};
+mod scene;
 
-use quorate_record::{Record, Timestamp};
+use self::scene::Scene;
+use super::random::{at_random_times, below, one_in, one_of};
+use crate::sync::thread;
 
-use super::{
-    completions::Completions,
-    history::{Allowed, History, KEYS, key, node, version},
-    random::{at_random_times, below, log_options, one_in, one_of, power_failure},
-    runner::check,
-};
-use crate::{Applied, Meta, Step, Store, StoreOptions, SyncPolicy, fault::FaultFs, sync::thread};
-
-const DIR: &str = "/data";
-const BACKUP_DIR: &str = "/backup";
-
-/// The clients leave this key alone. It is overwritten to fill segments.
-const FILLER_KEY: usize = KEYS - 1;
-
-/// Recovery is the slowest part of a schedule, so it runs for only this many power failures.
-const MAX_RECOVERIES: usize = 3;
-
+/// Runs everything at once, or a few operations on the same record, which then overlap in many more ways.
+///
+/// Shuttle's timeouts never expire, so a thread of the scenario stands in for the store's compaction thread.
 pub(super) fn scenario() {
     let scene = Scene::open();
-    scene.populate();
-    let mut backup = None;
+    match below(10) {
+        0..=1 => mixed_workload(&scene),
+        2..=5 => removal_during_compaction(&scene),
+        6..=7 => purge_during_snapshot(&scene),
+        _ => compaction_during_backup(&scene),
+    }
+    scene.finish();
+}
+
+/// Runs only the backup part of [`scenario`], in which a race has a window of a few steps.
+pub(super) fn backup_scenario() {
+    let scene = Scene::open();
+    compaction_during_backup(&scene);
+    scene.finish();
+}
+
+fn mixed_workload(scene: &Scene) {
+    scene.populate(7);
     thread::scope(|scope| {
-        scope.spawn(|| scene.client(&[0, 2, 4, 6]));
-        scope.spawn(|| scene.client(&[1, 3, 5]));
+        scope.spawn(|| at_random_times(5, || change(scene, one_of(&[0, 2, 4, 6]))));
+        scope.spawn(|| at_random_times(5, || change(scene, one_of(&[1, 3, 5]))));
         scope.spawn(|| at_random_times(6, || scene.read()));
         scope.spawn(|| at_random_times(3, || scene.purge()));
         scope.spawn(|| at_random_times(2, || scene.snapshot()));
-        // Shuttle's timeouts never expire, so this thread stands in for the store's compaction thread.
         scope.spawn(|| at_random_times(8, || scene.compact(4)));
-        scope.spawn(|| at_random_times(1, || scene.fail_power()));
-        scope.spawn(|| at_random_times(1, || backup = Some(scene.backup())));
+        scope.spawn(|| at_random_times(2, || scene.fail_power()));
+        scope.spawn(|| at_random_times(1, || scene.backup()));
     });
-    // A mistake in the bookkeeping of segments shows only when they are removed.
+    release_segments(scene);
+}
+
+fn change(scene: &Scene, key: usize) {
+    match below(8) {
+        0 => scene.forget(key),
+        1..=3 => scene.put(key),
+        4 => scene.delete(key),
+        _ => delete_and_purge(scene, key),
+    }
+}
+
+fn removal_during_compaction(scene: &Scene) {
+    scene.populate(1);
+    scene.fill_segment();
+    scene.compact(1); // selects the segment
+    thread::scope(|scope| {
+        scope.spawn(|| scene.compact(one_of(&[1, 1, 6])));
+        scope.spawn(|| {
+            if one_in(8) {
+                scene.forget(0);
+            } else {
+                delete_and_purge(scene, 0);
+                scene.snapshot();
+                scene.fail_power();
+            }
+        });
+    });
+}
+
+fn purge_during_snapshot(scene: &Scene) {
+    scene.populate(3);
+    thread::scope(|scope| {
+        scope.spawn(|| at_random_times(2, || scene.snapshot()));
+        scope.spawn(|| (0..3).for_each(|key| delete_and_purge(scene, key)));
+    });
+    release_segments(scene);
+}
+
+fn compaction_during_backup(scene: &Scene) {
+    scene.populate(1);
+    scene.snapshot();
+    delete_and_purge(scene, 0);
+    scene.fill_segment();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            scene.wait_for_backup_to_begin();
+            scene.compact(16);
+        });
+        scope.spawn(|| scene.backup());
+    });
+}
+
+fn delete_and_purge(scene: &Scene, key: usize) {
+    scene.delete(key);
+    scene.purge();
+}
+
+/// Compacts everything written so far, because a missing pin shows only when its segment is gone.
+fn release_segments(scene: &Scene) {
     scene.fill_segment();
     scene.compact(16);
     scene.fail_power();
-
-    let Scene { store, options, crashes, .. } = scene;
-    drop(store);
-    let mut crashes = crashes.into_inner().unwrap();
-    while crashes.len() > MAX_RECOVERIES {
-        crashes.swap_remove(below(crashes.len()));
-    }
-    crashes.into_iter().chain(backup).for_each(|image| image.check(&options));
-}
-
-struct Scene {
-    fs: FaultFs,
-    options: StoreOptions,
-    store: Store,
-    completions: Arc<Completions<Applied>>,
-    history: History,
-    crashes: Mutex<Vec<Image>>,
-}
-
-impl Scene {
-    fn open() -> Self {
-        let options = StoreOptions {
-            log: log_options(one_of(&[1024, 1536])),
-            compact_at_percent: 0,
-            cache_bytes: one_of(&[0, 1 << 20]),
-            // Up to four keys share a shard.
-            ..StoreOptions::new(|key| u64::from(key[0]) << 54)
-        };
-        let (fs, completions) = (FaultFs::new(), Completions::new());
-        let (store, _) =
-            Store::open(Arc::new(fs.clone()), DIR.as_ref(), &options, completions.on_progress())
-                .unwrap();
-        Self {
-            fs,
-            options,
-            store,
-            completions,
-            history: History::default(),
-            crashes: Mutex::default(),
-        }
-    }
-
-    /// Gives every key a value, and compaction some work. Every tombstone may be purged at once.
-    fn populate(&self) {
-        let id = self.history.next_id();
-        self.store.keep_notes(id, Timestamp::from_bits(1 << 40), b"").unwrap();
-        let mut writes = Vec::new();
-        for number in (0..FILLER_KEY).flat_map(|number| [number, FILLER_KEY]) {
-            let (id, record) = self.history.begin_put(number);
-            self.store.apply(id, key(number), record).unwrap();
-            writes.push((number, id));
-        }
-        writes.into_iter().for_each(|(number, id)| self.wait(number, id));
-        if one_in(2) {
-            self.snapshot();
-        }
-    }
-
-    fn client(&self, keys: &[usize]) {
-        at_random_times(5, || match below(8) {
-            0 => self.forget(one_of(keys)),
-            1..=2 => self.put(one_of(keys)),
-            _ => self.delete(one_of(keys)),
-        });
-    }
-
-    fn put(&self, number: usize) {
-        let (id, record) = self.history.begin_put(number);
-        self.write(number, id, record);
-    }
-
-    fn delete(&self, number: usize) {
-        let id = self.history.begin_removal(number);
-        self.write(number, id, Record::tombstone(version(id)));
-        if !one_in(4) {
-            self.purge();
-        }
-        if one_in(4) {
-            self.snapshot();
-            self.fail_power();
-        }
-    }
-
-    fn forget(&self, number: usize) {
-        let (id, token) = (self.history.begin_removal(number), self.store.token(&key(number)));
-        // If the key is already absent, `forget` does not sync the delete that removed it.
-        let has_value =
-            self.store.get(&key(number)).is_ok_and(|it| it.is_some_and(|it| !it.is_tombstone()));
-        assert!(self.store.forget(&[token..=token], usize::MAX).unwrap());
-        self.history.acknowledge(number, id, has_value);
-        self.fail_power();
-    }
-
-    fn write(&self, number: usize, id: u64, record: Record) {
-        let turn = one_in(4).then(|| self.store.own_turn()).flatten();
-        self.store.apply(id, key(number), record).unwrap();
-        if let Some(turn) = turn {
-            turn.write();
-        }
-        self.wait(number, id);
-    }
-
-    fn wait(&self, number: usize, id: u64) {
-        let applied = self.completions.wait(id, |out| self.store.take_completions(out));
-        assert_eq!(applied, Applied::Stored);
-        self.history.acknowledge(number, id, self.options.log.sync == SyncPolicy::Always);
-    }
-
-    fn fill_segment(&self) {
-        let segments = || self.store.stats().segments;
-        let before = segments();
-        while segments() == before {
-            self.put(FILLER_KEY);
-        }
-    }
-
-    fn read(&self) {
-        let since = self.history.acknowledged();
-        if one_in(4) {
-            let records = self.store.scan(None, usize::MAX).unwrap().records;
-            let allowed = self.history.allowed(since);
-            for number in 0..KEYS {
-                let found = records.iter().find(|(name, _)| *name == key(number));
-                allowed.check("a scan", number, Ok(found.map(|(_, record)| record.clone())));
-            }
-        } else {
-            let number = below(KEYS);
-            let found = self.store.get(&key(number));
-            self.history.allowed(since).check("a read", number, found);
-        }
-    }
-
-    fn purge(&self) {
-        let _ = self.store.drop_tombstones(None, usize::MAX);
-    }
-
-    fn snapshot(&self) {
-        self.history.sync_with(|| drop(self.store.snapshot().unwrap()));
-    }
-
-    fn compact(&self, max_steps: usize) {
-        for _ in 0..max_steps {
-            match self.store.compact(one_of(&[256, 2048, 2048])).unwrap() {
-                Step::Idle => return,
-                Step::Waiting if one_in(2) => thread::yield_now(),
-                Step::Waiting => self.history.sync_with(|| self.store.sync().unwrap()),
-                Step::Moved { .. } => {}
-                Step::Kept { segment } => check(false, || format!("segment {segment} is damaged")),
-                Step::Released { .. } => self.fail_power(),
-            }
-        }
-    }
-
-    fn backup(&self) -> Image {
-        let since = self.history.acknowledged();
-        self.store
-            .backup(BACKUP_DIR.as_ref(), Meta { node: node(), cluster: 1, incarnation: 1 }, 0)
-            .unwrap();
-        let allowed = self.history.allowed(since);
-        Image { fs: power_failure(&self.fs), dir: BACKUP_DIR, allowed }
-    }
-
-    /// Saves the result of a power failure for later recovery. The store keeps running.
-    fn fail_power(&self) {
-        let since = self.history.durable();
-        let fs = power_failure(&self.fs);
-        let image = Image { fs, dir: DIR, allowed: self.history.allowed(since) };
-        self.crashes.lock().unwrap().push(image);
-    }
-}
-
-/// A store on a disk that lost power, and the records that it may have.
-struct Image {
-    fs: FaultFs,
-    dir: &'static str,
-    allowed: Allowed,
-}
-
-impl Image {
-    fn check(self, options: &StoreOptions) {
-        let Self { fs, dir, allowed } = self;
-        let (store, found) =
-            Store::open(Arc::new(fs), dir.as_ref(), options, Box::new(|| {})).unwrap();
-        let observer = format!("recovery of {dir}");
-        (0..KEYS).for_each(|number| allowed.check(&observer, number, store.get(&key(number))));
-        let is_intact =
-            found.damages.is_empty() && found.bad_snapshots.is_empty() && found.lost_records == 0;
-        check(is_intact && !found.is_doubtful, || format!("{observer} reports {found:?}"));
-    }
 }

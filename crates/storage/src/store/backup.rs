@@ -28,6 +28,7 @@ use crate::{
         released::ReleasedFile,
         segment::{index, segment_path},
     },
+    race::Race,
 };
 
 const FORMAT_VERSION: u32 = 1;
@@ -148,12 +149,16 @@ impl Core {
         let copy_to = begin_copy(fs, dir)?;
         // No segment can be released while this lock is held. It comes first, because a newer snapshot would let
         // compaction release tombstones that the copied one needs.
-        let release = self.log.release.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut release = self.log.release.lock().unwrap_or_else(PoisonError::into_inner);
         let snapshot = {
             let _alone = self.snapshotting.lock().unwrap_or_else(PoisonError::into_inner);
             let newest = self.lock_snapshots().newest.clone();
             newest.map(|info| copy_snapshot(fs, &info.path, info.bytes, dir)).transpose()?
         };
+        if Race::ReleaseDuringBackup.is_planted() {
+            drop(release);
+            release = self.log.release.lock().unwrap_or_else(PoisonError::into_inner);
+        }
         self.log.sync()?;
         let (segments, seq) = self.log.written();
         let log_dir = dir.join("log");

@@ -182,6 +182,11 @@ impl Compaction {
         }
         // Unless the policy is `Always`, the copies may not be durable yet.
         core.log.sync()?;
+        planted!(TombstonesNotMoved | PlaceNotUpdated, return self.release(core, segment));
+        debug_assert!(
+            !is_needed(core, segment),
+            "a released segment has no indexed record and no pin"
+        );
         self.release(core, segment)
     }
 
@@ -193,6 +198,12 @@ impl Compaction {
         core.compacted.fetch_add(1, Ordering::Relaxed);
         Ok(Step::Released { segment })
     }
+}
+
+/// Whether the index or a recovery from the newest snapshot needs a record in `segment`.
+fn is_needed(core: &Core, segment: u64) -> bool {
+    let account = core.shards.account();
+    account.usage.of(segment) != Named::default() || account.pins.is_pinned(segment)
 }
 
 /// Whether a follower has asked for a segment since it was selected.

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::race::Race;
+
 /// The number of snapshots that have begun since the store was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Generation(u64);
@@ -20,6 +22,9 @@ pub(crate) struct Pins {
 
 impl Pins {
     pub(crate) fn pin(&mut self, segment: u64) {
+        if Race::RenewedPinCleared.is_planted() && self.is_pinned(segment) {
+            return;
+        }
         self.segments.insert(segment, self.current);
     }
 

@@ -48,6 +48,7 @@ use crate::{
         completion::Completion,
         queue::{LogAddress, LogError, Progress, Ticket},
     },
+    race::Race,
     store::index::{
         Counts, Entry, Merged, Position, SHARDS, Secret, Shard, TooManyWriters, Writers,
         indexed_expiry, shard_of,
@@ -647,7 +648,7 @@ impl Shards {
         // the newer one was a tombstone that has been purged, nothing would hide the copy.
         let mut is_superseded = part.is_writing(position);
         planted!(MovedThoughOverwritten, is_superseded &= entry.is_sibling_set(&self.writers));
-        if is_superseded {
+        if is_superseded && !Race::CopyAfterNewerWrite.is_planted() {
             return Ok(false);
         }
         submit(number as u64)?;
@@ -890,6 +891,11 @@ impl Shards {
             }
         }
         if let Ok(last_seq) = progress.outcome {
+            debug_assert_eq!(
+                account.applied_seq + frames.len() as u64,
+                last_seq,
+                "frames are applied in order"
+            );
             account.applied_seq = last_seq;
             account.applied_place = frames.last().map(|frame| frame.place);
             let bytes: u64 = progress.frames.iter().map(|frame| u64::from(frame.bytes)).sum();

@@ -12,6 +12,7 @@ use crate::{
         completion::Completion,
         queue::{LogAddress, LogError, WrittenFrame},
     },
+    race::Race,
     store::{
         Applied,
         cache::Cache,
@@ -267,6 +268,13 @@ impl Part {
                         account.usage.add(&moved);
                         return moves.settle(bytes, settled.error);
                     });
+                    debug_assert!(
+                        self.index
+                            .get(entry.position())
+                            .is_none_or(|held| held.order(&entry, writers).is_eq())
+                            || Race::CopyAfterNewerWrite.is_planted(),
+                        "a copy never follows a newer record of its key"
+                    );
                     self.relocate(&entry, from, place, bytes, account);
                     expiry_ms.into_iter().for_each(|at_ms| self.index.set_expiry(&entry, at_ms));
                 }
