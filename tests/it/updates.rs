@@ -235,3 +235,40 @@ fn atomic_writes_to_all_owners_race_with_updates_without_errors() {
         }
     });
 }
+
+#[test]
+fn a_bound_in_the_body_of_an_add_is_rejected_and_other_bodies_are_ignored() {
+    let cluster = cluster(1);
+    let node = cluster.node("n1");
+    let add = |query: &str, body: &str| {
+        node.request("POST", &format!("/kv/k?add=-1&{LONG}{query}"), body)
+    };
+    let multipart = |name: &str| {
+        format!("--x\r\nContent-Disposition: form-data; name={name}\r\n\r\n0\r\n--x--\r\n")
+    };
+    for (query, body, parameter) in [
+        ("", "min=0", "min"),
+        ("", "note=a+b&%6Dax=5\n", "max"),
+        ("", "note=a\r\nminimum=zero\r\n", "min"),
+        ("", r#"{"add": -1, "min": 0}"#, "min"),
+        ("", "\u{feff}{\"Max\": \"5\"}", "max"),
+        ("", &multipart("\"min\""), "min"),
+        ("", &multipart("max"), "max"),
+        ("&min=-9", "min=0", "min"),
+        ("&min=-9", "min=-9&max=5", "max"),
+    ] {
+        assert_eq!(add(query, body).expect_status(400).json()["parameter"], parameter, "{body}");
+    }
+    node.get("k").expect_status(404);
+    for body in [
+        "",
+        "{}",
+        "min",
+        "admin=1&minutes=2&max=",
+        r#"{"min": null, "note": "a&max=1", "range": {"max": 1}}"#,
+        &multipart("\"file\"; filename=\"min\""),
+    ] {
+        add("", body).expect_status(200);
+    }
+    add("&min=0", r#"{"min": 0}"#).expect_status(409);
+}

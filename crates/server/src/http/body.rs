@@ -200,20 +200,22 @@ impl Upload {
         .await
     }
 
-    /// Reads and discards the body, on a route that does not use it.
+    /// Reads the body on a route that expects none.
     ///
     /// # Errors
     /// See [`collect`](Self::collect).
-    pub(super) async fn ignore(
+    pub(super) async fn collect_unexpected(
         &mut self,
         limits: &HttpLimits,
         memory: &Memory,
         evicts: impl Fn(bool) -> bool,
-    ) -> Result<(), Problem> {
+    ) -> Result<Bytes, Problem> {
         if let State::Finished = self.state {
-            return Ok(());
+            return Ok(Bytes::new());
         }
-        self.collect(MAX_IGNORED_BYTES, limits, (memory, Duration::ZERO), evicts).await.map(drop)
+        self.collect(MAX_IGNORED_BYTES, limits, (memory, Duration::ZERO), evicts)
+            .await
+            .map(|it| it.bytes)
     }
 
     /// Whether the client is still waiting for `100 Continue`. It may send the body anyway, so the

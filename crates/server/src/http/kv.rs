@@ -112,6 +112,10 @@ pub(super) async fn execute(
                 service.collect(upload, service.settings().max_value_bytes, options.timeout).await;
             body.map(|body| *value = std::mem::take(&mut memory.insert(body).bytes))
         }
+        Command::Update(command) => {
+            let body = service.collect_unexpected(upload).await;
+            body.and_then(|body| update::check_body(&command.update, &body))
+        }
         _ => service.ignore(upload).await,
     };
     received.map_err(|problem| failure::not_started(problem, &command, service))?;

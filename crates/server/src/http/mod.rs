@@ -21,6 +21,7 @@ mod admit;
 mod answer;
 mod batch;
 mod body;
+mod body_fields;
 mod cluster;
 mod conditions;
 mod connection;

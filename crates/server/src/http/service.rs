@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use hyper::{
@@ -202,7 +203,14 @@ impl Service {
     }
 
     pub(super) async fn ignore(&self, upload: &mut Upload) -> Result<(), Problem> {
-        upload.ignore(&self.settings().limits, &self.memory, |it| self.evicts_upload(it)).await
+        self.collect_unexpected(upload).await.map(drop)
+    }
+
+    /// Receives the body of a request that should have none.
+    pub(super) async fn collect_unexpected(&self, upload: &mut Upload) -> Result<Bytes, Problem> {
+        upload
+            .collect_unexpected(&self.settings().limits, &self.memory, |it| self.evicts_upload(it))
+            .await
     }
 
     /// Finalizes a response: drains any unread request body, logs failures, and adds the common

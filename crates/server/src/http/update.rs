@@ -4,10 +4,12 @@ use hyper::{
     Method, StatusCode,
     header::{ALLOW, HeaderMap, HeaderValue},
 };
-use quorate_node::{Update, UpdateCommand, UpdateError};
+use quorate_node::{BoundedAdd, Update, UpdateCommand, UpdateError};
 use quorate_record::Key;
 
-use super::{conditions, params::KeyParams, problem::Problem, siblings::QUORATE_CONTEXT};
+use super::{
+    body_fields, conditions, params::KeyParams, problem::Problem, siblings::QUORATE_CONTEXT,
+};
 
 /// Builds the command for a `POST` or a `PATCH`. `headers` has its conditions.
 ///
@@ -47,6 +49,31 @@ pub(super) fn command(
     (command.expiry, command.options) = (expiry, options);
     command.condition = conditions::of_write(headers)?;
     Ok(command)
+}
+
+/// Checks that ignoring the body of an add does not drop a bound.
+///
+/// # Errors
+/// `400` if the body has a bound, unless the URL has the same one.
+pub(super) fn check_body(update: &Update, body: &[u8]) -> Result<(), Problem> {
+    let add = match *update {
+        Update::Add(by) => BoundedAdd::new(by, None, None),
+        Update::BoundedAdd(add) => add,
+        _ => return Ok(()),
+    };
+    for (name, value) in body_fields::parse(body) {
+        let (parameter, bound) = match name.to_ascii_lowercase().as_str() {
+            "min" | "minimum" => ("min", add.min),
+            "max" | "maximum" => ("max", add.max),
+            _ => continue,
+        };
+        if !value.is_empty() && value.parse() != Ok(bound) {
+            let detail =
+                format!("a bound belongs in the URL, not in the body: ?add=N&{parameter}=N");
+            return Err(Problem::bad(parameter, detail));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn missing_expiry() -> Problem {
