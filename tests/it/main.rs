@@ -5,6 +5,7 @@
 mod anti_entropy;
 mod archive;
 mod archive_status;
+mod atomic_default;
 mod backup;
 mod bench;
 mod cart;

@@ -59,7 +59,7 @@ fn create(args: &InitArgs, nodes_per_host: usize) -> Result<String> {
         .with_context(|| format!("cannot create {shown}"))?;
     let directory = Directory(temporary.path().join("files"));
     directory.hide_from_git()?;
-    directory.write("nodes.json", hosts.config(&zones))?;
+    directory.write("nodes.json", hosts.config(&zones, args.consistency.as_deref()))?;
     for file in Role::value_variants().iter().map(|role| role.file()).chain(["secret"]) {
         directory.write(file, random_token()?)?;
     }
@@ -110,6 +110,12 @@ fn change(command: &InitCommand, args: &InitArgs, nodes_per_host: Option<usize>)
             "--nodes-per-host and --zone apply only to a new cluster and to `quorate init add`"
                 .into()
         )
+    );
+    ensure!(
+        args.consistency.is_none(),
+        Usage(format!(
+            "--consistency applies only to a new cluster; set it in {shown}/nodes.json, and run `quorate init update`"
+        ))
     );
     if config.tls.is_some() && !matches!(command, InitCommand::Renew) {
         match verify_certificates(&directory, &hosts) {

@@ -78,6 +78,9 @@ pub struct ClusterConfig {
     pub sloppy: bool,
     /// Whether requests without a consistency level are plain, instead of atomic while they reach a majority.
     pub is_plain_by_default: bool,
+    /// Whether requests without a consistency level are atomic, and fail instead of becoming plain. It overrides
+    /// `is_plain_by_default`.
+    pub is_atomic_by_default: bool,
     /// Whether a read repairs stale replicas before or after it responds.
     pub read_repair: ReadRepair,
     /// The deadline for client requests that do not specify one.
@@ -225,6 +228,11 @@ impl ClusterConfig {
         2 * self.timeout + Duration::from_secs(1)
     }
 
+    /// Whether fallbacks count toward the quorum of a request without options.
+    pub(crate) const fn is_sloppy_by_default(&self) -> bool {
+        self.sloppy && !self.is_atomic_by_default
+    }
+
     /// `max_connections`, if the file or the application has set it.
     pub(crate) fn explicit_max_connections(&self) -> Option<usize> {
         (self.states_max_connections || self.max_connections != DEFAULT_MAX_CONNECTIONS)
@@ -245,6 +253,7 @@ impl ClusterConfig {
             w: majority,
             sloppy: true,
             is_plain_by_default: false,
+            is_atomic_by_default: false,
             read_repair: ReadRepair::Async,
             timeout: DEFAULT_TIMEOUT,
             hint_ttl: Duration::from_secs(3 * 3600),

@@ -393,6 +393,7 @@ fn start_config(
     start.requests.timeout = config.timeout;
     start.requests.timeout_follows_distance = config.timeout == crate::config::DEFAULT_TIMEOUT;
     start.requests.is_plain_by_default = config.is_plain_by_default;
+    start.requests.is_atomic_by_default = config.is_atomic_by_default;
     start.requests.max_value_bytes = config.max_value_bytes;
     start
 }

@@ -64,6 +64,9 @@ pub(crate) struct InitArgs {
     /// The port for Redis clients.
     #[arg(long, env = "QUORATE_INIT_REDIS_PORT", default_value_t = 6379, value_parser = value_parser!(u16).range(1..))]
     pub(crate) redis_port: u16,
+    /// The consistency of requests that name none. With `atomic`, a request that cannot be linearizable fails.
+    #[arg(long, env = "QUORATE_INIT_CONSISTENCY", value_name = "LEVEL", value_parser = ["default", "atomic", "plain"])]
+    pub(crate) consistency: Option<String>,
     #[command(subcommand)]
     pub(crate) command: Option<InitCommand>,
 }

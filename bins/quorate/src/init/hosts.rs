@@ -298,7 +298,7 @@ impl Hosts {
     }
 
     /// The text of `nodes.json`.
-    pub(super) fn config(&self, zones: &Zones) -> String {
+    pub(super) fn config(&self, zones: &Zones, consistency: Option<&str>) -> String {
         let id = |it: &Node| NodeId::new(&it.id).expect("`push` has checked the id");
         let place =
             |it| RingNode { zone: zones.of(it).map(str::to_owned), ..RingNode::new(id(it)) };
@@ -326,7 +326,9 @@ impl Hosts {
         } else {
             ""
         };
+        let consistency = consistency.map(|level| format!("  \"consistency\": \"{level}\",\n"));
         include_str!("files/nodes.json.in")
+            .replace("{consistency}\n", &consistency.unwrap_or_default())
             .replace("{sloppy}\n", sloppy)
             .replace("{trusted_proxies}\n", &trusted.unwrap_or_default())
             .replace(

@@ -40,7 +40,10 @@ impl Verdict {
 /// # Errors
 /// [`Usage`] if one of them is unknown.
 pub(super) fn judge(survey: &Survey, stopping: &[&str]) -> Result<Verdict> {
-    let layouts = Layouts::new(&survey.layout, statuses(survey).all(|it| it.sloppy))?;
+    let layouts = Layouts::new(
+        &survey.layout,
+        statuses(survey).all(|it| it.sloppy && !it.atomic_by_default),
+    )?;
     let members = layouts.ids();
     let mut verdict = Verdict {
         subject: listed(stopping, "and"),

@@ -15,11 +15,11 @@ const COLUMNS: [&str; 8] = ["node", "address", "state", "keys", "size", "hints",
 
 const OPEN_TO_CLIENTS: &str = "clients need no token: anyone who can reach a node can read and write all data (see client_auth)";
 
-/// Formats a summary, N, R, W and the version, one line per member, and notes about any problems.
+/// Formats a summary, N, R, W, the version and the default consistency, one line per member, and notes about any problems.
 pub(super) fn render(report: &Report<'_>) -> String {
     let count = counted(report.members.len() as u64, "node");
     let Quorum { n, r, w } = report.best.quorum;
-    let settings = format!("{count}, N={n} R={r} W={w}{}", versions(report));
+    let settings = format!("{count}, N={n} R={r} W={w}{}{}", versions(report), consistency(report));
     let mut text =
         format!("{}\n{settings}\n{}\n{}", summary(report), archive(report), table(report));
     text += &zones(report);
@@ -77,18 +77,36 @@ fn groups(report: &Report<'_>) -> String {
 
 /// The clause that names the releases of the members that have responded.
 fn versions(report: &Report<'_>) -> String {
-    let mut nodes = BTreeMap::<&str, Vec<&str>>::new();
+    let version = |it: &Member<'_>| Some(format!("version {}", it.page.status.version.as_ref()?));
+    by_member(report, version).map(|text| format!(" ({text})")).unwrap_or_default()
+}
+
+/// The clause that names the default consistency of the members that have responded.
+fn consistency(report: &Report<'_>) -> String {
+    let setting = |it: &Member<'_>| {
+        let name = match &it.page.status {
+            status if status.atomic_by_default => "atomic",
+            status if status.plain_by_default => "plain",
+            _ => "default",
+        };
+        it.page.responds().then(|| name.to_owned())
+    };
+    by_member(report, setting).map(|text| format!(", consistency: {text}")).unwrap_or_default()
+}
+
+/// The value on which the members agree, or else each value with its members. `None` if no member has one.
+fn by_member(report: &Report<'_>, value: impl Fn(&Member<'_>) -> Option<String>) -> Option<String> {
+    let mut nodes = BTreeMap::<String, Vec<&str>>::new();
     for member in &report.members {
-        if let Some(version) = &member.page.status.version {
-            nodes.entry(version).or_default().push(member.id);
+        if let Some(value) = value(member) {
+            nodes.entry(value).or_default().push(member.id);
         }
     }
-    let clauses = nodes.iter().map(|(version, ids)| match nodes.len() {
-        1 => format!("version {version}"),
-        _ => format!("version {version} on {}", listed(ids, "and")),
+    let clauses = nodes.iter().map(|(value, ids)| match nodes.len() {
+        1 => value.clone(),
+        _ => format!("{value} on {}", listed(ids, "and")),
     });
-    let clauses: Vec<String> = clauses.collect();
-    if clauses.is_empty() { String::new() } else { format!(" ({})", clauses.join("; ")) }
+    (!nodes.is_empty()).then(|| clauses.collect::<Vec<_>>().join("; "))
 }
 
 /// Summarizes the cluster on one line.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Literal, TypeVar
 
 from quorate_kv._answer import Answer, Value, Written
 from quorate_kv._arguments import check_seconds, to_bytes
@@ -56,6 +56,7 @@ class AsyncClient:
         retries: int = 3,
         zone: str | None = None,
         route_to_owners: bool = False,
+        consistency: Literal["atomic"] | None = None,
     ) -> None:
         """Create a client. Connections are opened on first use.
 
@@ -69,8 +70,13 @@ class AsyncClient:
         With `zone`, calls prefer the nodes of that zone. With `route_to_owners`, they go to an owner of their key,
         which saves a hop and requires the extra `routing`. Either makes the client discover the nodes in the
         background. Until then, and if those nodes fail, calls go to `nodes`.
+
+        With `consistency="atomic"`, calls that name no other mode fail if they cannot be linearizable.
         """
         check_seconds("timeout", timeout)
+        if consistency not in (None, "atomic"):
+            raise ValueError(f'the consistency of a client must be "atomic" or None, not {consistency!r}')
+        self._consistency = consistency
         self._nodes = Nodes(nodes, tls, token, retries)
         self._discovery = Discovery(self._nodes, tls, zone, route_to_owners=route_to_owners)
         self._timeout = timeout
@@ -88,6 +94,7 @@ class AsyncClient:
         timeout: float | None = None,
     ) -> Value | None:
         """Return the value of a key, or `None` if it has no value. If it has siblings, return the newest."""
+        consistency = consistency or self._consistency
         options = Options(r=r, sloppy=sloppy, consistency=consistency, timeout=timeout)
         return (await self._call(Call("GET", target(key, options), timeout or self._timeout))).value()
 
@@ -101,6 +108,7 @@ class AsyncClient:
         timeout: float | None = None,
     ) -> Siblings:
         """Return all values of a key, and the context for a write that replaces them."""
+        consistency = consistency or self._consistency
         options = Options(r=r, sloppy=sloppy, consistency=consistency, timeout=timeout, siblings=True)
         return read_siblings(await self._call(Call("GET", target(key, options), timeout or self._timeout)))
 
@@ -134,7 +142,7 @@ class AsyncClient:
         options = Options(
             w=w,
             sloppy=sloppy,
-            consistency=consistency,
+            consistency=consistency or self._consistency,
             wait_for_owners=wait_for_owners,
             timeout=timeout,
             ttl=ttl,
@@ -164,7 +172,7 @@ class AsyncClient:
         options = Options(
             w=w,
             sloppy=sloppy,
-            consistency=consistency,
+            consistency=consistency or self._consistency,
             wait_for_owners=wait_for_owners,
             timeout=timeout,
             siblings=context is not None,
@@ -229,6 +237,7 @@ class AsyncClient:
         to the next node, without another call of `function`. The call takes at most `timeout` seconds, plus the
         duration of the last call to `function`.
         """
+        consistency = consistency or self._consistency
         merge = Merge(key, Options(w=w, sloppy=sloppy, consistency=consistency, siblings=True), content_type)
         conflicts = Conflicts(timeout, self._timeout)
         while True:
@@ -267,7 +276,7 @@ class AsyncClient:
 
         Even if nodes fail, the call takes at most `timeout` plus 0.25 seconds, or one second if that is longer.
         """
-        wait = Wait(key, known, timeout)
+        wait = Wait(key, known, timeout, self._consistency)
         while True:
             try:
                 answer = await self._call(wait.call())

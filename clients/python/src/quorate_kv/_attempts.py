@@ -111,7 +111,8 @@ class Attempts:
             remaining = max(call.poll_until - now, 0)
             # An unresponsive node is detected only once its poll is overdue, so leave time to try another node.
             wait = remaining if remaining <= LAST_POLL_S else min(remaining / 2, _LONGEST_POLL_S)
-            target += b"?wait_ms=%d" % max(1, math.ceil(wait * 1000))
+            target += b"&" if b"?" in target else b"?"
+            target += b"wait_ms=%d" % max(1, math.ceil(wait * 1000))
             margin = (deadline - now - wait) / (2 if has_others and remaining > LAST_POLL_S else 1)
             deadline = now + wait + min(margin, _POLL_MARGIN_S)
         elif has_others and not call.is_write:

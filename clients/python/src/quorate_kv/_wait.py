@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from quorate_kv._arguments import check_seconds
 from quorate_kv._attempts import LAST_POLL_S
-from quorate_kv._request import ABSENT, Call, Options, tag, target
+from quorate_kv._request import ABSENT, Call, Consistency, Options, tag, target
 
 if TYPE_CHECKING:
     from quorate_kv._answer import Answer
@@ -24,10 +24,10 @@ _UNCHANGED = "the key has not changed in time"
 class Wait:
     """One `wait_for_change` call, across all its long polls."""
 
-    def __init__(self, key: str | bytes, known: str | None, timeout: float) -> None:
+    def __init__(self, key: str | bytes, known: str | None, timeout: float, consistency: Consistency | None) -> None:
         """Start the wait's timeout."""
         check_seconds("timeout", timeout)
-        self._target = target(key, Options())
+        self._target = target(key, Options(consistency=consistency))
         self._known = None if known == ABSENT else known
         self._headers = {} if self._known is None else {"If-None-Match": tag("known", self._known)}
         self._end = monotonic() + timeout

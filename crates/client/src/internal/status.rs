@@ -36,6 +36,8 @@ pub struct NodeStatus {
     pub sloppy: bool,
     /// Whether the node has the setting `"consistency": "plain"`.
     pub plain_by_default: bool,
+    /// Whether the node has the setting `"consistency": "atomic"`.
+    pub atomic_by_default: bool,
     pub authenticated: bool,
     pub tls: bool,
     pub insecure: bool,

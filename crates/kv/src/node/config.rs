@@ -32,6 +32,7 @@ pub struct Config {
     tls: Option<TlsFiles>,
     serves_clients: bool,
     is_plain_by_default: bool,
+    is_atomic_by_default: bool,
     pub(super) consistency: Option<quorate_node::Consistency>,
     pub(super) is_new_cluster: bool,
 }
@@ -153,11 +154,19 @@ impl Config {
         self
     }
 
-    /// Makes [`Consistency::Atomic`](crate::Consistency::Atomic) the default for all requests. Without
+    /// Makes [`Consistency::Atomic`](crate::Consistency::Atomic) the default for the application's own calls. Without
     /// a majority of the replicas, they then fail instead of falling back to a sloppy quorum.
     #[must_use]
     pub fn atomic(self) -> Self {
         Self { consistency: Some(quorate_node::Consistency::Atomic), ..self }
+    }
+
+    /// Makes requests without a consistency level atomic, like `"consistency": "atomic"` in `nodes.json`. Unlike
+    /// [`atomic`](Self::atomic), this also applies to the node's HTTP clients, so set it on all nodes. It replaces
+    /// [`local_quorums`](Self::local_quorums). The node does not start if `plain` is configured as its default too.
+    #[must_use]
+    pub fn atomic_by_default(self) -> Self {
+        Self { is_atomic_by_default: true, consistency: None, ..self }
     }
 
     /// Makes requests wait only for a majority of the replicas in this node's zone, unless they have a consistency level or a quorum. A
@@ -196,6 +205,7 @@ impl Config {
             tls: None,
             serves_clients: true,
             is_plain_by_default: false,
+            is_atomic_by_default: false,
             consistency: None,
             is_new_cluster: false,
         }
@@ -215,6 +225,10 @@ impl Config {
         cluster.add_tokens(&self.tokens).map_err(invalid)?;
         cluster.add_own_token();
         cluster.is_plain_by_default |= self.is_plain_by_default;
+        cluster.is_atomic_by_default |= self.is_atomic_by_default;
+        if cluster.is_plain_by_default && cluster.is_atomic_by_default {
+            return Err(invalid("the default consistency cannot be both plain and atomic"));
+        }
         cluster.tls = self.tls.clone().or(cluster.tls);
         let tls = cluster.load_tls(id, Path::new("the TLS files")).map_err(ServeError::from)?;
         let (mut listen, mut join_as, mut join, mut seed) = (None, None, None, None);
@@ -314,6 +328,14 @@ fn parse(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_atomic_default_reaches_the_node_and_excludes_a_plain_one() {
+        let atomic = || Config::single().atomic_by_default();
+        let (options, _) = atomic().resolve(Path::new("unused")).await.unwrap();
+        assert!(options().config.is_atomic_by_default);
+        assert!(atomic().plain().resolve(Path::new("unused")).await.is_err());
+    }
 
     #[tokio::test]
     async fn plain_sets_the_default_of_the_node() {

@@ -80,6 +80,9 @@ pub struct RequestSettings {
     pub runs_scripts: bool,
     /// Whether requests without a consistency level are [plain](crate::Consistency::Plain).
     pub is_plain_by_default: bool,
+    /// Whether requests without a consistency level are [atomic](crate::Consistency::Atomic), and those with `Quorum` do not fall
+    /// back to plain ones. It overrides `is_plain_by_default`.
+    pub is_atomic_by_default: bool,
 }
 
 impl NodeConfig {
@@ -124,6 +127,7 @@ impl RequestSettings {
             watch_retention: Duration::from_secs(7 * 60),
             runs_scripts: false,
             is_plain_by_default: false,
+            is_atomic_by_default: false,
         }
     }
 }

@@ -285,7 +285,7 @@ impl Node {
 impl Node {
     /// Whether the node can serve requests with the default quorum, or has held them for long enough.
     fn has_started(&self, now: Now) -> bool {
-        let quorum = self.environment.requests.quorum;
+        let quorum = self.rules().default_quorum();
         self.startup.is_overdue(now.instant)
             || (self.is_settled()
                 && !self.may_lack_members(now)
@@ -328,7 +328,7 @@ impl Node {
         options: &RequestOptions,
         now: Now,
     ) -> Result<(), Rejection> {
-        let default = self.environment.requests.quorum;
+        let default = self.rules().default_quorum();
         let max_needed = default.r().max(default.w());
         if self.startup.has_had_quorum(max_needed) {
             return Ok(());

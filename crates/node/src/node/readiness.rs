@@ -124,7 +124,7 @@ impl Node {
     /// The first reason why it is not.
     #[doc(hidden)]
     pub fn readiness_for(&self, requests: ReadyFor, now: Now) -> Result<(), NotReady> {
-        let quorum = self.environment.requests.quorum;
+        let quorum = self.rules().default_quorum();
         let [r, w] = match requests {
             ReadyFor::AtomicRequests => [Quorum::majority(quorum.n()); 2],
             ReadyFor::LocalRequests => [1; 2],

@@ -52,15 +52,44 @@ impl RequestRules {
         Self { has_atomic_defaults, ..self }
     }
 
+    /// Whether the cluster's level lets default requests be atomic, whatever the node's settings are.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_atomic_defaults(&self) -> bool {
+        self.has_atomic_defaults
+    }
+
+    /// The level of a request: its own, or `Atomic` if that is the node's default.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn consistency(&self, options: &RequestOptions) -> Option<Consistency> {
+        options.consistency.or(self.settings.is_atomic_by_default.then_some(Consistency::Atomic))
+    }
+
+    /// The quorum of a request without options. An atomic default raises the layout's R and W to majorities, and never lowers them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn default_quorum(&self) -> Quorum {
+        let quorum = self.settings.quorum;
+        if !self.settings.is_atomic_by_default {
+            return quorum;
+        }
+        let [r, w] = [quorum.r(), quorum.w()].map(|it| it.max(Quorum::majority(quorum.n())));
+        Quorum::new(quorum.n(), r, w, false).expect("a majority is a quorum")
+    }
+
     /// The mode of a read or an unconditional write that waits for this many `replicas`.
     fn mode(&self, options: &RequestOptions, replicas: usize) -> Mode {
-        let is_default = match options.consistency {
+        let has_majority = replicas >= Quorum::majority(self.settings.quorum.n());
+        let is_default = match self.consistency(options) {
             Some(Consistency::Atomic) => return Mode::Atomic,
             Some(Consistency::Plain | Consistency::Local) => false,
+            Some(Consistency::Quorum) if has_majority && self.settings.is_atomic_by_default => {
+                return Mode::Atomic;
+            }
             Some(Consistency::Quorum) => true,
             Some(Consistency::Eventual) | None => !self.settings.is_plain_by_default,
         };
-        let has_majority = replicas >= Quorum::majority(self.settings.quorum.n());
         if is_default && has_majority && self.has_atomic_defaults {
             Mode::Default
         } else {
@@ -80,6 +109,13 @@ impl RequestRules {
     #[must_use]
     pub fn is_read_atomic(&self, options: &RequestOptions) -> bool {
         self.quorum(options, false).is_ok_and(|it| self.read_mode(options, it).is_atomic())
+    }
+
+    /// Whether reads with these options try to be atomic, and become plain if they cannot.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_read_fall_back(&self, options: &RequestOptions) -> bool {
+        self.quorum(options, false).is_ok_and(|it| self.read_mode(options, it) == Mode::Default)
     }
 
     /// The current defaults and limits.
@@ -137,7 +173,7 @@ impl RequestRules {
         if always_atomic.is_none()
             && matches!((consistency, r, w, sloppy), (None, None, None, None))
         {
-            return Ok(default);
+            return Ok(self.default_quorum());
         }
 
         let (n, majority) = (default.n(), Quorum::majority(default.n()));
@@ -160,7 +196,11 @@ impl RequestRules {
 
         let consistency = always_atomic.map(|_| Consistency::Atomic).or(consistency);
         let (default_r, default_w, default_sloppy) = match consistency {
-            None | Some(Consistency::Plain) => (default.r(), default.w(), default.sloppy()),
+            None => {
+                let default = self.default_quorum();
+                (default.r(), default.w(), default.sloppy())
+            }
+            Some(Consistency::Plain) => (default.r(), default.w(), default.sloppy()),
             Some(Consistency::Local) => return self.local_quorum(options),
             Some(Consistency::Eventual) => (1, 1, default.sloppy()),
             Some(Consistency::Quorum | Consistency::Atomic) => (majority, majority, false),
@@ -171,19 +211,23 @@ impl RequestRules {
             Rejection::invalid(if is_w { "w" } else { "r" }, error.to_string())
         })?;
 
-        let (name, is_enough, needs) = match consistency {
+        let (name, is_enough, needs) = match consistency.or(self.consistency(options)) {
             None | Some(Consistency::Eventual | Consistency::Local | Consistency::Plain) => {
                 return Ok(quorum);
             }
             Some(Consistency::Quorum) => ("quorum", r + w > n, "r + w > n"),
             Some(Consistency::Atomic) => ("atomic", r.min(w) >= majority, "majorities as r and w"),
         };
+        let hint = match consistency {
+            None => "; it is this cluster's default, so add consistency=plain for a weaker request",
+            Some(_) => "",
+        };
         if quorum.sloppy() {
-            let reason = format!("consistency={name} does not allow a sloppy quorum");
+            let reason = format!("consistency={name} does not allow a sloppy quorum{hint}");
             return Err(Rejection::invalid("sloppy", reason));
         }
         if !is_enough {
-            let reason = format!("consistency={name} needs {needs}");
+            let reason = format!("consistency={name} needs {needs}{hint}");
             return Err(Rejection::invalid("consistency", reason));
         }
         Ok(quorum)
@@ -225,7 +269,7 @@ impl RequestRules {
         let quorum = self.quorum(&options, false)?;
         let mode = match self.read_mode(&options, quorum) {
             // A round would hide the concurrent values that the client is about to merge.
-            Mode::Default if siblings => Mode::Plain,
+            _ if siblings && self.consistency(&options) != Some(Consistency::Atomic) => Mode::Plain,
             mode => mode,
         };
         Ok(KeyRequest {

@@ -284,6 +284,7 @@ impl View<'_> {
             authenticated: !self.environment.access.current().cluster_secrets.is_empty()
                 || self.config.tls.is_some(),
             tls: self.config.tls.is_some(),
+            atomic_by_default: self.config.is_atomic_by_default,
             plain_by_default: self.config.is_plain_by_default,
             insecure: self.config.insecure,
             open_to_clients: self.config.is_open_to_clients(&self.environment.access.current()),

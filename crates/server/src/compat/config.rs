@@ -217,6 +217,9 @@ impl TryFrom<ClusterConfig> for Config {
                 refuse(name.to_owned());
             }
         }
+        if all.is_atomic_by_default {
+            refuse("consistency".to_owned());
+        }
         if all.spread_zones {
             refuse("spread_zones".to_owned());
         }

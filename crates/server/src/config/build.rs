@@ -111,13 +111,12 @@ pub(super) fn build(
         problems.add("nodes", error.to_string());
     }
     fields.set("sloppy", &mut config.sloppy, problems, Ok);
-    fields.set("consistency", &mut config.is_plain_by_default, problems, |text: String| match text
-        .as_str()
-    {
-        "default" => Ok(false),
-        "plain" => Ok(true),
-        _ => Err(r#"must be "default" or "plain""#.to_owned()),
+    let consistency = fields.take_checked("consistency", problems, |text: String| {
+        let known = ["default", "atomic", "plain"].into_iter().find(|it| *it == text);
+        known.ok_or(r#"must be "default", "atomic" or "plain""#.to_owned())
     });
+    config.is_atomic_by_default = consistency == Some("atomic");
+    config.is_plain_by_default = consistency == Some("plain");
     fields.set("read_repair", &mut config.read_repair, problems, |text: String| parsed(&text));
     fields.set("timeout_ms", &mut config.timeout, problems, |Millis(it)| check_timeout(it));
     fields.set("hint_ttl_s", &mut config.hint_ttl, problems, |Seconds(ttl)| long(ttl));

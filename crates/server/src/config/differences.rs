@@ -11,7 +11,11 @@ macro_rules! described {
 impl ClusterConfig {
     /// The settings that make a request behave differently unless all nodes agree on them.
     pub(crate) fn shared_settings(&self) -> BTreeMap<String, String> {
-        let consistency = if self.is_plain_by_default { "plain" } else { "default" };
+        let consistency = match (self.is_atomic_by_default, self.is_plain_by_default) {
+            (true, _) => "atomic",
+            (_, true) => "plain",
+            _ => "default",
+        };
         BTreeMap::from(described! {
             "sloppy" => self.sloppy,
             "consistency" => format_args!("{consistency}"),

@@ -294,7 +294,7 @@ fn zones_that_look_alike_are_refused_for_a_new_cluster_and_warned_about_in_other
 }
 
 #[test]
-fn plain_requests_can_be_the_default_and_no_other_level_can() {
+fn plain_or_atomic_requests_can_be_the_default_and_no_other_level_can() {
     let parse = |fields: &str| {
         let text = format!(r#"{{"nodes": [{{"id": "n1", "addr": "127.0.0.1:1"}}]{fields}}}"#);
         ClusterConfig::parse(&text).unwrap()
@@ -303,5 +303,8 @@ fn plain_requests_can_be_the_default_and_no_other_level_can() {
     assert!(plain.is_plain_by_default && !default.is_plain_by_default);
     assert_eq!(parse(r#", "consistency": "default""#), default);
     assert_eq!(default.changes_needing_restart(&plain, plain.nodes[0].id), ["consistency"]);
+    let atomic = parse(r#", "consistency": "atomic""#);
+    assert!(atomic.is_atomic_by_default && !atomic.is_plain_by_default);
+    assert_eq!(default.changes_needing_restart(&atomic, plain.nodes[0].id), ["consistency"]);
     assert_eq!(problem_of(r#", "consistency": "eventual""#).0, "consistency");
 }

@@ -32,7 +32,7 @@ pub(super) async fn call(
         return Err(Problem::overloaded(detail).field("unreached", names(&list.unreached)));
     }
     if is_strict && !list.is_complete {
-        let needed = service.node().rules().settings().quorum.r();
+        let needed = service.node().rules().default_quorum().r();
         let detail = format!("fewer than {needed} replicas of some keys have responded");
         return Err(Problem::unavailable(detail).field("unreached", names(&list.unreached)));
     }

@@ -72,7 +72,7 @@ fn the_summary_the_table_and_the_notes_agree_about_a_node_that_is_down() {
     let mut status = one_down(75_345);
     status["nodes"]["n1"]["differs"] = 3.into();
     let expected = "n2 has been down for 75 s: reads and writes continue, 7 hints are waiting for delivery.\n\
-        3 nodes, N=3 R=2 W=2\n\n\
+        3 nodes, N=3 R=2 W=2, consistency: default\n\n\
         node  address  state  keys    size  hints  lag  differs\n\
         n1    n1:9001  ready  1200  33 KiB      7    0        3\n\
         n2    n2:9001  down      -       -      -    7        -\n\
@@ -184,9 +184,9 @@ fn keys_that_cannot_be_served_are_a_failure_unless_another_node_can_serve_them()
 fn the_second_line_names_each_release_once() {
     let mut status = healthy();
     for (id, version, expected) in [
-        ("n1", "0.1.1", "W=2 (version 0.1.1)\n"),
-        ("n2", "0.1.1", "W=2 (version 0.1.1)\n"),
-        ("n3", "0.1.0", "W=2 (version 0.1.0 on n3; version 0.1.1 on n1 and n2)\n"),
+        ("n1", "0.1.1", "W=2 (version 0.1.1), consistency"),
+        ("n2", "0.1.1", "W=2 (version 0.1.1), consistency"),
+        ("n3", "0.1.0", "W=2 (version 0.1.0 on n3; version 0.1.1 on n1 and n2), consistency"),
     ] {
         status["nodes"][id]["version"] = version.into();
         assert!(text(&status).contains(expected), "{}", text(&status));
@@ -217,4 +217,13 @@ fn plain_default_requests_are_noted_with_their_nodes_unless_all_agree() {
     assert!(text(&status).contains("\nrequests are plain by default at n3, and"));
     status["nodes"]["n1"]["plain_by_default"] = true.into();
     assert!(text(&status).contains("\nrequests are plain by default, and"));
+}
+
+#[test]
+fn the_default_consistency_is_shown_with_its_nodes_unless_all_agree() {
+    let mut status = one_down(1_000);
+    status["nodes"]["n3"]["atomic_by_default"] = true.into();
+    assert!(text(&status).contains(", consistency: atomic on n3; default on n1\n"));
+    status["nodes"]["n1"]["atomic_by_default"] = true.into();
+    assert!(text(&status).contains(", consistency: atomic\n"));
 }

@@ -171,3 +171,45 @@ fn bounds_are_rejected_until_every_node_checks_them() {
     assert_eq!(check(Level::TRANSACTIONS, None), Ok(()));
     assert_eq!(check(Level::PENDING_WRITES, Some(0)), Ok(()));
 }
+
+fn atomic_rules(level: Level) -> RequestRules {
+    RequestRules::new(
+        RequestSettings { is_atomic_by_default: true, ..*rules(level).settings() },
+        level,
+    )
+}
+
+#[test]
+fn an_atomic_default_applies_at_every_level_unless_a_request_names_a_weaker_mode() {
+    for rules in [Level::EXPIRY, Level::NEWEST].map(atomic_rules) {
+        for (options, mode, (r, w, sloppy)) in [
+            (RequestOptions::default(), Mode::Atomic, (2, 3, false)),
+            (
+                RequestOptions { sloppy: Some(false), ..Default::default() },
+                Mode::Atomic,
+                (2, 3, false),
+            ),
+            (options(Consistency::Quorum), Mode::Atomic, (2, 2, false)),
+            (options(Consistency::Plain), Mode::Plain, (1, 3, true)),
+            (options(Consistency::Eventual), Mode::Plain, (1, 1, true)),
+        ] {
+            let read = rules.read(ReadCommand { options, ..ReadCommand::new(key("cat")) });
+            let write = rules.write(put(|it| it.options = options), || START_MS);
+            for request in [read.unwrap(), write.unwrap()] {
+                let expected = (mode, Quorum::new(3, r, w, sloppy).unwrap());
+                assert_eq!((request.mode, request.quorum), expected, "{options:?}");
+            }
+            assert!(!rules.may_read_fall_back(&options));
+        }
+    }
+}
+
+#[test]
+fn an_atomic_default_covers_lists_and_reads_of_siblings() {
+    let rules = atomic_rules(Level::NEWEST);
+    assert_eq!(rules.list(ListCommand::new("".into())).unwrap().replicas, 2);
+    let modes = [RequestOptions::default(), options(Consistency::Quorum)].map(|options| {
+        rules.read(ReadCommand { key: key("cat"), siblings: true, options }).unwrap().mode
+    });
+    assert_eq!(modes, [Mode::Atomic, Mode::Plain]);
+}

@@ -13,7 +13,7 @@ use crate::admin::pages::View;
 impl View<'_> {
     pub(super) fn shared_host(&self) -> Option<String> {
         let addr_of = |node| self.addr_of(node)?.parse().ok();
-        let sloppy_w = self.config.sloppy.then_some(self.sizes().w);
+        let sloppy_w = self.config.is_sloppy_by_default().then_some(self.sizes().w);
         describe(self.node.ring(), sloppy_w, addr_of).filter(|_| !self.node.is_changing_layout())
     }
 }

@@ -167,9 +167,11 @@ impl View<'_> {
         let wire::Quorum { r, w, .. } = self.sizes();
         // A strict quorum needs W of the key's owners. A sloppy quorum needs nodes in W failure domains.
         let storing = nodes.iter().filter(|(id, _)| stores(id)).count();
-        let lacking = |ring: &Ring<NodeId>, r, w| {
+        let lacking = |ring: &Ring<NodeId>, r: usize, w: usize| {
+            let least = if self.config.is_atomic_by_default { ring.owners() / 2 + 1 } else { 1 };
+            let (r, w) = (r.max(least), w.max(least));
             let domains = ring.count_domains(nodes.iter().map(|(id, _)| *id).filter(stores));
-            let unwritable = match self.config.sloppy {
+            let unwritable = match self.config.is_sloppy_by_default() {
                 true => f64::from(u8::from(domains < w)),
                 false => share_with_fewer(ring, w, stores),
             };

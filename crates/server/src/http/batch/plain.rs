@@ -20,16 +20,16 @@ pub(super) fn fall_back(command: &mut Command, rules: &RequestRules) -> bool {
         as_read.r = Some(Replicas::Count(quorum.w()));
     }
     let falls_back = matches!(options.consistency, None | Some(Consistency::Quorum))
-        && rules.is_read_atomic(&as_read);
+        && rules.may_read_fall_back(&as_read);
     if falls_back {
-        make_plain(options);
+        make_plain(options, rules);
     }
     falls_back
 }
 
 /// Changes `options` to a plain request. The quorum stays the same for the default level, `quorum` and `atomic`.
-pub(super) fn make_plain(options: &mut RequestOptions) {
-    if matches!(options.consistency, Some(Consistency::Quorum | Consistency::Atomic)) {
+pub(super) fn make_plain(options: &mut RequestOptions, rules: &RequestRules) {
+    if matches!(rules.consistency(options), Some(Consistency::Quorum | Consistency::Atomic)) {
         options.r.get_or_insert(Replicas::Majority);
         options.w.get_or_insert(Replicas::Majority);
         options.sloppy = Some(false);
@@ -52,6 +52,9 @@ mod tests {
     fn only_default_requests_fall_back_and_they_keep_their_quorum() {
         let settings = RequestSettings::new(Quorum::new(3, 2, 2, true).unwrap());
         let (rules, key) = (RequestRules::new(settings, Level::NEWEST), Key::new("k").unwrap());
+        let mut atomic = settings;
+        atomic.is_atomic_by_default = true;
+        let atomic = RequestRules::new(atomic, Level::NEWEST);
         for (query, expected) in [
             ("", [true, true]),
             ("consistency=quorum", [true, true]),
@@ -65,6 +68,7 @@ mod tests {
             let write = Command::Write(WriteCommand::new(key.clone(), None));
             for (mut command, expected) in [read, write].into_iter().zip(expected) {
                 *command.options_mut().unwrap() = options;
+                assert!(!fall_back(&mut command, &atomic), "{query}");
                 assert_eq!(fall_back(&mut command, &rules), expected, "{query}");
                 let after = command.options().unwrap();
                 assert_eq!(rules.quorum(after, false), rules.quorum(&options, false), "{query}");

@@ -7,8 +7,7 @@ use std::{pin::pin, time::Duration};
 
 use hyper::{Method, StatusCode};
 use quorate_node::{
-    Command, Consistency, ItemAction, Node, Rejection, Reply, RequestOptions, RequestRules,
-    TransactionCommand, TransactionItem,
+    Command, ItemAction, Node, Rejection, Reply, RequestRules, TransactionCommand, TransactionItem,
 };
 use quorate_quorum::Quorum;
 use quorate_record::Key;
@@ -33,13 +32,10 @@ enum NoSnapshot {
 pub(super) fn applies(items: &[Command], params: &KeyParams, rules: &RequestRules) -> bool {
     // A transaction reads majorities, which is not enough for a client that has asked for more replicas.
     let is_majority = |quorum: Quorum| quorum.r() == Quorum::majority(quorum.n());
-    // This is false until the upgrade is finished, unlike the result for `consistency=atomic`.
-    let mut default = RequestOptions::default();
-    default.consistency = Some(Consistency::Quorum);
     !params.siblings
         && items.iter().all(|item| matches!(item, Command::Read(_)))
         && rules.is_read_atomic(&params.options)
-        && rules.is_read_atomic(&default)
+        && rules.has_atomic_defaults()
         && rules.quorum(&params.options, false).is_ok_and(is_majority)
 }
 
@@ -167,7 +163,11 @@ impl Batch<'_> {
         absent: Vec<(usize, Command)>,
     ) {
         let (positions, mut reads): (Vec<_>, Vec<_>) = absent.into_iter().unzip();
-        reads.iter_mut().filter_map(Command::options_mut).for_each(plain::make_plain);
+        let rules = self.service.node().rules();
+        reads
+            .iter_mut()
+            .filter_map(Command::options_mut)
+            .for_each(|it| plain::make_plain(it, &rules));
         for (position, read) in positions.into_iter().zip(self.run(reads).await.results) {
             if let ItemResult::Done { status: 404, record: tombstone } = read
                 && let ItemResult::Done { record, .. } = &mut results[position]
