@@ -22,7 +22,8 @@ use crate::{
 /// few small replies.
 pub const MAX_REPLY_BYTES: usize = MAX_VALUE_BYTES + (16 << 10);
 
-/// An operation is aborted if it has not reached its last command after this time.
+/// An operation is aborted if it has not reached its last command after this time. Its slowest script does not count, because
+/// scripts have their own time limit.
 const MAX_DURATION: Duration = Duration::from_millis(500);
 
 const TOO_SLOW: Reply = error::fixed(
@@ -364,11 +365,13 @@ pub(crate) fn run_commands(
     mut execute: impl FnMut(&Command) -> Result<Reply, Reply>,
 ) -> Result<Vec<Reply>, Reply> {
     let (mut replies, mut reply_bytes) = (Vec::with_capacity(commands.len()), 0);
-    let mut started = None;
+    let (mut started, mut script_started, mut slowest_script) = (None, None, Duration::ZERO);
     for command in commands {
         if commands.len() > 1 {
             let now = (environment.elapsed)();
-            if now.saturating_sub(*started.get_or_insert(now)) > MAX_DURATION {
+            slowest_script = slowest_script.max(now.saturating_sub(script_started.unwrap_or(now)));
+            script_started = command.is_script().then_some(now);
+            if now.saturating_sub(*started.get_or_insert(now)) > MAX_DURATION + slowest_script {
                 return Err(TOO_SLOW);
             }
         }

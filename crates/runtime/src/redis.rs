@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{RedisCall, Reply as NodeReply, RequestOptions};
+use quorate_node::{Node, RedisCall, Reply as NodeReply, RequestOptions};
 use quorate_redis::{
     Command, Completion, Environment, Eval, Reply,
     internal::{TokenId, Workload},
@@ -112,7 +112,9 @@ impl Handle {
             environment.has_pubsub = true;
             work(&environment)
         };
-        let timeout = self.inspect(|node| node.rules().settings().timeout).max(WORKER_TIMEOUT);
+        let rules = self.inspect(Node::rules);
+        let timeout = rules.settings().timeout.max(WORKER_TIMEOUT)
+            + rules.script_allowance(&RequestOptions::default(), workload.script.is_some());
         let done = self.0.on_worker(workload, now().instant + timeout, work).await;
         done.ok_or_else(|| {
             Reply::error(

@@ -154,6 +154,8 @@ pub struct ClusterConfig {
     pub redis_ordered_pipelines: bool,
     /// Whether Redis clients may run Lua scripts.
     pub redis_allow_scripts: bool,
+    /// The CPU time that one run of a Lua script may take.
+    pub redis_script_time_limit: Duration,
     /// Human-readable warnings about settings that are valid but risky.
     pub warnings: Vec<String>,
     /// The top-level `peer_addr` and `admin_addr`, as written.
@@ -223,9 +225,9 @@ impl fmt::Debug for Secret {
 
 impl ClusterConfig {
     /// How long replicas wait for a write, which may reach them as late as twice its timeout. One with a longer
-    /// timeout than the configured one may need a new version.
+    /// timeout than the configured one may need a new version. A script runs after its version has been chosen.
     pub(crate) fn write_grace(&self) -> Duration {
-        2 * self.timeout + Duration::from_secs(1)
+        2 * self.timeout + self.redis_script_time_limit.max(Duration::from_secs(1))
     }
 
     /// Whether fallbacks count toward the quorum of a request without options.
@@ -287,6 +289,7 @@ impl ClusterConfig {
             redis_split_transactions: false,
             redis_ordered_pipelines: false,
             redis_allow_scripts: true,
+            redis_script_time_limit: Duration::from_secs(1),
             warnings: Vec::new(),
             default_addrs: [None, None],
             default_redis_addr: None,

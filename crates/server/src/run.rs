@@ -202,6 +202,7 @@ async fn serve(
     #[cfg(feature = "scripting")]
     if config.redis_allow_scripts {
         let mut limits = quorate_lua::ScriptLimits::default();
+        limits.time = config.redis_script_time_limit;
         let heap_bytes = MemoryLimit::of(&config).for_script_heap();
         if heap_bytes < limits.memory_bytes {
             // With only one script at a time, a slow one would hold up those of all tokens.
@@ -392,6 +393,7 @@ fn start_config(
     start.requests = RequestSettings::new(default_quorum(config));
     start.requests.timeout = config.timeout;
     start.requests.timeout_follows_distance = config.timeout == crate::config::DEFAULT_TIMEOUT;
+    start.requests.script_time_limit = config.redis_script_time_limit;
     start.requests.is_plain_by_default = config.is_plain_by_default;
     start.requests.is_atomic_by_default = config.is_atomic_by_default;
     start.requests.max_value_bytes = config.max_value_bytes;

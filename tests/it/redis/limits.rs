@@ -97,6 +97,7 @@ fn only_clients_that_stall_are_disconnected() {
 #[test]
 fn one_token_cannot_take_all_connections() {
     let builder = cluster_of(1)
+        .field("redis_script_time_limit_ms", 100)
         .field("client_auth", "token")
         .field("client_tokens", json!(["token", "other"]));
     let cluster = builder.field("max_connections", MAX_CONNECTIONS).start();

@@ -1,4 +1,4 @@
-//! The time of scripts, the script cache, and the setting that disables scripts.
+//! The time of scripts, the script cache, and the settings for scripts.
 
 use bytes::Bytes;
 use quorate_redis::Script;
@@ -127,4 +127,32 @@ fn scripts_can_be_disabled() {
     let replies = redis.pipeline(&["MULTI", "SET k 1", "EVAL return(1) 1 k", "EXEC"].map(words));
     assert_eq!(replies[3].code(), "EXECABORT");
     redis.expect("INCR k", ":1");
+}
+
+#[test]
+fn a_script_may_outlast_the_timeout_of_other_requests() {
+    let builder =
+        cluster_of(3).field("timeout_ms", 800).field("redis_script_time_limit_ms", 20_000);
+    let cluster = builder.start();
+    let script = "local function now() local t = redis.call('TIME') return t[1] + t[2] / 1e6 end
+        local stop = now() + 0.9
+        repeat until now() > stop
+        return redis.call('INCR', KEYS[#KEYS])";
+    for (node, count) in cluster.nodes().iter().zip(1..) {
+        let mut redis = node.redis();
+        eventually("the node runs transactions", PATIENCE, || {
+            redis.run("EVAL return(1) 2 a b").to_string() == ":1"
+        });
+        assert_eq!(redis.call(&["EVAL", script, "1", "a"]).to_string(), format!(":{count}"));
+        redis.expect("MULTI", "+OK");
+        redis.call(&["EVAL", script, "2", "a", "b"]);
+        redis.expect("GET b; EXEC", &format!("*2 :{count} ${count}"));
+    }
+}
+
+#[test]
+fn the_time_limit_is_a_setting() {
+    let cluster = cluster_of(1).field("redis_script_time_limit_ms", 30).start();
+    let reply = cluster.node("n1").redis().call(&["EVAL", "while true do end", "1", "k"]);
+    assert_eq!(reply.to_string(), "-ERR script exceeded the time limit of 30 ms");
 }

@@ -17,7 +17,7 @@ pub(crate) fn cluster_with_hidden_load() -> (Cluster, impl FnMut()) {
         .field("client_tokens", json!([{"token": "password", "name": "shop"}]))
         .field("operator_tokens", json!([OPERATOR_TOKEN]))
         .field("monitoring_tokens", json!([MONITORING_TOKEN]))
-        .field("timeout_ms", 10_000)
+        .field("redis_script_time_limit_ms", 100)
         .start();
     let [mut ordinary, mut hot, mut large, mut slow] =
         ["ordinary", "hot", "large", "slow"].map(|name| {
@@ -67,7 +67,7 @@ fn clients_are_listed_logged_and_killed() {
     let cluster = cluster_of(1)
         .field("client_auth", "token")
         .field("client_tokens", tokens)
-        .field("timeout_ms", 10_000)
+        .field("redis_script_time_limit_ms", 100)
         .start();
     let node = cluster.node("n1");
     let (mut admin, mut app) = (node.redis(), node.redis());

@@ -78,6 +78,8 @@ pub struct RequestSettings {
     /// Whether the driver has an interpreter for the scripts of Redis clients. If not, the node leaves forwarded scripts to their
     /// senders.
     pub runs_scripts: bool,
+    /// How long the driver lets one run of a script take. The default timeout of a request with a script grows by twice this time.
+    pub script_time_limit: Duration,
     /// Whether requests without a consistency level are [plain](crate::Consistency::Plain).
     pub is_plain_by_default: bool,
     /// Whether requests without a consistency level are [atomic](crate::Consistency::Atomic), and those with `Quorum` do not fall
@@ -126,6 +128,7 @@ impl RequestSettings {
             max_value_bytes: MAX_VALUE_BYTES,
             watch_retention: Duration::from_secs(7 * 60),
             runs_scripts: false,
+            script_time_limit: Duration::ZERO,
             is_plain_by_default: false,
             is_atomic_by_default: false,
         }

@@ -18,6 +18,10 @@ use crate::{
 /// The default timeout of a list, which may have to scan all keys.
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// A request has time for this many runs of its script at the time limit. A forwarded one is taken back after half of its timeout,
+/// and a transaction runs again if it has lost its locks.
+const SCRIPT_RUNS: u32 = 2;
+
 /// Ten years.
 pub(crate) const MAX_TTL_MS: u64 = 315_360_000_000;
 
@@ -264,6 +268,17 @@ impl RequestRules {
         if left.is_zero() { Err(Refusal::Overloaded.into()) } else { Ok(left) }
     }
 
+    /// The time that a request gets in addition to the default timeout, if it has a script.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn script_allowance(&self, options: &RequestOptions, has_script: bool) -> Duration {
+        if !has_script || options.timeout.is_some() {
+            return Duration::ZERO;
+        }
+        let room = Self::MAX_DURATION.saturating_sub(self.settings.timeout);
+        self.settings.script_time_limit.saturating_mul(SCRIPT_RUNS).min(room)
+    }
+
     pub(crate) fn read(&self, read: ReadCommand) -> Result<KeyRequest, Rejection> {
         let ReadCommand { key, options, siblings } = read;
         let quorum = self.quorum(&options, false)?;
@@ -330,6 +345,7 @@ impl RequestRules {
     ) -> Result<KeyRequest, Rejection> {
         let quorum = self.check_update(&command, unix_ms)?;
         let UpdateCommand { key, update, expiry, condition, options } = command;
+        let has_script = matches!(&update, Update::Redis(it) if it.has_script());
         let extras = WriteExtras { condition, expiry, ..Default::default() };
         Ok(KeyRequest {
             key,
@@ -337,7 +353,7 @@ impl RequestRules {
             quorum,
             mode: Mode::Atomic,
             wait_for_owners: false,
-            timeout: self.time_left(&options)?,
+            timeout: self.time_left(&options)? + self.script_allowance(&options, has_script),
             scale: TimeoutScale::of(&options),
             extras: extras.boxed(),
         })

@@ -10,8 +10,8 @@ use super::{
     ClusterConfig, ClusterNode,
     access::access,
     checks::{
-        MAX_LIMIT, MAX_SPAN, check_ae_interval, check_ae_max, check_host, check_skew,
-        check_timeout, parsed, to_usize, within,
+        MAX_LIMIT, MAX_SPAN, check_ae_interval, check_ae_max, check_host, check_script_time,
+        check_skew, check_timeout, parsed, to_usize, within,
     },
     fields::{Bytes, Fields, Millis, Problems, Read, Seconds},
     zones,
@@ -67,6 +67,7 @@ pub(super) const FIELDS: &[&str] = &[
     "redis_split_transactions",
     "redis_ordered_pipelines",
     "redis_allow_scripts",
+    "redis_script_time_limit_ms",
 ];
 pub(super) const NODE_FIELDS: &[&str] = &[
     "id",
@@ -189,6 +190,8 @@ pub(super) fn build(
     fields.set("redis_split_transactions", &mut config.redis_split_transactions, problems, Ok);
     fields.set("redis_ordered_pipelines", &mut config.redis_ordered_pipelines, problems, Ok);
     fields.set("redis_allow_scripts", &mut config.redis_allow_scripts, problems, Ok);
+    let limit = &mut config.redis_script_time_limit;
+    fields.set("redis_script_time_limit_ms", limit, problems, |Millis(it)| check_script_time(it));
     fields.finish(FIELDS, problems);
     config.warnings = warnings(&config);
     config.warnings.extend(access_warnings);

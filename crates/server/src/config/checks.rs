@@ -73,6 +73,15 @@ pub(super) fn check_timeout(timeout: Duration) -> Result<Duration, String> {
     Err(format!("must be 1 ms to {} s", MAX_TIMEOUT.as_secs()))
 }
 
+pub(super) fn check_script_time(limit: Duration) -> Result<Duration, String> {
+    // Two runs must fit into the longest timeout.
+    let max = MAX_TIMEOUT / 3;
+    if (Duration::from_millis(1)..=max).contains(&limit) {
+        return Ok(limit);
+    }
+    Err(format!("must be 1 ms to {} s", max.as_secs()))
+}
+
 pub(super) fn check_ae_interval(interval: Duration) -> Result<Duration, String> {
     if (Duration::from_millis(10)..=Duration::from_secs(86_400)).contains(&interval) {
         return Ok(interval);

@@ -28,6 +28,7 @@ impl ClusterConfig {
             "suspend_after_s" => self.suspend_after.unwrap_or_default().as_secs(),
             "redis_allow_flush" => self.redis_allow_flush,
             "redis_allow_scripts" => self.redis_allow_scripts,
+            "redis_script_time_limit_ms" => self.redis_script_time_limit.as_millis(),
             "redis_ordered_pipelines" => self.redis_ordered_pipelines,
             "redis_split_transactions" => self.redis_split_transactions,
         })

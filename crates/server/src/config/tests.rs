@@ -308,3 +308,11 @@ fn plain_or_atomic_requests_can_be_the_default_and_no_other_level_can() {
     assert_eq!(default.changes_needing_restart(&atomic, plain.nodes[0].id), ["consistency"]);
     assert_eq!(problem_of(r#", "consistency": "eventual""#).0, "consistency");
 }
+
+#[test]
+fn the_time_limit_of_scripts_has_a_range() {
+    for ms in [0, 20_001] {
+        let problem = problem_of(&format!(r#", "redis_script_time_limit_ms": {ms}"#));
+        assert_eq!(problem.0, "redis_script_time_limit_ms");
+    }
+}

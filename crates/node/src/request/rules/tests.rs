@@ -213,3 +213,19 @@ fn an_atomic_default_covers_lists_and_reads_of_siblings() {
     });
     assert_eq!(modes, [Mode::Atomic, Mode::Plain]);
 }
+
+#[test]
+fn only_the_default_timeout_of_a_script_grows_with_the_time_limit() {
+    let settings =
+        RequestSettings { script_time_limit: MS * 1_000, ..*rules(Level::NEWEST).settings() };
+    let rules = RequestRules::new(settings, Level::NEWEST);
+    for (line, timeout, expected_ms) in
+        [("EVAL x 1 k", None, 2_800), ("EVAL x 1 k", Some(MS * 50), 50), ("INCR k", None, 800)]
+    {
+        let command = quorate_redis::Command::new(line.split(' ').map(Into::into).collect());
+        let operation = quorate_redis::Operation::new("k".into(), vec![command.unwrap()]).unwrap();
+        let mut update = UpdateCommand::expire(key("k"), None);
+        (update.update, update.options.timeout) = (Update::Redis(operation.into()), timeout);
+        assert_eq!(rules.update(update, || START_MS).unwrap().timeout, MS * expected_ms, "{line}");
+    }
+}

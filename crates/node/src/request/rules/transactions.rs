@@ -58,10 +58,13 @@ impl RequestRules {
             Body::Redis(operation) => operation.keys().len(),
         };
         let scale = TimeoutScale::of(options).max(TimeoutScale::for_keys(keys));
+        let has_script = matches!(&body, Body::Redis(it) if it.has_script());
+        let allowance = self.script_allowance(options, has_script);
         let mut options = *options;
         options.timeout.get_or_insert_with(|| scale.timeout(self.settings.timeout));
         let action = Action::Transaction(Box::new(Program::new(body)));
-        Ok(KeyRequest::new(key, action, quorum, Mode::Atomic, self.time_left(&options)?, scale))
+        let timeout = self.time_left(&options)? + allowance;
+        Ok(KeyRequest::new(key, action, quorum, Mode::Atomic, timeout, scale))
     }
 
     pub(super) fn check_transaction(
