@@ -85,7 +85,8 @@ impl Handle {
     /// Like [`check_script`](Self::check_script), within a token's share of the workers.
     #[doc(hidden)]
     pub async fn check_script_for(&self, token: Option<TokenId>, body: Bytes) -> Result<(), Reply> {
-        let workload = Workload::of_script(token, &body);
+        // Not the script's own workload: a quick compilation says nothing about its runs.
+        let workload = Workload::of_script(token, b"");
         self.on_worker(workload, 0, move |it| it.scripts.ok_or(Eval::UNSUPPORTED)?.check(&body))
             .await?
     }

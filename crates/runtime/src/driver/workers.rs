@@ -53,13 +53,17 @@ impl Workers {
 }
 
 impl Driver {
-    /// Runs `work` with the interpreter and the clocks. Returns `None` if no worker was free before `deadline`.
+    /// Runs `work` with the interpreter and the clocks. Returns `None` if no worker was free in time for `deadline`.
     pub(crate) async fn on_worker<T: Send + 'static>(
         &self,
         workload: Workload,
-        deadline: Instant,
+        mut deadline: Instant,
         work: impl FnOnce(Environment<'_>) -> T + Send + 'static,
     ) -> Option<T> {
+        if self.workers.shares.is_slow(workload) {
+            // Otherwise a backlog starts each script just before its deadline, and none of them ends in time.
+            deadline -= deadline.saturating_duration_since(now().instant) / 3;
+        }
         let permits =
             timeout_at(deadline.into(), self.workers.shares.acquire(workload)).await.ok()?;
         let (scripts, clock_us) = (self.workers.scripts.clone(), self.script_clock());
@@ -73,6 +77,7 @@ impl Driver {
         });
         // The worker stays occupied until the event loop takes the result, so that large results cannot pile up there.
         let (result, took, _permits) = joined(thread.await).await;
+        self.workers.shares.note_run(workload, took);
         if took > LONG_JOB {
             yield_now().await; // the sockets are polled first
         }
