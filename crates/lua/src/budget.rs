@@ -1,9 +1,6 @@
 //! Tracks a run against its limits.
 
-use std::{
-    cell::Cell,
-    time::{Duration, Instant},
-};
+use std::{cell::Cell, time::Duration};
 
 use mlua::{Error, Result, Value};
 use rustix::time::{ClockId, clock_gettime};
@@ -44,11 +41,10 @@ impl Limit {
 /// catching the error does not let a script continue.
 pub(crate) struct Budget {
     limits: Cell<ScriptLimits>,
-    started: Cell<Instant>,
     started_cpu: Cell<Duration>,
-    /// The wall-clock time after `started` before which the CPU time cannot have run out. Reading
+    /// The time of [`now_ns`] before which the CPU time cannot have run out. Reading
     /// the CPU clock is a system call, which is too slow for every check.
-    next_cpu_check: Cell<Duration>,
+    next_cpu_check_ns: Cell<u64>,
     exceeded: Cell<Option<Limit>>,
     /// Whether the script has tried to use something that only Redis offers, since its last command.
     pub(crate) met_unsupported: Cell<bool>,
@@ -59,9 +55,8 @@ impl Budget {
     pub(crate) fn new() -> Self {
         Self {
             limits: Cell::default(),
-            started: Cell::new(now()),
             started_cpu: Cell::default(),
-            next_cpu_check: Cell::new(Duration::MAX),
+            next_cpu_check_ns: Cell::new(u64::MAX),
             exceeded: Cell::new(None),
             met_unsupported: Cell::new(false),
         }
@@ -69,9 +64,8 @@ impl Budget {
 
     pub(crate) fn start(&self, limits: ScriptLimits) {
         self.limits.set(limits);
-        self.started.set(now());
         self.started_cpu.set(thread_cpu_time());
-        self.next_cpu_check.set(limits.time);
+        self.check_cpu_after(limits.time);
         self.exceeded.set(None);
         self.met_unsupported.set(false);
     }
@@ -88,18 +82,28 @@ impl Budget {
     }
 
     /// Fails if the time has run out, or if any limit was exceeded earlier.
+    #[inline]
     pub(crate) fn check(&self) -> Result<()> {
+        if self.exceeded().is_none() && now_ns() < self.next_cpu_check_ns.get() {
+            return Ok(());
+        }
+        self.check_cpu()
+    }
+
+    #[cold]
+    fn check_cpu(&self) -> Result<()> {
         if let Some(limit) = self.exceeded() {
             return Err(self.exceed(limit));
         }
-        let elapsed = now().duration_since(self.started.get());
-        if elapsed >= self.next_cpu_check.get() {
-            let used = thread_cpu_time().saturating_sub(self.started_cpu.get());
-            let left = self.limits.get().time.checked_sub(used);
-            let left = left.ok_or_else(|| self.exceed(Limit::Time))?;
-            self.next_cpu_check.set(elapsed.saturating_add(left));
-        }
+        let used = thread_cpu_time().saturating_sub(self.started_cpu.get());
+        let left = self.limits.get().time.checked_sub(used);
+        self.check_cpu_after(left.ok_or_else(|| self.exceed(Limit::Time))?);
         Ok(())
+    }
+
+    fn check_cpu_after(&self, delay: Duration) {
+        let delay_ns = u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX);
+        self.next_cpu_check_ns.set(now_ns().saturating_add(delay_ns));
     }
 
     /// Like [`check`](Self::check), and also fails if a value that is built outside the script's heap
@@ -160,7 +164,13 @@ pub(crate) fn thread_cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
-#[expect(clippy::disallowed_methods, reason = "a running script has no driver to pass in the time")]
-fn now() -> Instant {
-    Instant::now()
+/// A monotonic clock that may lag by a few milliseconds. Every call and loop iteration of a script reads it, and the precise
+/// clock costs more than either.
+#[inline]
+fn now_ns() -> u64 {
+    #[cfg(target_os = "linux")]
+    let time = clock_gettime(ClockId::MonotonicCoarse);
+    #[cfg(not(target_os = "linux"))]
+    let time = clock_gettime(ClockId::Monotonic);
+    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }

@@ -1,21 +1,20 @@
 //! `redis.call`: converts Lua values to a command, and its reply to a Lua value.
 
 use bytes::Bytes;
-use mlua::{Lua, Result, Table, Value};
+use mlua::{Lua, Result, Value};
 use quorate_redis::{Protocol, Reply};
 
 use crate::{budget::Budget, number};
 
-/// Executes the command in the first `count` elements of `args`. Returns the reply, and whether it
+/// Executes the command in `args`. Returns the reply, and whether it
 /// is an error.
 pub(crate) fn execute(
     lua: &Lua,
     budget: &Budget,
-    args: &Table,
-    count: usize,
+    args: &[Value],
     call: &mut dyn FnMut(Vec<Bytes>) -> Reply,
 ) -> Result<(Value, bool)> {
-    let reply = match to_command(budget, args, count)? {
+    let reply = match to_command(budget, args)? {
         Some(command) if command.is_empty() => {
             Reply::Error("ERR Please specify at least one argument for this redis lib call".into())
         }
@@ -31,12 +30,11 @@ pub(crate) fn execute(
 }
 
 /// Returns `None` if an argument is neither a string nor a number.
-fn to_command(budget: &Budget, args: &Table, count: usize) -> Result<Option<Vec<Bytes>>> {
-    let mut command = Vec::new();
+fn to_command(budget: &Budget, args: &[Value]) -> Result<Option<Vec<Bytes>>> {
+    let mut command = Vec::with_capacity(args.len());
     let mut size_bytes = 0;
-    for index in 1..=count {
-        let value: Value = args.raw_get(index)?;
-        let argument = match (&value, number::as_number(&value)) {
+    for value in args {
+        let argument = match (value, number::as_number(value)) {
             (Value::String(text), _) => Bytes::copy_from_slice(&text.as_bytes()),
             (_, Some(number)) => number::format(number, number::COMMAND_DIGITS).into(),
             _ => return Ok(None),

@@ -29,7 +29,7 @@ fn pack(call: &Call<'_>) -> Result<Vec<Value>, CallError> {
     }
     let mut encoder = Encoder { budget: call.budget, out: Vec::new() };
     for position in 1..=call.argument_count {
-        encoder.value(&call.value(position)?, 0)?;
+        encoder.value(call.value(position), 0)?;
     }
     Ok(vec![Value::String(call.lua.create_string(encoder.out)?)])
 }

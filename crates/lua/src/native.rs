@@ -2,9 +2,9 @@
 //!
 //! `library/native.luau` wraps them, and raises their errors.
 
-use std::rc::Rc;
+use std::{borrow::Cow, rc::Rc};
 
-use mlua::{IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
+use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
 use crate::{
     budget::Budget,
@@ -20,7 +20,7 @@ pub(crate) type NativeFunction = fn(&Call<'_>) -> Result<Vec<Value>, CallError>;
 pub(crate) struct Call<'a> {
     pub(crate) lua: &'a Lua,
     pub(crate) budget: &'a Budget,
-    arguments: Table,
+    arguments: &'a [Value],
     pub(crate) argument_count: usize,
 }
 
@@ -36,8 +36,8 @@ pub(crate) enum CallError {
     Fatal(mlua::Error),
 }
 
-/// Creates a table of functions for `library/native.luau`. Each takes a table of arguments and their
-/// number. It returns `false` and its results, or the kind of an error and its fields.
+/// Creates a table of functions for `library/native.luau`. Each returns `nil` and its results,
+/// or the kind of an error and its fields.
 pub(crate) fn library(
     lua: &Lua,
     budget: &Rc<Budget>,
@@ -46,50 +46,55 @@ pub(crate) fn library(
     let library = lua.create_table()?;
     for &(name, function) in functions {
         let budget = Rc::clone(budget);
-        let adapter =
-            lua.create_function(move |lua, (arguments, argument_count)| {
-                match function(&Call { lua, budget: &budget, arguments, argument_count }) {
-                    Ok(results) => (false, MultiValue::from_vec(results)).into_lua_multi(lua),
-                    Err(CallError::Argument { position, reason }) => {
-                        ("argument", lua.create_string(reason)?, position).into_lua_multi(lua)
-                    }
-                    Err(CallError::Invalid(message)) => ("invalid", message).into_lua_multi(lua),
-                    Err(CallError::Bare(message)) => ("bare", message).into_lua_multi(lua),
-                    Err(CallError::Fatal(error)) => Err(error),
+        let adapter = lua.create_function(move |lua, mut arguments: MultiValue| {
+            let text = |bytes: &[u8]| lua.create_string(bytes).map(Value::String);
+            let (argument_count, arguments) = (arguments.len(), &*arguments.make_contiguous());
+            let call = Call { lua, budget: &budget, arguments, argument_count };
+            let (error_kind, values) = match function(&call) {
+                Ok(results) => (None, results),
+                Err(CallError::Argument { position, reason }) => {
+                    (Some("argument"), vec![text(&reason)?, Value::Number(position as f64)])
                 }
-            })?;
+                Err(CallError::Invalid(message)) => {
+                    (Some("invalid"), vec![text(message.as_bytes())?])
+                }
+                Err(CallError::Bare(message)) => (Some("bare"), vec![text(message.as_bytes())?]),
+                Err(CallError::Fatal(error)) => return Err(error),
+            };
+            Ok((error_kind, Variadic::from(values)))
+        })?;
         library.set(name, adapter)?;
     }
     Ok(library)
 }
 
 impl Call<'_> {
-    pub(crate) fn value(&self, position: usize) -> mlua::Result<Value> {
-        self.arguments.raw_get(position)
+    pub(crate) fn value(&self, position: usize) -> &Value {
+        self.arguments.get(position - 1).unwrap_or(&Value::Nil)
     }
 
     /// A string, or the text of a number.
-    pub(crate) fn string(&self, position: usize) -> Result<LuaString, CallError> {
-        let value = self.value(position)?;
-        match (as_number(&value), value) {
-            (_, Value::String(text)) => Ok(text),
+    pub(crate) fn string(&self, position: usize) -> Result<Cow<'_, LuaString>, CallError> {
+        let value = self.value(position);
+        match (as_number(value), value) {
+            (_, Value::String(text)) => Ok(Cow::Borrowed(text)),
             (Some(number), _) => {
                 let sign = if number.is_nan() && number.is_sign_negative() { "-" } else { "" };
                 let text = number::format(number, number::LUA_DIGITS);
-                Ok(self.lua.create_string([sign, &text].concat())?)
+                Ok(Cow::Owned(self.lua.create_string([sign, &text].concat())?))
             }
-            (_, other) => Err(self.wrong_type(position, "string", &other)),
+            (_, other) => Err(self.wrong_type(position, "string", other)),
         }
     }
 
     /// A number, or a string that holds one.
     pub(crate) fn number(&self, position: usize) -> Result<f64, CallError> {
-        let value = self.value(position)?;
-        self.to_number(&value)?.ok_or_else(|| self.wrong_type(position, "number", &value))
+        let value = self.value(position);
+        self.to_number(value)?.ok_or_else(|| self.wrong_type(position, "number", value))
     }
 
     pub(crate) fn integer_or(&self, position: usize, default: i64) -> Result<i64, CallError> {
-        match self.value(position)? {
+        match self.value(position) {
             Value::Nil => Ok(default),
             _ => self.number(position).map(number::truncate),
         }
@@ -105,7 +110,7 @@ impl Call<'_> {
 
     /// This call with `nil` as one more argument.
     pub(crate) fn with_trailing_nil(&self) -> Self {
-        Self { arguments: self.arguments.clone(), argument_count: self.argument_count + 1, ..*self }
+        Self { argument_count: self.argument_count + 1, ..*self }
     }
 
     fn wrong_type(&self, position: usize, expected: &str, value: &Value) -> CallError {

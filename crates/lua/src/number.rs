@@ -35,6 +35,13 @@ pub(crate) fn truncate_unsigned(number: f64) -> u64 {
 
 /// Prints a number like `%.{digits}g`.
 pub(crate) fn format(number: f64, digits: usize) -> String {
+    // Most numbers are integers that need no rounding, and those print ten times as fast.
+    let integer = truncate(number);
+    if (integer as f64).to_bits() == number.to_bits()
+        && (integer.unsigned_abs().max(1).ilog10() as usize) < digits
+    {
+        return integer.to_string();
+    }
     let precision = digits - 1;
     let scientific = format!("{number:.precision$e}");
     let Some((mantissa, exponent)) = scientific.split_once('e') else {

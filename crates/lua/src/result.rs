@@ -1,7 +1,7 @@
 //! Converts the result or the error of a script to a reply. Metamethods are never called.
 
 use bytes::Bytes;
-use mlua::{LuaString, Result, Table, Value};
+use mlua::{Lua, LuaString, Result, Table, Value};
 use quorate_redis::{Reply, Script};
 
 use crate::{
@@ -9,9 +9,34 @@ use crate::{
     number::{self, as_number},
 };
 
+/// The fields that make a table something other than an array. Creating these strings costs more than looking them up.
+pub(crate) struct FieldNames {
+    err: LuaString,
+    ok: LuaString,
+    double: LuaString,
+    big_number: LuaString,
+    verbatim_string: LuaString,
+    map: LuaString,
+    set: LuaString,
+}
+
+impl FieldNames {
+    pub(crate) fn new(lua: &Lua) -> Result<Self> {
+        Ok(Self {
+            err: lua.create_string("err")?,
+            ok: lua.create_string("ok")?,
+            double: lua.create_string("double")?,
+            big_number: lua.create_string("big_number")?,
+            verbatim_string: lua.create_string("verbatim_string")?,
+            map: lua.create_string("map")?,
+            set: lua.create_string("set")?,
+        })
+    }
+}
+
 /// The reply for the value that a script has returned.
-pub(crate) fn to_reply(budget: &Budget, value: &Value) -> Result<Reply> {
-    Converter { budget, size_bytes: 0 }.value(value, 0)
+pub(crate) fn to_reply(budget: &Budget, names: &FieldNames, value: &Value) -> Result<Reply> {
+    Converter { budget, names, size_bytes: 0 }.value(value, 0)
 }
 
 /// The reply for an error that the script `body` has raised at `line`.
@@ -34,6 +59,7 @@ pub(crate) fn to_error_reply(error: &Value, body: &[u8], line: u32) -> Result<Re
 
 struct Converter<'a> {
     budget: &'a Budget,
+    names: &'a FieldNames,
     /// The size of the reply so far. It can be far larger than the script's heap, because a table may
     /// refer to the same value many times.
     size_bytes: usize,
@@ -52,24 +78,24 @@ impl Converter<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<Reply> {
-        if let Value::String(text) = table.raw_get("err")? {
+        if let Value::String(text) = table.raw_get(&self.names.err)? {
             return self.bytes(&text).map(Reply::Error);
         }
-        if let Value::String(text) = table.raw_get("ok")? {
+        if let Value::String(text) = table.raw_get(&self.names.ok)? {
             return self.bytes(&text).map(Reply::Status);
         }
-        if let Some(number) = as_number(&table.raw_get("double")?) {
+        if let Some(number) = as_number(&table.raw_get(&self.names.double)?) {
             return Ok(Reply::Double(number));
         }
-        if let Value::String(digits) = table.raw_get("big_number")? {
+        if let Value::String(digits) = table.raw_get(&self.names.big_number)? {
             return self.bytes(&digits).map(Reply::Bulk);
         }
-        if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
+        if let Value::Table(verbatim) = table.raw_get(&self.names.verbatim_string)?
             && let Value::String(text) = verbatim.raw_get("string")?
         {
             return self.bytes(&text).map(Reply::Verbatim);
         }
-        if let Value::Table(map) = table.raw_get("map")? {
+        if let Value::Table(map) = table.raw_get(&self.names.map)? {
             let mut pairs = Vec::new();
             for pair in map.pairs() {
                 let (key, value) = pair?;
@@ -77,7 +103,7 @@ impl Converter<'_> {
             }
             return Ok(Reply::Map(pairs));
         }
-        if let Value::Table(set) = table.raw_get("set")? {
+        if let Value::Table(set) = table.raw_get(&self.names.set)? {
             let members = set.pairs::<Value, Value>().map(|pair| self.value(&pair?.0, depth));
             return members.collect::<Result<_>>().map(Reply::Set);
         }

@@ -9,6 +9,9 @@
 //!
 //! A function of Luau is wrapped if it differs from that of Lua 5.1, if it could catch the error of a
 //! limit, or if it could run for long without an interrupt, for example as a metamethod.
+//!
+//! Every call and return checks the time limit, which costs more than most library functions. So the wrappers
+//! skip their conversions for the usual arguments, and the compiler inlines their local helpers.
 
 use std::rc::Rc;
 
@@ -35,7 +38,7 @@ impl Sandbox {
         let load = |source: &str| {
             lua.load(source)
                 .set_name("=library")
-                .set_compiler(Compiler::new().set_debug_level(0))
+                .set_compiler(Compiler::new().set_optimization_level(2).set_debug_level(0))
                 .call::<Value>((&globals, &host))
         };
         load(include_str!("library/arguments.luau"))?;
@@ -46,6 +49,7 @@ impl Sandbox {
         load(include_str!("library/bit.luau"))?;
         load(include_str!("library/cjson.luau"))?;
         load(include_str!("library/native.luau"))?;
+        load(include_str!("library/struct.luau"))?;
         let run = lua.unpack(load(include_str!("library/redis.luau"))?)?;
         load(include_str!("library/unsupported.luau"))?;
 

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, rc::Rc};
 
 use bytes::Bytes;
-use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value, chunk::ChunkMode};
+use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value, Variadic, chunk::ChunkMode};
 use quorate_redis::{Reply, Script};
 
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     budget::{Budget, Limit, is_out_of_memory},
     command,
     compile::compile,
-    result,
+    result::{self, FieldNames},
     sandbox::Sandbox,
 };
 
@@ -47,6 +47,7 @@ impl From<mlua::Error> for Failure {
 pub(crate) struct Vm {
     sandbox: Sandbox,
     budget: Rc<Budget>,
+    field_names: FieldNames,
     /// Compiled scripts by their source text.
     cache: HashMap<Vec<u8>, Function>,
     cached_source_bytes: usize,
@@ -62,8 +63,17 @@ impl Vm {
         let lua = Lua::new_with(StdLib::ALL_SAFE, options)?;
         let budget = Rc::new(Budget::new());
         let sandbox = Sandbox::new(&lua, &budget)?;
+        let field_names = FieldNames::new(&lua)?;
         let live_bytes = lua.used_memory();
-        Ok(Self { sandbox, budget, cache: HashMap::new(), cached_source_bytes: 0, live_bytes, lua })
+        Ok(Self {
+            sandbox,
+            budget,
+            field_names,
+            cache: HashMap::new(),
+            cached_source_bytes: 0,
+            live_bytes,
+            lua,
+        })
     }
 
     /// Compiles a script, unless it is in the cache.
@@ -139,13 +149,13 @@ impl Vm {
         // The state of `math.random` has 48 bits.
         let seed = script.seed.wrapping_mul(SEED_MULTIPLIER) >> 16;
         let (is_ok, value, line): (bool, Value, u32) = self.lua.scope(|scope| {
-            let execute = scope.create_function_mut(|lua, (args, count): (Table, usize)| {
-                command::execute(lua, budget, &args, count, call)
+            let execute = scope.create_function_mut(|lua, args: Variadic<Value>| {
+                command::execute(lua, budget, &args, call)
             })?;
             self.sandbox.run.call((function, execute, seed))
         })?;
         if is_ok {
-            return result::to_reply(budget, &value);
+            return result::to_reply(budget, &self.field_names, &value);
         }
         budget.check_caught(&value)?;
         result::to_error_reply(&value, script.body, line)

@@ -97,8 +97,12 @@ impl<'a> Decoder<'a> {
                 self.position = self.text.len();
                 return Err(self.found("value", "unexpected end of string"));
             };
-            bytes.extend_from_slice(&rest[..length]);
             self.position += length;
+            // A string without escapes needs no copy.
+            if bytes.is_empty() && self.skip(b'"') {
+                return Ok(Value::String(self.lua.create_string(&rest[..length])?));
+            }
+            bytes.extend_from_slice(&rest[..length]);
             if self.skip(b'"') {
                 return Ok(Value::String(self.lua.create_string(bytes)?));
             }

@@ -30,16 +30,15 @@ end
 local function wrong_type(expected, value, position, name)
     arguments.reject(position, name, expected .. " expected, got " .. type(value))
 end
-
-function arguments.check_type(expected, value, position, name)
-    if type(value) ~= expected then
-        wrong_type(expected, value, position, name)
-    end
-end
+arguments.wrong_type = wrong_type
 
 -- Converts a number to a string, and returns any other value unchanged.
 function arguments.format_number(value)
-    return if type(value) == "number" then string.format("%.14g", value) else value
+    if type(value) ~= "number" then
+        return value
+    end
+    local is_exact = value % 1 == 0 and math.abs(value) < 1e14
+    return if is_exact then tostring(value) else string.format("%.14g", value)
 end
 
 function arguments.text(value, position, name, default)
@@ -62,6 +61,9 @@ end
 
 -- Keeps the low 32 bits, where Luau's conversion is undefined.
 function arguments.int32(value, position, name, default)
+    if type(value) == "number" and value % 2 ^ 31 // 1 == value then
+        return value
+    end
     local bits = int64(value, position, name, default) % 2 ^ 32
     return if bits >= 2 ^ 31 then bits - 2 ^ 32 else bits
 end

@@ -10,10 +10,13 @@ globals._G = globals
 globals._VERSION = "Lua 5.1"
 
 function globals.tostring(value)
-    return tostring(arguments.format_number(value))
+    return if type(value) == "number" then arguments.format_number(value) else tostring(value)
 end
 
 function globals.select(position, ...)
+    if position == "#" then
+        return (select("#", ...))
+    end
     local is_count = type(position) == "string" and string.sub(position, 1, 1) == "#"
     return select(if is_count then "#" else arguments.int32(position, 1, "select"), ...)
 end

@@ -1,16 +1,14 @@
 -- The `bit` library (LuaBitOp): operations on signed 32-bit integers.
-local globals = ...
+--
+-- Each function names its operation, because Luau runs a built-in without a call only if it is named directly.
+local globals, host = ...
+local to_number = host.arguments.number
 
 -- Adding and subtracting this number rounds to the nearest integer, as LuaBitOp does.
 local ROUNDING = 2 ^ 52 + 2 ^ 51
 
 local function unsigned(value, position, name)
-    local number = tonumber(value)
-    if not number then
-        local message = "bad argument #%d to '%s' (number expected, got %s)"
-        error(string.format(message, position, name, type(value)), 3)
-    end
-    local bits = (number + ROUNDING - ROUNDING) % 2 ^ 32
+    local bits = ((tonumber(value) or to_number(value, position, name)) + ROUNDING - ROUNDING) % 2 ^ 32
     return if bits == bits then bits else 0
 end
 
@@ -21,34 +19,60 @@ end
 local bit = {}
 globals.bit = bit
 
-for name, operation in { tobit = bit32.bor, bnot = bit32.bnot, bswap = bit32.byteswap } do
-    bit[name] = function(value)
-        return signed(operation(unsigned(value, 1, name)))
-    end
+function bit.tobit(value)
+    return signed(unsigned(value, 1, "tobit"))
 end
 
-for name, operation in { band = bit32.band, bor = bit32.bor, bxor = bit32.bxor } do
-    bit[name] = function(...)
-        local values = table.pack(...)
-        local bits = unsigned(values[1], 1, name)
-        for position = 2, values.n do
-            bits = operation(bits, unsigned(values[position], position, name))
-        end
-        return signed(bits)
-    end
+function bit.bnot(value)
+    return signed(bit32.bnot(unsigned(value, 1, "bnot")))
 end
 
-local shifts = {
-    lshift = bit32.lshift,
-    rshift = bit32.rshift,
-    arshift = bit32.arshift,
-    rol = bit32.lrotate,
-    ror = bit32.rrotate,
-}
-for name, operation in shifts do
-    bit[name] = function(value, count)
-        return signed(operation(unsigned(value, 1, name), unsigned(count, 2, name) % 32))
+function bit.bswap(value)
+    return signed(bit32.byteswap(unsigned(value, 1, "bswap")))
+end
+
+function bit.band(first, ...)
+    local bits = unsigned(first, 1, "band")
+    for index = 1, select("#", ...) do
+        bits = bit32.band(bits, unsigned((select(index, ...)), index + 1, "band"))
     end
+    return signed(bits)
+end
+
+function bit.bor(first, ...)
+    local bits = unsigned(first, 1, "bor")
+    for index = 1, select("#", ...) do
+        bits = bit32.bor(bits, unsigned((select(index, ...)), index + 1, "bor"))
+    end
+    return signed(bits)
+end
+
+function bit.bxor(first, ...)
+    local bits = unsigned(first, 1, "bxor")
+    for index = 1, select("#", ...) do
+        bits = bit32.bxor(bits, unsigned((select(index, ...)), index + 1, "bxor"))
+    end
+    return signed(bits)
+end
+
+function bit.lshift(value, count)
+    return signed(bit32.lshift(unsigned(value, 1, "lshift"), unsigned(count, 2, "lshift") % 32))
+end
+
+function bit.rshift(value, count)
+    return signed(bit32.rshift(unsigned(value, 1, "rshift"), unsigned(count, 2, "rshift") % 32))
+end
+
+function bit.arshift(value, count)
+    return signed(bit32.arshift(unsigned(value, 1, "arshift"), unsigned(count, 2, "arshift") % 32))
+end
+
+function bit.rol(value, count)
+    return signed(bit32.lrotate(unsigned(value, 1, "rol"), unsigned(count, 2, "rol") % 32))
+end
+
+function bit.ror(value, count)
+    return signed(bit32.rrotate(unsigned(value, 1, "ror"), unsigned(count, 2, "ror") % 32))
 end
 
 function bit.tohex(value, digits)

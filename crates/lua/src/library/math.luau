@@ -16,15 +16,19 @@ end
 
 for name, operation in { atan2 = math.atan2, fmod = math.fmod, mod = math.fmod, pow = math.pow } do
     library[name] = function(x, y)
-        return operation(number(x, 1, name), number(y, 2, name))
+        return operation(tonumber(x) or number(x, 1, name), tonumber(y) or number(y, 2, name))
     end
 end
 
-for name, operation in { max = math.max, min = math.min } do
-    library[name] = function(...)
-        local result = number((...), 1, name)
-        for position = 2, select("#", ...) do
-            result = operation(result, number((select(position, ...)), position, name))
+for name, sign in { max = 1, min = -1 } do
+    library[name] = function(first, ...)
+        local result = tonumber(first) or number(first, 1, name)
+        for index = 1, select("#", ...) do
+            local other = select(index, ...)
+            other = tonumber(other) or number(other, index + 1, name)
+            if sign * other > sign * result then
+                result = other
+            end
         end
         return result
     end

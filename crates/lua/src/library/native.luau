@@ -1,13 +1,14 @@
 -- The libraries `struct` and `cmsgpack`, whose functions are written in Rust. See `native.rs`.
 local globals, host = ...
 
-local function finish(name, error_kind, ...)
+-- `caller_level` is the stack level of the code that has called the library.
+local function finish(name, caller_level, error_kind, ...)
     if not error_kind then
         return ...
     end
     local message, position = ...
     -- Lua 5.1 knows neither the line nor the name if the caller is a library function, such as `pcall`.
-    local line = debug.info(3, "l")
+    local line = debug.info(caller_level, "l")
     local is_from_script = line and line > 0
     if error_kind == "argument" then
         message = string.format("bad argument #%d to '%s' (%s)", position, if is_from_script then name else "?", message)
@@ -17,12 +18,13 @@ local function finish(name, error_kind, ...)
     end
     error(message, 0)
 end
+host.finish_native = finish
 
 local function wrap(functions)
     local library = {}
     for name, native in functions do
         library[name] = function(...)
-            return finish(name, native({ ... }, select("#", ...)))
+            return finish(name, 3, native(...))
         end
     end
     return library

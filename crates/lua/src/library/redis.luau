@@ -19,7 +19,7 @@ local function raise(message)
 end
 
 function redis.call(...)
-    local reply, is_error = execute({ ... }, select("#", ...))
+    local reply, is_error = execute(...)
     if is_error then
         error(reply)
     end
@@ -27,7 +27,7 @@ function redis.call(...)
 end
 
 function redis.pcall(...)
-    return (execute({ ... }, select("#", ...)))
+    return (execute(...))
 end
 
 function redis.error_reply(text, ...)

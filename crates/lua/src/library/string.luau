@@ -1,7 +1,17 @@
 -- The `string` library.
 local globals, host = ...
 local arguments = host.arguments
-local to_text, int32, index = arguments.text, arguments.int32, arguments.index
+local int32 = arguments.int32
+
+local function to_text(value, position, name)
+    return if type(value) == "string" then value else arguments.text(value, position, name)
+end
+
+local function index(value, position, name, default)
+    local number = if value == nil then default else value
+    local fits = type(number) == "number" and math.abs(number) < 2 ^ 31
+    return if fits then number else arguments.index(number, position, name)
+end
 
 local library = {}
 globals.string = library
@@ -21,20 +31,15 @@ function library.rep(text, count)
     return string.rep(to_text(text, 1, "rep"), int32(count, 2, "rep"))
 end
 
--- Scripts call `sub` and `byte` once per character, so both skip the conversions if they can.
 function library.sub(text, first, last)
-    local has_types = type(text) == "string" and type(first) == "number" and type(last) == "number"
-    if has_types and math.abs(first) + math.abs(last) < 2 ^ 31 then
-        return string.sub(text, first, last)
-    end
     return string.sub(to_text(text, 1, "sub"), index(first, 2, "sub"), index(last, 3, "sub", -1))
 end
 
 function library.byte(text, first, last)
-    if type(text) == "string" and type(first) == "number" and math.abs(first) < 2 ^ 31 and last == nil then
+    text, first = to_text(text, 1, "byte"), index(first, 2, "byte", 1)
+    if last == nil or last == first then
         return string.byte(text, first)
     end
-    text, first = to_text(text, 1, "byte"), index(first, 2, "byte", 1)
     local slice = string.sub(text, first, index(last, 3, "byte", first))
     if #slice + 3 > arguments.MAX_VALUES then
         arguments.fail("stack overflow (string slice too long)")
@@ -42,12 +47,22 @@ function library.byte(text, first, last)
     return string.byte(slice, 1, -1)
 end
 
-function library.char(...)
+local function converted_char(...)
     local codes = { ... }
     for position = 1, select("#", ...) do
         codes[position] = int32(codes[position], position, "char")
     end
     return string.char(unpack(codes))
+end
+
+function library.char(...)
+    for position = 1, select("#", ...) do
+        local code = select(position, ...)
+        if not (type(code) == "number" and code >= 0 and code < 256) then
+            return converted_char(...)
+        end
+    end
+    return string.char(...)
 end
 
 -- Lua 5.1 treats patterns and most formatted items as C strings.
@@ -121,11 +136,20 @@ local function unescape_g(pattern)
     return table.concat(items)
 end
 
-local function translate_pattern(pattern)
-    pattern = before_nul(pattern)
-    local has_g = string.find(pattern, "%g", 1, true) or string.find(pattern, "%G", 1, true)
-    return if has_g then unescape_g(pattern) else pattern
-end
+-- Translating a pattern takes much longer than most searches.
+local parsed_patterns = setmetatable({}, {
+    __mode = "v",
+    __index = function(cache, original)
+        local pattern = before_nul(original)
+        local has_g = string.find(pattern, "%g", 1, true) or string.find(pattern, "%G", 1, true)
+        local parsed = {
+            translated = if has_g then unescape_g(pattern) else pattern,
+            is_literal = not string.find(pattern, "[$^*+?.([%%-]"),
+        }
+        cache[original] = parsed
+        return parsed
+    end,
+})
 
 local function search_arguments(text, pattern, name)
     text, pattern = to_text(text, 1, name), to_text(pattern, 2, name)
@@ -143,20 +167,20 @@ end
 function library.find(text, pattern, start, is_plain)
     text, pattern = search_arguments(text, pattern, "find")
     start = search_start(text, start, "find")
-    if is_plain or not string.find(before_nul(pattern), "[$^*+?.([%%-]") then
+    if is_plain or parsed_patterns[pattern].is_literal then
         return string.find(text, pattern, start, true)
     end
-    return string.find(text, translate_pattern(pattern), start)
+    return string.find(text, parsed_patterns[pattern].translated, start)
 end
 
 function library.match(text, pattern, start)
     text, pattern = search_arguments(text, pattern, "match")
-    return string.match(text, translate_pattern(pattern), search_start(text, start, "match"))
+    return string.match(text, parsed_patterns[pattern].translated, search_start(text, start, "match"))
 end
 
 function library.gmatch(text, pattern)
     text, pattern = search_arguments(text, pattern, "gmatch")
-    return string.gmatch(text, translate_pattern(pattern))
+    return string.gmatch(text, parsed_patterns[pattern].translated)
 end
 library.gfind = library.gmatch
 
@@ -183,5 +207,5 @@ end
 function library.gsub(text, pattern, replacement, limit)
     text, pattern = search_arguments(text, pattern, "gsub")
     limit = limit and int32(limit, 4, "gsub")
-    return string.gsub(text, translate_pattern(pattern), translate_replacement(replacement), limit)
+    return string.gsub(text, parsed_patterns[pattern].translated, translate_replacement(replacement), limit)
 end

@@ -1,7 +1,13 @@
 -- The `table` library, and `unpack`.
 local globals, host = ...
 local arguments = host.arguments
-local check_type, int32 = arguments.check_type, arguments.int32
+local int32 = arguments.int32
+
+local function check_type(expected, value, position, name)
+    if type(value) ~= expected then
+        arguments.wrong_type(expected, value, position, name)
+    end
+end
 
 local library = { getn = table.getn }
 globals.table = library
@@ -9,7 +15,8 @@ globals.table = library
 function globals.unpack(...)
     local list, first, last = ...
     check_type("table", list, 1, "unpack")
-    first, last = int32(first, 2, "unpack", 1), int32(last, 3, "unpack", rawlen(list))
+    first = if first == nil then 1 else int32(first, 2, "unpack")
+    last = if last == nil then rawlen(list) else int32(last, 3, "unpack")
     if last - first + 1 + select("#", ...) > arguments.MAX_VALUES then
         arguments.fail("too many results to unpack")
     end
@@ -17,21 +24,28 @@ function globals.unpack(...)
 end
 
 function library.concat(list, separator, first, last)
-    separator = arguments.text(separator, 2, "concat", "")
+    if type(separator) ~= "string" then
+        separator = arguments.text(separator, 2, "concat", "")
+    end
     check_type("table", list, 1, "concat")
-    first, last = int32(first, 3, "concat", 1), int32(last, 4, "concat", rawlen(list))
-    local texts = {}
+    first = if first == nil then 1 else int32(first, 3, "concat")
+    last = if last == nil then rawlen(list) else int32(last, 4, "concat")
+    -- A copy, which only a list with numbers needs: Luau formats them differently.
+    local texts
     for index = first, last do
         local item = rawget(list, index)
         if type(item) == "number" then
+            texts = texts or table.move(list, first, index, 1, {})
             item = arguments.format_number(item)
         elseif type(item) ~= "string" then
             local message = "invalid value (%s) at index %d in table for 'concat'"
             arguments.fail(string.format(message, type(item), index))
         end
-        table.insert(texts, item)
+        if texts then
+            texts[index - first + 1] = item
+        end
     end
-    return table.concat(texts, separator)
+    return if texts then table.concat(texts, separator) else table.concat(list, separator, first, last)
 end
 
 function library.insert(list, ...)

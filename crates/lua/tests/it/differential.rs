@@ -192,3 +192,17 @@ fn cmsgpack_unpacks_as_in_redis() {
             {'', 'a'}, {'\161a', '\144', '\145', '\129', '\129\161a'}, {3999, 4000, 7998, 7999, 9000}",
     ]);
 }
+
+#[test]
+fn the_fast_path_of_struct_unpack_behaves_as_in_redis() {
+    compare([r"exact(struct.unpack),
+        {'', 'bBhH', '>iI', 'lL', '>L<l', 'fd', 'Bc0I', '>Hc0', 'Ic0', 'Lc0', 'dLc0', 'Bc0c0', 'Bc01', 'bc0'},
+        {'', '\1', '\2' .. ('\0'):rep(20), '\0\1' .. ('1'):rep(20), ('\254'):rep(300), ('\255'):rep(16)}, small"]);
+}
+
+#[test]
+fn bit_operations_behave_as_in_redis() {
+    let operands = "{0, -1, 2.5, '3', 33, 2 ^ 31, 2 ^ 40 + 5, NIL}";
+    let names = "tobit bnot bswap band bor bxor lshift rshift arshift rol ror".split(' ');
+    compare(names.map(|name| format!("bit.{name}, {operands}, {operands}, {{-1, 6}}")));
+}

@@ -176,3 +176,13 @@ fn deep_recursion_fits_in_a_stack_of_2_mib() {
     });
     thread.unwrap().join().unwrap();
 }
+
+#[test]
+fn a_native_function_accepts_more_arguments_than_unpack_returns() {
+    let body = format!(
+        "local function many(n) if n > 0 then return {} many(n - 1) end end
+        return struct.size('b', many(200)) + #redis.call(many(200))",
+        "'x', ".repeat(200)
+    );
+    assert_eq!(run(patient_limits(), &body), Ok(Reply::Integer(101)));
+}
