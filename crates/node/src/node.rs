@@ -511,6 +511,7 @@ impl Node {
                 Timer::Disk => self.check_disk(now),
                 Timer::LateVersions => self.coordinate(now, Coordinator::check_version_waits),
                 Timer::Clocks => self.coordinate(now, Coordinator::resume_writes),
+                Timer::SlowScript(request) => self.admission.release_slow_script(request),
                 Timer::Queued(id) => self.admission.waited_too_long(id, context!(self, now)),
                 Timer::Memory(id) => self.large_requests.timer_fired(id, context!(self, now)),
                 Timer::Held(id) => self.hold_ended(id, now),
@@ -535,12 +536,13 @@ impl Node {
         work(&mut self.coordinator, cx);
         self.coordinator.pass_events(cx);
         while let Some(report) = self.coordinator.poll_report() {
-            self.parts_have_work |= !matches!(report, Report::Left | Report::Succeeded { .. });
+            self.parts_have_work |=
+                !matches!(report, Report::Left { .. } | Report::Succeeded { .. });
             match report {
-                Report::Left => self.admission.left(),
+                Report::Left { request } => self.admission.ended(request, context!(self, now)),
                 Report::NeedsMemory { request, body, bytes } => {
-                    self.admission.left();
                     let cx = context!(self, now);
+                    self.admission.ended(request, cx);
                     self.large_requests.restart(request, *body, bytes, cx);
                 }
                 Report::Succeeded { took } => self.admission.succeeded(took),

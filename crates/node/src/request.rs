@@ -85,6 +85,14 @@ impl KeyRequest {
             && self.extras.as_ref().is_none_or(|it| it.condition.is_none() && it.context.is_none())
     }
 
+    pub(crate) fn has_script(&self) -> bool {
+        match &self.action {
+            Action::Update(Update::Redis(operation)) => operation.has_script(),
+            Action::Transaction(program) => program.has_script(),
+            _ => false,
+        }
+    }
+
     /// Converts a request whose TTL has been [resolved](coordinator::resolve_ttl). Its context is dropped.
     pub(crate) fn into_operation(self, request: u64, began: Instant) -> ClientOperation {
         let Self { key, action, quorum, mode, wait_for_owners, timeout, scale, extras } = self;

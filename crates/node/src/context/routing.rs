@@ -333,6 +333,7 @@ pub(crate) enum Timer {
     List(u64),
     Clocks,
     Queued(u64),
+    SlowScript(u64),
     Memory(u64),
     Held(u64),
     Poll(u64),

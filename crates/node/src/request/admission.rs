@@ -17,7 +17,7 @@ use self::{
 };
 use crate::{
     Capacity, Limits, NodeOptions, Refusal,
-    context::{Context, Load, quorums::Resize, routing::Timer},
+    context::{Context, Load, ids::IdMap, quorums::Resize, routing::Timer},
     request::{Action, KeyRequest},
 };
 
@@ -52,6 +52,8 @@ pub(crate) struct Admission {
     limiter: Limiter,
     queue: Queue,
     waits: Histogram,
+    /// The running requests with a script, and when each gives up its slot; `None` once it has.
+    scripts: IdMap<Option<Instant>>,
     /// Until this time, overload slows background work down but does not stop it.
     background_until: Option<Instant>,
 }
@@ -64,6 +66,7 @@ impl Admission {
             limiter,
             queue: Queue::default(),
             waits: Histogram::default(),
+            scripts: IdMap::default(),
             background_until: None,
         }
     }
@@ -128,6 +131,7 @@ impl Admission {
         }
         if self.queue.len() == 0 && !buggify!(QueueClient) && self.limiter.enter(now) {
             self.waits.add(Duration::ZERO);
+            self.note_start(request, &body, cx);
             return Some(body);
         }
         if self.limiter.is_at_minimum() {
@@ -200,6 +204,7 @@ impl Admission {
             let waited = now.saturating_duration_since(arrived);
             self.waits.add(waited);
             body.timeout -= waited;
+            self.note_start(request, &body, cx);
             return Some((request, body));
         }
         None
@@ -217,7 +222,33 @@ impl Admission {
         self.limiter.serves(now);
     }
 
-    /// Releases the slot of a request that has been replied to.
+    fn note_start(&mut self, request: u64, body: &KeyRequest, cx: &mut Context<'_>) {
+        if body.has_script() {
+            let at = cx.now.instant + cx.options.target_latency / 2;
+            cx.set_timer(at, Timer::SlowScript(request));
+            self.scripts.insert(request, Some(at));
+        }
+    }
+
+    /// Releases the slot of a script that is still running. It may wait for a worker for seconds, which costs the event loop nothing,
+    /// and a few dozen such requests would keep all others out. It still counts as open.
+    pub(crate) fn release_slow_script(&mut self, request: u64) {
+        if self.scripts.get_mut(&request).and_then(Option::take).is_some() {
+            self.left();
+        }
+    }
+
+    /// Releases the slot of a request that has ended, unless it has given that up.
+    pub(crate) fn ended(&mut self, request: u64, cx: &mut Context<'_>) {
+        match self.scripts.remove(&request) {
+            Some(None) => return,
+            Some(Some(at)) => cx.clear_timer(at, Timer::SlowScript(request)),
+            None => {}
+        }
+        self.left();
+    }
+
+    /// Releases a slot. A request that may have a script needs [`ended`](Self::ended).
     pub(crate) fn left(&mut self) {
         self.limiter.left();
     }
@@ -283,6 +314,26 @@ mod tests {
             assert!(admission.admit(request, read(), 0, &mut surroundings.context()).is_some());
         }
         admission
+    }
+
+    #[test]
+    fn a_slow_script_gives_up_its_slot_once() {
+        let mut surroundings = Surroundings::new(3);
+        let mut admission = admission(&mut surroundings, 9);
+        let cx = &mut surroundings.context();
+        let eval = quorate_redis::Command::new(["EVAL", "", "1", "k"].map(Into::into).into());
+        let operation = quorate_redis::Operation::new("k".into(), vec![eval.unwrap()]).unwrap();
+        let action = Action::Update(crate::Update::Redis(operation.into()));
+        for (request, body) in [(3, KeyRequest { action, ..read() }), (4, read()), (5, read())] {
+            admission.admit(request, body, 0, cx);
+        }
+        admission.ended(1, cx);
+        assert_eq!(admission.next(cx).map(|it| it.0), Some(3));
+        assert!(admission.next(cx).is_none());
+        admission.release_slow_script(3);
+        assert_eq!(admission.next(cx).map(|it| it.0), Some(4));
+        admission.ended(3, cx);
+        assert!(admission.next(cx).is_none());
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::{
 #[derive(Debug, PartialEq)]
 pub(crate) enum Report {
     /// A request no longer counts as running.
-    Left,
+    Left { request: u64 },
     /// A request has found larger values than it has memory for. It has had no effect, and starts again once it has `bytes`.
     NeedsMemory { request: u64, body: Box<KeyRequest>, bytes: usize },
     /// A request has succeeded after this time, not counting the distance to its replicas.
@@ -55,7 +55,7 @@ impl Reports {
 
     /// Replies to an admitted request.
     pub(super) fn reply(&mut self, request: u64, reply: impl Into<Reply>, cx: &mut Context<'_>) {
-        self.push(Report::Left);
+        self.push(Report::Left { request });
         cx.reply(request, reply);
     }
 

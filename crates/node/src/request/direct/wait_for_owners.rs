@@ -128,7 +128,7 @@ impl Direct {
     fn begin_wait(&mut self, id: u64, wait: OwnersWait, cx: &mut Context<'_>) {
         if wait.fallback.is_none() {
             // The write releases its admission slot, but still counts as open.
-            self.reports.push(Report::Left);
+            self.reports.push(Report::Left { request: wait.request });
         }
         cx.set_timer(wait.deadline.min(cx.now.instant + wait.poll_after), Timer::WaitForOwners(id));
         self.owners_waits.insert(id, wait);
@@ -250,7 +250,7 @@ impl Direct {
             self.owners_waits.remove(&id)
         {
             if fallback.is_some() {
-                self.reports.push(Report::Left);
+                self.reports.push(Report::Left { request });
             }
             let failure = extra.and_then(|it| it.failure(&written.receipt));
             if let Some(mut read) = read {

@@ -107,7 +107,7 @@ impl Program {
         }
     }
 
-    pub(super) fn has_script(&self) -> bool {
+    pub(crate) fn has_script(&self) -> bool {
         self.redis().is_some_and(MultiOperation::has_script)
     }
 

@@ -109,7 +109,10 @@ fn a_write_goes_to_all_owners_and_is_answered_after_two_acknowledgements() {
     coordinator.write_responded(write, id("n1"), Round::First, stored(), cx);
     assert_eq!(coordinator.poll_report(), None);
     coordinator.write_responded(write, id("n2"), Round::First, stored(), cx);
-    assert_eq!(reports(&mut coordinator), [Report::Succeeded { took: MS * 3 }, Report::Left]);
+    assert_eq!(
+        reports(&mut coordinator),
+        [Report::Succeeded { took: MS * 3 }, Report::Left { request: 7 }]
+    );
     assert!(matches!(reply(&mut surroundings), Some(Reply::Written(_))));
 }
 
