@@ -59,8 +59,11 @@ impl Forwarder {
             // It may be cut off from the other owners.
             let is_stuck = waited >= time_left.max(slow_round_at(to, cx));
             let has_failed = is_hasty || self.preference.is_unresponsive(to);
-            // A step can wait long for a lock. It is only sent again, in case it was lost: a second coordinator would delay the unlock.
-            let may_stay = pending.operation.step().is_some() && reports_cut_off(to, cx);
+            // A step can wait long for a lock, and a Redis command for a script. It is only sent again, in case it was lost: a second
+            // coordinator would delay the unlock, or outbid every run of the script.
+            let may_stay = (pending.operation.step().is_some()
+                || pending.operation.redis().is_some())
+                && reports_cut_off(to, cx);
             if is_stuck && may_stay && !has_failed {
                 if let Some(pending) = self.abandon_copy(id) {
                     self.retry_elsewhere(pending, proposer, cx);

@@ -309,6 +309,21 @@ fn only_a_promise_of_the_receiver_lowers_the_bound_of_a_forwarded_operation() {
 }
 
 #[test]
+fn a_slow_redis_command_is_sent_again_to_a_coordinator_that_responds_to_pings() {
+    let mut case = Case::distant();
+    case.surroundings.enable_pending_writes();
+    case.start(1, Action::Update(redis::update("INCR k")), None, TIMEOUT);
+    let (first, ..) = case.copy();
+    for _ in 0..45 {
+        case.surroundings.pass(10 * MS);
+        case.coordinator.fire(Timer::Forwards, &mut case.surroundings.context());
+        case.coordinator.forwarder.probe_ended(id("n2"));
+    }
+    let (second, to, _) = case.copy();
+    assert!(second != first && to == id("n2"), "{second} goes to {to}");
+}
+
+#[test]
 fn an_operation_that_was_taken_back_and_keeps_losing_returns_once_its_coordinator_responds() {
     for responds in [true, false] {
         let mut case = Case::distant();
