@@ -116,7 +116,9 @@ fn p8_stalled_readers_of_large_values_make_room_for_others() {
 #[test]
 fn p8_batches_do_not_hold_all_values_that_they_read() {
     let _core = ReservedCore::wait();
-    let cluster = with_large_values(Cluster::of(1), 32);
+    // By default, the node's limit depends on the machine, and can allow more than this test does.
+    let cluster =
+        with_large_values(Cluster::of(1).field("max_memory_bytes", MAX_PEAK_MIB << 20), 32);
     let items: Vec<_> = (0..32).map(|key| json!({"op": "get", "key": key.to_string()})).collect();
     let body = json!({ "items": items }).to_string();
     // Atomic reads on a single node do not hash the value, which is slow without optimization.

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_tests::{Cluster, PATIENCE, ReservedCore, now};
+use quorate_tests::{Builder, Cluster, PATIENCE, ReservedCore, now};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The number of idle connections, if the limit of open files allows them.
@@ -25,6 +25,11 @@ fn raise_file_limit() -> usize {
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
         .expect("the limit can be raised");
     maximum.map_or(usize::MAX, |max| usize::try_from(max).unwrap_or(usize::MAX))
+}
+
+/// A sync can take seconds while other programs write to the disk, which says nothing about connections.
+fn without_syncs() -> Builder {
+    Cluster::of(3).field("sync", "os")
 }
 
 fn connect(addr: SocketAddr) -> TcpStream {
@@ -63,7 +68,7 @@ fn p8_idle_connections_beyond_the_limit_do_not_keep_new_clients_out() {
     if idle < IDLE {
         eprintln!("only {idle} connections instead of {IDLE}: the limit of open files is too low");
     }
-    let cluster = Cluster::of(3).field("max_connections", idle * MAX_CONNECTIONS / IDLE).start();
+    let cluster = without_syncs().field("max_connections", idle * MAX_CONNECTIONS / IDLE).start();
     let addr = cluster.node("n1").addr();
     let mut streams = Vec::new();
     for i in 0..idle {
@@ -116,7 +121,7 @@ impl SlowClient {
 fn p8_five_hundred_slow_requests_are_closed_in_time_and_do_not_delay_others() {
     let _core = ReservedCore::wait();
     let slow = SLOW.min(raise_file_limit() / 8);
-    let cluster = Cluster::of(3).start();
+    let cluster = without_syncs().start();
     let addr = cluster.node("n1").addr();
     let body = format!("PUT /kv/slow HTTP/1.1\r\nHost: {addr}\r\nContent-Length: 1000000\r\n\r\n");
     let head = format!("GET /kv/slow HTTP/1.1\r\nHost: {addr}\r\nX-Slow: ");
