@@ -513,7 +513,8 @@ impl Drop for Log {
     /// Writes and syncs all queued frames, and stops the threads.
     fn drop(&mut self) {
         self.shared.close();
-        if self.clock.is_none() {
+        // If a turn has panicked, another one could do so too, which would abort the process.
+        if self.clock.is_none() && !std::thread::panicking() {
             let mut writer = self.lock_writer();
             let now = writer.now;
             writer.turn(now);
