@@ -53,6 +53,8 @@ pub struct Put<I, V> {
     patience: Duration,
     deadline: Instant,
     relax_at: Option<Instant>, // see `relax.rs`
+    phase_began: Instant,
+    restamp_at: Option<Instant>, // see `awaits_acks`
     end: Instant,
     armed: Option<Instant>,
     replied: bool,
@@ -214,6 +216,8 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             patience,
             deadline: now + timeout,
             relax_at: None,
+            phase_began: now,
+            restamp_at: None,
             end: now + timeout + timeout,
             armed: None,
             replied: false,
@@ -500,7 +504,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         self.may_be_stored = !self.is_certainly_not_stored();
         self.awaits_version = false;
         self.version = version;
-        self.round = next;
+        (self.round, self.phase_began) = (next, now);
         let overdue: Vec<I> =
             self.waiting.drain(..).filter(|it| it.late_at.is_none()).map(|it| it.node).collect();
         self.relax_at = self.relax_at.map(|_| self.next_relax_at(now));
@@ -566,6 +570,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     /// Replies to the client, or requests a version for the next phase, as soon as further
     /// responses cannot change the decision.
     fn decide(&mut self, now: Instant) {
+        let restamp_at = self.restamp_at.take();
         if self.replied || self.awaits_version {
             return;
         }
@@ -574,6 +579,11 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         } else if self.quorums.iter().all(|(layout, quorum)| self.answered(layout) >= quorum.w())
             && self.may_restamp()
         {
+            let at = restamp_at.unwrap_or(now + now.duration_since(self.phase_began) / 2);
+            if now < at && self.awaits_acks() {
+                self.restamp_at = Some(at);
+                return;
+            }
             self.awaits_version = true;
             self.floor_met |= self.quorums.iter().all(|(layout, quorum)| {
                 let replicas = self.owners_in(layout);
@@ -595,6 +605,17 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
                 self.replace_recovering(layout, quorum.w().saturating_sub(answered), now);
             }
         }
+    }
+
+    /// Whether a phase that some replica has rejected can still succeed, and is worth waiting for a little longer.
+    ///
+    /// A replica that runs conditional writes of the key rejects every version, and responds first because it syncs nothing.
+    fn awaits_acks(&self) -> bool {
+        self.replicas.iter().any(Replica::has_rejected_version)
+            && self
+                .quorums
+                .iter()
+                .all(|(it, quorum)| self.acked(it) + self.pending(it) >= quorum.w())
     }
 
     fn owners_in(&self, layout: InLayout) -> impl Iterator<Item = &Replica<I>> {
@@ -730,7 +751,8 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         let late = self.waiting.iter().filter(replaceable).filter_map(|w| w.late_at).min();
         let deadline = (!self.replied).then_some(self.deadline);
         let end = (!self.waiting.is_empty()).then_some(self.end);
-        let next = [late, deadline, end, self.relax_wake()].into_iter().flatten().min();
+        let next =
+            [late, deadline, end, self.relax_wake(), self.restamp_at].into_iter().flatten().min();
         // Keep an existing earlier timer: firing early is harmless.
         if let Some(at) = next.filter(|next| self.armed.is_none_or(|armed| *next < armed)) {
             self.armed = Some(at);

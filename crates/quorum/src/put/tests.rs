@@ -710,6 +710,21 @@ fn an_answer_below_the_write_floor_is_no_ack_and_raises_the_next_version() {
 }
 
 #[test]
+fn a_write_that_one_replica_rejects_briefly_waits_for_the_others() {
+    let round_trip = Duration::from_millis(20);
+    let rejected = || {
+        let mut case = Case::sent(&["a", "b", "c"], &[], 2, false);
+        case.on(stored("a"));
+        case.now += round_trip;
+        assert_eq!(case.on(below("b", First, 20)), [case.timer(round_trip * 3 / 2)]);
+        case
+    };
+    assert!(matches!(rejected().on(stored("c"))[0], Reply(Ok(_))));
+    assert_eq!(rejected().on(below("c", First, 21))[0], Restamp { above: 21 });
+    assert_eq!(rejected().fire_at(round_trip * 3 / 2)[0], Restamp { above: 20 });
+}
+
+#[test]
 fn a_write_that_is_below_four_times_ends_indeterminate() {
     let mut case = Case::sent(&["a", "b", "c"], &[], 2, false);
     let mut by = 20;

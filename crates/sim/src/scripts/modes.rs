@@ -274,7 +274,7 @@ pub(crate) fn hot_key_has_short_timeouts(cluster: &mut Scripted) {
     cluster.world.config.requests.is_plain_by_default = false;
     cluster.world.found_in_zones(3, 3, 3, Duration::from_millis(10));
     cluster.wait_ms(SETTLE_MS);
-    for timeout_ms in [100, 130, 160, 200] {
+    for timeout_ms in [80, 100, 130, 145, 160, 200] {
         let mut requests = Vec::new();
         for node in (0..3).cycle().take(24) {
             cluster.world.submit(node, Command::Update(UpdateCommand::add(key(), 1)));
