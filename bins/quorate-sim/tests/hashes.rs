@@ -1,5 +1,7 @@
 //! Tests that a seed produces the same run in different processes.
 
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
 use std::process::{Child, Command, Output, Stdio};
 
 fn hashes(seeds: usize) -> Child {

@@ -14,8 +14,7 @@ fn key() -> Key {
 
 /// Three owners with the same large value, and without anti-entropy.
 fn world(level: Level, nodes: usize) -> World {
-    let mut node = NodeOptions::default();
-    node.anti_entropy_interval = None;
+    let node = NodeOptions { anti_entropy_interval: None, ..NodeOptions::default() };
     let mut world = World::before_start(WorldOptions { nodes, node, ..WorldOptions::default() });
     world.set_level(level);
     (0..nodes).for_each(|node| world.start(node).unwrap());

@@ -1,5 +1,7 @@
 //! Tests of the simulator, and of simulated clusters.
 
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
 #[cfg(feature = "planted-bugs")]
 mod bugs;
 mod compat;
