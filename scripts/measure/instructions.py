@@ -29,8 +29,8 @@ VALUE = b"x" * 100
 # Inlined code counts for the function that it is in.
 COMPONENTS = {
     "hyper and tokio": r"\b(hyper|hyper_util|http|http_body|http_body_util|httparse|tokio|mio)::",
-    "HTTP server": r"quorate_server::http|quorate_text::",
-    "node and quorum": r"quorate_(server|node|quorum|membership|hints|antientropy|ring|layout)::",
+    "HTTP server": r"quorate_(http|listener)::|quorate_text::",
+    "node and quorum": r"quorate_(server|admin|resp|node|quorum|membership|hints|antientropy|ring|layout)::",
     "store": r"quorate_storage::",
     "messages and records": r"quorate_(transport|record)::|bincode::|crc32fast::",
     "allocator": r"\b_?mi_|alloc::raw_vec",

@@ -10,6 +10,8 @@ use std::{
     thread,
 };
 
+use quorate_admin::internal::ServedNode;
+use quorate_config::ClusterConfig;
 use quorate_node::{Command, Node};
 use quorate_record::NodeId;
 use quorate_runtime::{Handle, PendingReply, Principal, WeakHandle};
@@ -20,8 +22,6 @@ use tokio::{
 
 use crate::{
     ServeConfig,
-    admin::ServedNode,
-    config::ClusterConfig,
     run::{Ended, ServeError, run_with_handle},
 };
 

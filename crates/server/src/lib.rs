@@ -1,51 +1,46 @@
 #![doc = include_str!("../README.md")]
 
-mod admin;
 mod compat;
-pub mod config;
+mod discovery;
 mod embed;
-mod handshakes;
-pub mod http;
-mod join;
-mod listen;
-mod live_access;
-pub mod log;
-mod memory;
 mod open_files;
-mod outage;
 mod own_addresses;
-mod process;
-mod proxy_protocol;
-#[cfg(feature = "redis")]
-mod redis;
-mod required_auth;
 mod run;
 mod serve_config;
-mod size;
-mod stall;
-mod time_slices;
-mod token_slots;
 
+#[doc(inline)]
+pub use quorate_admin::{JoinError, JoinInfo, log};
+#[doc(inline)]
+pub use quorate_config::{LiveAccess, NeedsRestart, RequiredAuth, fingerprint, size};
+#[doc(inline)]
+pub use quorate_http as http;
 pub use quorate_local as local;
-
-pub use compat::serve_options::*;
-pub use embed::{EmbeddedHandle, EmbeddedNode};
-pub use join::{JoinError, JoinInfo};
-pub use live_access::{LiveAccess, NeedsRestart};
 #[cfg(feature = "test-clock")]
 pub use quorate_runtime::set_clock_offset_ms;
 pub use quorate_transport::{Address, Tls, TlsFiles};
-pub use required_auth::RequiredAuth;
-pub use run::{Ended, ServeError, fingerprint, run};
+
+pub use compat::serve_options::*;
+pub use embed::{EmbeddedHandle, EmbeddedNode};
+pub use run::{Ended, ServeError, run};
 pub use serve_config::ServeConfig;
-pub use size::size;
+
+/// Loads and validates `nodes.json`. [`ClusterConfig`](config::ClusterConfig) is the parsed file.
+pub mod config {
+    #[doc(hidden)]
+    pub use quorate_config::credentials_in_file;
+    #[doc(inline)]
+    #[expect(deprecated, reason = "released items stay exported")]
+    pub use quorate_config::{
+        ClusterConfig, ClusterNode, Config, ConfigErrors, MAX_CONFIG_BYTES, MIN_SECRET_CHARS,
+        NodeConfig, Overrides, Place, Problem, ReadRepair, Secret, SyncPolicy, ValueError,
+        addr_beside, check_loopback, parse_addr, parse_duration, parse_listen_addr, parse_size,
+    };
+}
 
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::admin::{Operation, Outcome};
-    pub use crate::config::snapshot::ConfigSnapshot;
-    pub use crate::memory::has_small_memory_limit;
-    pub use crate::process::SharedProcess;
+    pub use quorate_config::internal::{ConfigSnapshot, has_small_memory_limit};
+    pub use quorate_listener::internal::{Operation, Outcome, SharedProcess};
     pub use quorate_runtime::internal::watch_for_hang;
 }

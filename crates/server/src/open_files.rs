@@ -2,10 +2,10 @@
 //!
 //! If clients could use all file descriptors, the node could not accept a probe, dial a peer or open a segment.
 
+use quorate_config::ClusterConfig;
+use quorate_http::HttpLimits;
 use quorate_storage::LogOptions;
 use rustix::process::{Resource, getrlimit};
-
-use crate::{config::ClusterConfig, http::HttpLimits};
 
 /// Descriptors reserved for the standard streams, the runtime, listeners, the lock file, active
 /// segments, a snapshot and a backup.

@@ -1,9 +1,10 @@
 //! Determines the addresses of the node that is starting.
 
+use quorate_config::ClusterNode;
 use quorate_runtime::NodeAddresses;
 use quorate_transport::Address;
 
-use crate::{ServeConfig, ServeError, config::ClusterNode};
+use crate::{ServeConfig, ServeError};
 
 /// Returns the node's entry, from its configuration and the options that override that.
 pub(crate) fn resolve(options: &ServeConfig) -> Result<ClusterNode, ServeError> {
@@ -33,7 +34,8 @@ pub(crate) fn resolve(options: &ServeConfig) -> Result<ClusterNode, ServeError> 
 
 /// Moves a node to `addr`, together with its other addresses on the same host.
 fn moved(listed: &ClusterNode, addr: &Address) -> ClusterNode {
-    let mut node = ClusterNode { addr: addr.clone(), ..listed.clone() };
+    let mut node = listed.clone();
+    node.addr = addr.clone();
     for other in
         [&mut node.peer_addr, &mut node.admin_addr, &mut node.client_addr, &mut node.redis_addr]
     {
@@ -65,20 +67,10 @@ fn unlisted(options: &ServeConfig, addr: &Address) -> ClusterNode {
     single
 }
 
-impl From<&ClusterNode> for NodeAddresses {
-    fn from(node: &ClusterNode) -> Self {
-        let mut addresses = Self::new(node.addr.clone());
-        addresses.peer_addr.clone_from(&node.peer_addr);
-        addresses.admin_addr.clone_from(&node.admin_addr);
-        addresses.client_addr.clone_from(&node.client_addr);
-        addresses
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::ClusterConfig;
+    use quorate_config::ClusterConfig;
 
     const CONFIG: &str = r#"{ "peer_addr": ":2", "admin_addr": "127.0.0.1:3",
         "nodes": [{ "id": "n1", "addr": "127.0.0.11:1" }] }"#;

@@ -9,28 +9,28 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
+use quorate_admin::internal::{EmptyStart, Environment, LastBackup, ServedNode};
+use quorate_config::{
+    ClusterConfig, ConfigErrors, LiveAccess, ReadRepair, RequiredAuth, SyncPolicy, ValueError,
+    internal::{MemoryLimit, founding_layout, log_limit, max_connections, ring_without_groups},
+};
+use quorate_http::{
+    HttpLimits, HttpSettings,
+    internal::{ConnectionSources, serve_node},
+};
 use quorate_layout::Layout;
+use quorate_listener::internal::{Bound, ClientContext, ListenError};
 use quorate_local::{LocalOptions, StartConfig};
 use quorate_node::{NodeOptions, RequestSettings};
 use quorate_quorum::{Quorum, Repair};
 use quorate_record::NodeId;
-use quorate_ring::Ring;
 use quorate_runtime::{Handle, Runtime, RuntimeConfig, now, this_process};
 use quorate_storage::SyncPolicy as LogSync;
 use quorate_transport::{Acceptor, Address, StreamOptions, Tls, Trust};
 use tokio::sync::mpsc;
 
 use crate::{
-    LiveAccess, RequiredAuth, ServeConfig,
-    admin::{EmptyStart, Environment, LastBackup, ServedNode, layouts},
-    config::{ClusterConfig, ConfigErrors, ReadRepair, SyncPolicy, ValueError},
-    embed::Running,
-    http::{self, ConnectionSources, HttpLimits, HttpSettings},
-    join::Discovery,
-    listen::Bound,
-    memory::{self, MemoryLimit},
-    open_files::FileBudget,
-    own_addresses,
+    ServeConfig, discovery::Discovery, embed::Running, open_files::FileBudget, own_addresses,
 };
 
 /// Why a node failed to start or to shut down cleanly.
@@ -73,6 +73,10 @@ pub enum ServeError {
     /// The runtime could not be started.
     #[error("cannot start the runtime")]
     Runtime(#[source] io::Error),
+}
+
+fn cannot_listen(ListenError { addr, source }: ListenError) -> ServeError {
+    ServeError::Listen { addr, source }
 }
 
 /// The reason why [`run`] returned.
@@ -140,7 +144,11 @@ async fn serve(
     if let Some(process) = &options.process {
         options.config.set_nodes_per_process(process.member.ids().len());
     }
-    let empty_start = EmptyStart::of(&options);
+    let empty_start = EmptyStart {
+        joins: options.member.is_some() || options.join.is_some(),
+        lists_peers: options.config.nodes.iter().any(|node| node.id != options.id),
+        keeps_new_cluster: options.ignores_new_cluster,
+    };
     let founding = complete_config(&mut options)?;
     let ServeConfig { config, id, data_dir, listen, tls, access, resolver, .. } = options;
     let (hurry, on_listening) = (options.hurry, options.on_listening);
@@ -161,7 +169,7 @@ async fn serve(
     // Bind the ports first, so that a duplicate process fails before it touches the files.
     let bind = |addr: SocketAddr| {
         config.check_addr(&addr.into())?;
-        Bound::new(addr)
+        Bound::new(addr).map_err(cannot_listen)
     };
     let bind_beside = |own: &Option<Address>| {
         own.as_ref().map(|own| bind(place.listen_beside(own, listen))).transpose()
@@ -180,12 +188,12 @@ async fn serve(
         });
     }
     let others = [&peers, &operators, &redis].into_iter().flatten().count();
-    memory::log_limit(&config);
-    let max_connections = memory::max_connections(&config);
+    log_limit(&config);
+    let max_connections = max_connections(&config);
     let files = FileBudget::of_process(&config, max_connections, 1 + others);
 
     let failed = |source| ServeError::Data { dir: data_dir.clone(), source };
-    let layout = layouts::founding(&founding).map_err(|error| failed(error.into()))?;
+    let layout = founding_layout(&founding).map_err(|error| failed(error.into()))?;
     let mut node = start_config(&config, id, layout.clone(), addr, files);
     node.addr = Some(place.dialled().to_string());
     node.reported_epoch = options.join.as_ref().map(|join| join.epoch.clone());
@@ -223,7 +231,7 @@ async fn serve(
         warn_if_outdated(runtime.handle(), &layout);
     }
 
-    let start_listening = |bound: Bound| bound.listen(max_connections);
+    let start_listening = |bound: Bound| bound.listen(max_connections).map_err(cannot_listen);
     let (pipes, in_process) = mpsc::unbounded_channel();
     let listeners = ConnectionSources {
         main: main.map(start_listening).transpose()?,
@@ -243,15 +251,10 @@ async fn serve(
         founding,
         empty_start,
         started: now().instant,
-        access,
-        times: Arc::default(),
-        traffic: Arc::default(),
-        events: Arc::default(),
         tls: tls.clone(),
         last_backup: LastBackup::load(&data_dir),
         redis: redis_status,
-        serves_clients,
-        process: options.process,
+        clients: ClientContext::new(access, serves_clients, options.process),
     };
     let settings = HttpSettings { tls, ..http_settings(&config, id, files) };
     let (handle, shutdown_delay) = (runtime.handle().clone(), config.shutdown_delay);
@@ -260,7 +263,13 @@ async fn serve(
     let redis = redis.zip(environment.redis.clone()).map(|(bound, status)| {
         (
             bound,
-            crate::redis::Service::new(handle.clone(), &config, &settings, &environment, status),
+            quorate_resp::internal::Service::new(
+                handle.clone(),
+                &config,
+                settings.listener(),
+                &environment.clients,
+                status,
+            ),
         )
     });
     let node = Arc::new(ServedNode::new(handle.clone(), acceptor, config, settings, environment));
@@ -289,11 +298,11 @@ async fn serve(
         }
     };
     let end = end.shared();
-    let served = http::serve_node(listeners, Arc::clone(&node) as _, end.clone());
+    let served = serve_node(listeners, Arc::clone(&node) as _, end.clone());
     #[cfg(feature = "redis")]
     let served = async {
-        let redis =
-            redis.map(|(bound, it)| crate::redis::serve(bound, it, || node.can_serve(), end));
+        let redis = redis
+            .map(|(bound, it)| quorate_resp::internal::serve(bound, it, || node.can_serve(), end));
         tokio::join!(served, futures_util::future::OptionFuture::from(redis));
     };
     tokio::select! {
@@ -392,7 +401,8 @@ fn start_config(
     start.options.max_peer_bytes = memory.buffer(start.options.max_peer_bytes, 2);
     start.requests = RequestSettings::new(default_quorum(config));
     start.requests.timeout = config.timeout;
-    start.requests.timeout_follows_distance = config.timeout == crate::config::DEFAULT_TIMEOUT;
+    start.requests.timeout_follows_distance =
+        config.timeout == quorate_config::internal::DEFAULT_TIMEOUT;
     start.requests.script_time_limit = config.redis_script_time_limit;
     start.requests.is_plain_by_default = config.is_plain_by_default;
     start.requests.is_atomic_by_default = config.is_atomic_by_default;
@@ -406,24 +416,6 @@ fn http_limits(config: &ClusterConfig, max_refusals: usize) -> HttpLimits {
 
 fn default_quorum(config: &ClusterConfig) -> Quorum {
     Quorum::new(config.n, config.r, config.w, config.sloppy).expect("the configuration was checked")
-}
-
-/// A hash of the ring settings that all nodes of a cluster must agree on. Every data directory
-/// stores it.
-///
-/// # Errors
-/// If the configured nodes do not form a valid ring. Invalid replica groups, which a parsed configuration never has, leave keys
-/// without owners, and are reported as [`RingError::Owners`](quorate_ring::RingError::Owners).
-pub fn fingerprint(config: &ClusterConfig) -> Result<u64, quorate_ring::RingError> {
-    let ring = ring_without_groups(config)?
-        .with_groups(|id| config.node(*id)?.group.clone())
-        .map_err(|_| quorate_ring::RingError::Owners { owners: config.n, nodes: 0 })?;
-    Ok(ring.fingerprint())
-}
-
-fn ring_without_groups(config: &ClusterConfig) -> Result<Ring<NodeId>, quorate_ring::RingError> {
-    let nodes = config.nodes.iter().map(layouts::place);
-    Ok(Ring::new(nodes.collect(), config.vnodes, config.n)?.with_spread_zones(config.spread_zones))
 }
 
 fn node_options(config: &ClusterConfig) -> NodeOptions {

@@ -1,9 +1,10 @@
 use std::{future::pending, net::SocketAddr, path::PathBuf, pin::Pin, sync::Arc};
 
+use quorate_admin::JoinInfo;
+use quorate_config::{ClusterConfig, LiveAccess, RequiredAuth};
+use quorate_listener::internal::SharedProcess;
 use quorate_record::NodeId;
 use quorate_transport::{Address, Resolver, SystemResolver, Tls};
-
-use crate::{JoinInfo, LiveAccess, RequiredAuth, config::ClusterConfig, process::SharedProcess};
 
 /// The options for running one node of a cluster with [`run`](crate::run()).
 #[non_exhaustive]

@@ -3,9 +3,5 @@
 
 #![expect(deprecated, reason = "this module defines the deprecated items")]
 
-pub(crate) mod backend;
-pub(crate) mod backend_adapter;
-pub(crate) mod config;
 mod embed;
-mod polls;
 pub(crate) mod serve_options;

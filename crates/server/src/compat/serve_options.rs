@@ -2,10 +2,10 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
+use quorate_config::Config;
 use quorate_record::NodeId;
 use quorate_transport::Tls;
 
-use super::config::Config;
 use crate::ServeConfig;
 
 /// The options for running one node of a cluster.

@@ -3,18 +3,20 @@
 
 use std::{io, time::Duration};
 
+use quorate_admin::internal::ServedNode;
 use quorate_client::{
     Client, ClientOptions, Token,
     internal::{LayoutPlan, LayoutView, from_json},
 };
+use quorate_http::{
+    NodeChanges,
+    internal::{NodeApi, older_format},
+};
 use quorate_layout::LayoutChange;
+use quorate_listener::internal::{Operation, Outcome};
 use quorate_node::internal::ReadyFor;
 
 use super::EmbeddedHandle;
-use crate::{
-    admin::{Operation, Outcome, ServedNode},
-    http::{NodeApi, NodeChanges, older_format},
-};
 
 /// The capacity of an in-process connection, in each direction.
 const PIPE_BYTES: usize = 256 << 10;
@@ -34,9 +36,7 @@ impl EmbeddedHandle {
 
     /// Adds a request of the application to the latency histograms.
     pub fn record_request(&self, operation: Operation, outcome: Outcome, took: Duration) {
-        self.with_served(|node| {
-            node.environment().map(|it| it.times.of(operation, outcome).add(took))
-        });
+        self.with_served(|node| node.clients().map(|it| it.times.of(operation, outcome).add(took)));
     }
 
     /// The body of `GET /admin/layout`.
@@ -54,7 +54,7 @@ impl EmbeddedHandle {
     }
 
     /// A client whose connections to this node stay within the process. It sends the token from
-    /// [`ClusterConfig::add_own_token`](crate::config::ClusterConfig::add_own_token).
+    /// [`ClusterConfig::add_own_token`](quorate_config::ClusterConfig::add_own_token).
     #[must_use]
     pub fn client(&self) -> Option<Client> {
         let token = self.with_served(ServedNode::access)?.own_token.as_deref().and_then(Token::new);

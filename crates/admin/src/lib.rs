@@ -1,0 +1,31 @@
+#![doc = include_str!("../README.md")]
+
+mod addresses;
+mod empty_start;
+mod held_hints;
+mod host;
+mod join;
+mod last_backup;
+mod layouts;
+pub mod log;
+mod metrics;
+mod moves;
+mod overview;
+mod pages;
+mod served_node;
+mod warnings;
+
+pub use join::{JoinError, JoinInfo};
+
+use self::{empty_start::EmptyStart, last_backup::LastBackup, served_node::Environment};
+
+/// Items for the other Quorate crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        empty_start::EmptyStart,
+        join::member::{Description, describe},
+        last_backup::LastBackup,
+        served_node::{Environment, ServedNode},
+    };
+}

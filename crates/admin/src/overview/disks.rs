@@ -1,0 +1,78 @@
+//! Which disks do not store writes, and why. Readiness, the log, the warnings and the summary all use this.
+
+use quorate_client::internal::{Warning, WarningKind};
+use quorate_local::internal::DiskFault;
+use quorate_node::Fullness;
+use quorate_record::NodeId;
+
+use super::{share_with_fewer, warnings::warning};
+use crate::pages::View;
+
+impl View<'_> {
+    fn disk_fault(&self) -> Option<DiskFault> {
+        self.data_dir.disk_fault(self.node.disk_hangs())
+    }
+
+    /// The fault of this node's disk, with its remedy.
+    pub(crate) fn disk_warning(&self) -> Option<Warning> {
+        let (own, fault) = (self.node.writer().node, self.disk_fault()?);
+        let kind =
+            if fault == DiskFault::Hung { WarningKind::DiskHung } else { WarningKind::DiskFailed };
+        let text = match fault {
+            DiskFault::LogFailed(cause) => format!(
+                "The disk of {own} stores no writes, because a write to the log failed: {cause}. Check or replace the disk, and restart the node."
+            ),
+            DiskFault::Deleted => format!(
+                "The data directory of {own} has been deleted, moved or replaced. Move it back. Or stop the node, empty the directory, and start the node to rebuild it from the other replicas."
+            ),
+            DiskFault::Hung => format!(
+                "The disk of {own} hangs. Check the device and the kernel log, or replace the node."
+            ),
+            DiskFault::Rejecting(cause) => format!(
+                "The disk of {own} rejects writes although it reports free space: {cause}. Check quotas, inodes and the limits of the process."
+            ),
+            DiskFault::HintLogFailed(cause) => format!(
+                "The disk of {own} stores no hints or pending writes, because a write to the hint log failed: {cause}. Check or replace the disk, and restart the node."
+            ),
+        };
+        Some(warning(kind, own, text))
+    }
+
+    /// Fails if a fault of its disk takes this node out of service.
+    pub(crate) fn disk_readiness(&self) -> Result<(), String> {
+        let is_out = match self.disk_fault() {
+            // The node judges a hung disk itself, because it knows whether its peers are slow too.
+            None | Some(DiskFault::Hung | DiskFault::HintLogFailed(_)) => false,
+            Some(DiskFault::LogFailed(_) | DiskFault::Deleted) => true,
+            // Only a write ends this fault, so some nodes must stay in service.
+            Some(DiskFault::Rejecting(_)) => {
+                let storing = self.storing_nodes();
+                share_with_fewer(self.node.ring(), self.sizes().w, |it| storing.contains(it)) <= 0.5
+            }
+        };
+        is_out.then(|| self.disk_warning()).flatten().map_or(Ok(()), |it| Err(it.text))
+    }
+
+    /// The reachable nodes whose disks have a fault.
+    pub(crate) fn faulty_disks(&self) -> Vec<NodeId> {
+        let (own, has_own_fault) = (self.node.writer().node, self.disk_fault().is_some());
+        let past = self.observed.past();
+        let has_fault = |id: &NodeId| match *id == own {
+            true => has_own_fault,
+            false => past.setups.get(id).is_some_and(super::SetupReport::has_disk_fault),
+        };
+        let mut nodes: Vec<_> = self.reachable().filter(has_fault).collect();
+        nodes.sort_unstable();
+        nodes
+    }
+
+    /// The reachable nodes whose disks are neither faulty nor full.
+    pub(super) fn storing_nodes(&self) -> Vec<NodeId> {
+        let faulty = self.faulty_disks();
+        self.reachable().filter(|it| !faulty.contains(it) && !self.is_disk_full(*it)).collect()
+    }
+
+    pub(super) fn is_disk_full(&self, node: NodeId) -> bool {
+        self.node.shortage(node).disk >= Fullness::Full
+    }
+}

@@ -1,0 +1,340 @@
+//! The cluster overview: `/cluster` for clients, and `/admin/overview` with node details for operators.
+
+mod archive;
+mod disks;
+mod figures;
+mod groups;
+mod history;
+mod hosts;
+mod purging;
+mod setup;
+mod summary;
+mod warnings;
+mod zones;
+
+use std::{
+    collections::BTreeMap,
+    iter::once,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use hyper::{Method, StatusCode};
+use quorate_client::internal::{self as wire, Membership, Sentence, Severity, Summary};
+use quorate_layout::Epoch;
+use quorate_listener::internal::{Operation, Outcome, RequestTimes};
+use quorate_membership::PeerState;
+use quorate_node::{Activity, PeerStatus, internal::ReadyFor};
+use quorate_record::{Key, NodeId};
+use quorate_ring::Ring;
+use serde_json::Value;
+
+use crate::{
+    held_hints,
+    pages::{View, millis},
+};
+use summary::{Condition, NodeState};
+
+pub(crate) use figures::{Figures, Snapshot};
+pub(crate) use setup::{MemoryUse, SetupReport};
+pub(crate) use summary::rounded;
+
+/// The request statistics and node state changes that this process has observed.
+#[derive(Debug, Default)]
+pub(crate) struct Observed {
+    pub(crate) times: Arc<RequestTimes>,
+    past: Mutex<Past>,
+}
+
+#[derive(Debug, Default)]
+struct Past {
+    history: history::History,
+    /// The state of each node at the last sample.
+    states: BTreeMap<NodeId, &'static str>,
+    setups: BTreeMap<NodeId, SetupReport>,
+}
+
+fn membership(node: NodeId, epoch: Option<&Epoch>) -> Membership {
+    match epoch.and_then(|it| Some((it.before.has(node), it.after.as_ref()?.has(node)))) {
+        Some((false, true)) => Membership::Joining,
+        Some((true, false)) => Membership::Leaving,
+        _ => Membership::Member,
+    }
+}
+
+impl Observed {
+    pub(crate) fn new(times: Arc<RequestTimes>) -> Self {
+        Self { times, ..Self::default() }
+    }
+
+    /// Records the outcome and latency of a client request.
+    pub(crate) fn answered(&self, method: &Method, status: StatusCode, took: Duration) {
+        self.times.of(Operation::of(method), Outcome::of(status)).add(took);
+    }
+
+    /// The request statistics of the latest sample. The other fields are zero.
+    pub(crate) fn activity(&self) -> Activity {
+        self.past().history.activity()
+    }
+
+    /// Adds this node's request statistics to the body of `/admin/overview`.
+    pub(crate) fn add_history(&self, page: &mut Value) {
+        let past = self.past();
+        (page["latest"], page["history"]) = (past.history.latest(), past.history.page());
+    }
+
+    /// Adds the memory of each node to the body of `/admin/overview`, which lists this node first.
+    pub(crate) fn add_memory(&self, page: &mut Value, own: MemoryUse) {
+        let past = self.past();
+        for (index, node) in page["nodes"].as_array_mut().into_iter().flatten().enumerate() {
+            let reported = || past.setups.get(&NodeId::new(node["id"].as_str()?).ok()?);
+            let memory = match index {
+                0 => own,
+                _ => reported().map(|it| it.memory).unwrap_or_default(),
+            };
+            node["memory_bytes"] = memory.resident_bytes.into();
+            node["max_memory_bytes"] = memory.max_bytes.into();
+        }
+    }
+
+    pub(crate) fn set_setups(&self, setups: BTreeMap<NodeId, SetupReport>) {
+        self.past().setups = setups;
+    }
+
+    fn past(&self) -> MutexGuard<'_, Past> {
+        self.past.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl View<'_> {
+    pub(crate) fn summary(&self) -> Summary {
+        self.summary_of(&self.condition())
+    }
+
+    fn summary_of(&self, condition: &Condition) -> Summary {
+        let zones = self.zones(condition);
+        let zone_loss = zones::describe_loss(&zones);
+        let (warnings, groups, archive) = (self.warnings(), self.groups(), self.archive());
+        let mut summary =
+            Summary { warnings, zones, zone_loss, groups, archive, ..condition.summary() };
+        if let Some(outage) = self.space_outage().filter(|_| summary.outage.is_none()) {
+            (summary.level, summary.text) = (Severity::Failing, outage.to_owned());
+            (summary.health, summary.outage) =
+                (Some(summary.text.clone().into()), Some(summary.text.clone()));
+        }
+        let (id, status) = (self.node.writer().node, self.node.layout());
+        let note = if status.as_ref().is_some_and(|status| !status.is_member) {
+            format!(" This node, {id}, is not a member.")
+        } else if summary.level == Severity::Ok && self.ready(ReadyFor::Requests).is_err() {
+            summary.level = Severity::Degraded;
+            format!(" This node, {id}, is not ready; see /ready for the reason.")
+        } else {
+            String::new()
+        };
+        summary.text += &note;
+        summary.health =
+            summary.health.map(|it| Sentence { text: it.text + &note, brief: it.brief + &note });
+        if let Some(status) = status.filter(|it| it.is_member && it.epoch.is_changing()) {
+            let Sentence { text, brief } = self.layout_summary(&status);
+            // Older commands search `summary.text` for these words.
+            let [text, brief] = [text, brief].map(|it| format!("The layout is changing: {it}."));
+            summary.text += &format!(" {text}");
+            summary.change = Some(Sentence { text, brief });
+        }
+        summary
+    }
+
+    fn condition(&self) -> Condition {
+        let mut nodes: Vec<_> =
+            self.node.peers().map(|peer| (peer.id, self.state_of(&peer))).collect();
+        let id = self.node.writer().node;
+        let own = match self.node.recovery() {
+            _ if self.node.is_disputed(id) => NodeState::Disputed,
+            Some(_) => NodeState::Recovering,
+            None => NodeState::Up,
+        };
+        if self.node.layout().is_none_or(|status| status.is_member) {
+            nodes.push((id, own));
+        }
+        nodes.sort_unstable_by_key(|(id, _)| *id);
+        let votes = |id: &NodeId| nodes.contains(&(*id, NodeState::Up));
+        let faulty_disks = self.faulty_disks();
+        let stores = |id: &NodeId| votes(id) && !faulty_disks.contains(id);
+        let wire::Quorum { r, w, .. } = self.sizes();
+        // A strict quorum needs W of the key's owners. A sloppy quorum needs nodes in W failure domains.
+        let storing = nodes.iter().filter(|(id, _)| stores(id)).count();
+        let lacking = |ring: &Ring<NodeId>, r: usize, w: usize| {
+            let least = if self.config.is_atomic_by_default { ring.owners() / 2 + 1 } else { 1 };
+            let (r, w) = (r.max(least), w.max(least));
+            let domains = ring.count_domains(nodes.iter().map(|(id, _)| *id).filter(stores));
+            let unwritable = match self.config.is_sloppy_by_default() {
+                true => f64::from(u8::from(domains < w)),
+                false => share_with_fewer(ring, w, stores),
+            };
+            (share_with_fewer(ring, r, votes), unwritable)
+        };
+        let (mut unreadable, mut unwritable) = lacking(self.node.ring(), r, w);
+        // During a change, a request also needs a quorum of the new owners.
+        if storing < nodes.len()
+            && let Some(status) = self.node.layout()
+            && let Some(after) = &status.epoch.after
+        {
+            let (reads, writes) = lacking(&after.ring(), after.r(), after.w());
+            (unreadable, unwritable) = (unreadable.max(reads), unwritable.max(writes));
+        }
+        let hints = held_hints::count(self.node, self.now.wall_ms);
+        let epoch = self.node.layout().map(|status| status.epoch);
+        let those = |wanted| {
+            let ids = nodes.iter().map(|(id, _)| *id);
+            ids.filter(|id| membership(*id, epoch.as_deref()) == wanted).collect()
+        };
+        let (joining, leaving) = (those(Membership::Joining), those(Membership::Leaving));
+        // New owners differ from the others until they have received their data, which is not a fault.
+        let compared = self.compared().filter(|_| !epoch.is_some_and(|it| it.is_changing()));
+        Condition { nodes, faulty_disks, joining, leaving, unreadable, unwritable, hints, compared }
+    }
+
+    fn state_of(&self, peer: &PeerStatus) -> NodeState {
+        match peer.state {
+            PeerState::Up | PeerState::Suspect if self.node.is_disputed(peer.id) => {
+                NodeState::Disputed
+            }
+            PeerState::Up | PeerState::Suspect if peer.is_recovering => NodeState::Recovering,
+            PeerState::Up | PeerState::Suspect => NodeState::Up,
+            PeerState::Down => NodeState::Down { silent_for: self.silence_of(peer.id) },
+        }
+    }
+
+    fn silence_of(&self, peer: NodeId) -> Option<Duration> {
+        let answered = self.node.evidence(peer, self.now)?.last_answered?;
+        Some(self.now.instant.saturating_duration_since(answered))
+    }
+
+    /// Returns the total number of keys that differed in the last comparison with each peer, and the age of the
+    /// oldest of those comparisons. `None` if a peer has not been compared yet.
+    pub(super) fn compared(&self) -> Option<(u64, Duration)> {
+        let all: Option<Vec<_>> =
+            self.node.comparisons().map(|(_, comparison)| comparison).collect();
+        let all = all?;
+        let oldest_ms = all.iter().map(|comparison| comparison.as_of_ms).min()?;
+        let ago = Duration::from_millis(self.now.wall_ms.saturating_sub(oldest_ms));
+        Some((all.iter().map(|comparison| comparison.differing).sum(), ago))
+    }
+
+    /// Samples the request statistics, and records which nodes have changed state since the previous sample.
+    pub(crate) fn sample(&self) {
+        let states: BTreeMap<_, _> =
+            self.condition().nodes.iter().map(|(id, state)| (*id, state.name())).collect();
+        let mut past = self.observed.past();
+        past.history.sample(&self.observed.times, self.now.wall_ms);
+        for (id, state) in &states {
+            if past.states.get(id).is_some_and(|before| before != state) {
+                past.history.mark(self.now.wall_ms, *id, state);
+            }
+        }
+        past.states = states;
+    }
+
+    /// Copies what `/admin/overview` needs, so that the rest is computed without the node's lock.
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let layout = self.node.layout();
+        let is_counted = |peer: &PeerStatus| self.state_of(peer) == NodeState::Up;
+        let own = self.node.writer().node;
+        let peers = self.node.peers().map(|peer| (peer.id, is_counted(&peer)));
+        let nodes: Vec<_> = once((own, self.node.recovery().is_none())).chain(peers).collect();
+        let hints =
+            self.node.hints().targets(self.now.wall_ms).filter(|it| held_hints::is_node(it.target));
+        let received_at = |id| self.node.usage_received_at(id).unwrap_or(self.now.instant);
+        Snapshot {
+            admin_addrs: nodes.iter().map(|(id, _)| (*id, self.operated_at(*id))).collect(),
+            received_at: nodes.iter().map(|(id, _)| (*id, received_at(*id))).collect(),
+            nodes,
+            usages: self.node.usages(self.now),
+            hints_for: hints.map(|target| (target.target, target.count)).collect(),
+            ready_to_join: layout.as_ref().map(|it| self.joining(it)).unwrap_or_default(),
+            layout,
+        }
+    }
+
+    /// `GET /cluster`: lists the nodes. Adds the owners of `key` if it is given, and up to `max_arcs` of the
+    /// ring's arcs with their owners.
+    pub(crate) fn cluster(&self, key: Option<&Key>, max_arcs: usize) -> wire::ClusterView {
+        let ring = self.node.ring();
+        let condition = self.condition();
+        let epoch = self.node.layout().map(|status| status.epoch);
+        let nodes = condition.nodes.iter().map(|(id, state)| {
+            let silent_for = match state {
+                NodeState::Down { silent_for } => *silent_for,
+                NodeState::Up | NodeState::Recovering | NodeState::Disputed => None,
+            };
+            let place = ring.nodes().iter().find(|node| node.id == *id);
+            wire::MemberView {
+                id: id.to_string(),
+                addr: self.served_at(*id),
+                zone: place.and_then(|node| node.zone.clone()),
+                group: ring.group_of(id).map(str::to_owned),
+                weight: place.map(|node| node.weight),
+                share: ring.share(id),
+                state: (*state).into(),
+                membership: membership(*id, epoch.as_deref()),
+                silent_ms: silent_for.map(millis),
+            }
+        });
+        let mut page = wire::ClusterView {
+            node: self.node.writer().node.to_string(),
+            cluster_id: self.node.cluster_id().map(|id| format!("{:016x}", id.number())),
+            level: self.node.level().number(),
+            summary: self.summary_of(&condition),
+            quorum: self.sizes(),
+            place: None,
+            arcs: None,
+            unfinished_records: None,
+            epoch: self.node.epoch(),
+            changing: self.node.is_changing_layout(),
+            vnodes: ring.vnodes(),
+            spread_zones: ring.spreads_zones(),
+            fingerprint: Some(format!("{:016x}", ring.fingerprint())),
+            nodes: nodes.collect(),
+        };
+        let index = |id: &NodeId| condition.nodes.iter().position(|(other, _)| other == id);
+        if let Some(key) = key {
+            let token = quorate_ring::token(key.as_bytes());
+            let owners: Vec<_> = ring.owners_of(token).filter_map(index).collect();
+            page.place =
+                Some(wire::KeyPlace { token: format!("{token:016x}"), at: turn(token), owners });
+        }
+        if max_arcs > 0 {
+            let every = ring.arcs().count().div_ceil(max_arcs);
+            let arcs = ring.arcs().step_by(every).map(|(tokens, owners)| {
+                (turn(*tokens.start()), owners.filter_map(index).collect())
+            });
+            page.arcs = Some(arcs.collect());
+        }
+        page
+    }
+}
+
+/// Returns a token's position on the ring as a fraction from 0 to 1.
+pub(crate) fn turn(token: u64) -> f64 {
+    const TOKENS: f64 = 18_446_744_073_709_551_616.0;
+    token as f64 / TOKENS
+}
+
+/// Returns the fraction of the ring in which fewer than `needed` owners satisfy the predicate
+/// `such`.
+pub(crate) fn share_with_fewer(
+    ring: &Ring<NodeId>,
+    needed: usize,
+    such: impl Fn(&NodeId) -> bool,
+) -> f64 {
+    let others = ring.nodes().iter().filter(|node| !such(&node.id)).count();
+    // Even if all nodes that fail the test own the same range, it still has enough other owners.
+    if others + needed <= ring.owners() {
+        return 0.0;
+    }
+    let lacking = ring.arcs().filter_map(|(tokens, owners)| {
+        let has_fewer = owners.filter(|owner| such(owner)).count() < needed;
+        has_fewer.then(|| turn(tokens.end() - tokens.start()))
+    });
+    lacking.sum::<f64>().min(1.0)
+}

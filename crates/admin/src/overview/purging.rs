@@ -1,0 +1,113 @@
+//! Explains why deleted and expired keys are not purged.
+
+use std::time::Duration;
+
+use quorate_client::internal::{Warning, WarningKind};
+use quorate_node::internal::PurgeDelay;
+use quorate_record::NodeId;
+
+use super::warnings::warning;
+use crate::{held_hints, pages::View};
+
+/// Purging stops briefly whenever a node restarts.
+const MAX_STALL: Duration = Duration::from_secs(10);
+/// A round can take this long without a fault, if replicas have much to repair.
+const MAX_ROUND: Duration = Duration::from_secs(120);
+
+/// The reason why purging has stopped or lags.
+pub(crate) struct PurgeObstacle {
+    node: NodeId,
+    pub(crate) text: String,
+    /// Whether it is worse than the delays of a healthy cluster.
+    needs_operator: bool,
+}
+
+impl View<'_> {
+    /// How long purging has stopped; zero if there is nothing to purge.
+    pub(crate) fn purge_stall(&self) -> Duration {
+        let stalled_for = self.node.purge_stalled_for(self.now);
+        if !stalled_for.is_zero() && self.has_purge_backlog() {
+            stalled_for
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    pub(super) fn purge_warning(&self) -> Option<Warning> {
+        let obstacle = self.purge_obstacle().filter(|it| it.needs_operator)?;
+        Some(warning(WarningKind::PurgeStalled, obstacle.node, obstacle.text))
+    }
+
+    /// `None` if nothing holds purging back, or if there is nothing to purge.
+    pub(crate) fn purge_obstacle(&self) -> Option<PurgeObstacle> {
+        let stalled_for = self.node.purge_stalled_for(self.now);
+        let obstacle = match self.reason_for_no_rounds() {
+            Some((node, cause)) => stopped(node, &cause, stalled_for > MAX_STALL),
+            None => self.obstacle_of_rounds(stalled_for)?,
+        };
+        self.has_purge_backlog().then_some(obstacle)
+    }
+
+    fn has_purge_backlog(&self) -> bool {
+        let store = self.data_dir.store();
+        store.tombstones() > 0 || store.has_expired(self.node.unix_ms(self.now))
+    }
+
+    fn reason_for_no_rounds(&self) -> Option<(NodeId, String)> {
+        let (own, missing) = (self.node.writer().node, self.node.horizon().held_back_by);
+        if self.node.is_changing_layout() {
+            return Some((own, "until the layout change ends".to_owned()));
+        }
+        if let Some(&node) = missing.iter().find(|node| self.reachable().all(|it| it != **node)) {
+            let cause = format!(
+                "because {node} is down. Start it, or suspend it with `quorate layout suspend {node}` or the setting suspend_after_s"
+            );
+            return Some((node, cause));
+        }
+        let rebuilt = self.node.recovery().map(|_| own).or(missing.first().copied());
+        rebuilt.map(|node| (node, format!("until {node} is rebuilt")))
+    }
+
+    fn obstacle_of_rounds(&self, stalled_for: Duration) -> Option<PurgeObstacle> {
+        let (own, is_short) = (self.node.writer().node, self.node.is_space_short());
+        let is_overdue = |time| time > if is_short { MAX_STALL } else { MAX_ROUND };
+        Some(match self.node.purge_delay(self.now) {
+            Some(PurgeDelay::Hints { target, age }) => {
+                let held = match held_hints::is_node(target) {
+                    true => format!("hints to {target}"),
+                    false => "pending writes".to_owned(),
+                };
+                let cause =
+                    format!("because {own} has not delivered its {held}. See /debug/hints on {own}");
+                stopped(own, &cause, is_overdue(age))
+            }
+            Some(PurgeDelay::Watch) if !is_overdue(stalled_for) => PurgeObstacle {
+                node: own,
+                text: "Deleted and expired keys are kept for 7 minutes for a prefix watch, unless space runs short.".to_owned(),
+                needs_operator: false,
+            },
+            Some(PurgeDelay::OldReport(node)) => {
+                let cause = format!("because {node} keeps them for its hints or for a prefix watch. See its /admin/status");
+                stopped(node, &cause, is_short || is_overdue(stalled_for))
+            }
+            Some(PurgeDelay::NoReport(node)) => {
+                let cause = format!("because {node} does not confirm its write floor. See its log");
+                stopped(node, &cause, is_overdue(stalled_for))
+            }
+            Some(PurgeDelay::Exchange(peer)) if stalled_for > MAX_STALL => {
+                let cause = format!("on {own}, because its anti-entropy with {peer} does not finish. See its /debug/ae");
+                stopped(own, &cause, is_overdue(stalled_for))
+            }
+            _ if stalled_for > MAX_ROUND => {
+                let cause = format!("on {own}, because its rounds do not finish. See its log and its /debug/ae");
+                stopped(own, &cause, true)
+            }
+            _ => return None,
+        })
+    }
+}
+
+fn stopped(node: NodeId, cause: &str, needs_operator: bool) -> PurgeObstacle {
+    let text = format!("Purging of deleted and expired keys has stopped {cause}.");
+    PurgeObstacle { node, text, needs_operator }
+}

@@ -1,0 +1,117 @@
+//! Limits the connections of a listener, and those of each token (decision 63).
+//!
+//! A proxy uses one address for all nodes of a process. If their default limits are lowered, the listeners therefore pool them.
+
+use std::sync::Arc;
+
+use quorate_config::{ClusterConfig, internal::DEFAULT_MAX_CONNECTIONS};
+use quorate_listener::internal::{NoSlot, SharedProcess, TokenSlot, TokenSlots};
+use quorate_runtime::{Access, Budget, Held};
+
+pub(super) struct ConnectionLimit {
+    /// The maximum for this listener.
+    pub(super) max: usize,
+    tokens: Arc<TokenSlots>,
+    pool: ConnectionPool,
+}
+
+/// The connections that one or more listeners may have in total.
+#[derive(Clone)]
+struct ConnectionPool {
+    open: Arc<Budget>,
+    tokens: Arc<TokenSlots>,
+}
+
+impl ConnectionPool {
+    fn new(max: usize) -> Self {
+        Self { open: Arc::new(Budget::new(max)), tokens: TokenSlots::new(max) }
+    }
+}
+
+impl ConnectionLimit {
+    /// `per_node` is the number that the node's own memory and open files allow.
+    pub(super) fn new(
+        per_node: usize,
+        config: &ClusterConfig,
+        process: Option<&SharedProcess>,
+    ) -> Self {
+        let is_lowered =
+            per_node < DEFAULT_MAX_CONNECTIONS && config.explicit_max_connections().is_none();
+        let (max, pool) = match process.filter(|_| is_lowered) {
+            Some(process) => {
+                let total = per_node * listeners(config, process);
+                let pool = process.shared(|| ConnectionPool::new(total));
+                (total.min(DEFAULT_MAX_CONNECTIONS), pool)
+            }
+            None => (per_node, ConnectionPool::new(per_node)),
+        };
+        Self { max, tokens: TokenSlots::new(max), pool }
+    }
+
+    /// Whether a listener with `open` connections has room for another one.
+    pub(super) fn has_room(&self, open: usize) -> bool {
+        open < self.max && self.pool.open.has(1)
+    }
+
+    /// Counts a new connection until the result is dropped; `None` if there is no room.
+    pub(super) fn admit(&self, open: usize) -> Option<Held> {
+        (open < self.max).then(|| self.pool.open.hold(1)).flatten()
+    }
+
+    /// Counts a connection against its token's shares of the listener and of the pool.
+    pub(super) fn take_token_slots(
+        &self,
+        token: &[u8],
+        access: &Access,
+    ) -> Result<[TokenSlot; 2], NoSlot> {
+        Ok([self.tokens.take(Some(token), access)?, self.pool.tokens.take(Some(token), access)?])
+    }
+}
+
+/// The number of Redis listeners in a process that has any. A node without one has set no files aside for it.
+fn listeners(config: &ClusterConfig, process: &SharedProcess) -> usize {
+    let has_addr = |id| config.nodes.iter().any(|it| it.id == id && it.redis_addr.is_some());
+    match process.member.ids().filter(|id| has_addr(*id)).count() {
+        0 => process.member.ids().len(), // the command line gives the addresses
+        count => count,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter::from_fn;
+
+    use quorate_runtime::ClientToken;
+
+    use super::*;
+
+    fn pair(per_node: usize, fields: &str) -> [ConnectionLimit; 2] {
+        let nodes = r#""nodes": [
+            {"id": "n1", "addr": "127.0.0.1:9001", "redis_addr": "127.0.0.1:6379"},
+            {"id": "n2", "addr": "127.0.0.1:9002", "redis_addr": "127.0.0.1:6380"}]"#;
+        let config = ClusterConfig::parse(&format!("{{{nodes}{fields}}}")).unwrap();
+        let process = SharedProcess::for_nodes(&[config.nodes[0].id, config.nodes[1].id]);
+        [0, 1].map(|it| ConnectionLimit::new(per_node, &config, Some(&process[it])))
+    }
+
+    #[test]
+    fn one_address_can_use_the_default_connections_of_its_whole_process() {
+        let [first, second] = pair(8, "");
+        let mut open: Vec<_> = (0..).map_while(|count| first.admit(count)).collect();
+        assert_eq!((open.len(), second.admit(0).is_some()), (16, false));
+        open.pop();
+        assert!(second.admit(0).is_some());
+        assert_eq!(pair(3_000, "")[0].max, DEFAULT_MAX_CONNECTIONS);
+        assert_eq!(pair(8, r#", "max_connections": 8"#)[0].max, 8);
+    }
+
+    #[test]
+    fn a_token_cannot_fill_the_pool_through_several_addresses() {
+        let ([first, second], mut access) = (pair(8, ""), Access::default());
+        access.clients = Some(["a", "b"].map(ClientToken::new).into());
+        let taken: Vec<_> = from_fn(|| first.take_token_slots(b"a", &access).ok()).collect();
+        assert_eq!(taken.len(), 14);
+        assert_eq!(second.take_token_slots(b"a", &access).err(), Some(NoSlot::ShareUsed));
+        assert!(second.take_token_slots(b"b", &access).is_ok());
+    }
+}

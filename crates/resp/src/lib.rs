@@ -1,0 +1,31 @@
+#![doc = include_str!("../README.md")]
+#![expect(missing_docs, reason = "all items are internal")]
+
+mod census;
+mod client;
+mod connection;
+mod connection_limit;
+mod cursors;
+mod input;
+mod keyspace;
+mod listener;
+mod output;
+mod pubsub;
+mod random_key;
+mod registry;
+mod rename;
+mod scripts;
+mod service;
+mod slots;
+mod slow_log;
+mod statistics;
+mod stop;
+mod store;
+
+use service::{Service, lock};
+
+/// Items for the other Quorate crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{listener::serve, service::Service};
+}

@@ -1,0 +1,129 @@
+//! The figures of `INFO`. Those about keys are for the cluster, and the others for this node.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use quorate_config::internal::resident_share;
+use quorate_redis::{CommandSpec, Reply};
+use tokio::time::Instant;
+
+use super::Service;
+
+/// A command that has no reply yet.
+#[derive(Clone, Copy)]
+pub(super) struct Call {
+    /// `None` if the command is unknown or malformed.
+    pub(super) spec: Option<&'static CommandSpec>,
+    pub(super) began: Instant,
+    /// Whether it runs as operations on keys, now or with its transaction.
+    pub(super) has_operations: bool,
+}
+
+impl Call {
+    pub(super) fn is(&self, name: &str) -> bool {
+        self.spec.is_some_and(|spec| spec.name() == name)
+    }
+}
+
+pub(super) struct Statistics {
+    /// In the order of the command table.
+    commands: Vec<CommandCounts>,
+    pub(super) connections: AtomicU64,
+    errors: AtomicU64,
+    /// The `GET`s that have found no value.
+    misses: AtomicU64,
+}
+
+#[derive(Default)]
+struct CommandCounts {
+    calls: AtomicU64,
+    failed: AtomicU64,
+    total_us: AtomicU64,
+}
+
+impl Statistics {
+    pub(super) fn new() -> Self {
+        let (connections, errors, misses) = Default::default();
+        Self {
+            commands: CommandSpec::all().iter().map(|_| CommandCounts::default()).collect(),
+            connections,
+            errors,
+            misses,
+        }
+    }
+
+    pub(super) fn count(&self, call: Call, reply: &Reply, now: Instant) {
+        let has_failed = matches!(reply, Reply::Error(_));
+        if has_failed {
+            self.errors.fetch_add(1, Relaxed);
+        }
+        let Some(spec) = call.spec else { return };
+        let counts = &self.commands[spec.index()];
+        counts.calls.fetch_add(1, Relaxed);
+        counts.total_us.fetch_add((now - call.began).as_micros().try_into().unwrap_or(0), Relaxed);
+        if has_failed {
+            counts.failed.fetch_add(1, Relaxed);
+        } else if matches!(reply, Reply::Null) && spec.name() == "get" {
+            self.misses.fetch_add(1, Relaxed);
+        }
+    }
+
+    fn fields(&self) -> Vec<(&'static str, String)> {
+        let (mut fields, mut total, mut gets) = (Vec::new(), 0, 0);
+        for (spec, counts) in CommandSpec::all().iter().zip(&self.commands) {
+            let [calls @ (1..), failed, us] =
+                [&counts.calls, &counts.failed, &counts.total_us].map(|it| it.load(Relaxed))
+            else {
+                continue;
+            };
+            let (name, mean) = (spec.name(), us as f64 / calls as f64);
+            let times = format!("usec={us},usec_per_call={mean:.2}");
+            fields.push((
+                "Commandstats",
+                format!(
+                    "cmdstat_{name}:calls={calls},{times},rejected_calls=0,failed_calls={failed}"
+                ),
+            ));
+            total += calls;
+            gets += if name == "get" { calls.saturating_sub(failed) } else { 0 };
+        }
+        let [connections, errors, misses] =
+            [&self.connections, &self.errors, &self.misses].map(|it| it.load(Relaxed));
+        let totals = [
+            ("total_connections_received", connections),
+            ("total_commands_processed", total),
+            ("total_error_replies", errors),
+            ("keyspace_hits", gets.saturating_sub(misses)),
+            ("keyspace_misses", misses),
+            ("evicted_keys", 0),
+        ];
+        fields.extend(totals.map(|(name, count)| ("Stats", format!("{name}:{count}"))));
+        fields
+    }
+}
+
+impl Service {
+    /// A client that may not see all keys gets no counts of them.
+    pub(super) fn info_fields(&self, with_keys: bool) -> Vec<(&'static str, String)> {
+        let mut fields = self.statistics.fields();
+        fields.push(("Clients", "blocked_clients:0".to_owned()));
+        let used = resident_share(self.nodes_per_process).unwrap_or(0);
+        let limit = self.memory_limit.bytes().unwrap_or(0);
+        let human = |bytes| format!("{:.2}M", bytes as f64 / f64::from(1 << 20));
+        for name in ["used_memory", "used_memory_rss"] {
+            fields.push(("Memory", format!("{name}:{used} {name}_human:{}", human(used))));
+        }
+        fields.push(("Memory", format!("maxmemory_human:{}", human(limit))));
+        for (index, it) in
+            self.census.latest().iter().enumerate().filter(|(_, it)| with_keys && it.keys > 0)
+        {
+            fields.push((
+                "Keyspace",
+                format!(
+                    "db{index}:keys={},expires={},avg_ttl={}",
+                    it.keys, it.expiring, it.mean_ttl_ms
+                ),
+            ));
+        }
+        fields
+    }
+}

@@ -1,0 +1,139 @@
+//! The node's commands, with their failures as Redis errors.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use quorate_listener::internal::RequestTimes;
+use quorate_node::{
+    Command, Consistency, KeyList, ListCommand, Node, ReadCommand, ReadReply, RedisCall,
+    Reply as NodeReply, RequestOptions, WriteCommand,
+};
+use quorate_record::{Key, RESERVED_PREFIX};
+use quorate_redis::{Command as RedisCommand, Reply, Watch, internal::is_large_built_reply};
+use quorate_runtime::{Handle, Principal, Stopped, now};
+
+/// The number of watched keys that are read at a time.
+const WATCHES_AT_ONCE: usize = 64;
+
+/// Executes commands with full rights, after the session has checked the client's.
+#[derive(Clone)]
+pub(super) struct Store {
+    pub(super) handle: Handle,
+    pub(super) times: Arc<RequestTimes>,
+    pub(super) max_value_bytes: usize,
+    /// Set once the cluster has been seen to have transactions.
+    has_transactions: Arc<AtomicBool>,
+}
+
+impl Store {
+    pub(super) fn new(handle: Handle, times: Arc<RequestTimes>) -> Self {
+        let max_value_bytes = handle.inspect(|node| node.rules().settings().max_value_bytes);
+        Self { handle, times, max_value_bytes, has_transactions: Arc::default() }
+    }
+
+    pub(super) fn has_transactions(&self) -> bool {
+        if !self.has_transactions.load(Ordering::Relaxed)
+            && self.handle.inspect(Node::accepts_transactions)
+        {
+            self.has_transactions.store(true, Ordering::Relaxed);
+        }
+        self.has_transactions.load(Ordering::Relaxed)
+    }
+
+    /// Whether there is memory for replies that commands have built outside the node, from a value of this size.
+    pub(super) fn has_room_for(
+        &self,
+        commands: &[RedisCommand],
+        replies: &[Reply],
+        value_bytes: usize,
+    ) -> bool {
+        !is_large_built_reply(commands, replies.iter().map(Reply::size_bytes).sum(), value_bytes)
+            || self.handle.inspect(Node::has_room_for_replies)
+    }
+
+    /// Reads the states of keys for `WATCH`, in order.
+    pub(super) async fn watch_all(&self, keys: Vec<Key>) -> Result<Vec<Watch>, Reply> {
+        stream::iter(keys).map(|key| self.watch(key)).buffered(WATCHES_AT_ONCE).try_collect().await
+    }
+
+    async fn watch(&self, key: Key) -> Result<Watch, Reply> {
+        let since_ms = self.handle.inspect(|node| node.oldest_new_version_ms(now()));
+        let mut read = self.read(key.clone()).await?;
+        if read.receipt.found.is_none() {
+            // A read replaces an expired value with a tombstone, which only the next read returns.
+            read = self.read(key).await?;
+        }
+        Ok(read.watch(since_ms))
+    }
+
+    /// Executes a command for one key with atomic consistency. Fails only if the node has stopped.
+    pub(super) async fn run_atomic(&self, mut command: Command) -> Result<NodeReply, Reply> {
+        *command.options_mut().expect("it is a client's command") = options(Consistency::Atomic);
+        let is_read = matches!(command, Command::Read(_));
+        self.handle.execute(&Principal::client(), command).await.map_err(|Stopped| match is_read {
+            true => Reply::error("TRYAGAIN", Stopped),
+            false => Reply::indeterminate(Stopped),
+        })
+    }
+
+    /// Reads a key atomically.
+    pub(super) async fn read(&self, key: Key) -> Result<ReadReply, Reply> {
+        match self.run_atomic(Command::Read(ReadCommand::new(key))).await? {
+            NodeReply::Read(read) => Ok(read),
+            failure => Err(RedisCall::error(&failure)),
+        }
+    }
+
+    pub(super) async fn value(&self, key: Key) -> Result<Option<Bytes>, Reply> {
+        Ok(self.read(key).await?.receipt.found.and_then(|record| record.value))
+    }
+
+    /// Writes a key atomically. Returns whether its condition has held.
+    pub(super) async fn write(&self, write: WriteCommand) -> Result<bool, Reply> {
+        match self.run_atomic(Command::Write(write)).await? {
+            NodeReply::Written(_) => Ok(true),
+            NodeReply::ConditionFailed { .. } => Ok(false),
+            failure => Err(RedisCall::error(&failure)),
+        }
+    }
+
+    /// Lists a page of keys that includes every acknowledged write.
+    pub(super) async fn list(
+        &self,
+        prefix: &Bytes,
+        after: Option<Key>,
+        limit: usize,
+    ) -> Result<KeyList, Reply> {
+        let mut list = ListCommand::new(prefix.clone());
+        (list.after, list.limit) = (after, limit);
+        list.options = options(Consistency::Quorum);
+        match self.handle.execute(&Principal::client(), Command::List(list)).await {
+            Ok(NodeReply::Listed(page)) if page.is_complete => Ok(page),
+            Ok(NodeReply::Listed(page)) => {
+                let code = if page.is_overloaded { "TRYAGAIN" } else { "CLUSTERDOWN" };
+                Err(Reply::error(code, "too few replicas of some keys have responded"))
+            }
+            Ok(failure) => Err(RedisCall::error(&failure)),
+            Err(Stopped) => Err(Reply::error("TRYAGAIN", Stopped)),
+        }
+    }
+}
+
+/// The prefix of the keys of one of the listener's own tables.
+pub(super) fn table_prefix(table: &str) -> Bytes {
+    [RESERVED_PREFIX, table.as_bytes(), b"/"].concat().into()
+}
+
+pub(super) fn table_key(table: &str, name: &str) -> Key {
+    Key::new([&table_prefix(table)[..], name.as_bytes()].concat()).expect("the names are short")
+}
+
+pub(super) fn options(consistency: Consistency) -> RequestOptions {
+    let mut options = RequestOptions::default();
+    (options.consistency, options.needs_ready_cluster) = (Some(consistency), true);
+    options
+}
