@@ -485,6 +485,7 @@ paths:
           in: query
           description: Require a read quorum for every key, and not only for half of the key space.
           schema: {type: boolean, default: false}
+        - {name: scope, in: query, description: "With `process`, any ready node of the same process is enough.", schema: {type: string}}
         - {name: consistency, in: query, description: "With `local`, require only the quorums in this zone.", schema: {type: string}}
       responses:
         "200":

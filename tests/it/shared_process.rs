@@ -216,10 +216,13 @@ fn large_values_stay_with_their_connection_and_a_removed_node_gives_up_its_conne
     });
 
     first.put(key, "small").expect_status(204);
-    let [mut stayed, moved] = [(); 2].map(|()| redis_using(first, key));
+    let [stayed, moved, _also_stayed, mut publisher] = [(); 4].map(|()| redis_using(first, key));
+    publisher.expect("PUBLISH news a", ":0");
     change(first, &["--remove", "n2"]);
-    moved.expect_closed();
-    stayed.expect(&format!("GET {key}"), "$small");
+    publisher.expect_closed();
+    for mut redis in [stayed, moved] {
+        redis.expect(&format!("GET {key}"), "$small");
+    }
     assert!(second.answers() && !second.is_ready());
 }
 
@@ -234,27 +237,55 @@ fn a_hung_disk_neither_closes_moved_connections_nor_keeps_the_process_alive() {
     // This takes several times as long as a node needs to dismiss its connections.
     cluster.node("n2").request("GET", "/kv/none?wait_ms=2000", "").expect_status(404);
     moved.expect(&format!("INCR {}", keys[0]), ":1");
-    assert_eq!(metrics(cluster.nodes(), SPREAD), [1, 1]);
+    assert_eq!(metrics(cluster.nodes(), SPREAD), [2, 0]);
     assert_ends_despite_hung_disk(cluster, "n1");
 }
 
 #[test]
-fn a_moved_http_connection_closes_after_a_server_error_of_a_node_that_is_not_ready() {
+fn neighbors_serve_the_ports_of_a_node_with_a_failed_disk() {
+    let cluster = Cluster::of(3).nodes_per_process(3).redis().field("sync", "os").start();
+    transactions::wait_for_newest_level(&cluster);
+    let first = cluster.node("n1");
+    first.put("key", "0").expect_status(204);
+    let open = (redis_using(first, "key"), http_using(first, "key"));
+    let fail = |node: &Node| {
+        fs::rename(node.data_dir(), node.data_dir().with_extension("moved")).unwrap();
+        eventually("it is not ready", PATIENCE, || !node.is_ready());
+    };
+    fail(first);
+    eventually("both connections move", PATIENCE, || {
+        metrics(cluster.nodes(), SPREAD).iter().sum::<u64>() == 2
+    });
+
+    first.request("GET", "/ready", "").expect_status(503);
+    first.request("GET", "/ready?scope=process", "").expect_status(200);
+    for (mut redis, http) in [open, (first.redis(), TcpStream::connect(first.addr()).unwrap())] {
+        assert!(!redis.run("INFO server").to_string().contains(":n1"));
+        send(&http, "PUT /kv/key?consistency=plain&sloppy=false", "1").expect_status(204);
+        redis.expect("INCR key", ":2");
+        assert_eq!(send(&http, "GET /admin/status", "").json()["node"], "n1");
+    }
+
+    cluster.nodes()[1..].iter().for_each(fail);
+    eventually("the process leaves its proxy", PATIENCE, || {
+        first.request("GET", "/ready?scope=process", "").status == 503
+            && TcpStream::connect(first.redis_addr()).is_err()
+    });
+}
+
+#[test]
+fn idle_connections_are_spread_again() {
     let cluster = pair().start();
     transactions::wait_for_newest_level(&cluster);
-    let (keys, second) = (keys_of(cluster.nodes()), cluster.node("n2"));
-    let [stayed, moved] = [(); 2].map(|()| http_using(cluster.node("n1"), &keys[1]));
-    assert_eq!(metrics(cluster.nodes(), SPREAD), [1, 1]);
-    fs::rename(second.data_dir(), second.data_dir().with_extension("moved")).unwrap();
-    eventually("n2 is not ready", PATIENCE, || !second.is_ready());
-
-    let closes = |http: &TcpStream, key: &str, status| {
-        let reply = send(http, &format!("PUT /kv/{key}?consistency=plain&sloppy=false"), "1");
-        reply.expect_status(status).header("connection") == "close"
-    };
-    assert!(!closes(&moved, &keys[0], 204));
-    assert!(!closes(&stayed, &keys[1], 503));
-    assert!(closes(&moved, &keys[1], 503));
+    let (first, key) = (cluster.node("n1"), &keys_of(cluster.nodes())[1]);
+    let all = [(); 4].map(|()| (redis_using(first, key), http_using(first, key)));
+    assert_eq!(metrics(cluster.nodes(), SPREAD), [4, 4]);
+    let moved: Vec<_> = all.into_iter().skip(1).step_by(2).collect();
+    eventually("half of them move back", PATIENCE, || metrics(cluster.nodes(), SPREAD) == [2, 2]);
+    for (mut redis, http) in moved {
+        redis.expect(&format!("GET {key}"), "$0");
+        send(&http, &format!("GET /kv/{key}"), "").expect_status(200);
+    }
 }
 
 #[test]

@@ -19,6 +19,7 @@ pub(super) fn health() -> Answer {
 }
 
 /// `GET /ready`: whether a load balancer should send requests to this node. With `strict=true`, every key must have a quorum.
+/// With `scope=process`, another node of the process may serve those requests.
 /// With `consistency=local`, the quorums in this zone are enough.
 pub(super) fn ready(service: &Service, query: &str) -> Result<Answer, Problem> {
     // Other parameters are ignored, because some health checkers add their own.
@@ -35,12 +36,21 @@ pub(super) fn ready(service: &Service, query: &str) -> Result<Answer, Problem> {
         (false, Some(b"local")) => ReadyFor::LocalRequests,
         (false, _) => ReadyFor::Requests,
     };
+    let neighbors = match named("scope")?.as_deref() {
+        Some(b"process") if is_strict => {
+            return Err(Problem::bad("strict", "cannot be combined with scope=process"));
+        }
+        Some(b"process") => service.threads(),
+        _ => None,
+    };
     if service.is_stopping() {
         return Err(Problem::unavailable("the node is stopping, but still serves requests"));
     }
     match service.node().ready(requests) {
-        Ok(()) => Ok(answer::text(Bytes::from_static(b"ready\n"))),
-        Err(reason) => Err(Problem::unavailable(reason)),
+        Err(reason) if !neighbors.is_some_and(|it| it.has_ready_neighbor()) => {
+            Err(Problem::unavailable(reason))
+        }
+        _ => Ok(answer::text(Bytes::from_static(b"ready\n"))),
     }
 }
 

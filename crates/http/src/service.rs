@@ -48,7 +48,7 @@ pub(crate) struct Service {
     outage: Mutex<Outage>,
     started: Instant,
     spread: Spread,
-    threads: Option<Threads<Self>>,
+    threads: Option<Threads>,
 }
 
 /// The maximum number of connections that are reserved for requests other than long polls. Below
@@ -85,7 +85,7 @@ impl Service {
             outage: Mutex::default(),
             started: Instant::now(),
             spread: Spread::default(),
-            threads: node.clients().and_then(|it| Some(it.process.as_ref()?.threads())),
+            threads: node.clients().and_then(|it| Some(it.process.as_ref()?.threads::<Self>())),
             node,
         }
     }
@@ -103,7 +103,7 @@ impl Service {
     }
 
     /// `None` if the node is alone in its process.
-    pub(super) fn threads(&self) -> Option<&Threads<Self>> {
+    pub(super) fn threads(&self) -> Option<&Threads> {
         self.threads.as_ref()
     }
 

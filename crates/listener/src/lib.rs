@@ -1,12 +1,15 @@
 #![doc = include_str!("../README.md")]
 #![expect(missing_docs, reason = "all items are internal")]
 
+mod backlog;
+mod bound;
 mod context;
 mod events;
-mod handshakes;
-mod listen;
+mod handshake;
+mod listener;
 mod outage;
 mod process;
+mod protocol;
 mod proxy_protocol;
 mod redis_status;
 mod reports;
@@ -22,19 +25,19 @@ mod traffic;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        bound::{Bound, ListenError, describe_peer},
         context::ClientContext,
         events::{Event, Events},
-        handshakes::log_failure,
-        listen::{Bound, ListenError, describe_peer, listen_backlog},
+        handshake::log_failure,
+        listener::{Listener, log_panic},
         outage::Outage,
         process::{MovableSocket, Placement, SharedProcess, Threads},
-        proxy_protocol::client_addr,
+        protocol::{Handler, Protocol, Remote, Stream},
         redis_status::{CommandLabels, RedisStatus},
         reports::Report,
         settings::ListenerSettings,
-        stall::{MAX_STALL, MIN_PROGRESS_BYTES, Progress, limit_unsent},
+        stall::{MAX_STALL, MIN_PROGRESS_BYTES, Progress},
         throttle::Throttle,
-        time_slices::TimeSlices,
         timing::{Operation, Outcome, RequestTimes},
         token_slots::{NoSlot, TokenHash, TokenSlot, TokenSlots},
         traffic::{

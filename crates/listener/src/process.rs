@@ -1,12 +1,13 @@
 //! Several nodes in one process (decision 68). The runtime hands commands over between them, and this module moves connections.
 
+mod loads;
 mod placement;
 mod socket;
 mod task;
 mod threads;
 
 use std::{
-    any::Any,
+    any::{Any, TypeId},
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -35,8 +36,12 @@ impl SharedProcess {
     }
 
     /// The threads that serve the connections of the service `S`.
-    pub fn threads<S>(&self) -> Threads<S> {
-        Threads::new(&self.member, &self.offers)
+    pub fn threads<S: Any>(&self) -> Threads {
+        Threads {
+            member: self.member.clone(),
+            offers: Arc::clone(&self.offers),
+            service: TypeId::of::<S>(),
+        }
     }
 
     /// Returns the process's only value of type `T`. The first node to ask creates it.

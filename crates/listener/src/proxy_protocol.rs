@@ -20,7 +20,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{listen::describe_peer, throttle::Throttle};
+use crate::{bound::describe_peer, throttle::Throttle};
 
 /// The first bytes of the two versions.
 const SIGNATURES: [&[u8]; 2] = [b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"];
@@ -45,7 +45,10 @@ enum HeaderError {
 
 /// Consumes the header of a new connection, if it has one, and returns the address of its client. `None` means that the
 /// connection must be closed.
-pub async fn client_addr(proxies: &TrustedProxies, socket: &mut TcpStream) -> Option<SocketAddr> {
+pub(crate) async fn client_addr(
+    proxies: &TrustedProxies,
+    socket: &mut TcpStream,
+) -> Option<SocketAddr> {
     static LOG: Throttle = Throttle::new();
     let peer = socket.peer_addr().ok()?;
     let error = match read_header(proxies, socket, peer.ip()).await {

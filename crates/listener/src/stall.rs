@@ -29,7 +29,7 @@ impl Progress {
 ///
 /// By default, Linux waits until a third of a buffer of up to 4 MiB is free, so a steady reader would look stalled. Those buffers
 /// would also count against the node's cgroup. Data in transit is not limited.
-pub fn limit_unsent(socket: &TcpStream) -> io::Result<()> {
+pub(crate) fn limit_unsent(socket: &TcpStream) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     socket2::SockRef::from(socket)
         .set_tcp_notsent_lowat(u32::try_from(2 * MIN_PROGRESS_BYTES).unwrap_or(u32::MAX))?;

@@ -32,7 +32,7 @@ type Clock = fn() -> Instant;
 
 /// The scheduler of one listener's connections.
 #[derive(Clone, Default)]
-pub struct TimeSlices(Arc<Shared>);
+pub(crate) struct TimeSlices(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
@@ -52,7 +52,7 @@ struct State {
 
 impl TimeSlices {
     /// Runs a connection, except during the pauses.
-    pub fn run<F: Future>(&self, connection: F) -> impl Future<Output = F::Output> + use<F> {
+    pub(crate) fn run<F: Future>(&self, connection: F) -> impl Future<Output = F::Output> + use<F> {
         self.run_with_clock(connection, Instant::now)
     }
 

@@ -85,7 +85,7 @@ enum Cause {
 struct Connection<'a> {
     /// The service of the node on whose thread the connection runs.
     service: &'a Service,
-    placement: &'a Placement<Service>,
+    placement: &'a Placement,
     client: Client<'a>,
     session: Session,
     input: Input,
@@ -146,6 +146,8 @@ enum Event {
     /// A large request has waited for memory for too long.
     UploadTimedOut,
     Disconnect(Cause),
+    /// The connection runs on the thread of another node now.
+    Moved,
     Draining,
     DrainTimedOut,
 }
@@ -155,7 +157,7 @@ pub(super) async fn serve(
     mut socket: impl AsyncRead + AsyncWrite + Unpin + Send,
     entry: Arc<Entry>,
     service: &Service,
-    placement: &Placement<Service>,
+    placement: &Placement,
     stopped: watch::Receiver<()>,
 ) {
     entry.task.register(&poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
@@ -258,7 +260,7 @@ impl<'a> Connection<'a> {
                     tracing::debug!(%error, "cannot write to a Redis connection");
                     self.stop_replying();
                 }
-                Event::PubSub => {}
+                Event::PubSub | Event::Moved => {}
                 Event::Blocked => self.is_reading_ahead = true,
                 Event::Deadlocked => self.reject_rest(),
                 Event::Stalled => self.check_stall(),
@@ -284,14 +286,17 @@ impl<'a> Connection<'a> {
     /// Switches to the node whose thread the connection has moved to. Returns `false` while operations still run at the previous
     /// node, whose ledger must see the buffers that their replies fill.
     fn follow_move(&mut self) -> bool {
-        let moved_to = self.placement.moved_to().filter(|it| !ptr::eq(*it, self.service));
-        let Some(service) = moved_to else { return true };
+        let Some(service) = self.moved_to() else { return true };
         if !self.operations.move_to(&service.store) {
             return false;
         }
         (self.service, self.client.service) = (service, service);
         (self.slots, self.buffers) = (service.pipeline_slots.for_pipeline(), None);
         true
+    }
+
+    fn moved_to(&self) -> Option<&'a Service> {
+        self.placement.service().filter(|it| !ptr::eq(*it, self.service))
     }
 
     /// Polls everything except the running operations.
@@ -316,6 +321,9 @@ impl<'a> Connection<'a> {
         }
         if self.client.entry.take_kill() {
             return Poll::Ready(Event::Disconnect(Cause::Killed));
+        }
+        if self.moved_to().is_some() && self.operations.is_idle() {
+            return Poll::Ready(Event::Moved);
         }
         if stop.poll(cx).is_ready() {
             return Poll::Ready(Event::Draining);

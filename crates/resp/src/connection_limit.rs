@@ -11,7 +11,7 @@ use quorate_runtime::{Access, Budget, Held};
 pub(super) struct ConnectionLimit {
     /// The maximum for this listener.
     pub(super) max: usize,
-    tokens: Arc<TokenSlots>,
+    own: ConnectionPool,
     pool: ConnectionPool,
 }
 
@@ -45,17 +45,17 @@ impl ConnectionLimit {
             }
             None => (per_node, ConnectionPool::new(per_node)),
         };
-        Self { max, tokens: TokenSlots::new(max), pool }
+        Self { max, own: ConnectionPool::new(max), pool }
     }
 
-    /// Whether a listener with `open` connections has room for another one.
-    pub(super) fn has_room(&self, open: usize) -> bool {
-        open < self.max && self.pool.open.has(1)
+    /// Whether there is room for another connection.
+    pub(super) fn has_room(&self) -> bool {
+        self.own.open.has(1) && self.pool.open.has(1)
     }
 
     /// Counts a new connection until the result is dropped; `None` if there is no room.
-    pub(super) fn admit(&self, open: usize) -> Option<Held> {
-        (open < self.max).then(|| self.pool.open.hold(1)).flatten()
+    pub(super) fn admit(&self) -> Option<[Held; 2]> {
+        Some([self.own.open.hold(1)?, self.pool.open.hold(1)?])
     }
 
     /// Counts a connection against its token's shares of the listener and of the pool.
@@ -64,7 +64,10 @@ impl ConnectionLimit {
         token: &[u8],
         access: &Access,
     ) -> Result<[TokenSlot; 2], NoSlot> {
-        Ok([self.tokens.take(Some(token), access)?, self.pool.tokens.take(Some(token), access)?])
+        Ok([
+            self.own.tokens.take(Some(token), access)?,
+            self.pool.tokens.take(Some(token), access)?,
+        ])
     }
 }
 
@@ -97,10 +100,10 @@ mod tests {
     #[test]
     fn one_address_can_use_the_default_connections_of_its_whole_process() {
         let [first, second] = pair(8, "");
-        let mut open: Vec<_> = (0..).map_while(|count| first.admit(count)).collect();
-        assert_eq!((open.len(), second.admit(0).is_some()), (16, false));
+        let mut open: Vec<_> = from_fn(|| first.admit()).collect();
+        assert_eq!((open.len(), second.admit().is_some()), (16, false));
         open.pop();
-        assert!(second.admit(0).is_some());
+        assert!(second.admit().is_some());
         assert_eq!(pair(3_000, "")[0].max, DEFAULT_MAX_CONNECTIONS);
         assert_eq!(pair(8, r#", "max_connections": 8"#)[0].max, 8);
     }

@@ -1,7 +1,4 @@
-//! Accepts connections while the node is ready.
-//!
-//! Redis clients have no readiness probe, but they try the next address if a connection is refused. The socket therefore listens
-//! only while the node is ready. Open connections are closed only if the [`Outage`] lasts.
+//! The Redis address of a node, and its limit on connections.
 //!
 //! A proxy may cut all connections to a node that fails its health checks. The socket therefore listens until the connections
 //! start to drain, and a connection above the limit gets a proper error reply.
@@ -9,20 +6,21 @@
 use std::{
     io,
     net::SocketAddr,
-    pin::pin,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use quorate_listener::internal::{Bound, MovableSocket, Outage, Placement, TimeSlices};
+use quorate_listener::internal::{
+    Bound, Handler, Listener, ListenerSettings, Placement, Protocol, Remote, Stream, Threads,
+    log_failure,
+};
 use quorate_redis::Reply;
-use quorate_transport::Tls;
+use quorate_runtime::{Budget, Held};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     sync::watch,
-    task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until},
 };
 
 use super::{
@@ -30,13 +28,6 @@ use super::{
     output::{self, Linger},
     registry::Entry,
 };
-
-/// How often readiness is checked while the node is not ready, and while it is.
-const CHECK_CLOSED_EVERY: Duration = Duration::from_millis(20);
-const CHECK_OPEN_EVERY: Duration = Duration::from_millis(250);
-
-/// The pause after the socket could not be opened, or a connection could not be accepted.
-const ERROR_PAUSE: Duration = Duration::from_millis(250);
 
 /// A connection does not drain before it has this age. Its client needs that for the handshakes and its first command, and does not
 /// retry like one that finds an old connection closed.
@@ -51,8 +42,10 @@ const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(300)).with_interval(Duration::from_secs(10));
 
 const TOO_MANY_CLIENTS: &str = "max number of clients reached";
+const NO_TLS: &str = "this node has no TLS: use redis:// instead of rediss://";
 
-/// Serves Redis clients until `shutdown` completes, and then until their commands in progress have replies.
+/// Serves Redis clients until `shutdown` completes, and then until their commands in progress have replies. The port is open
+/// while this node or another one of its process is ready.
 pub async fn serve(
     bound: Bound,
     service: Service,
@@ -62,228 +55,142 @@ pub async fn serve(
     let service = Arc::new(service);
     let serve_moved = async {
         if let Some(threads) = &service.threads {
-            threads.offer(Arc::clone(&service), service.limits.drain, shutdown.clone()).await;
+            threads.offer(Arc::clone(&service) as _, service.limits.drain, shutdown.clone()).await;
         }
     };
-    tokio::join!(listen(bound, &service, is_ready, shutdown.clone()), serve_moved);
-}
-
-async fn listen(
-    bound: Bound,
-    service: &Arc<Service>,
-    is_ready: impl Fn() -> bool,
-    shutdown: impl Future<Output = ()>,
-) {
-    let addr = bound.addr;
-    let mut connections = Connections::default();
-    let accepting = async {
-        let mut bound = Ok(bound);
-        loop {
-            let mut outage = Outage::default();
-            while !is_ready() {
-                if outage.is_lasting(Instant::now(), &is_ready) && !connections.stop.is_closed() {
-                    tracing::warn!(
-                        "closing all Redis connections, because the node is still not ready"
-                    );
-                    connections.drain();
-                }
-                sleep(CHECK_CLOSED_EVERY).await;
-            }
-            match bound.and_then(|bound| bound.listen(service.connection_limit.max)) {
-                Ok(listener) => {
-                    service.status.is_listening.store(true, Ordering::Relaxed);
-                    tracing::info!(%addr, "accepting Redis connections");
-                    connections.accept(listener, addr, service, &is_ready).await;
-                    service.status.is_listening.store(false, Ordering::Relaxed);
-                    tracing::info!(%addr, "refusing Redis connections, because the node is not ready");
-                }
-                Err(error) => {
-                    tracing::warn!(error = &error as &dyn std::error::Error, "no Redis listener");
-                    sleep(ERROR_PAUSE).await;
-                }
-            }
-            bound = Bound::new(addr);
-        }
+    let settings = ListenerSettings {
+        max_connections: service.connection_limit.max,
+        ..service.limits.clone()
     };
-    tokio::select! {
-        () = accepting => {}
-        () = shutdown => {}
-    }
-    connections.drain();
-    let drained = async { while connections.tasks.join_next().await.is_some() {} };
-    if timeout(service.limits.drain, drained).await.is_err() {
-        tracing::warn!("drain timed out; closing the remaining Redis connections");
-    }
+    let rejections = Arc::new(Budget::new(settings.max_refusals.max(1)));
+    let resp = Resp { service: Arc::clone(&service), rejections, last_id: 0 };
+    let listener =
+        Listener::new(resp, settings, Some(service.access.clone()), service.threads.clone());
+    let is_ready =
+        || is_ready() || service.threads.as_ref().is_some_and(Threads::has_ready_neighbor);
+    let on_listening = || service.status.is_listening.store(true, Ordering::Relaxed);
+    tokio::join!(
+        serve_moved,
+        listener.serve_while_ready(bound, is_ready, on_listening, shutdown.clone())
+    );
 }
 
-#[derive(Default)]
-struct Connections {
-    tasks: JoinSet<()>,
-    slices: TimeSlices,
+struct Resp {
+    service: Arc<Service>,
     /// The connections above the limit, until they have their error.
-    rejections: JoinSet<()>,
+    rejections: Arc<Budget>,
     last_id: i64,
-    /// Each connection drains when the sender to which it has subscribed is dropped.
-    stop: watch::Sender<()>,
 }
 
-impl Connections {
-    /// Makes the open connections reply to their commands and close. Later connections are not affected.
-    fn drain(&mut self) {
-        self.stop = watch::Sender::default();
+/// A connection before the end of its handshakes.
+enum Accepted {
+    Admitted {
+        service: Arc<Service>,
+        id: i64,
+        local_addr: SocketAddr,
+        placement: Placement,
+        stopped: watch::Receiver<()>,
+        _counted: [Held; 2],
+    },
+    Rejected {
+        _counted: Held,
+    },
+}
+
+impl Protocol for Resp {
+    const NAME: &str = "Redis";
+
+    type Handler = Accepted;
+
+    fn has_room(&mut self, _open: usize) -> bool {
+        // With TLS, a rejection needs a task for the handshake.
+        self.service.limits.tls.is_none()
+            || self.service.connection_limit.has_room()
+            || self.rejections.has(1)
     }
 
-    /// The signal for a new connection to drain.
-    fn stop_signal(&self, placement: &Placement<Service>) -> watch::Receiver<()> {
-        let (mut all, (own, stopped)) = (self.stop.subscribe(), watch::channel(()));
-        let earliest = Instant::now() + MIN_AGE_TO_DRAIN;
-        let dismissed = placement.dismissed();
-        tokio::spawn(async move {
-            tokio::select! {
-                () = own.closed() => {}
-                () = dismissed => {}
-                _ = all.changed() => if Instant::now() < earliest { sleep_until(earliest).await },
-            }
-        });
-        stopped
-    }
-
-    /// Returns when the node is no longer ready.
-    async fn accept(
+    fn admit(
         &mut self,
-        listener: TcpListener,
-        addr: SocketAddr,
-        service: &Arc<Service>,
-        is_ready: impl Fn() -> bool,
-    ) {
-        let mut checks = pin!(interval(CHECK_OPEN_EVERY));
-        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            // With TLS, a rejection needs a task for the handshake.
-            let may_accept = service.limits.tls.is_none()
-                || service.connection_limit.has_room(self.tasks.len())
-                || self.has_room_to_reject(service);
-            tokio::select! {
-                biased; // reap closed connections before accepting new ones
-                Some(ended) = self.tasks.join_next() => {
-                    if let Err(error) = ended {
-                        tracing::error!(%error, "a Redis connection failed");
-                    }
-                }
-                Some(_) = self.rejections.join_next() => {}
-                _ = checks.tick() => if !is_ready() {
-                    return;
-                },
-                accepted = listener.accept(), if may_accept => match accepted {
-                    Ok((socket, _)) => self.start(socket, addr.port(), service),
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot accept a Redis connection");
-                        sleep(ERROR_PAUSE).await;
-                    }
-                },
-            }
-        }
-    }
-
-    fn has_room_to_reject(&self, service: &Service) -> bool {
-        self.rejections.len() < service.limits.max_refusals.max(1)
-    }
-
-    fn reject(&mut self, mut socket: TcpStream, service: &Service) {
-        service.status.disconnects.inc();
-        if !self.has_room_to_reject(service) {
-            // The send buffer of a new socket is empty, so this does not block.
-            let _ = SockRef::from(&socket).send(format!("-ERR {TOO_MANY_CLIENTS}\r\n").as_bytes());
-            return;
-        }
-        let (tls, error) =
-            (service.limits.tls.clone(), Some(Reply::error("ERR", TOO_MANY_CLIENTS)));
-        let proxies = service.access.proxies();
-        self.rejections.spawn(async move {
-            let Some(tls) = tls else {
-                return output::close(socket, error, Linger::REJECTED).await;
-            };
-            let handshake = async {
-                quorate_listener::internal::client_addr(&proxies, &mut socket).await?;
-                tls.accept(socket).await.ok()
-            };
-            if let Ok(Some((stream, _))) = timeout(REJECTED_HANDSHAKE, handshake).await {
-                output::close(stream, error, Linger::REJECTED).await;
-            }
-        });
-    }
-
-    fn start(&mut self, mut socket: TcpStream, port: u16, service: &Arc<Service>) {
-        let tuned = socket
+        socket: &TcpStream,
+        drain: watch::Receiver<()>,
+        placement: &Placement,
+    ) -> Option<Accepted> {
+        if let Err(error) = socket
             .set_nodelay(true)
-            .and_then(|()| quorate_listener::internal::limit_unsent(&socket))
-            .and_then(|()| SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE));
-        if let Err(error) = tuned {
+            .and_then(|()| SockRef::from(socket).set_tcp_keepalive(&KEEPALIVE))
+        {
             tracing::debug!(%error, "cannot set socket options");
         }
-        let Some(admitted) = service.connection_limit.admit(self.tasks.len()) else {
-            return self.reject(socket, service);
+        let Some(counted) = self.service.connection_limit.admit() else {
+            return self.reject(socket);
         };
         self.last_id += 1;
-        let (id, service) = (self.last_id, Arc::clone(service));
-        let placement = Placement::new(service.threads.as_ref());
-        let mut stopped = self.stop_signal(&placement);
-        self.tasks.spawn(self.slices.run(placement.clone().run(async move {
-            let _admitted = admitted;
-            let proxies = service.access.proxies();
-            let addr = tokio::select! {
-                biased;
-                addr = quorate_listener::internal::client_addr(&proxies, &mut socket) => addr,
-                _ = stopped.changed() => None,
-            };
-            let Some(addr) = addr else { return };
-            let entry = Arc::new(Entry::new(id, port, addr, &socket));
-            let tls = match &service.limits.tls {
-                Some(tls) if !tls.is_plaintext(&socket).await => Some(tls),
-                _ => None,
-            };
-            let Some(tls) = tls else {
-                let is_tls = tokio::select! {
-                    is_tls = starts_handshake(&socket) => is_tls,
-                    _ = stopped.changed() => false,
-                };
-                if is_tls {
-                    let cause = "this node has no TLS: use redis:// instead of rediss://";
-                    quorate_listener::internal::log_failure(
-                        &io::Error::new(io::ErrorKind::InvalidData, cause),
-                        Some(addr),
-                    );
-                    return output::close(
-                        socket,
-                        Some(Reply::error("ERR", cause)),
-                        Linger::REJECTED,
-                    )
-                    .await;
-                }
-                let socket = MovableSocket::plain(socket, &placement);
-                return connection::serve(socket, entry, &service, &placement, stopped).await;
-            };
-            // Boxed, so that plaintext connections do not pay for the size of the TLS future.
-            Box::pin(async {
-                let accepted = tokio::select! {
-                    accepted = tls.accept(socket) => accepted,
-                    _ = stopped.changed() => return,
-                };
-                match accepted {
-                    Ok((stream, _)) => {
-                        let stream = MovableSocket::new(stream, Tls::socket_of, &placement);
-                        connection::serve(stream, entry, &service, &placement, stopped).await;
-                    }
-                    Err(error) => quorate_listener::internal::log_failure(&error, Some(addr)),
-                }
-            })
-            .await;
-        })));
+        Some(Accepted::Admitted {
+            service: Arc::clone(&self.service),
+            id: self.last_id,
+            local_addr: socket.local_addr().ok()?,
+            placement: placement.clone(),
+            stopped: stop_signal(drain, placement),
+            _counted: counted,
+        })
+    }
+
+    fn closing(&mut self) {
+        self.service.status.is_listening.store(false, Ordering::Relaxed);
     }
 }
 
-/// Whether a new connection begins with a TLS record. It would otherwise wait forever, as an incomplete inline command.
-async fn starts_handshake(socket: &TcpStream) -> bool {
-    let mut first = [0; 2];
-    timeout(REJECTED_HANDSHAKE, socket.peek(&mut first)).await.is_ok() && first == [22, 3]
+impl Resp {
+    fn reject(&self, socket: &TcpStream) -> Option<Accepted> {
+        self.service.status.disconnects.inc();
+        let counted = self.rejections.hold(1);
+        if counted.is_none() {
+            // The send buffer of a new socket is empty, so this does not block.
+            let _ = SockRef::from(socket).send(format!("-ERR {TOO_MANY_CLIENTS}\r\n").as_bytes());
+        }
+        Some(Accepted::Rejected { _counted: counted? })
+    }
+}
+
+impl Handler for Accepted {
+    /// A TLS record would otherwise wait forever, as an incomplete inline command.
+    fn detects_tls(&self) -> bool {
+        matches!(self, Self::Admitted { .. })
+    }
+
+    async fn gives_up(&mut self) {
+        match self {
+            Self::Admitted { stopped, .. } => _ = stopped.changed().await,
+            Self::Rejected { .. } => sleep(REJECTED_HANDSHAKE).await,
+        }
+    }
+
+    async fn serve(self, stream: impl Stream, client: Remote) {
+        let error = match &self {
+            Self::Rejected { .. } => TOO_MANY_CLIENTS,
+            Self::Admitted { .. } if client.expects_tls => {
+                log_failure(&io::Error::new(io::ErrorKind::InvalidData, NO_TLS), client.addr);
+                NO_TLS
+            }
+            Self::Admitted { service, id, local_addr, placement, stopped, .. } => {
+                let entry = Arc::new(Entry::new(*id, client.addr, *local_addr));
+                return connection::serve(stream, entry, service, placement, stopped.clone()).await;
+            }
+        };
+        output::close(stream, Some(Reply::error("ERR", error)), Linger::REJECTED).await;
+    }
+}
+
+/// The signal for a new connection to drain.
+fn stop_signal(mut all: watch::Receiver<()>, placement: &Placement) -> watch::Receiver<()> {
+    let (own, stopped) = watch::channel(());
+    let (earliest, dismissed) = (Instant::now() + MIN_AGE_TO_DRAIN, placement.dismissed());
+    tokio::spawn(async move {
+        tokio::select! {
+            () = own.closed() => {}
+            () = dismissed => {}
+            _ = all.changed() => if Instant::now() < earliest { sleep_until(earliest).await },
+        }
+    });
+    stopped
 }

@@ -16,7 +16,7 @@ use quorate_redis::{
     CommandSpec, Protocol,
     internal::{ClientFilter, SessionState},
 };
-use tokio::{net::TcpStream, time::Instant};
+use tokio::time::Instant;
 
 use super::lock;
 
@@ -73,12 +73,12 @@ impl Registry {
 }
 
 impl Entry {
-    pub(super) fn new(id: i64, port: u16, client: SocketAddr, socket: &TcpStream) -> Self {
+    pub(super) fn new(id: i64, client: Option<SocketAddr>, local_addr: SocketAddr) -> Self {
         Self {
             id,
-            port,
-            addr: describe_peer(Some(client)),
-            local_addr: describe_peer(socket.local_addr().ok()),
+            port: local_addr.port(),
+            addr: describe_peer(client),
+            local_addr: describe_peer(Some(local_addr)),
             opened: Instant::now(),
             state: Mutex::default(),
             last_command: usize::MAX.into(),

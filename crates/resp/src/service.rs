@@ -44,7 +44,7 @@ pub struct Service {
     pub(crate) memory_limit: MemoryLimit,
     pub(crate) nodes_per_process: NonZeroU16,
     /// `None` if the node is alone in its process.
-    pub(crate) threads: Option<Threads<Self>>,
+    pub(crate) threads: Option<Threads>,
     pub(crate) statistics: Statistics,
     pub(crate) census: Census,
     pub(crate) cursors: Cursors,
@@ -98,7 +98,7 @@ impl Service {
             watch_memory: Arc::new(Budget::new(memory_limit.buffer(WATCH_MEMORY_BYTES, 1))),
             memory_limit,
             nodes_per_process: config.nodes_per_process,
-            threads: clients.process.as_ref().map(|it| it.threads()),
+            threads: clients.process.as_ref().map(|it| it.threads::<Self>()),
             statistics: Statistics::new(),
             census: Census::default(),
             cursors: Cursors::default(),

@@ -3,6 +3,7 @@
 use std::{
     io,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -12,30 +13,36 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::Placement;
+use super::{Placement, task::MovableTask};
 
 /// Registers the socket of the stream `T` with the runtime that its connection has moved to. Otherwise the first thread would
 /// still poll it, and wake the other for each request.
-pub struct MovableSocket<T, S> {
+pub struct MovableSocket<T> {
     stream: T,
     socket_of: fn(&mut T) -> &mut TcpStream,
-    /// Empty once the socket has moved.
-    placement: Placement<S>,
+    task: Option<Arc<MovableTask>>,
+    registered_on: usize,
 }
 
-impl<S> MovableSocket<TcpStream, S> {
-    pub fn plain(socket: TcpStream, placement: &Placement<S>) -> Self {
+impl MovableSocket<TcpStream> {
+    pub(crate) fn plain(socket: TcpStream, placement: &Placement) -> Self {
         Self::new(socket, |it| it, placement)
     }
 }
 
-impl<T: Unpin, S> MovableSocket<T, S> {
-    pub fn new(
+impl<T: Unpin> MovableSocket<T> {
+    pub(crate) fn new(
         stream: T,
         socket_of: fn(&mut T) -> &mut TcpStream,
-        placement: &Placement<S>,
+        placement: &Placement,
     ) -> Self {
-        Self { stream, socket_of, placement: placement.clone() }
+        let task = placement.task();
+        Self {
+            stream,
+            socket_of,
+            registered_on: task.as_ref().map_or(0, |it| it.polled_on()),
+            task,
+        }
     }
 
     pub fn into_inner(self) -> T {
@@ -44,7 +51,8 @@ impl<T: Unpin, S> MovableSocket<T, S> {
 
     #[inline]
     fn stream(&mut self, cx: &Context<'_>) -> Pin<&mut T> {
-        if self.placement.moved_to().is_some() {
+        if let Some(task) = self.task.as_ref().filter(|it| it.polled_on() != self.registered_on) {
+            self.registered_on = task.polled_on();
             self.register_here(cx);
         }
         Pin::new(&mut self.stream)
@@ -52,20 +60,19 @@ impl<T: Unpin, S> MovableSocket<T, S> {
 
     #[cold]
     fn register_here(&mut self, cx: &Context<'_>) {
-        self.placement = Placement::new(None);
         // A TLS stream only lends its socket, so that is replaced with a duplicate.
         let socket = (self.socket_of)(&mut self.stream);
         let duplicate = SockRef::from(&*socket).try_clone();
         match duplicate.and_then(|it| TcpStream::from_std(it.into())) {
             Ok(registered) => *socket = registered,
-            Err(error) => tracing::debug!(%error, "a socket stays with its first thread"),
+            Err(error) => tracing::debug!(%error, "a socket stays with its previous thread"),
         }
         // The waker of the other direction is gone with the old registration.
         cx.waker().wake_by_ref();
     }
 }
 
-impl<T: AsyncRead + Unpin, S> AsyncRead for MovableSocket<T, S> {
+impl<T: AsyncRead + Unpin> AsyncRead for MovableSocket<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -75,7 +82,7 @@ impl<T: AsyncRead + Unpin, S> AsyncRead for MovableSocket<T, S> {
     }
 }
 
-impl<T: AsyncWrite + Unpin, S> AsyncWrite for MovableSocket<T, S> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for MovableSocket<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

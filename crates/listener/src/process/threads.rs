@@ -3,8 +3,10 @@
 use std::{
     any::{Any, TypeId},
     collections::BTreeMap,
-    marker::PhantomData,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -15,11 +17,12 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::{loads::Loads, placement::Connection};
 use crate::time_slices::TimeSlices;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A node drains the connections that have moved to it after this many checks in a row at which it could not coordinate
+/// A node drains the connections that cannot move after this many checks in a row at which it could not coordinate
 /// while another node was ready. One is not enough, because the nodes notice an outage of the cluster at different times.
 const MAX_FAILED_CHECKS: usize = 3;
 
@@ -27,11 +30,13 @@ const MAX_FAILED_CHECKS: usize = 3;
 #[derive(Default)]
 pub(super) struct Offers(Mutex<BTreeMap<(TypeId, usize), Arc<Thread>>>);
 
-/// One node's view of the threads. `S` is the state that the connections of a node share.
-pub struct Threads<S> {
-    member: ProcessMember,
-    offers: Arc<Offers>,
-    service: PhantomData<fn() -> S>,
+/// One node's view of the threads.
+#[derive(Clone)]
+pub struct Threads {
+    pub(super) member: ProcessMember,
+    pub(super) offers: Arc<Offers>,
+    /// The type of the state that the protocol's connections share.
+    pub(super) service: TypeId,
 }
 
 /// The event loop of a node.
@@ -39,84 +44,100 @@ pub(super) struct Thread {
     pub(super) service: Arc<dyn Any + Send + Sync>,
     pub(super) runtime: runtime::Handle,
     pub(super) slices: TimeSlices,
-    /// Each assigned connection holds a receiver. A message makes those of other nodes drain.
-    connections: watch::Sender<()>,
+    /// The client connections that run here or have run here, by their address in memory.
+    pub(super) connections: watch::Sender<BTreeMap<usize, Weak<Connection>>>,
+    /// The number of those that are assigned to this node.
+    pub(super) load: AtomicUsize,
 }
 
-/// The thread on which a connection continues.
-pub(super) struct Assignment {
-    /// `None` if it stays where it is.
-    pub(super) thread: Option<Arc<Thread>>,
-    /// Counts the connection until it is dropped, and changes when the connection must leave `thread`.
-    pub(super) dismissal: watch::Receiver<()>,
-}
+/// Ends a node's offer, also after a panic.
+struct Withdraw<'a>(&'a Threads);
 
-impl<S> Clone for Threads<S> {
-    fn clone(&self) -> Self {
-        Self::new(&self.member, &self.offers)
+impl Drop for Withdraw<'_> {
+    fn drop(&mut self) {
+        self.0.offers.lock().remove(&(self.0.service, self.0.member.index()));
     }
 }
 
-impl<S> Threads<S> {
-    pub(super) fn new(member: &ProcessMember, offers: &Arc<Offers>) -> Self {
-        Self { member: member.clone(), offers: Arc::clone(offers), service: PhantomData }
-    }
-}
-
-impl<S: Any + Send + Sync> Threads<S> {
-    /// Lets connections move to the current thread until `shutdown` completes. They then have the time `drain` to end.
+impl Threads {
+    /// Lets connections move to and from the current thread until `shutdown` completes. They then have the time `drain` to end.
     pub async fn offer(
         &self,
-        service: Arc<S>,
+        service: Arc<dyn Any + Send + Sync>,
         drain: Duration,
         shutdown: impl Future<Output = ()>,
     ) {
-        let (slices, connections) = Default::default();
-        let thread =
-            Arc::new(Thread { service, runtime: runtime::Handle::current(), slices, connections });
-        let key = (TypeId::of::<S>(), self.member.index());
-        self.offers.lock().insert(key, Arc::clone(&thread));
+        let (slices, connections, load) = Default::default();
+        let thread = Arc::new(Thread {
+            service,
+            runtime: runtime::Handle::current(),
+            slices,
+            connections,
+            load,
+        });
+        let own = self.member.index();
+        self.offers.lock().insert((self.service, own), Arc::clone(&thread));
+        let offer = Withdraw(self);
         tokio::select! {
             () = shutdown => {}
-            () = self.dismiss_while_unable(&thread) => {}
+            () = self.supervise(&thread) => {}
         }
-        self.offers.lock().remove(&key);
-        thread.connections.send_replace(());
-        if timeout(drain, thread.connections.closed()).await.is_err() {
+        drop(offer);
+        // The node's own listener drains the others.
+        thread
+            .open_connections()
+            .iter()
+            .filter(|it| it.addressed() != own)
+            .for_each(|it| it.dismiss());
+        if timeout(drain, thread.connections.subscribe().wait_for(BTreeMap::is_empty))
+            .await
+            .is_err()
+        {
             tracing::warn!("drain timed out; closing the connections that have moved to this node");
         }
     }
 
-    /// No health check covers these connections, because their clients have addressed another node.
-    async fn dismiss_while_unable(&self, thread: &Thread) {
-        let (member, mut failed_checks) = (&self.member, 0);
+    /// Whether another node of the process can serve the clients of this one.
+    pub fn has_ready_neighbor(&self) -> bool {
+        let (own, offers) = (self.member.index(), self.offers.lock());
+        offers.keys().any(|&(service, node)| {
+            service == self.service && node != own && self.member.is_ready(node)
+        })
+    }
+
+    /// Moves the connections of this thread. No other thread does that: if this one is blocked, they may hold its locks.
+    async fn supervise(&self, thread: &Thread) {
+        let mut failed_checks = 0;
         loop {
             sleep(CHECK_INTERVAL).await;
-            let has_failed =
-                !member.can_coordinate() && (0..member.ids().len()).any(|it| member.is_ready(it));
+            let mut connections = thread.open_connections();
+            connections.retain(|it| it.thread() == self.member.index());
+            self.place(&connections);
+            let has_failed = !self.member.can_coordinate() && self.has_ready_neighbor();
             failed_checks = if has_failed { failed_checks + 1 } else { 0 };
             if failed_checks >= MAX_FAILED_CHECKS {
-                thread.connections.send_replace(());
+                connections.iter().filter(|it| it.is_pinned()).for_each(|it| it.dismiss());
             }
         }
     }
 
-    /// Chooses the ready node with the fewest assigned connections; `None` if no other node is ready.
-    pub(super) fn assign(&self) -> Option<Assignment> {
-        let (own, offers) = (self.member.index(), self.offers.lock());
-        let ready = || {
-            offers
-                .iter()
-                .filter_map(|((service, index), it)| {
-                    (*service == TypeId::of::<S>()).then_some((index, it))
-                })
-                .filter(|(index, _)| self.member.is_ready(**index))
-        };
-        ready().find(|(index, _)| **index != own)?;
-        let (&index, thread) =
-            ready().min_by_key(|(index, it)| (it.connections.receiver_count(), **index != own))?;
-        let dismissal = thread.connections.subscribe();
-        Some(Assignment { thread: (index != own).then(|| Arc::clone(thread)), dismissal })
+    /// Chooses the threads of connections that run on the current one.
+    pub(super) fn place(&self, connections: &[Arc<Connection>]) {
+        // The lock keeps a node from stopping while a connection moves to it.
+        let offers = self.offers.lock();
+        let thread = |node| offers.get(&(self.service, node));
+        let load =
+            |node| Some(thread(node).filter(|_| self.member.is_ready(node))?.load.load(Relaxed));
+        let mut loads = Loads((0..self.member.ids().len()).map(load).collect());
+        for connection in connections {
+            connection.place(&mut loads, thread);
+        }
+    }
+}
+
+impl Thread {
+    fn open_connections(&self) -> Vec<Arc<Connection>> {
+        self.connections.borrow().values().filter_map(Weak::upgrade).collect()
     }
 }
 
@@ -125,7 +146,7 @@ impl Offers {
         self.lock()
             .iter()
             .filter(|(key, _)| key.1 == node)
-            .map(|(_, it)| it.connections.receiver_count())
+            .map(|(_, it)| it.load.load(Relaxed))
             .sum()
     }
 

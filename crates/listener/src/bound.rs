@@ -55,7 +55,7 @@ impl Bound {
 /// The size of the listen backlog. The kernel drops connections beyond it, including probes and
 /// peers, so a small `max_connections` does not shrink it below 1024. Connections in the backlog
 /// use no file descriptors.
-pub fn listen_backlog(max_connections: usize) -> usize {
+pub(crate) fn listen_backlog(max_connections: usize) -> usize {
     max_connections.clamp(1024, i32::MAX as usize)
 }
 
