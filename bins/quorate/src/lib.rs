@@ -3,128 +3,16 @@
 //! This library has no stable API; `quorate-kv` embeds a node. It exists because Cargo compiles a library at the same time
 //! as the crates that it depends on, but starts a binary only after they are complete.
 
-// The print macros panic on a closed pipe. Use `terminal` and `log` instead.
+// The print macros panic on a closed pipe.
 #![deny(clippy::print_stderr, clippy::print_stdout)]
 
-mod args;
-mod auth_probe;
-mod backup;
-mod bench;
-mod cluster;
-mod converge;
-mod data;
-mod database;
-mod doctor;
-mod environment;
-mod escape;
-mod file_watch;
-mod files;
-mod gone;
-mod history;
-#[cfg(feature = "tls")]
-mod init;
-mod keys;
-mod layout;
-mod log;
-mod manual;
-mod nodes;
-mod ok_to_stop;
-mod probe;
-mod redact;
 mod serve;
-mod siblings;
 mod signals;
-mod spelling;
-mod status;
-mod terminal;
-mod times;
-mod tls;
-mod top;
-mod transaction;
-mod transfer;
-mod unfinished;
-mod update;
-mod upgrade;
-mod watch;
 
-use std::{env, ffi::OsString, process::ExitCode};
-
-use anyhow::Result;
-use clap::{CommandFactory, FromArgMatches};
-use quorate_server::config::ConfigErrors;
-
-use args::{Cli, Command, UpgradeCommand};
-
-/// The exit code for invalid usage or configuration.
-const BAD_USAGE: u8 = 2;
-
-/// A usage error that is detected after argument parsing.
-#[derive(Debug)]
-struct Usage(String);
-
-impl std::error::Error for Usage {}
-
-impl std::fmt::Display for Usage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
+use std::process::ExitCode;
 
 /// Runs the command that the arguments of the process name.
 #[doc(hidden)]
 pub fn main() -> ExitCode {
-    let line = spelling::normalise(env::args_os());
-    let matches = environment::apply(Cli::command()).try_get_matches_from(&line);
-    let matches = matches.unwrap_or_else(|error| redact::exit(&error, &line));
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let has_several_nodes = matches!(&cli.command, Command::Serve(args) if args.id.len() > 1);
-    let Ok(_log) = log::start(cli.log, has_several_nodes) else {
-        terminal::note("quorate: cannot start the logging thread\n");
-        return ExitCode::FAILURE;
-    };
-    let outcome = nodes::check_unambiguous(&cli.command, &matches).and_then(|()| run(cli, &line));
-    outcome.unwrap_or_else(|error| {
-        log::say(&redact::passwords(&format!("quorate: {error:#}"), &line));
-        let bad_usage = error.is::<Usage>() || error.is::<ConfigErrors>();
-        ExitCode::from(if bad_usage { BAD_USAGE } else { 1 })
-    })
-}
-
-fn run(cli: Cli, line: &[OsString]) -> Result<ExitCode> {
-    signals::emulate_default_actions()?;
-    match cli.command.with_decoded_key()? {
-        Command::Cluster(args) => cluster::run(&args, cli.log),
-        #[cfg(feature = "tls")]
-        Command::Init(args) => init::run(&args),
-        Command::Serve(args) => serve::run(&args),
-        Command::Put(args) => data::put(args.with_value_like_an_option(line)),
-        Command::Get(args) => data::get(&args),
-        Command::Delete(args) => match &args.prefix {
-            Some(prefix) => keys::delete(prefix, &args),
-            None => data::delete(&args),
-        },
-        Command::Add(args) => update::add(&args),
-        Command::Expire(args) => update::expire(&args),
-        Command::Transaction(args) => transaction::run(&args),
-        Command::List(args) => keys::list(&args),
-        Command::Watch(args) => watch::run(args),
-        Command::Status(args) => status::run(&args),
-        Command::Top(args) => top::run(&args),
-        Command::OkToStop(args) => ok_to_stop::run(&args),
-        Command::Probe(args) => probe::run(args),
-        Command::Bench(args) => bench::run(&args),
-        Command::Doctor(args) => Ok(doctor::run(&args)),
-        Command::Completions(args) => manual::completions(&args),
-        Command::Man(args) => manual::man_pages(&args),
-        Command::Export(args) => transfer::export(&args),
-        Command::Import(args) => transfer::import(&args),
-        Command::Backup(args) => backup::backup(&args),
-        Command::History(args) => history::show(&args),
-        Command::Undo(args) => history::undo(&args),
-        Command::Gone(args) => gone::run(&args),
-        Command::Upgrade(UpgradeCommand::Finish(args)) => upgrade::finish(&args),
-        Command::Layout(args) => layout::run(&args),
-        Command::Restore(args) => backup::restore(&args),
-        Command::Converge(args) => converge::run(&args),
-    }
+    quorate_cli::internal::main(serve::run)
 }

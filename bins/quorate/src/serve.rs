@@ -14,6 +14,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use quorate_cli::internal::{
+    Candidate, Probe, ServeArgs, Usage, authority_of, block_on, client_as_node, raise_file_limit,
+    stricter, usual_config,
+};
 use quorate_server::{
     Address, Ended, JoinError, JoinInfo, LiveAccess, RequiredAuth, ServeConfig,
     config::{ClusterConfig, ClusterNode, Overrides, ValueError, addr_beside},
@@ -28,20 +32,13 @@ use self::{
     node_args::NodeArgs,
     reload::{Reload, TokenFiles, stop_asked, watch_certificates},
 };
-use crate::{
-    Usage,
-    args::ServeArgs,
-    auth_probe::{self, Candidate, Probe},
-    files,
-    nodes::{self, Nodes},
-    signals::Signals,
-};
+use crate::signals::Signals;
 
 /// Runs `quorate serve`: runs its nodes until the process is signaled to stop.
 pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
     let node_args = node_args::split(args)?;
     let source = ConfigSource {
-        file: args.config.clone().or_else(nodes::usual_config),
+        file: args.config.clone().or_else(usual_config),
         overrides: args.overrides.clone().into(),
         is_to_join: args.join.is_some(),
     };
@@ -52,7 +49,7 @@ pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
     if args.exit_with_stdin {
         signals.stop_with_stdin()?;
     }
-    files::raise_limit();
+    raise_file_limit();
     #[cfg(feature = "test-clock")]
     quorate_server::set_clock_offset_ms(args.test_clock_offset_ms);
     match &node_args[..] {
@@ -152,7 +149,7 @@ fn serve(
     source.log_warnings(&config);
     let id = args.id;
     let join_as = join_as(args, &config)?;
-    let member = args.join.as_deref().map(nodes::authority_of);
+    let member = args.join.as_deref().map(authority_of);
     let join = member.map(|member| join_info(member, args, &config)).transpose()?.flatten();
     let mut known = config.clone();
     if let Some(join) = &join {
@@ -241,7 +238,7 @@ fn join_as(args: &NodeArgs, config: &ClusterConfig) -> Result<Option<Address>> {
 
 /// Returns the cluster information saved in the data directory, or else fetches it from `member`.
 fn join_info(member: &str, args: &NodeArgs, config: &ClusterConfig) -> Result<Option<JoinInfo>> {
-    nodes::block_on(async {
+    block_on(async {
         let mut info = JoinInfo::for_start(&args.data_dir, member, args.id, config).await;
         // That member may have left since this node first joined.
         let has_joined = config.node(args.id).is_some();
@@ -282,8 +279,7 @@ fn cluster_auth(
     if args.join.is_none() && config.node(args.id).is_some() && stored.is_none() {
         return Ok(ClusterAuth::NotNeeded);
     }
-    let member =
-        args.join.as_deref().map(nodes::authority_of).map(|addr| (addr.into(), addr.into()));
+    let member = args.join.as_deref().map(authority_of).map(|addr| (addr.into(), addr.into()));
     let founders = config.nodes.iter().filter(|node| node.id != args.id);
     let founders = founders.map(|node| (node.addr.to_string(), node.operated_at().to_string()));
     let candidates = member.into_iter().chain(founders);
@@ -291,12 +287,12 @@ fn cluster_auth(
         candidates.map(|(client_addr, admin_addr)| Candidate { client_addr, admin_addr }).collect();
     let Some(first) = candidates.first() else { return Ok(ClusterAuth::NotNeeded) };
     let first = args.join.as_ref().unwrap_or(&first.client_addr);
-    let anonymous = Arc::new(Nodes::as_node(first, args.id, config)?.client);
+    let anonymous = Arc::new(client_as_node(first, args.id, config)?);
     let operators_if_unknown = stored.is_some_and(|stored| stored.operators);
     let probe = Probe { anonymous, candidates, operators_if_unknown };
-    let found = nodes::block_on(async { Ok(probe.run().await) })?;
+    let found = block_on(async { Ok(probe.run().await) })?;
     let reported = join.and_then(JoinInfo::required_auth);
-    if let Some(required) = found.into_iter().chain(reported).reduce(auth_probe::stricter) {
+    if let Some(required) = found.into_iter().chain(reported).reduce(stricter) {
         return Ok(ClusterAuth::Reported(required));
     }
     if stored.is_some() {

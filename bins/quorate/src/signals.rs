@@ -1,4 +1,4 @@
-mod process_one;
+//! Turns signals into requests to stop the nodes or to reload their configuration.
 
 use std::{
     io::{self, Read},
@@ -11,14 +11,12 @@ use std::{
     time::Duration,
 };
 
+use quorate_cli::internal::{flush_log, signal};
 use tokio::{
     runtime,
     signal::unix::{Signal, SignalKind},
     sync::{Notify, watch},
 };
-
-pub(crate) use self::process_one::{emulate_default_actions, limit_cleanup, signal};
-use crate::log;
 
 /// How long a node may take to stop after its parent process has exited.
 const ORPHAN_GRACE: Duration = Duration::from_secs(15);
@@ -180,7 +178,7 @@ impl Signals {
         if !self.is_any_serving() {
             // Exit immediately: opening the files can take minutes, it is safe to interrupt, and no request has been
             // acknowledged yet.
-            log::flush();
+            flush_log();
             exit(0);
         }
     }

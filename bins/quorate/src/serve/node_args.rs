@@ -3,10 +3,9 @@
 use std::{net::SocketAddr, num::NonZeroU16, path::PathBuf};
 
 use anyhow::{Result, ensure};
+use quorate_cli::internal::{ServeArgs, Usage};
 use quorate_record::NodeId;
 use quorate_server::{Address, internal::SharedProcess};
-
-use crate::{Usage, args::ServeArgs};
 
 const PLACEHOLDER: &str = "{id}";
 

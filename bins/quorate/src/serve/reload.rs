@@ -6,16 +6,14 @@ use std::{
 };
 
 use anyhow::Result;
+use quorate_cli::internal::{FileWatch, POLL_EVERY, Trigger};
 use quorate_record::NodeId;
 use quorate_server::{
     LiveAccess, RequiredAuth, Tls, config::ClusterConfig, http::Access, internal::ConfigSnapshot,
 };
 
 use super::ConfigSource;
-use crate::{
-    file_watch::{FileWatch, POLL_EVERY, Trigger},
-    signals::Signals,
-};
+use crate::signals::Signals;
 
 /// Completes when the node should stop. Until then, keeps its certificates, tokens and secrets up to date.
 pub(super) async fn stop_asked(signals: Signals, reload: Reload) {

@@ -8,6 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use quorate_cli::internal::flush_log;
 use quorate_server::internal::watch_for_hang;
 use quorate_storage::internal::probe_disk;
 use tokio::{
@@ -17,7 +18,7 @@ use tokio::{
 };
 
 use super::NodeArgs;
-use crate::{log, signals::Signals};
+use crate::signals::Signals;
 
 const TICK: Duration = Duration::from_secs(1);
 /// This is longer than the drain, in which a node finishes its requests through its peers.
@@ -62,7 +63,7 @@ async fn exit_when_hung(dir: &Path, signals: &Signals) {
         sleep(TICK).await;
     }
     tracing::error!("exiting without closing {}, because its disk hangs", dir.display());
-    log::flush();
+    flush_log();
     exit(1);
 }
 

@@ -11,66 +11,68 @@ use quorate_server::{
 
 use super::SecretArgs;
 
+/// The options of `quorate serve`.
 #[derive(Debug, Args)]
-pub(crate) struct ServeArgs {
+pub struct ServeArgs {
     /// This node's id. Several ids, separated by commas, run in one process with a thread each. The options for a node's own
     /// addresses then take one value per id.
     #[arg(long, env = "QUORATE_ID", required = true, value_delimiter = ',')]
-    pub(crate) id: Vec<NodeId>,
+    pub id: Vec<NodeId>,
     /// The cluster's nodes.json. Default: ./nodes.json, then data/nodes.json.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
+    pub config: Option<PathBuf>,
     /// The node's data directory, in which {id} stands for its id. Default: data/ID.
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
-    pub(crate) data_dir: Option<PathBuf>,
+    pub data_dir: Option<PathBuf>,
     /// Start a new cluster as soon as a quorum of nodes is up, without waiting for all of them. Takes effect only if
     /// the data directory is empty. Remove this option after the first start.
     #[arg(long, env = "QUORATE_NEW_CLUSTER", value_parser = clap::builder::FalseyValueParser::new())]
-    pub(crate) new_cluster: bool,
+    pub new_cluster: bool,
     /// Listen on this address instead of the configured one. Port 0 picks a free port.
     #[arg(long, env = "QUORATE_LISTEN", value_parser = parse_listen_addr, value_delimiter = ',', value_name = "ADDR")]
-    pub(crate) listen: Vec<SocketAddr>,
+    pub listen: Vec<SocketAddr>,
     /// Join a cluster through the member with this address (its peer_addr or admin_addr, if it has one). The configuration then needs no `nodes`.
     #[arg(long, env = "QUORATE_JOIN", value_name = "ADDR", conflicts_with = "new_cluster")]
-    pub(crate) join: Option<String>,
+    pub join: Option<String>,
     /// The address that this node advertises to the cluster that it joins. Default with --join: the value of
     /// --listen.
     #[arg(long, env = "QUORATE_JOIN_AS", value_delimiter = ',', value_name = "ADDR")]
-    pub(crate) join_as: Vec<Address>,
+    pub join_as: Vec<Address>,
     /// Serve peers at this address, such as 10.0.0.4:9101, or :9101 for the node's own host. Overrides peer_addr in the
     /// configuration.
     #[arg(long, env = "QUORATE_SERVE_PEER_ADDR", value_delimiter = ',', value_name = "ADDR")]
-    pub(crate) peer_addr: Vec<String>,
+    pub peer_addr: Vec<String>,
     /// Serve operators at this address. Overrides admin_addr in the configuration.
     #[arg(long, env = "QUORATE_SERVE_ADMIN_ADDR", value_delimiter = ',', value_name = "ADDR")]
-    pub(crate) admin_addr: Vec<String>,
+    pub admin_addr: Vec<String>,
     /// Advertise this address to clients. Overrides client_addr in the configuration.
     #[arg(long, env = "QUORATE_SERVE_CLIENT_ADDR", value_delimiter = ',', value_name = "ADDR")]
-    pub(crate) client_addr: Vec<String>,
+    pub client_addr: Vec<String>,
     /// Serve the Redis protocol at this address, such as :6379. Overrides redis_addr in the configuration.
     #[arg(long, env = "QUORATE_SERVE_REDIS_ADDR", value_delimiter = ',', value_name = "ADDR")]
-    pub(crate) redis_addr: Vec<String>,
+    pub redis_addr: Vec<String>,
     /// The number of threads that serve requests.
     #[arg(long, env = "QUORATE_THREADS", default_value_t = 1, value_parser = threads)]
-    pub(crate) threads: usize,
+    pub threads: usize,
     /// The number of nodes that share this machine's memory. Ignored if the configuration has max_memory_bytes.
     #[arg(long, env = "QUORATE_SERVE_NODES_PER_HOST", default_value = "1", value_name = "COUNT")]
-    pub(crate) nodes_per_host: NonZeroU16,
+    pub nodes_per_host: NonZeroU16,
+    /// The options that override fields of the configuration.
     #[command(flatten)]
-    pub(crate) overrides: OverrideArgs,
+    pub overrides: OverrideArgs,
     /// Stop when stdin is closed, so that the node does not outlive its parent process.
     #[arg(long, hide = true)]
-    pub(crate) exit_with_stdin: bool,
+    pub exit_with_stdin: bool,
     /// Shift the wall clock by this many milliseconds. A positive value moves it forward.
     #[cfg(feature = "test-clock")]
     #[arg(long, hide = true, default_value_t = 0, allow_negative_numbers = true)]
-    pub(crate) test_clock_offset_ms: i64,
+    pub test_clock_offset_ms: i64,
 }
 
 /// Options that override fields of `nodes.json`. Durations are written as 1500ms, 3s, 5m or 2h. A number without a
 /// unit means seconds.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct OverrideArgs {
+pub struct OverrideArgs {
     /// The interval between snapshots, such as 30s. 0 disables periodic snapshots.
     #[arg(long, env = "QUORATE_SNAPSHOT_INTERVAL", value_parser = parse_duration, value_name = "TIME")]
     snapshot_interval: Option<Duration>,

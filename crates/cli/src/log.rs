@@ -73,8 +73,8 @@ pub(crate) fn say(line: &str) {
     }
 }
 
-/// Waits until the queue has been written, for at most [`PATIENCE`].
-pub(crate) fn flush() {
+/// Waits until the queue has been written, for at most `PATIENCE`.
+pub fn flush() {
     if let Some(queue) = QUEUE.get() {
         queue.flush(PATIENCE);
     }

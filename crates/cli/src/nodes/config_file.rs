@@ -114,7 +114,7 @@ pub(crate) fn is_loopback(addr: &str) -> bool {
 }
 
 /// Returns the first default configuration file that exists.
-pub(crate) fn usual_config() -> Option<PathBuf> {
+pub fn usual_config() -> Option<PathBuf> {
     USUAL_CONFIGS.into_iter().map(PathBuf::from).find(|path| path.exists())
 }
 

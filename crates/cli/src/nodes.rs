@@ -20,10 +20,11 @@ use quorate_record::NodeId;
 use quorate_server::config::ClusterConfig;
 use tokio::{runtime, time::timeout};
 
+pub use self::config_file::usual_config;
 #[cfg(feature = "redis")]
 pub(crate) use self::credentials::is_credential;
 pub(crate) use self::{
-    config_file::{ConfigFile, client_addrs, is_loopback, known_config, usual_config},
+    config_file::{ConfigFile, client_addrs, is_loopback, known_config},
     conflict::check_unambiguous,
     credentials::token,
     discovery::{
@@ -112,17 +113,6 @@ impl Nodes {
         Ok((Self::new(addrs, options)?, config))
     }
 
-    /// Creates a client for `member` that presents the certificate of node `id`, and sends no token.
-    pub(crate) fn as_node(member: &str, id: NodeId, config: &ClusterConfig) -> Result<Self> {
-        let files = config.tls.as_ref().map(|files| files.of(id));
-        let own = files.as_ref().map(|files| (files.cert.as_path(), files.key.as_path()));
-        let options = Speaking { node: member, ca: None, own: Some(own) }.options(Some(config))?;
-        let addrs = vec![authority_of(member).to_owned()];
-        let client = new_client(&addrs, options.clone());
-        let client = client.map_err(|error| Usage(format!("--join: {error}")))?;
-        Ok(Self { addrs, client, options: options.into(), is_for_operators: false })
-    }
-
     fn new(listed: Vec<String>, options: ClientOptions) -> Result<Self> {
         let mut addrs = Vec::new();
         for addr in listed {
@@ -175,6 +165,15 @@ impl Nodes {
     }
 }
 
+/// Creates a client for `member` that presents the certificate of node `id`, and sends no token.
+pub fn client_as_node(member: &str, id: NodeId, config: &ClusterConfig) -> Result<Client> {
+    let files = config.tls.as_ref().map(|files| files.of(id));
+    let own = files.as_ref().map(|files| (files.cert.as_path(), files.key.as_path()));
+    let options = Speaking { node: member, ca: None, own: Some(own) }.options(Some(config))?;
+    let client = new_client(&[authority_of(member).to_owned()], options);
+    Ok(client.map_err(|error| Usage(format!("--join: {error}")))?)
+}
+
 /// Returns the `host:port` of each address given with `--node`, or `None` without that option.
 fn named(args: &NodeArgs) -> Option<Vec<String>> {
     let addrs = args.addresses().map(|node| authority_of(node).to_owned());
@@ -201,13 +200,13 @@ fn no_node_responds(failures: &[(String, ClientError)]) -> Error {
 }
 
 /// Returns the `host:port` of a node address that may be a URL.
-pub(crate) fn authority_of(node: &str) -> &str {
+pub fn authority_of(node: &str) -> &str {
     let stripped = node.strip_prefix("http://").or_else(|| node.strip_prefix("https://"));
     stripped.unwrap_or(node).trim_end_matches('/')
 }
 
 /// Runs a command's future to completion on a single-threaded runtime.
-pub(crate) fn block_on<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
+pub fn block_on<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
     let (call, mut outcome) = (Box::pin(call), None);
     run_to_completion(pin!(async { outcome = Some(call.await) }))?;
     outcome.expect("the future has completed")

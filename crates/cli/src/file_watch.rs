@@ -11,7 +11,7 @@ use std::{
 };
 
 /// The interval at which to call [`FileWatch::poll`].
-pub(crate) const POLL_EVERY: Duration = Duration::from_secs(1);
+pub const POLL_EVERY: Duration = Duration::from_secs(1);
 /// The number of polls for which a file that has become empty must stay so. `COMMAND > FILE` empties it while the command runs.
 const EMPTY_POLLS: u32 = 10;
 /// The number of polls between two attempts to load the same files. A certificate may become valid, or a mode be corrected.
@@ -19,7 +19,7 @@ const RETRY_POLLS: u32 = 5;
 
 /// A set of files that are loaded together.
 #[derive(Default)]
-pub(crate) struct FileWatch {
+pub struct FileWatch {
     paths: Vec<PathBuf>,
     /// The contents at the last attempt to load the files.
     loaded: Vec<Content>,
@@ -27,12 +27,13 @@ pub(crate) struct FileWatch {
     seen: Vec<Content>,
     unchanged_polls: u32,
     /// Whether the last attempt has failed. The caller sets this.
-    pub(crate) has_failed: bool,
+    pub has_failed: bool,
 }
 
 /// The reason to load the files now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trigger {
+pub enum Trigger {
+    /// The contents have changed.
     Change,
     /// The same contents have failed before, so another failure needs no log line.
     Retry,
@@ -48,7 +49,7 @@ enum Content {
 impl FileWatch {
     /// Call this before loading the files, so that no change is missed. A set with a pipe is not watched, because it cannot be
     /// loaded twice.
-    pub(crate) fn new(paths: Vec<PathBuf>) -> Self {
+    pub fn new(paths: Vec<PathBuf>) -> Self {
         if paths.iter().any(|path| path.exists() && !path.is_file()) {
             return Self::default();
         }
@@ -57,7 +58,7 @@ impl FileWatch {
     }
 
     /// Reads the files. A change counts only once two polls agree, because the files may be written one after the other.
-    pub(crate) fn poll(&mut self) -> Option<Trigger> {
+    pub fn poll(&mut self) -> Option<Trigger> {
         let current: Vec<_> = self.paths.iter().map(|path| Content::of(path)).collect();
         if current != self.seen || current.is_empty() {
             (self.seen, self.unchanged_polls) = (current, 0);

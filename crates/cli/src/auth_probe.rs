@@ -10,26 +10,29 @@ use tokio::task::JoinSet;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// A node's addresses for clients and for operators.
+/// A member to probe.
 #[derive(Clone)]
-pub(crate) struct Candidate {
-    pub(crate) client_addr: String,
-    pub(crate) admin_addr: String,
+pub struct Candidate {
+    /// The address for clients.
+    pub client_addr: String,
+    /// The address for operators.
+    pub admin_addr: String,
 }
 
 /// Probes the members of a cluster.
-pub(crate) struct Probe {
+pub struct Probe {
     /// A client without tokens.
-    pub(crate) anonymous: Arc<Client>,
-    pub(crate) candidates: Vec<Candidate>,
+    pub anonymous: Arc<Client>,
+    /// The members to probe.
+    pub candidates: Vec<Candidate>,
     /// The value of `operators` for a member whose `admin_addr` is unreachable from here.
-    pub(crate) operators_if_unknown: bool,
+    pub operators_if_unknown: bool,
 }
 
 impl Probe {
     /// Probes all members once, and returns the union of their authentication requirements, or `None` if none
     /// responds.
-    pub(crate) async fn run(&self) -> Option<RequiredAuth> {
+    pub async fn run(&self) -> Option<RequiredAuth> {
         // Probe concurrently, so that unreachable nodes delay startup by at most one timeout.
         let mut probes = JoinSet::new();
         for node in self.candidates.iter().cloned() {
@@ -46,7 +49,7 @@ impl Probe {
     }
 
     /// Repeats [`Self::run`] until a member responds.
-    pub(crate) async fn until_response(&self) -> RequiredAuth {
+    pub async fn until_response(&self) -> RequiredAuth {
         loop {
             if let Some(required) = self.run().await {
                 return required;
@@ -57,7 +60,7 @@ impl Probe {
 }
 
 /// Returns the union of two sets of authentication requirements.
-pub(crate) fn stricter(mut one: RequiredAuth, other: RequiredAuth) -> RequiredAuth {
+pub fn stricter(mut one: RequiredAuth, other: RequiredAuth) -> RequiredAuth {
     one.clients |= other.clients;
     one.operators |= other.operators;
     one

@@ -11,7 +11,7 @@ pub(crate) mod init;
 mod key_syntax;
 mod membership;
 mod restore;
-mod serve;
+pub(crate) mod serve;
 mod transaction;
 mod transfer;
 mod update;

@@ -51,7 +51,7 @@ pub(crate) fn emulate_default_actions() -> io::Result<()> {
 }
 
 /// Handles a signal for the rest of the process. Use this instead of tokio's function, or process 1 still exits on the signal.
-pub(crate) fn signal(kind: SignalKind) -> io::Result<Signal> {
+pub fn signal(kind: SignalKind) -> io::Result<Signal> {
     let signal = unix::signal(kind)?;
     HANDLED.fetch_or(1 << kind.as_raw_value(), SeqCst);
     Ok(signal)

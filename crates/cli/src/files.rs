@@ -4,7 +4,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// default limit is often lower than a node's connection limit.
 ///
 /// The low default exists only to protect `select`, which this binary does not use.
-pub(crate) fn raise_limit() {
+pub fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current == maximum {
         return tracing::debug!(
