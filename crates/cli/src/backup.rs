@@ -14,12 +14,9 @@ use crate::{
     terminal::{can_rewrite_lines, note, print},
 };
 
-mod destination;
 mod follow;
 mod logs;
 mod report;
-mod retention;
-mod snapshot;
 mod verify;
 mod whole_cluster;
 

@@ -7,7 +7,7 @@ use quorate_record::{Key, RESERVED_PREFIX};
 use quorate_transfer::internal::Selection;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Database(u8);
+pub(crate) struct Database(pub(crate) u8);
 
 impl Database {
     /// The beginning of its stored keys, which Redis clients do not see.
@@ -25,11 +25,7 @@ impl Database {
 
     /// The keys of the database `db` with this stored prefix. Without `db`, an empty prefix selects all databases.
     pub(crate) fn selection(db: Option<Self>, prefix: &OsStr) -> Selection {
-        let prefix = prefix.as_bytes();
-        // The stored keys of other databases start with `\xff` too.
-        let is_of_first = !prefix.is_empty() && !prefix.starts_with(RESERVED_PREFIX);
-        let database = db.map(|it| it.0).or(is_of_first.then_some(0));
-        Selection { prefix: prefix.to_vec(), database, is_exact: false }
+        Selection::of_prefix(db.map(|it| it.0), prefix.as_bytes())
     }
 
     pub(crate) fn contains(self, key: &Key) -> bool {

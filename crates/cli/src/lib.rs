@@ -41,7 +41,6 @@ mod tls;
 mod top;
 mod transaction;
 mod transfer;
-mod unfinished;
 mod update;
 mod upgrade;
 mod watch;

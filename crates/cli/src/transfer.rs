@@ -1,24 +1,16 @@
 //! `export` and `import`, and the parts that `backup --all` shares with them.
 
-mod decode;
 mod export;
 mod import;
-mod input;
-mod input_file;
 mod members;
 mod once;
-mod output;
 mod progress;
 #[cfg(feature = "redis")]
 mod redis;
 
-pub(crate) use decode::{decrypted, detect_encryption};
-pub(crate) use export::{export, interrupted, interruptible, write_values};
+pub(crate) use export::{export, interrupted, interruptible};
 pub(crate) use import::import;
-pub(crate) use input::Entries;
-pub(crate) use input_file::InputFile;
 pub(crate) use members::Cluster;
-pub(crate) use output::Output;
 pub(crate) use progress::Progress;
 
 /// The argument as a URL, if it names a Redis server.

@@ -331,7 +331,7 @@ impl Iter<'_> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the simulator does not run this crate")]
-pub(crate) fn wall_ms() -> u64 {
+fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,5 +1,14 @@
-//! The header and trailer lines of a full-cluster backup. They allow a truncated file to be
+//! Backups of a whole cluster in one file. Their header and trailer lines allow a truncated file to be
 //! detected before anything is imported from it.
+
+#[cfg(feature = "history")]
+pub(crate) mod destination;
+#[cfg(feature = "history")]
+pub(crate) mod output;
+#[cfg(feature = "history")]
+pub(crate) mod retention;
+#[cfg(feature = "history")]
+pub(crate) mod writer;
 
 use serde::{Deserialize, Serialize};
 

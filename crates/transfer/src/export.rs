@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate_client::{Client, ClientError, HeldKey, KeyStream};
+use quorate_client::{Client, ClientError, HeldKey, KeyStream, internal::Quorum};
 use quorate_record::{Key, RESERVED_PREFIX};
 use quorate_ring::token;
 
@@ -85,6 +85,13 @@ pub async fn export_listed(
     sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
 ) -> Result<Exported, TransferError> {
     Export::new(client, prefix, sink).read_listings(nodes, spare).await
+}
+
+/// The number of a cluster's `nodes` that may be unreachable during [`export_listed`].
+#[must_use]
+pub const fn spare_for_listings(nodes: usize, quorum: &Quorum) -> usize {
+    // With overlapping quorums, a list that is complete has seen every acknowledged write.
+    if quorum.r + quorum.w > quorum.n { nodes } else { quorum.w.saturating_sub(1) }
 }
 
 /// An export that can start like [`export`], and finish like [`export_listed`] if too many nodes fail.

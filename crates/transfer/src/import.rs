@@ -1,3 +1,6 @@
+#[cfg(feature = "history")]
+pub(crate) mod run;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;

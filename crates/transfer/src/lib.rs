@@ -35,6 +35,10 @@ mod export;
 #[cfg(feature = "history")]
 mod history;
 mod import;
+#[cfg(feature = "history")]
+mod input;
+#[cfg(feature = "history")]
+mod io_context;
 mod key_write;
 mod ledger;
 mod limits;
@@ -50,6 +54,8 @@ mod spool;
 mod tape;
 #[cfg(all(feature = "tls", any(feature = "redis", feature = "s3")))]
 mod trust;
+#[cfg(feature = "history")]
+mod unfinished;
 mod writer;
 
 pub use backup::BackupLine;
@@ -63,12 +69,18 @@ pub use reference::Reference;
 /// Items for the other crates of Quorate. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    #[cfg(feature = "history")]
-    pub use crate::history::*;
     #[cfg(feature = "redis")]
     pub use crate::redis::*;
+    #[cfg(feature = "history")]
     pub use crate::{
-        export::Export,
+        backup::{destination::BackupDestination, output::Output, retention::Retention, writer::*},
+        history::*,
+        import::run::*,
+        input::*,
+        unfinished::wait_for_transactions,
+    };
+    pub use crate::{
+        export::{Export, spare_for_listings},
         ledger::STOPPING_PREFIX,
         once::{OnceMarker, OnceState},
         retry::Retry,

@@ -10,10 +10,11 @@ use quorate_client::{
     Client, ClientError,
     internal::{needs_upgrade, read_log},
 };
+use quorate_node::Level;
 use quorate_record::NodeId;
 use quorate_transfer::{
     Exported,
-    internal::{Source, SourceError},
+    internal::{BackupSource, Source, SourceError},
 };
 use tokio::{sync::Mutex, time::Instant};
 
@@ -173,10 +174,29 @@ impl Source for ClusterLogs<'_> {
             };
             cluster.export(b"", sink).await
         };
-        export
-            .await
-            .map_err(|error| SourceError { reason: format!("{error:#}"), is_permanent: false })
+        export.await.map_err(transient)
     }
+}
+
+impl BackupSource for ClusterLogs<'_> {
+    async fn export_quickly(
+        &self,
+        sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
+    ) -> Result<Exported, SourceError> {
+        let cluster =
+            Cluster::find(&self.args.operator, &self.args.token, None).await.map_err(transient)?;
+        cluster.wait_for_transactions().await;
+        cluster.export(b"", sink).await.map_err(transient)
+    }
+
+    async fn predates_transactions(&self) -> Result<bool, SourceError> {
+        let member = Finder::new(self.nodes).member_of_one_cluster().await.map_err(transient)?;
+        Ok(member.status.level < Level::TRANSACTIONS.number())
+    }
+}
+
+fn transient(error: anyhow::Error) -> SourceError {
+    SourceError { reason: format!("{error:#}"), is_permanent: false }
 }
 
 fn is_permanent(error: &ClientError) -> bool {

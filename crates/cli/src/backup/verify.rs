@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, io, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result, ensure};
-use quorate_transfer::internal::{Identities, Span, is_url, rehearse};
+use quorate_transfer::internal::{
+    Entries, Identities, InputFile, Span, decrypted, detect_encryption, is_url, rehearse,
+};
 
 use crate::{
     Usage,
@@ -11,7 +13,6 @@ use crate::{
     history::{OpenArchive, read_progress},
     terminal::{note, print},
     times,
-    transfer::{Entries, InputFile, decrypted, detect_encryption},
 };
 
 pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {

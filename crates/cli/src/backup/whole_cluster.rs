@@ -1,18 +1,24 @@
 //! `quorate backup --all`: writes all values of a cluster to a file, a pipe or a bucket.
 
-use std::{io::Write, num::NonZeroUsize, path::Path, process::ExitCode};
+use std::{env, num::NonZeroUsize, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result, anyhow};
 use quorate_client::internal::{ClusterView, get_json};
-use quorate_transfer::{BackupLine, internal::Recipients};
+use quorate_transfer::{
+    Exported,
+    internal::{
+        BackedUp, BackupDestination, BackupError, BackupPlan, BackupWriter, Recipients, Retention,
+    },
+};
 
-use super::{destination::Destination, retention::Retention, snapshot};
+use super::logs::ClusterLogs;
 use crate::{
     args::BackupArgs,
     doctor::wall_ms,
     nodes::{Finder, Nodes, block_on},
     terminal::{note, print},
     times,
+    transfer::{Progress, interruptible},
 };
 
 pub(super) fn save(args: &BackupArgs, recipients: &Recipients) -> Result<ExitCode> {
@@ -48,14 +54,10 @@ fn write_and_prune(args: &BackupArgs, keep: NonZeroUsize, recipients: &Recipient
     Ok(())
 }
 
-/// Writes the backup. Its header comes before the first request, so that the reader of a pipe gets a truncated backup,
-/// which `import` rejects, instead of an empty stream if the cluster is unreachable.
 fn write(args: &BackupArgs, path: &Path, recipients: &Recipients) -> Result<()> {
-    let mut output = Destination::new(path, recipients)?;
+    let mut output = BackupDestination::new(path, recipients)?;
     let is_named = output.is_named;
-    write_line(&mut output, BackupLine::BackupBeganMs(wall_ms()))?;
-    let (values, at_s) = snapshot::write(args, &mut output)?;
-    write_line(&mut output, BackupLine::BackupValues(values))?;
+    let BackedUp { values, at_s, .. } = write_lines(args, &mut output)?;
     output.finish()?;
     at_s.into_iter()
         .for_each(|at_s| note(&format!("the backup has the state of {}\n", times::show(at_s))));
@@ -75,6 +77,27 @@ fn write(args: &BackupArgs, path: &Path, recipients: &Recipients) -> Result<()> 
         );
     }
     Ok(())
+}
+
+fn write_lines(args: &BackupArgs, output: &mut BackupDestination) -> Result<BackedUp> {
+    let (is_named, scratch, beside) = (output.is_named, env::temp_dir(), output.directory.clone());
+    let plan =
+        BackupPlan { is_quick: args.quick, scratch: &scratch, other_scratch: beside.as_deref() };
+    let writer = BackupWriter::begin(output)?;
+    let nodes = Nodes::for_followers(&args.operator, &args.token)?;
+    let (logs, mut progress) = (ClusterLogs::new(args, &nodes), Progress::new());
+    let mut show = |done: Exported| {
+        progress.show(|| format!("{} values, {} MB", done.values, done.bytes / 1_000_000))
+    };
+    block_on(interruptible(is_named, async {
+        writer.finish(&logs, plan, &mut show).await.map_err(|error| match error {
+            BackupError::Inconsistent(_) => anyhow!(
+                "{:#}\nTo export the keys as they are, possibly with parts of transactions, use --quick without --keep.",
+                anyhow!(error)
+            ),
+            _ => error.into(),
+        })
+    }))
 }
 
 /// Asks the client address first, because the operator address may be out of reach. Earlier releases report the id only
@@ -99,8 +122,4 @@ fn report(args: &BackupArgs) -> Result<()> {
         let member = Finder::new(&nodes).member_of_one_cluster().await?;
         Ok(quorate_client::internal::report_backup(&member.client, &member.addr).await?)
     })
-}
-
-fn write_line(output: &mut Destination, line: BackupLine) -> Result<()> {
-    output.write_all(&line.to_line()).with_context(|| output.cannot_write.clone())
 }

@@ -11,10 +11,10 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use flate2::{Compression, write::GzEncoder};
-use quorate_transfer::Exported;
+use quorate_transfer::{Exported, internal::Output};
 use tokio::signal::unix::SignalKind;
 
-use super::{Output, members::Cluster, progress::Progress};
+use super::{members::Cluster, progress::Progress};
 use crate::{
     args::{ExportArgs, OperatorArgs, TokenArgs},
     database::Database,
@@ -94,7 +94,7 @@ impl Write for Detachable<'_> {
 ///
 /// With `has_temporary_file`, SIGINT, SIGTERM and SIGHUP cause an error, so that the caller removes the file. Otherwise
 /// they keep their default action, which also ends a write to a stalled pipe.
-pub(crate) fn write_values(
+pub(super) fn write_values(
     operator: &OperatorArgs,
     token: &TokenArgs,
     db: Option<Database>,

@@ -11,25 +11,21 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_client::{Client, internal::split_database};
+use quorate_client::Client;
 use quorate_transfer::{
-    Entry, Import, ImportOptions, Imported, Reference, TransferError,
-    internal::{Identities, Restore, Selection, check_location},
+    ImportOptions, Imported, Reference, TransferError,
+    internal::{
+        Identities, ImportError, ImportPlan, ImportRun, InputFile, Restore, check_location,
+        directory_advice, wait_for_transactions,
+    },
 };
 
 #[cfg(feature = "redis")]
 use super::redis;
-use super::{
-    InputFile,
-    decode::{decrypted, directory_advice},
-    input::Entries,
-    once::{self, Once},
-    progress::Progress,
-};
+use super::{once, progress::Progress};
 use crate::{
     Usage,
     args::ImportArgs,
-    database::Database,
     history::{OpenArchive, read_progress},
     nodes::{Nodes, block_on},
     terminal::{note, print},
@@ -98,33 +94,25 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     let Tally { outcome, done, in_databases, not_copied } = block_on(async {
         let nodes = if args.overwrite { nodes.of_one_cluster(None).await? } else { nodes };
         let first = nodes.first_alive().await?;
-        if args.overwrite && !crate::unfinished::wait(&nodes.client, first).await {
+        if args.overwrite && !wait_for_transactions(&nodes.client, first).await {
             note(
                 "warning: transactions are running or unfinished, so their writes may appear after the import\n",
             );
         }
         let client = Arc::new(nodes.client);
-        let import = Import::with_options(Arc::clone(&client), options);
-        let selection = Database::selection(args.db, &args.prefix);
-        let mut run = Run {
-            args,
-            identities,
-            selection,
-            import,
-            once: args.once.as_ref().filter(|_| !args.dry_run).map(|name| Once::new(name, &client)),
-            has_entries: false,
-            progress: Progress::new(),
-            in_databases: 0,
-            expired: 0,
-        };
+        let (database, once) = (args.db.map(|it| it.0), args.once.clone());
+        let plan = ImportPlan { options, database, once, identities, needs_backups: false };
+        let run = ImportRun::new(Arc::clone(&client), plan, show_progress(args));
+        let mut sources = Sources { args, run, expired: 0 };
         let has_only_servers = files.is_empty() && !args.sources.is_empty();
         let outcome = match &mut archive {
-            Some((archive, at_s)) => run.restore(archive, *at_s, &client).await,
+            Some((archive, at_s)) => sources.restore(archive, *at_s, &client).await,
             None if has_only_servers => Ok(()),
-            None => run.files(&files).await,
+            None => sources.files(&files).await,
         };
+        let Sources { run, expired, .. } = sources;
         let mut done = run.import.done();
-        (done.expired, done.left) = (done.expired + run.expired, done.left + run.expired);
+        (done.expired, done.left) = (done.expired + expired, done.left + expired);
         let tally = Tally { outcome, done, in_databases: run.in_databases, not_copied: 0 };
         #[cfg(feature = "redis")]
         let tally = tally.with_servers(&client, remotes, args).await;
@@ -132,7 +120,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     })?;
     let rejection = match outcome {
         Ok(()) => None,
-        Err(error) if matches!(error.downcast_ref(), Some(TransferError::Rejected { .. })) => {
+        Err(error) if matches!(transfer_error(&error), Some(TransferError::Rejected { .. })) => {
             Some(error)
         }
         Err(error) if args.dry_run => return Err(error),
@@ -234,31 +222,24 @@ impl Tally {
     }
 }
 
-/// An import of files in progress.
-struct Run<'a> {
+/// Opens the sources that the arguments name, passes them to an import, and prints its warnings.
+struct Sources<'a> {
     args: &'a ImportArgs,
-    identities: Identities,
-    selection: Selection,
-    import: Import,
-    once: Option<Once<'a>>,
-    has_entries: bool,
-    progress: Progress,
-    /// The number of entries that match `--prefix` only within their Redis database.
-    in_databases: u64,
+    run: ImportRun<'a>,
     /// The number of keys of an archive whose values have expired.
     expired: u64,
 }
 
-impl Run<'_> {
+impl Sources<'_> {
     async fn start(&mut self) -> Result<()> {
-        self.import.start().await?;
-        if let Some(reason) = self.import.unchecked_reason() {
+        self.run.import.start().await?;
+        if let Some(reason) = self.run.import.unchecked_reason() {
             note(&format!(
                 "warning: this dry run does not check whether the cluster accepts the entries' sizes, expiry times, \
                  content types and siblings, because its test write failed: {reason}\n"
             ));
         }
-        if self.import.is_degraded() && !self.args.overwrite {
+        if self.run.import.is_degraded() && !self.args.overwrite {
             note(
                 "warning: until `quorate upgrade finish`, the import may replace a value that a client writes at the \
                  same moment\n",
@@ -273,13 +254,13 @@ impl Run<'_> {
         at_s: u64,
         client: &Client,
     ) -> Result<()> {
-        self.import.set_restore();
+        self.run.import.set_restore();
         self.start().await?;
         let (replaces, mut progress) = (self.args.overwrite, read_progress());
         let loaded = Restore::load(
             &mut archive.archive,
             at_s,
-            &self.selection,
+            &self.run.selection,
             client,
             replaces,
             &mut progress,
@@ -288,10 +269,10 @@ impl Run<'_> {
         drop(progress);
         let mut restore = archive.explain(loaded)?;
         while let Some(entry) = restore.next_entry()? {
-            self.add(entry).await?;
+            self.run.add(entry).await?;
         }
         self.expired = restore.expired;
-        self.finish().await?;
+        self.run.finish().await?;
         if restore.left_over > 0 {
             note(&format!(
                 "warning: the cluster keeps {} keys that this second does not have; --overwrite deletes them, and discards all later \
@@ -313,21 +294,7 @@ impl Run<'_> {
                 }
             }
         }
-        self.finish().await
-    }
-
-    async fn finish(&mut self) -> Result<()> {
-        // An empty input, as after a failed download, does not use up the name. An empty second of an archive can delete keys.
-        self.once.take_if(|_| !self.has_entries && self.args.as_of.is_none());
-        if let Some(once) = &mut self.once {
-            once.claim().await?;
-        }
-        while self.import.write_some().await? {
-            self.show();
-        }
-        if let Some(once) = &self.once {
-            once.finish().await?;
-        }
+        self.run.finish().await?;
         Ok(())
     }
 
@@ -341,77 +308,42 @@ impl Run<'_> {
             note(&format!("left out: {what}\n"));
         }
         for entry in reference.into_entries() {
-            self.add(entry).await?;
+            self.run.add(entry).await?;
         }
         Ok(())
     }
 
     async fn add_file(&mut self, path: &Path) -> Result<()> {
-        let (mut input, name) = match is_stdin(path) {
+        let (input, name) = match is_stdin(path) {
             true => (
                 InputFile::Pipe(File::from(io::stdin().as_fd().try_clone_to_owned()?)),
                 "stdin".to_owned(),
             ),
             false => (InputFile::open(path)?, path.display().to_string()),
         };
-        // A plain import writes while it reads, so check an input that can be read twice, or may be encrypted, beforehand.
-        let is_streamed = matches!(input, InputFile::Pipe(_)) && self.identities.is_empty();
-        if !self.args.overwrite && !self.args.dry_run && !is_streamed {
-            input = input.stored()?;
-            let mut entries = self.entries(&input, &name)?;
-            while entries.read()?.is_some() {}
-        }
-        let mut entries = self.entries(&input, &name)?;
-        while let Some(entry) = entries.read()? {
-            self.add(entry).await?;
-        }
-        if entries.is_empty() {
-            // This is what a failed download looks like, and a restore must not report success for it.
-            ensure!(!self.args.overwrite, "{name} is empty");
+        if !self.run.add_input(input, &name).await? {
             note(&format!("warning: {name} is empty\n"));
         }
         Ok(())
     }
+}
 
-    fn entries<'b>(&self, input: &InputFile, name: &'b str) -> Result<Entries<'b>> {
-        let input = decrypted(input.reader()?, &self.identities);
-        Entries::new(input.with_context(|| format!("cannot read {name}"))?, name)
-    }
-
-    async fn add(&mut self, entry: Entry) -> Result<()> {
-        let (key, prefix) = (entry.key.as_bytes(), self.args.prefix.as_bytes());
-        // The keys that `--db` excludes are not counted. Those that `--prefix` excludes reach the import, which counts them.
-        if self.args.db.is_some_and(|db| !db.contains(&entry.key)) {
-            return Ok(());
-        }
-        if !key.starts_with(prefix)
-            && split_database(key).is_some_and(|(_, it)| it.starts_with(prefix))
-        {
-            self.in_databases += 1;
-        }
-        if key.starts_with(prefix) && !self.selection.contains(&entry.key) {
-            return Ok(());
-        }
-        // An import that overwrites reads its whole input before it writes.
-        if !self.args.overwrite
-            && let Some(once) = &mut self.once
-        {
-            once.claim().await?;
-        }
-        self.has_entries = true;
-        self.import.add(entry).await?;
-        self.show();
-        Ok(())
-    }
-
-    fn show(&mut self) {
-        let done = self.import.done();
-        let verb = if self.args.dry_run { "to be imported" } else { "imported" };
+fn show_progress(args: &ImportArgs) -> impl FnMut(Imported) {
+    let mut progress = Progress::new();
+    let verb = if args.dry_run { "to be imported" } else { "imported" };
+    move |done| {
         let text = || format!("{} {verb}, {} not {verb}", done.written, done.left);
-        match self.args.as_of {
-            Some(_) => self.progress.show_or_log(text),
-            None => self.progress.show(text),
+        match args.as_of {
+            Some(_) => progress.show_or_log(text),
+            None => progress.show(text),
         }
+    }
+}
+
+fn transfer_error(error: &anyhow::Error) -> Option<&TransferError> {
+    match error.downcast_ref() {
+        Some(ImportError::Transfer(error)) => Some(error),
+        _ => error.downcast_ref(),
     }
 }
 
@@ -421,7 +353,7 @@ fn may_have_written(error: &anyhow::Error) -> bool {
     if let Some(quorate_transfer::internal::MigrationError::Cluster(_)) = error.downcast_ref() {
         return true;
     }
-    matches!(error.downcast_ref(), Some(TransferError::Client { .. } | TransferError::Ledger(_)))
+    matches!(transfer_error(error), Some(TransferError::Client { .. } | TransferError::Ledger(_)))
 }
 
 fn is_stdin(path: &Path) -> bool {

@@ -12,7 +12,10 @@ use quorate_client::{
     internal::{ClusterView, LayoutView, MemberState, MemberView, Quorum, get_json},
 };
 use quorate_server::config::ClusterConfig;
-use quorate_transfer::{Exported, LEDGER_PREFIX, TransferError, internal::Export};
+use quorate_transfer::{
+    Exported, LEDGER_PREFIX, TransferError,
+    internal::{Export, spare_for_listings, wait_for_transactions},
+};
 use tokio::task::JoinSet;
 
 use crate::{
@@ -38,9 +41,7 @@ struct Members {
     source: String,
     cluster_id: Option<String>,
     nodes: Vec<Member>,
-    write_quorum: usize,
-    /// Whether every read quorum overlaps every write quorum.
-    has_overlap: bool,
+    quorum: Quorum,
     is_changing: bool,
     /// Identifies the placement of keys.
     fingerprint: Option<String>,
@@ -94,8 +95,8 @@ impl Cluster {
         Ok(Self { client, members, peers, problems })
     }
 
-    pub(super) async fn wait_for_transactions(&self) {
-        if !crate::unfinished::wait(&self.client, &self.members.source).await {
+    pub(crate) async fn wait_for_transactions(&self) {
+        if !wait_for_transactions(&self.client, &self.members.source).await {
             tracing::warn!(
                 "transactions are running or unfinished, so the output may contain only a part of their writes"
             );
@@ -108,7 +109,7 @@ impl Cluster {
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported> {
         let Self { client, members, peers, mut problems } = self;
-        let (nodes, spare) = (members.nodes.len(), members.write_quorum - 1);
+        let (nodes, spare) = (members.nodes.len(), members.quorum.w - 1);
         let mut export = Export::new(&client, prefix, sink);
         if let Some(spare) = spare.checked_sub(nodes - peers.len()) {
             let done = match export.read_nodes(&peers, spare).await {
@@ -124,8 +125,7 @@ impl Cluster {
             }
             tracing::warn!("the export continues with key listings ({})", problems.join("; "));
         }
-        // With overlapping quorums, a list that is complete has seen every acknowledged write.
-        let spare = if members.has_overlap { nodes } else { spare };
+        let spare = spare_for_listings(nodes, &members.quorum);
         let context = match problems.is_empty() {
             true => INCOMPLETE.to_owned(),
             false => format!("{INCOMPLETE} ({})", problems.join("; ")),
@@ -189,8 +189,7 @@ impl Members {
             source: source.to_owned(),
             cluster_id: page.cluster_id,
             nodes: nodes.collect::<Option<_>>()?,
-            write_quorum: w,
-            has_overlap: r + w > n,
+            quorum: page.quorum,
             is_changing: page.changing,
             fingerprint: page.fingerprint,
         })
@@ -206,8 +205,7 @@ impl Members {
             source: config.nodes.first().map(|node| node.addr.to_string()).unwrap_or_default(),
             cluster_id: None,
             nodes: nodes.collect(),
-            write_quorum: config.w,
-            has_overlap: config.r + config.w > config.n,
+            quorum: Quorum { n: config.n, r: config.r, w: config.w },
             is_changing: false,
             fingerprint: None,
         }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use quorate_client::{Client, ClientError, internal::needs_upgrade};
+use anyhow::{Context, Result, bail};
+use quorate_client::{ClientError, internal::needs_upgrade};
 use quorate_transfer::internal::{OnceMarker, OnceState, Retry};
 
 use crate::{
@@ -50,33 +50,6 @@ fn is_transient(error: &ClientError) -> bool {
     // A new cluster needs a moment to enable its features.
     needs_upgrade(error)
         || !matches!(error, ClientError::BadRequest { .. } | ClientError::BadKey(_))
-}
-
-/// The right to run a named import. It is claimed just before the first write, so that an invalid input does not use it up.
-pub(super) struct Once<'a> {
-    client: &'a Client,
-    marker: OnceMarker,
-    is_claimed: bool,
-}
-
-impl<'a> Once<'a> {
-    pub(super) fn new(name: &str, client: &'a Client) -> Self {
-        Self { client, marker: OnceMarker::new(name), is_claimed: false }
-    }
-
-    /// Fails unless this is the only process that runs the import.
-    pub(super) async fn claim(&mut self) -> Result<()> {
-        if !self.is_claimed {
-            let claimed = self.marker.claim(self.client).await;
-            self.is_claimed = claimed.context("cannot record the start of the import")?;
-        }
-        ensure!(self.is_claimed, "another process has started the import with this name");
-        Ok(())
-    }
-
-    pub(super) async fn finish(&self) -> Result<()> {
-        self.marker.finish(self.client).await.context("cannot record the end of the import")
-    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::{
     error::Error,
-    io::{self, Write},
+    io,
     path::Path,
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -11,17 +11,19 @@ use std::{
 use bytes::Bytes;
 use quorate_client::{
     Client,
-    internal::{ClusterView, Quorum, get_json, read_log, report_backup},
+    internal::{ClusterView, get_json, read_log, report_backup},
 };
+use quorate_node::Level;
 use quorate_record::NodeId;
 use quorate_transfer::{
-    BackupLine, Exported, export_listed,
-    internal::{ArchiveError, Snapshot, SnapshotError, Source, SourceError},
+    Exported, export_listed,
+    internal::{
+        BackedUp, BackupError, BackupPlan, BackupSource, BackupWriter, Output, SnapshotError,
+        Source, SourceError, spare_for_listings,
+    },
 };
-use tempfile::NamedTempFile;
 
 use super::{Node, TransferError};
-use crate::store::wall_ms;
 
 /// The options of [`Node::backup`].
 #[non_exhaustive]
@@ -42,8 +44,8 @@ pub struct Backup {
     pub values: u64,
     /// The size of the file, in bytes.
     pub bytes: u64,
-    /// The second whose state the file has. It is `None` with [`BackupOptions::quick`], before an upgrade is finished, and if too many
-    /// nodes were down.
+    /// The second whose state the file has. It is `None` with [`BackupOptions::quick`], and while the cluster's upgrade level is
+    /// too low for transactions.
     pub as_of: Option<SystemTime>,
 }
 
@@ -58,7 +60,8 @@ impl Node {
     /// needs room for a second copy of the data.
     ///
     /// # Errors
-    /// [`TransferError`] if the file cannot be written, or so many nodes are down that keys could be missing.
+    /// [`TransferError`] if the file cannot be written, or too many nodes are down. If they only prevent a consistent state, a backup with
+    /// [`BackupOptions::quick`] still works.
     pub async fn backup(
         &self,
         path: impl AsRef<Path>,
@@ -75,88 +78,46 @@ async fn write_file(
     options: &BackupOptions,
 ) -> Result<Backup, TransferError> {
     let failed = |error: io::Error| TransferError::file(path, error);
-    if !options.replace && path.exists() {
-        return Err(failed(io::ErrorKind::AlreadyExists.into()));
-    }
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut file = NamedTempFile::with_suffix_in(".partial", dir).map_err(failed)?;
-
-    let cluster = OwnCluster(client);
-    let snapshot = if options.quick { None } else { cluster.snapshot(dir).await? };
-    let (values, at_s) =
-        write_lines(&cluster, snapshot, &mut file).await.map_err(|error| match error {
-            ArchiveError::Transfer(quorate_transfer::TransferError::Output(error))
-            | ArchiveError::Scratch { source: error, .. } => failed(error),
-            error => TransferError::cluster(error),
-        })?;
-
-    let finish = || {
-        file.as_file().sync_all()?;
-        let file = if options.replace { file.persist(path) } else { file.persist_noclobber(path) }?;
-        quorate_transfer::internal::sync_directory_if_supported(dir)?;
-        Ok(file.metadata()?.len())
-    };
-    let bytes = finish().map_err(failed)?;
+    let mut output = Output::regular_file(path, options.replace).map_err(failed)?;
+    let dir = output.directory().expect("it is a regular file").to_owned();
+    let plan = BackupPlan { is_quick: options.quick, scratch: &dir, other_scratch: None };
+    let writer = BackupWriter::begin(&mut output).map_err(failed)?;
+    let written = writer.finish(&OwnCluster(client), plan, &mut |_| {}).await;
+    let BackedUp { values, bytes, at_s } = written.map_err(|error| match error {
+        BackupError::Output(error) => failed(error),
+        BackupError::Scratch(error) | BackupError::Inconsistent(SnapshotError::Scratch(error)) => {
+            TransferError::file(&dir, error)
+        }
+        error => TransferError::cluster(error),
+    })?;
+    output.finish().map_err(failed)?;
     if let Err(error) = report_backup(client, &client.nodes()[0]).await {
         tracing::warn!(%error, "the backup is complete, but the cluster has not recorded its time");
     }
     Ok(Backup { values, bytes, as_of: at_s.map(|it| UNIX_EPOCH + Duration::from_secs(it)) })
 }
 
-/// Writes the header, the values and the trailer. Returns the number of values, and their second if they belong to one.
-async fn write_lines(
-    cluster: &OwnCluster<'_>,
-    mut snapshot: Option<Snapshot>,
-    output: &mut impl Write,
-) -> Result<(u64, Option<u64>), ArchiveError> {
-    let mut write = |lines: &[u8]| output.write_all(lines);
-    let failed = quorate_transfer::TransferError::Output;
-    let mut done = Exported::default();
-    write(&BackupLine::BackupBeganMs(wall_ms()).to_line()).map_err(failed)?;
-    match &mut snapshot {
-        Some(snapshot) => {
-            while let Some(lines) = snapshot.next_lines(&mut done)? {
-                write(&lines).map_err(failed)?;
-                // The backup can be cancelled here.
-                tokio::task::yield_now().await;
-            }
-        }
-        None => done = cluster.export_values(|lines, _| write(lines)).await?,
-    }
-    write(&BackupLine::BackupValues(done.values).to_line()).map_err(failed)?;
-    Ok((done.values, snapshot.map(|it| it.at_s)))
-}
-
 /// The cluster, as a client within the process reaches it. This node relays the requests for the logs of the others.
 struct OwnCluster<'a>(&'a Arc<Client>);
 
 impl OwnCluster<'_> {
-    /// Returns `None` after a warning if only an ordinary export may work.
-    async fn snapshot(&self, dir: &Path) -> Result<Option<Snapshot>, TransferError> {
-        match Snapshot::take(self, dir, |_| {}).await {
-            Ok(snapshot) => Ok(Some(snapshot)),
-            Err(SnapshotError::NotFollowed(reason)) => {
-                tracing::warn!(reason, "the backup is not of one point in time");
-                Ok(None)
-            }
-            Err(SnapshotError::Scratch(error)) => Err(TransferError::file(dir, error)),
-            Err(error) => Err(TransferError::cluster(error)),
-        }
+    async fn view(&self) -> Result<ClusterView, SourceError> {
+        get_json(self.0, &self.0.nodes()[0], "/cluster").await.map_err(source_error)
     }
+}
 
-    async fn export_values(
+impl BackupSource for OwnCluster<'_> {
+    async fn export_quickly(
         &self,
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
-    ) -> Result<Exported, quorate_transfer::TransferError> {
-        let view = get_json(self.0, &self.0.nodes()[0], "/cluster").await;
-        let view: ClusterView = view.map_err(|source| quorate_transfer::TransferError::Client {
-            what: "cannot get the list of nodes".to_owned(),
-            source,
-        })?;
-        let (Quorum { n, r, w }, nodes) = (view.quorum, view.nodes.len());
-        // With overlapping quorums, a list that is complete has seen every acknowledged write.
-        let spare = if r + w > n { nodes } else { w.saturating_sub(1) };
-        export_listed(self.0, nodes, spare, b"", sink).await
+    ) -> Result<Exported, SourceError> {
+        let ClusterView { nodes, quorum, .. } = self.view().await?;
+        let spare = spare_for_listings(nodes.len(), &quorum);
+        export_listed(self.0, nodes.len(), spare, b"", sink).await.map_err(source_error)
+    }
+
+    async fn predates_transactions(&self) -> Result<bool, SourceError> {
+        Ok(self.view().await?.level < Level::TRANSACTIONS.number())
     }
 }
 
@@ -170,7 +131,7 @@ impl Source for OwnCluster<'_> {
         _cluster: u64,
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported, SourceError> {
-        self.export_values(sink).await.map_err(source_error)
+        self.export_quickly(sink).await
     }
 }
 

@@ -1,18 +1,14 @@
 //! Loads a backup file or the data of a [`Store`] into the cluster.
 
-use std::{
-    fs::File,
-    io::{BufRead, BufReader, Read},
-    path::Path,
-};
+use std::{fs::File, path::Path};
 
-use quorate_transfer::{BackupLine, Entry, Import, ImportOptions, Imported};
+use quorate_transfer::{
+    Entry, Import, ImportOptions, Imported,
+    internal::{ImportError, ImportPlan, ImportRun, InputError, InputFile},
+};
 
 use super::{Node, TransferError};
 use crate::{Store, store::is_store};
-
-/// JSON can need six bytes for each byte of a value, as in `\u0000`.
-const MAX_LINE_BYTES: u64 = 7 * quorate_record::MAX_VALUE_BYTES as u64;
 
 impl Node {
     /// Loads a file from [`backup`](Self::backup) or `quorate backup --all` into the cluster, like `quorate import`. The whole file is
@@ -30,10 +26,12 @@ impl Node {
     ) -> Result<Imported, TransferError> {
         let (path, options) = (path.as_ref().to_owned(), options.clone());
         self.transfer(async move |client| {
-            let mut file = BackupFile::open(&path)?;
-            while file.next_entry()?.is_some() {}
-            let mut file = BackupFile::open(&path)?;
-            import(Import::with_options(client, options), || file.next_entry()).await
+            let file = File::open(&path).map_err(|error| TransferError::file(&path, error))?;
+            let plan = ImportPlan { options, needs_backups: true, ..ImportPlan::default() };
+            let mut run = ImportRun::new(client, plan, |_| {});
+            let failed = |error| import_error(&path, error);
+            run.add_input(InputFile::Regular(file, 0), "the backup").await.map_err(failed)?;
+            run.finish().await.map_err(failed)
         })
         .await
     }
@@ -82,81 +80,27 @@ impl Node {
                     dir.display()
                 );
             }
-            let mut records = store.iter();
-            let next_entry = || match records.next_record().transpose() {
-                Ok(record) => Ok(record.map(|(key, value, at)| Entry::new(key, Some(value), at))),
-                Err(error) => Err(TransferError::file(&dir, error)),
-            };
-            import(Import::with_options(client, options), next_entry).await
+            let (mut records, mut import) = (store.iter(), Import::with_options(client, options));
+            while let Some(record) = records.next_record() {
+                let (key, value, at) = record.map_err(|error| TransferError::file(&dir, error))?;
+                import
+                    .add(Entry::new(key, Some(value), at))
+                    .await
+                    .map_err(TransferError::cluster)?;
+            }
+            import.finish().await.map_err(TransferError::cluster)
         })
         .await
     }
 }
 
-async fn import(
-    mut import: Import,
-    mut next_entry: impl FnMut() -> Result<Option<Entry>, TransferError>,
-) -> Result<Imported, TransferError> {
-    while let Some(entry) = next_entry()? {
-        import.add(entry).await.map_err(TransferError::cluster)?;
-    }
-    import.finish().await.map_err(TransferError::cluster)
-}
-
-/// Reads the entries between the header and the trailer of a backup.
-struct BackupFile<'a> {
-    path: &'a Path,
-    input: BufReader<File>,
-    /// The current line, and its number from 1.
-    text: Vec<u8>,
-    line: u64,
-}
-
-impl<'a> BackupFile<'a> {
-    fn open(path: &'a Path) -> Result<Self, TransferError> {
-        let input = File::open(path).map_err(|error| TransferError::file(path, error))?;
-        let mut file = Self { path, input: BufReader::new(input), text: Vec::new(), line: 0 };
-        file.read_line()?;
-        match BackupLine::from_line(&file.text) {
-            Some(BackupLine::BackupBeganMs(_)) => Ok(file),
-            _ => Err(file.invalid("this is not the header of a backup")),
+fn import_error(path: &Path, error: ImportError) -> TransferError {
+    match error {
+        ImportError::Input(InputError::Read(error)) => TransferError::file(path, error),
+        ImportError::Input(InputError::Invalid { line, reason, .. }) => {
+            TransferError::InvalidBackup { path: path.to_owned(), line: line as u64, reason }
         }
-    }
-
-    /// Returns `None` after the last entry of a complete backup.
-    fn next_entry(&mut self) -> Result<Option<Entry>, TransferError> {
-        if !self.read_line()? {
-            return Err(self.invalid("the backup is truncated"));
-        }
-        let Some(BackupLine::BackupValues(count)) = BackupLine::from_line(&self.text) else {
-            let entry = Entry::from_line(&self.text);
-            return entry.map(Some).map_err(|error| {
-                self.invalid(&format!("the backup is truncated or damaged: {error}"))
-            });
-        };
-        let values = self.line - 2;
-        if values != count {
-            return Err(
-                self.invalid(&format!("the file has {values} values, but the backup had {count}"))
-            );
-        }
-        if self.read_line()? {
-            Err(self.invalid("data follows the end of the backup"))
-        } else {
-            Ok(None)
-        }
-    }
-
-    /// Returns `false` at the end of the file.
-    fn read_line(&mut self) -> Result<bool, TransferError> {
-        self.text.clear();
-        self.line += 1;
-        let read = (&mut self.input).take(MAX_LINE_BYTES).read_until(b'\n', &mut self.text);
-        Ok(read.map_err(|error| TransferError::file(self.path, error))? > 0)
-    }
-
-    fn invalid(&self, reason: &str) -> TransferError {
-        let (path, line) = (self.path.to_owned(), self.line);
-        TransferError::InvalidBackup { path, line, reason: reason.to_owned() }
+        ImportError::Transfer(error) => TransferError::cluster(error),
+        error => TransferError::cluster(error),
     }
 }

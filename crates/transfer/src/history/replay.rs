@@ -32,6 +32,16 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// The keys of `database` with this stored prefix. Without `database`, an empty prefix selects all databases.
+    #[must_use]
+    pub fn of_prefix(database: Option<u8>, prefix: &[u8]) -> Self {
+        // The stored keys of other databases start with `\xff` too.
+        let is_of_first =
+            !prefix.is_empty() && !prefix.starts_with(quorate_record::RESERVED_PREFIX);
+        let database = database.or(is_of_first.then_some(0));
+        Self { prefix: prefix.to_vec(), database, is_exact: false }
+    }
+
     /// Whether the command applies to this stored key.
     #[must_use]
     pub fn contains(&self, key: &Key) -> bool {

@@ -17,7 +17,7 @@ use crate::{
     args::ExportArgs,
     nodes::{Nodes, block_on},
     terminal::note,
-    transfer::write_values,
+    transfer::export::write_values,
 };
 
 const INCOMPLETE: &str = "the export is incomplete; run it again";

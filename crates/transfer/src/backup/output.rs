@@ -7,10 +7,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, Result, ensure};
-use quorate_transfer::internal::{is_url, sync_directory_if_supported};
 use rustix::fs::{FlockOperation, flock};
 use tempfile::TempPath;
+
+use crate::{
+    history::{is_url, sync_directory_if_supported},
+    io_context::IoContext,
+};
 
 /// The maximum length of a chain of symbolic links, as on Linux.
 const MAX_LINKS: usize = 40;
@@ -18,7 +21,7 @@ const MAX_LINKS: usize = 40;
 /// A stream, or a regular file that appears under its name only when it is complete.
 ///
 /// Dropping it without [`finish`](Self::finish) leaves an existing file as it was.
-pub(crate) struct Output {
+pub struct Output {
     file: File,
     name: String,
     rename: Option<Rename>,
@@ -32,70 +35,82 @@ struct Rename {
 
 impl Output {
     /// Opens `path`, or stdout for `-`. An existing regular file is replaced.
-    pub(crate) fn replacing(path: &Path) -> Result<Self> {
+    pub fn replacing(path: &Path) -> io::Result<Self> {
         Self::open(path, true)
     }
 
     /// Opens `path`, or stdout for `-`. An existing regular file is an error.
-    pub(crate) fn new(path: &Path) -> Result<Self> {
+    pub(super) fn new(path: &Path) -> io::Result<Self> {
         Self::open(path, false)
     }
 
-    fn open(path: &Path, may_replace: bool) -> Result<Self> {
+    fn open(path: &Path, may_replace: bool) -> io::Result<Self> {
         let name = path.display().to_string();
         let cannot_write = || format!("cannot write {name}");
-        ensure!(
-            !is_url(path),
-            "cannot write {name}: expected a file; only `quorate backup` writes to a bucket"
-        );
+        if is_url(path) {
+            let error =
+                io::Error::other("expected a file; only `quorate backup` writes to a bucket");
+            return Err(error).with_context(cannot_write);
+        }
         let target = match name.as_str() {
             "-" => Target::Stdout,
             _ => Target::of(path).with_context(cannot_write)?,
         };
-        let (file, rename) = match target {
+        match target {
             Target::Stdout => {
                 let file = io::stdout().as_fd().try_clone_to_owned().with_context(cannot_write)?;
-                return Ok(Self { file: file.into(), name: "to stdout".into(), rename: None });
+                Ok(Self { file: file.into(), name: "to stdout".into(), rename: None })
             }
             Target::Stream => {
-                (OpenOptions::new().append(true).open(path).with_context(cannot_write)?, None)
+                let file = OpenOptions::new().append(true).open(path).with_context(cannot_write)?;
+                Ok(Self { file, name, rename: None })
             }
             Target::File(to) => {
-                if to.exists() {
-                    ensure!(may_replace, "{name} is there already; choose another name");
+                if may_replace && to.exists() {
                     // A rename would also replace a file that is write-protected.
                     OpenOptions::new().write(true).open(&to).with_context(cannot_write)?;
                 }
-                // The file is created with mode 0600.
-                let mut builder = tempfile::Builder::new();
-                let file =
-                    builder.prefix(".quorate-").suffix(".unfinished").tempfile_in(parent(&to));
-                let (file, from) = file.with_context(cannot_write)?.into_parts();
-                // `backup --keep` removes unfinished files without a lock. It also copes if locks are unsupported.
-                let _ = flock(&file, FlockOperation::NonBlockingLockExclusive);
-                (file, Some(Rename { from, to, may_replace }))
+                Self::create(to, name, may_replace)
             }
-        };
-        Ok(Self { file, name, rename })
+        }
+    }
+
+    /// Creates a regular file at exactly this path, even if it is `-` or a link.
+    pub fn regular_file(path: &Path, may_replace: bool) -> io::Result<Self> {
+        Self::create(path.to_owned(), path.display().to_string(), may_replace)
+    }
+
+    fn create(to: PathBuf, name: String, may_replace: bool) -> io::Result<Self> {
+        if !may_replace && to.exists() {
+            let what = format!("{name} is there already; choose another name");
+            return Err(io::Error::new(ErrorKind::AlreadyExists, what));
+        }
+        // The file is created with mode 0600.
+        let mut builder = tempfile::Builder::new();
+        let file = builder.prefix(".quorate-").suffix(".unfinished").tempfile_in(parent(&to));
+        let (file, from) = file.with_context(|| format!("cannot write {name}"))?.into_parts();
+        // `backup --keep` removes unfinished files without a lock. It also copes if locks are unsupported.
+        let _ = flock(&file, FlockOperation::NonBlockingLockExclusive);
+        Ok(Self { file, name, rename: Some(Rename { from, to, may_replace }) })
     }
 
     /// Whether this is a regular file, which is written under a temporary name.
-    pub(crate) const fn is_file(&self) -> bool {
+    pub const fn is_file(&self) -> bool {
         self.rename.is_some()
     }
 
     /// The directory of a regular file.
-    pub(crate) fn directory(&self) -> Option<&Path> {
+    pub fn directory(&self) -> Option<&Path> {
         self.rename.as_ref().map(|rename| parent(&rename.to))
     }
 
     /// The context for a failed write.
-    pub(crate) fn cannot_write(&self) -> String {
+    pub(super) fn cannot_write(&self) -> String {
         format!("cannot write {}", self.name)
     }
 
     /// Makes the output durable if it is a file, and gives it its name.
-    pub(crate) fn finish(self) -> Result<()> {
+    pub fn finish(self) -> io::Result<()> {
         let cannot_write = self.cannot_write();
         let finish = || {
             if self.file.metadata()?.is_file() {
@@ -103,7 +118,7 @@ impl Output {
             }
             self.rename.map_or(Ok(()), Rename::run)
         };
-        finish().context(cannot_write)
+        finish().with_context(|| cannot_write)
     }
 }
 

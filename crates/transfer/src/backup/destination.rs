@@ -6,10 +6,11 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, ensure};
-use quorate_transfer::internal::{Draft, Encrypting, Recipients, is_url, open_parent};
-
-use crate::transfer::Output;
+use super::output::Output;
+use crate::{
+    history::{Draft, Encrypting, Recipients, is_url, open_parent},
+    io_context::IoContext,
+};
 
 pub(super) const ENCRYPTED_SUFFIX: &str = ".age";
 
@@ -17,14 +18,14 @@ pub(super) const ENCRYPTED_SUFFIX: &str = ".age";
 pub(super) const UPLOAD_ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
 /// Dropping it without [`finish`](Self::finish) leaves no file or object.
-pub(super) struct Destination {
+pub struct BackupDestination {
     writer: Encrypting<Sink>,
     /// Whether the backup gets a name once it is complete. A pipe does not.
-    pub(super) is_named: bool,
+    pub is_named: bool,
     /// The directory of a regular file.
-    pub(super) directory: Option<PathBuf>,
+    pub directory: Option<PathBuf>,
     /// The context for a failed write.
-    pub(super) cannot_write: String,
+    cannot_write: String,
 }
 
 enum Sink {
@@ -32,18 +33,19 @@ enum Sink {
     Object(Box<dyn Draft>),
 }
 
-impl Destination {
+impl BackupDestination {
     /// An existing file or object is an error.
-    pub(super) fn new(path: &Path, recipients: &Recipients) -> Result<Self> {
-        ensure!(
-            !recipients.is_empty() || !path.to_string_lossy().ends_with(ENCRYPTED_SUFFIX),
-            "{} is named like an encrypted file, so it needs --recipient",
-            path.display()
-        );
+    pub fn new(path: &Path, recipients: &Recipients) -> io::Result<Self> {
+        if recipients.is_empty() && path.to_string_lossy().ends_with(ENCRYPTED_SUFFIX) {
+            let path = path.display();
+            return Err(io::Error::other(format!(
+                "{path} is named like an encrypted file, so it needs --recipient"
+            )));
+        }
         let (sink, is_named, directory, cannot_write) = if is_url(path) {
             let cannot_write = format!("cannot write {}", path.display());
             (
-                Sink::Object(new_object(path).context(cannot_write.clone())?),
+                Sink::Object(new_object(path).with_context(|| cannot_write.clone())?),
                 true,
                 None,
                 cannot_write,
@@ -54,36 +56,38 @@ impl Destination {
             let cannot_write = output.cannot_write();
             (Sink::Local(output), is_file, directory, cannot_write)
         };
-        let writer = recipients.encrypt(sink).context(cannot_write.clone())?;
+        let writer = recipients.encrypt(sink).with_context(|| cannot_write.clone())?;
         Ok(Self { writer, is_named, directory, cannot_write })
     }
 
     /// Makes the backup durable, and gives it its name.
-    pub(super) fn finish(self) -> Result<()> {
-        match self.writer.finish().context(self.cannot_write.clone())? {
+    pub fn finish(self) -> io::Result<()> {
+        match self.writer.finish().with_context(|| self.cannot_write.clone())? {
             Sink::Local(output) => output.finish(),
             Sink::Object(mut draft) => {
-                draft.finish().and_then(|()| draft.commit()).context(self.cannot_write)
+                draft.finish().and_then(|()| draft.commit()).with_context(|| self.cannot_write)
             }
         }
     }
 }
 
-fn new_object(url: &Path) -> Result<Box<dyn Draft>> {
+fn new_object(url: &Path) -> io::Result<Box<dyn Draft>> {
     let (store, name) = open_parent(url)?;
     match store.size(&name) {
         // Credentials that may only write cannot look. The conditional write still protects an existing object.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
-        size => ensure!(size?.is_none(), "it is there already; choose another name"),
+        Err(error) => return Err(error),
+        Ok(Some(_)) => return Err(io::Error::other("it is there already; choose another name")),
+        Ok(None) => {}
     }
     store.check_name(&name)?;
     drop(store.discard_drafts(&|it| it == name, UPLOAD_ABANDONED_AFTER));
-    Ok(store.create(&name)?)
+    store.create(&name)
 }
 
-impl Write for Destination {
+impl Write for BackupDestination {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.writer.write(bytes)
+        self.writer.write(bytes).with_context(|| self.cannot_write.clone())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -14,8 +14,6 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, ensure};
-use quorate_transfer::internal::{Store, open_store};
 use rustix::{
     fs::{FlockOperation, flock},
     io::Errno,
@@ -24,6 +22,10 @@ use serde::{Deserialize, Serialize};
 use time::UtcDateTime;
 
 use super::destination::{ENCRYPTED_SUFFIX, UPLOAD_ABANDONED_AFTER};
+use crate::{
+    history::{Store, open_store},
+    io_context::IoContext,
+};
 
 /// The name of a backup, with a 0 for each digit.
 const PATTERN: &str = "quorate-00000000T000000.000Z.jsonl";
@@ -46,7 +48,7 @@ struct Label {
 }
 
 /// A directory of backups, as it was before a new one began.
-pub(super) struct Retention {
+pub struct Retention {
     store: Arc<dyn Store>,
     /// The name of the new backup.
     name: String,
@@ -55,14 +57,14 @@ pub(super) struct Retention {
     /// The labels of backups that were deleted by hand.
     orphans: Vec<(String, Label)>,
     /// The number of files that are named like backups, but have no matching label.
-    pub(super) unlabeled: usize,
+    pub unlabeled: usize,
 }
 
 impl Retention {
     /// Creates the directory if necessary, and removes what killed backups have left there.
     ///
     /// An unencrypted backup cannot follow an encrypted one of any cluster, because a restored cluster has a new id.
-    pub(super) fn begin(location: &Path, unix_ms: u64, is_encrypted: bool) -> Result<Self> {
+    pub fn begin(location: &Path, unix_ms: u64, is_encrypted: bool) -> io::Result<Self> {
         let shown = location.display();
         let store = open_store(location).with_context(|| format!("cannot use {shown}"))?;
         if store.is_remote() {
@@ -73,10 +75,11 @@ impl Retention {
         }
         let objects = store.list().with_context(|| format!("cannot read the directory {shown}"))?;
         let sizes: BTreeMap<_, _> = objects.into_iter().map(|it| (it.name, it.bytes)).collect();
-        ensure!(
-            is_encrypted || !sizes.keys().any(|it| is_encrypted_name(it)),
-            "{shown} has encrypted backups, so this one needs --recipient; write unencrypted backups elsewhere"
-        );
+        if !is_encrypted && sizes.keys().any(|it| is_encrypted_name(it)) {
+            return Err(io::Error::other(format!(
+                "{shown} has encrypted backups, so this one needs --recipient; write unencrypted backups elsewhere"
+            )));
+        }
         let label_of = |backup: &str| -> Option<Label> {
             let name = label_name(backup);
             let bytes = sizes.get(&name).filter(|it| (1..=MAX_LABEL_BYTES).contains(*it))?;
@@ -105,12 +108,12 @@ impl Retention {
     }
 
     /// Where to write the new backup.
-    pub(super) fn path(&self) -> PathBuf {
+    pub fn path(&self) -> PathBuf {
         self.store.path(&self.name)
     }
 
     /// Labels the new backup, which must be complete, and deletes the oldest ones of its cluster.
-    pub(super) fn finish(self, cluster_id: &str, keep: NonZeroUsize) -> Result<()> {
+    pub fn finish(self, cluster_id: &str, keep: NonZeroUsize) -> io::Result<()> {
         let is_own = |it: &&(String, Label)| it.1.cluster_id == cluster_id;
         let exists = |name| matches!(self.store.size(name), Ok(Some(_)));
         let earlier: Vec<_> =
@@ -130,7 +133,7 @@ impl Retention {
             bytes: self
                 .store
                 .size(&self.name)?
-                .with_context(|| format!("{} has disappeared", path.display()))?,
+                .ok_or_else(|| io::Error::other(format!("{} has disappeared", path.display())))?,
         };
         // A bucket retries a draft for longer than a `put`.
         let written = self.store.create(&name).and_then(|mut draft| {
@@ -148,7 +151,7 @@ impl Retention {
     }
 
     /// Deletes a file, unless an overlapping run has done that. Returns `false` if a bucket keeps it, as under an object lock.
-    fn remove(&self, name: &str) -> Result<bool> {
+    fn remove(&self, name: &str) -> io::Result<bool> {
         let path = self.store.path(name);
         match self.store.delete(name) {
             Err(error) if self.store.is_remote() => {
@@ -165,8 +168,9 @@ impl Retention {
     }
 }
 
-fn name_at(unix_ms: u64) -> Result<String> {
-    let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000)?;
+fn name_at(unix_ms: u64) -> io::Result<String> {
+    let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000)
+        .map_err(io::Error::other)?;
     let ((year, month, day), (hour, minute, second, ms)) =
         (time.to_calendar_date(), time.as_hms_milli());
     let date = format!("{year:04}{:02}{day:02}", u8::from(month));
@@ -214,7 +218,7 @@ mod tests {
     use tempfile::{TempDir, tempdir};
 
     use super::*;
-    use crate::transfer::Output;
+    use crate::backup::output::Output;
 
     /// Begins a backup, and writes its file.
     fn begin(directory: &TempDir, unix_ms: u64) -> Retention {

@@ -10,8 +10,9 @@ use quorate_client::{
     Client,
     internal::{ClusterView, MemberState, get_json},
 };
-use quorate_transfer::internal::Retry;
 use tokio::time::timeout;
+
+use crate::retry::Retry;
 
 /// The maximum wait. It is reached if clients keep running transactions.
 const MAX_WAIT: Duration = Duration::from_secs(5);
@@ -20,7 +21,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until no member of the cluster of `first` has a lock or a journal with writes. Returns `false` if some remain. It skips
 /// the nodes that do not respond, or whose release has no transactions.
-pub(crate) async fn wait(client: &Client, first: &str) -> bool {
+pub async fn wait_for_transactions(client: &Client, first: &str) -> bool {
     let Some(ClusterView { node, nodes, .. }) = view(client, first).await else { return true };
     let others = nodes.into_iter().filter(|it| it.id != node && it.state != MemberState::Down);
     let mut addrs: BTreeSet<String> =

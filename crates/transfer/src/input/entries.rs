@@ -1,19 +1,20 @@
 //! Reads entries from JSON lines, pretty-printed JSON and JSON arrays, and verifies that backups are complete.
 
-use std::io::{BufRead, Read};
+use std::io::{self, BufRead, Read};
 
-use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use quorate_record::MAX_VALUE_BYTES;
-use quorate_transfer::{BackupLine, Entry, EntryError};
 use serde_json::Value;
 
 use super::decode::{decoded, foreign_format};
+use crate::{BackupLine, Entry, EntryError, io_context::IoContext};
+
+const NO_HEADER: &str = "this is not the header of a backup";
 
 /// The maximum length of an entry. JSON can need six bytes for each byte of a value, as in `\u0000`.
 const MAX_ENTRY_BYTES: usize = 6 * MAX_VALUE_BYTES + (1 << 20);
 
 /// The entries of one input.
-pub(crate) struct Entries<'a> {
+pub struct Entries<'a> {
     input: Box<dyn BufRead + 'a>,
     name: &'a str,
     /// The current line, from 1.
@@ -25,6 +26,26 @@ pub(crate) struct Entries<'a> {
     /// The number of entries since the last header or trailer.
     values: u64,
     is_empty: bool,
+    /// Whether to reject anything but a single backup.
+    pub(crate) needs_one_backup: bool,
+}
+
+/// Why an input has no further entries.
+#[derive(Debug, thiserror::Error)]
+pub enum InputError {
+    /// It cannot be read.
+    #[error(transparent)]
+    Read(#[from] io::Error),
+    /// It is truncated, damaged, or in another format.
+    #[error("{message}")]
+    Invalid {
+        /// The line with the problem, from 1.
+        line: usize,
+        /// The problem alone.
+        reason: String,
+        /// The problem, with the name of the input.
+        message: String,
+    },
 }
 
 /// The innermost JSON object or array around a position in an entry.
@@ -37,8 +58,12 @@ enum Place {
 
 impl<'a> Entries<'a> {
     /// `name` identifies the input in errors.
-    pub(crate) fn new(input: impl Read + 'a, name: &'a str) -> Result<Self> {
-        let input = decoded(input).with_context(|| format!("cannot read {name}"))?;
+    pub fn new(input: impl Read + 'a, name: &'a str) -> Result<Self, InputError> {
+        let (start, input) = decoded(input).with_context(|| format!("cannot read {name}"))?;
+        if let Some(reason) = foreign_format(&start) {
+            let message = format!("cannot read {name}: {reason}");
+            return Err(InputError::Invalid { line: 1, reason: reason.into(), message });
+        }
         let (in_array, in_backup) = (false, false);
         Ok(Self {
             input,
@@ -49,31 +74,45 @@ impl<'a> Entries<'a> {
             has_backup: false,
             values: 0,
             is_empty: true,
+            needs_one_backup: false,
         })
     }
 
     /// Whether nothing but whitespace has been read.
-    pub(super) const fn is_empty(&self) -> bool {
+    pub const fn is_empty(&self) -> bool {
         self.is_empty
     }
 
     /// Whether the header of a backup has been read.
-    pub(crate) const fn has_backup(&self) -> bool {
+    pub const fn has_backup(&self) -> bool {
         self.has_backup
     }
 
     /// Returns the next entry, or `None` at the end of a complete input.
-    pub(crate) fn read(&mut self) -> Result<Option<Entry>> {
+    pub fn read(&mut self) -> Result<Option<Entry>, InputError> {
         while self.find_object()? {
             let line = self.line;
             let object = self.read_object()?;
+            let needs_header = self.needs_one_backup && !self.in_backup;
             match BackupLine::from_line(&object) {
+                _ if needs_header && self.has_backup => {
+                    return Err(invalid_line(
+                        self.name,
+                        line,
+                        "data follows the end of the backup",
+                    ));
+                }
+                None | Some(BackupLine::BackupValues(_)) if needs_header => {
+                    return Err(invalid_line(self.name, line, NO_HEADER));
+                }
                 Some(BackupLine::BackupValues(count)) => {
-                    let (name, values) = (self.name, self.values);
-                    ensure!(
-                        count == values,
-                        "{name}, line {line}: the input contains {values} values, but the backup had {count}"
-                    );
+                    let values = self.values;
+                    if count != values {
+                        let reason = format!(
+                            "the input contains {values} values, but the backup had {count}"
+                        );
+                        return Err(invalid_line(self.name, line, reason));
+                    }
                     self.in_backup = false;
                 }
                 Some(_) if self.in_backup => return Err(self.truncated()),
@@ -86,11 +125,14 @@ impl<'a> Entries<'a> {
             }
             self.values = 0;
         }
+        if self.needs_one_backup && !self.has_backup {
+            return Err(invalid_line(self.name, 1, NO_HEADER));
+        }
         if self.in_backup || self.in_array { Err(self.truncated()) } else { Ok(None) }
     }
 
     /// Skips to the next `{`. Returns `false` at the end of the input.
-    fn find_object(&mut self) -> Result<bool> {
+    fn find_object(&mut self) -> Result<bool, InputError> {
         loop {
             let (name, line) = (self.name, self.line);
             let rest = self.input.fill_buf().with_context(|| format!("cannot read {name}"))?;
@@ -106,7 +148,7 @@ impl<'a> Entries<'a> {
                 Some(b'[') if !self.in_array => (self.in_array, self.is_empty) = (true, false),
                 Some(b']') if self.in_array => self.in_array = false,
                 Some(b',') if !self.is_empty => {}
-                Some(_) => bail!("{name}, line {line}: {}", not_an_object(rest)),
+                Some(_) => return Err(invalid_line(name, line, not_an_object(rest))),
             }
             self.input.consume(1);
         }
@@ -114,7 +156,7 @@ impl<'a> Entries<'a> {
 
     /// Reads up to the closing brace. Entries have no multi-line strings, and no nesting other than a list of
     /// siblings. This also stops at the first sign of anything else, and the parser reports it.
-    fn read_object(&mut self) -> Result<Vec<u8>> {
+    fn read_object(&mut self) -> Result<Vec<u8>, InputError> {
         let (name, line) = (self.name, self.line);
         self.input.consume(1);
         let (mut object, mut in_string, mut is_escaped) = (vec![b'{'], false, false);
@@ -142,11 +184,11 @@ impl<'a> Entries<'a> {
                 false
             });
             let taken = end.map_or(rest.len(), |end| end + 1);
-            ensure!(
-                object.len() + taken <= MAX_ENTRY_BYTES,
-                "{name}, line {line}: the line is too long: an entry can have at most {} MiB",
-                MAX_ENTRY_BYTES >> 20
-            );
+            if object.len() + taken > MAX_ENTRY_BYTES {
+                let mib = MAX_ENTRY_BYTES >> 20;
+                let reason = format!("the line is too long: an entry can have at most {mib} MiB");
+                return Err(invalid_line(name, line, reason));
+            }
             object.extend_from_slice(&rest[..taken]);
             self.input.consume(taken);
             if end.is_some() {
@@ -155,18 +197,19 @@ impl<'a> Entries<'a> {
         }
     }
 
-    fn truncated(&self) -> Error {
-        let Self { name, line, .. } = self;
-        match self.in_backup {
+    fn truncated(&self) -> InputError {
+        let Self { name, line, .. } = *self;
+        let message = match self.in_backup {
             true => {
-                anyhow!("{name} is truncated at line {line}: it has only the beginning of a backup")
+                format!("{name} is truncated at line {line}: it has only the beginning of a backup")
             }
-            false => anyhow!("{name} is truncated: line {line} ends within a JSON object or array"),
-        }
+            false => format!("{name} is truncated: line {line} ends within a JSON object or array"),
+        };
+        InputError::Invalid { line, reason: "the file is truncated".into(), message }
     }
 
     /// Describes why the object that starts at `line` is not an entry.
-    fn invalid(&self, mut line: usize, object: &[u8], error: &EntryError) -> Error {
+    fn invalid(&self, mut line: usize, object: &[u8], error: &EntryError) -> InputError {
         let mut message = error.to_string();
         // The parser counts lines from the start of the object.
         if let EntryError::Json(text) = error
@@ -191,8 +234,13 @@ impl<'a> Entries<'a> {
         } else {
             ""
         };
-        anyhow!("{}, line {line}: {message}{advice}", self.name)
+        invalid_line(self.name, line, message + advice)
     }
+}
+
+fn invalid_line(name: &str, line: usize, reason: impl Into<String>) -> InputError {
+    let reason = reason.into();
+    InputError::Invalid { line, message: format!("{name}, line {line}: {reason}"), reason }
 }
 
 fn not_an_object(rest: &[u8]) -> String {
@@ -213,7 +261,7 @@ fn not_an_object(rest: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{self, Write};
+    use std::io::Write;
 
     use flate2::{Compression, write::GzEncoder};
 
@@ -233,7 +281,7 @@ mod tests {
             }
             Ok(keys)
         };
-        read().unwrap_or_else(|error: Error| format!("{error:#}"))
+        read().unwrap_or_else(|error: InputError| error.to_string())
     }
 
     /// Returns one byte per read, as a slow pipe can.

@@ -7,7 +7,8 @@ use std::{
 };
 
 use flate2::bufread::MultiGzDecoder;
-use quorate_transfer::internal::Identities;
+
+use crate::history::Identities;
 
 const GZIP: &[u8] = &[0x1f, 0x8b];
 const AGE: &[u8] = b"age-encryption.org/";
@@ -15,7 +16,7 @@ const AGE: &[u8] = b"age-encryption.org/";
 const SNIFFED_BYTES: u64 = 262;
 
 /// Decrypts an age file, and passes any other input through.
-pub(crate) fn decrypted<'a>(
+pub fn decrypted<'a>(
     input: impl Read + 'a,
     identities: &Identities,
 ) -> io::Result<Box<dyn Read + 'a>> {
@@ -24,18 +25,14 @@ pub(crate) fn decrypted<'a>(
 }
 
 /// Returns whether `input` is an age file, and a reader of all of it.
-pub(crate) fn detect_encryption<'a>(
-    input: impl Read + 'a,
-) -> io::Result<(bool, Box<dyn BufRead + 'a>)> {
+pub fn detect_encryption<'a>(input: impl Read + 'a) -> io::Result<(bool, Box<dyn BufRead + 'a>)> {
     peek(input).map(|(start, input)| (start.starts_with(AGE), input))
 }
 
-/// Decompresses gzip. Fails with the cause if the input is in another known format.
-pub(super) fn decoded<'a>(input: impl Read + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
+/// Decompresses gzip. Returns the first bytes of the result, and a reader of all of it.
+pub(super) fn decoded<'a>(input: impl Read + 'a) -> io::Result<(Vec<u8>, Box<dyn BufRead + 'a>)> {
     let (start, input) = peek(input)?;
-    let (start, input) =
-        if start.starts_with(GZIP) { peek(MultiGzDecoder::new(input))? } else { (start, input) };
-    foreign_format(&start).map_or(Ok(input), |problem| Err(io::Error::other(problem)))
+    if start.starts_with(GZIP) { peek(MultiGzDecoder::new(input)) } else { Ok((start, input)) }
 }
 
 /// Returns the first bytes of `input`, and a reader that starts with them again. A single read from a pipe could return
@@ -76,7 +73,7 @@ pub(super) fn foreign_format(start: &[u8]) -> Option<&'static str> {
 }
 
 /// Explains what to do with a directory that was given as an input file.
-pub(super) fn directory_advice(path: &Path) -> &'static str {
+pub fn directory_advice(path: &Path) -> &'static str {
     let mut files = fs::read_dir(path).into_iter().flatten().flatten();
     if path.join("backup").is_file() {
         "is a node backup directory; use `quorate restore` for it, or import a file from `quorate backup --all`"

@@ -7,36 +7,45 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Context, Result};
-use quorate_transfer::internal::{ObjectReader, Store, is_url, open_parent};
+use crate::{
+    history::{ObjectReader, Store, is_url, open_parent},
+    io_context::IoContext,
+};
 
-pub(crate) enum InputFile {
+/// An open input.
+pub enum InputFile {
     /// A regular file, and the offset at which it was opened.
     Regular(File, u64),
+    /// A stream, which can be read only once.
     Pipe(File),
+    /// An object in a bucket.
     Object {
+        /// The prefix that has the object.
         store: Arc<dyn Store>,
+        /// The name within `store`.
         name: String,
+        /// The size of the object.
         bytes: u64,
     },
 }
 
 impl InputFile {
-    pub(crate) fn open(path: &Path) -> Result<Self> {
+    /// Opens a path or the URL of an object.
+    pub fn open(path: &Path) -> io::Result<Self> {
         let open = || {
             if !is_url(path) {
                 return Self::of(File::open(path)?);
             }
             let (store, name) = open_parent(path)?;
-            let bytes = store
-                .size(&name)?
-                .context("there is no such object or bucket; for an archive, add --as-of")?;
+            let bytes = store.size(&name)?.ok_or_else(|| {
+                io::Error::other("there is no such object or bucket; for an archive, add --as-of")
+            })?;
             Ok(Self::Object { store, name, bytes })
         };
         open().with_context(|| format!("cannot read {}", path.display()))
     }
 
-    fn of(mut file: File) -> Result<Self> {
+    fn of(mut file: File) -> io::Result<Self> {
         if !file.metadata()?.is_file() {
             return Ok(Self::Pipe(file));
         }
@@ -45,17 +54,18 @@ impl InputFile {
     }
 
     /// Copies a pipe to a temporary file, so that it can be read twice.
-    pub(super) fn stored(self) -> Result<Self> {
+    pub(crate) fn stored(self) -> io::Result<Self> {
         let Self::Pipe(mut pipe) = self else { return Ok(self) };
         let mut copy = || {
             let mut file = tempfile::tempfile()?;
             io::copy(&mut pipe, &mut file).map(|_| Self::Regular(file, 0))
         };
-        copy().context("cannot copy the input to a temporary file; set TMPDIR to a directory with enough space")
+        let what = "cannot copy the input to a temporary file; set TMPDIR to a directory with enough space";
+        copy().with_context(|| what.into())
     }
 
     /// Reads from the start, unless this is a pipe.
-    pub(crate) fn reader(&self) -> Result<Box<dyn Read>> {
+    pub fn reader(&self) -> io::Result<Box<dyn Read>> {
         Ok(match self {
             Self::Regular(file, start) => {
                 let mut file = file.try_clone()?;

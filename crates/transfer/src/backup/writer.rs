@@ -1,0 +1,234 @@
+//! Writes a backup with the values of one second, for `quorate backup --all` and `Node::backup`.
+//!
+//! A file does not show whether its transactions are whole. Only a quick backup may therefore be one in which they are not.
+
+use std::{
+    error::Error,
+    io::{self, Write},
+    path::Path,
+};
+
+use super::BackupLine;
+use crate::{
+    Exported,
+    entry::now_ms,
+    history::{ArchiveError, Snapshot, SnapshotError, Source, SourceError},
+};
+
+/// A cluster that can be backed up.
+#[expect(async_fn_in_trait, reason = "a backup runs on one thread")]
+pub trait BackupSource: Source {
+    /// Exports the keys as they are, without reading any log. `sink` gets whole lines.
+    async fn export_quickly(
+        &self,
+        sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
+    ) -> Result<Exported, SourceError>;
+
+    /// Whether the cluster's upgrade level is too low for transactions.
+    async fn predates_transactions(&self) -> Result<bool, SourceError>;
+}
+
+/// The options of a [`BackupWriter`].
+#[derive(Clone, Copy, Debug)]
+pub struct BackupPlan<'a> {
+    /// Whether to export at once, possibly with parts of transactions.
+    pub is_quick: bool,
+    /// The directory for temporary files.
+    pub scratch: &'a Path,
+    /// The directory to try if `scratch` cannot be used.
+    pub other_scratch: Option<&'a Path>,
+}
+
+/// A backup whose trailer has been written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackedUp {
+    /// The number of keys.
+    pub values: u64,
+    /// The size of all lines.
+    pub bytes: u64,
+    /// The second that the values belong to, in Unix time, if there is one.
+    pub at_s: Option<u64>,
+}
+
+/// Why a backup has no trailer.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The output cannot be written.
+    #[error(transparent)]
+    Output(#[from] io::Error),
+    /// There is no snapshot. A quick backup may still work.
+    #[error("cannot take a consistent backup")]
+    Inconsistent(#[source] SnapshotError),
+    /// The backup began without a snapshot, and transactions have been enabled since.
+    #[error(
+        "the upgrade was finished during the backup, which could contain parts of transactions; run it again"
+    )]
+    Upgraded,
+    /// The temporary files of the snapshot cannot be read.
+    #[error(transparent)]
+    Scratch(#[from] ArchiveError),
+    /// The cluster cannot be exported.
+    #[error(transparent)]
+    Source(#[from] SourceError),
+}
+
+/// A backup whose header has been written.
+pub struct BackupWriter<'a> {
+    output: &'a mut dyn Write,
+    bytes: u64,
+}
+
+impl<'a> BackupWriter<'a> {
+    /// Writes the header. Call this before anything else can fail: the reader of a pipe then gets a truncated backup, which an
+    /// import rejects, instead of an empty stream.
+    pub fn begin(output: &'a mut dyn Write) -> io::Result<Self> {
+        let mut writer = Self { output, bytes: 0 };
+        writer.write(&BackupLine::BackupBeganMs(now_ms()).to_line())?;
+        Ok(writer)
+    }
+
+    /// Writes the values and the trailer.
+    pub async fn finish(
+        mut self,
+        source: &impl BackupSource,
+        plan: BackupPlan<'_>,
+        progress: &mut dyn FnMut(Exported),
+    ) -> Result<BackedUp, BackupError> {
+        let mut snapshot =
+            if plan.is_quick { None } else { snapshot(source, plan, progress).await? };
+        let mut done = Exported::default();
+        if let Some(snapshot) = &mut snapshot {
+            while let Some(lines) = snapshot.next_lines(&mut done)? {
+                self.write(&lines)?;
+                progress(done);
+                // The backup can be cancelled here.
+                tokio::task::yield_now().await;
+            }
+        } else {
+            done = self.export(source, progress).await?;
+            if !plan.is_quick && !source.predates_transactions().await? {
+                return Err(BackupError::Upgraded);
+            }
+        }
+        self.write(&BackupLine::BackupValues(done.values).to_line())?;
+        Ok(BackedUp { values: done.values, bytes: self.bytes, at_s: snapshot.map(|it| it.at_s) })
+    }
+
+    async fn export(
+        &mut self,
+        source: &impl BackupSource,
+        progress: &mut dyn FnMut(Exported),
+    ) -> Result<Exported, BackupError> {
+        // The source would report a failed write as its own error.
+        let mut write_error = None;
+        let sink = |lines: &[u8], done| {
+            progress(done);
+            self.write(lines).map_err(|error| write_error.insert(error).kind().into())
+        };
+        let exported = source.export_quickly(sink).await;
+        exported.map_err(|error| write_error.map_or(error.into(), BackupError::Output))
+    }
+
+    fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+        self.bytes += lines.len() as u64;
+        self.output.write_all(lines)
+    }
+}
+
+/// Returns `None` after a warning if the cluster's level has neither snapshots nor transactions.
+async fn snapshot(
+    source: &impl BackupSource,
+    plan: BackupPlan<'_>,
+    progress: &mut dyn FnMut(Exported),
+) -> Result<Option<Snapshot>, BackupError> {
+    let mut taken = Snapshot::take(source, plan.scratch, &mut *progress).await;
+    if let (Err(SnapshotError::Scratch(_)), Some(other)) = (&taken, plan.other_scratch) {
+        taken = Snapshot::take(source, other, progress).await;
+    }
+    match taken {
+        Ok(snapshot) => Ok(Some(snapshot)),
+        Err(SnapshotError::Export(reason)) => {
+            Err(SourceError { reason, is_permanent: false }.into())
+        }
+        Err(error) if source.predates_transactions().await == Ok(true) => {
+            let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+            tracing::warn!("this backup is not of one point in time: {error}{cause}");
+            Ok(None)
+        }
+        Err(error) => Err(BackupError::Inconsistent(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use bytes::Bytes;
+    use quorate_record::NodeId;
+
+    use super::*;
+
+    /// A cluster that can be exported, but not followed. It has the results of `predates_transactions`, in order.
+    struct WithoutLogs(RefCell<Vec<bool>>);
+
+    impl Source for WithoutLogs {
+        async fn read_log(&self, _: Option<NodeId>, _: &[u8]) -> Result<Bytes, SourceError> {
+            Err(SourceError { reason: "down".into(), is_permanent: false })
+        }
+
+        async fn export(
+            &self,
+            _: u64,
+            sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
+        ) -> Result<Exported, SourceError> {
+            self.export_quickly(sink).await
+        }
+    }
+
+    impl BackupSource for WithoutLogs {
+        async fn export_quickly(
+            &self,
+            mut sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
+        ) -> Result<Exported, SourceError> {
+            let done = Exported { values: 1, bytes: 100 };
+            let written = sink(&[b'\n'; 100], done).map(|()| done);
+            written.map_err(|error| SourceError { reason: error.to_string(), is_permanent: false })
+        }
+
+        async fn predates_transactions(&self) -> Result<bool, SourceError> {
+            Ok(self.0.borrow_mut().remove(0))
+        }
+    }
+
+    async fn back_up(
+        is_quick: bool,
+        predates: &[bool],
+        room_bytes: usize,
+    ) -> Result<BackedUp, BackupError> {
+        let (directory, mut output) = (tempfile::tempdir().unwrap(), vec![0; room_bytes]);
+        let plan = BackupPlan { is_quick, scratch: directory.path(), other_scratch: None };
+        let source = WithoutLogs(predates.to_vec().into());
+        let result =
+            BackupWriter::begin(&mut &mut output[..])?.finish(&source, plan, &mut |_| {}).await;
+        assert_eq!(String::from_utf8_lossy(&output).contains("backup_values"), result.is_ok());
+        result
+    }
+
+    #[tokio::test]
+    async fn only_a_quick_backup_can_have_parts_of_transactions() {
+        assert_eq!(back_up(true, &[], 1_000).await.unwrap().at_s, None);
+        let (current, old, upgraded) = tokio::join!(
+            back_up(false, &[false], 1_000),
+            back_up(false, &[true, true], 1_000),
+            back_up(false, &[true, false], 1_000),
+        );
+        assert!(matches!(current, Err(BackupError::Inconsistent(_))), "{current:?}");
+        assert_eq!(old.unwrap().at_s, None);
+        assert!(matches!(upgraded, Err(BackupError::Upgraded)), "{upgraded:?}");
+    }
+
+    #[tokio::test]
+    async fn a_full_output_is_not_an_error_of_the_cluster() {
+        assert!(matches!(back_up(true, &[], 50).await, Err(BackupError::Output(_))));
+    }
+}

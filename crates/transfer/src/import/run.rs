@@ -1,0 +1,163 @@
+//! An import of whole inputs: when they are checked, which keys are selected, and when a named import counts as begun.
+
+use std::sync::Arc;
+
+use quorate_client::{Client, ClientError, internal::split_database};
+
+use super::{Import, ImportOptions, Imported};
+use crate::{
+    Entry, TransferError,
+    history::{Identities, Selection},
+    input::{Entries, InputError, InputFile, decrypted},
+    io_context::IoContext,
+    once::OnceMarker,
+};
+
+/// The options of an [`ImportRun`].
+#[derive(Default)]
+pub struct ImportPlan {
+    /// The options for writing the entries.
+    pub options: ImportOptions,
+    /// Selects the keys of one Redis database.
+    pub database: Option<u8>,
+    /// The name of an import that may run only once.
+    pub once: Option<String>,
+    /// The keys for encrypted inputs.
+    pub identities: Identities,
+    /// Whether each input must be a single unencrypted backup.
+    pub needs_backups: bool,
+}
+
+/// Why an [`ImportRun`] has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// An input is unreadable or invalid.
+    #[error(transparent)]
+    Input(#[from] InputError),
+    /// The named input of an import that overwrites is empty, as after a failed download.
+    #[error("{0} is empty")]
+    Empty(String),
+    /// The entries cannot be written.
+    #[error(transparent)]
+    Transfer(#[from] TransferError),
+    /// The marker of a named import cannot be written.
+    #[error("cannot record the {0} of the import")]
+    Marker(&'static str, #[source] ClientError),
+    /// The name of the import has been used.
+    #[error("another process has started the import with this name")]
+    Claimed,
+}
+
+/// An import in progress.
+pub struct ImportRun<'a> {
+    /// The import that writes the selected entries.
+    pub import: Import,
+    /// The keys to import.
+    pub selection: Selection,
+    /// The number of entries that have the prefix only within their Redis database.
+    pub in_databases: u64,
+    plan: ImportPlan,
+    marker: Option<OnceMarker>,
+    is_claimed: bool,
+    has_entries: bool,
+    progress: Box<dyn FnMut(Imported) + 'a>,
+}
+
+impl<'a> ImportRun<'a> {
+    /// Prepares an import through `client`. `progress` gets the running totals.
+    pub fn new(client: Arc<Client>, plan: ImportPlan, progress: impl FnMut(Imported) + 'a) -> Self {
+        Self {
+            import: Import::with_options(client, plan.options.clone()),
+            selection: Selection::of_prefix(plan.database, &plan.options.prefix),
+            in_databases: 0,
+            marker: plan.once.as_deref().filter(|_| !plan.options.dry_run).map(OnceMarker::new),
+            plan,
+            is_claimed: false,
+            has_entries: false,
+            progress: Box::new(progress),
+        }
+    }
+
+    /// Adds all entries of an input, which errors call `name`. Returns `false` if it has nothing but whitespace.
+    pub async fn add_input(
+        &mut self,
+        mut input: InputFile,
+        name: &str,
+    ) -> Result<bool, ImportError> {
+        // A plain import writes while it reads, so check an input that can be read twice, or may be encrypted, beforehand.
+        let is_streamed = matches!(input, InputFile::Pipe(_)) && self.plan.identities.is_empty();
+        if !self.import.is_spooled() && !is_streamed {
+            input = input.stored().map_err(InputError::Read)?;
+            let mut entries = self.entries(&input, name)?;
+            while entries.read()?.is_some() {}
+        }
+        let mut entries = self.entries(&input, name)?;
+        while let Some(entry) = entries.read()? {
+            self.add(entry).await?;
+        }
+        if entries.is_empty() && self.plan.options.overwrite {
+            return Err(ImportError::Empty(name.to_owned()));
+        }
+        Ok(!entries.is_empty())
+    }
+
+    /// Adds an entry, if its key is selected.
+    pub async fn add(&mut self, entry: Entry) -> Result<(), ImportError> {
+        let (key, prefix) = (entry.key.as_bytes(), &self.plan.options.prefix);
+        let (database, name) = split_database(key).unzip();
+        // The keys of other databases are not counted. Those without the prefix reach the import, which counts them.
+        if self.plan.database.is_some() && self.plan.database != database {
+            return Ok(());
+        }
+        if !key.starts_with(prefix) {
+            self.in_databases += u64::from(name.is_some_and(|it| it.starts_with(prefix)));
+        } else if !self.selection.contains(&entry.key) {
+            return Ok(());
+        }
+        // An import that overwrites reads its whole input before it writes.
+        if !self.plan.options.overwrite {
+            self.claim().await?;
+        }
+        self.has_entries = true;
+        self.import.add(entry).await?;
+        (self.progress)(self.import.done());
+        Ok(())
+    }
+
+    /// Writes the remaining entries, and returns the totals.
+    pub async fn finish(&mut self) -> Result<Imported, ImportError> {
+        // An empty input, as after a failed download, does not use up the name. An empty second of an archive can delete keys.
+        self.marker.take_if(|_| !self.has_entries && !self.import.is_restore);
+        self.claim().await?;
+        while self.import.write_some().await? {
+            (self.progress)(self.import.done());
+        }
+        if let Some(marker) = &self.marker {
+            marker
+                .finish(&self.import.client)
+                .await
+                .map_err(|it| ImportError::Marker("end", it))?;
+        }
+        Ok(self.import.done())
+    }
+
+    /// Fails unless this is the only process that runs a named import. This comes just before the first write, so that an invalid
+    /// input does not use up the name.
+    async fn claim(&mut self) -> Result<(), ImportError> {
+        let Some(marker) = self.marker.as_ref().filter(|_| !self.is_claimed) else { return Ok(()) };
+        let claimed = marker.claim(&self.import.client).await;
+        self.is_claimed = claimed.map_err(|error| ImportError::Marker("start", error))?;
+        if self.is_claimed { Ok(()) } else { Err(ImportError::Claimed) }
+    }
+
+    fn entries<'b>(&self, input: &InputFile, name: &'b str) -> Result<Entries<'b>, InputError> {
+        let input = match self.plan.needs_backups {
+            true => input.reader(),
+            false => decrypted(input.reader()?, &self.plan.identities),
+        };
+        let mut entries =
+            Entries::new(input.with_context(|| format!("cannot read {name}"))?, name)?;
+        entries.needs_one_backup = self.plan.needs_backups;
+        Ok(entries)
+    }
+}
