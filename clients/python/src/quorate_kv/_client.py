@@ -1,3 +1,4 @@
+# Generated from _aio.py by `scripts/check/python generate`. Do not edit.
 """The synchronous client."""
 
 from __future__ import annotations
