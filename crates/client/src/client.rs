@@ -1,14 +1,11 @@
-use std::{
-    hash::{BuildHasher, Hasher, RandomState},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use hyper::{
     Method, StatusCode,
     header::{HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH},
 };
+use quorate_backoff::internal::Backoff;
 use quorate_record::{Key, MAX_KEY_BYTES, MAX_VALUE_BYTES, NodeId, Version};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -30,9 +27,9 @@ use crate::{
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for a backup. The node responds only after it has copied its whole store.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// The initial retry delay, before jitter. It doubles with each retry, up to [`MAX_BACKOFF`].
+/// The initial retry delay, before jitter.
 pub(crate) const MIN_BACKOFF: Duration = Duration::from_millis(10);
-pub(crate) const MAX_BACKOFF: Duration = Duration::from_millis(500);
+pub(crate) const BACKOFF: Backoff = Backoff::new(MIN_BACKOFF, Duration::from_millis(500));
 
 /// A client for one Quorate cluster.
 ///
@@ -581,7 +578,7 @@ impl Client {
         let may_repeat = call.retries_indeterminate
             || (self.options.retry_indeterminate && call.condition.is_none() && !call.is_update);
         let mut indeterminate = None;
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = BACKOFF;
         let mut attempts = 0;
         let mut tried = Vec::new();
         loop {
@@ -632,8 +629,7 @@ impl Client {
                 return Err(error);
             }
             let tried_all = attempts.is_multiple_of(known.len());
-            let mut pause = jittered(backoff);
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            let mut pause = backoff.next_jittered();
             // After a timeout, try the next node at once: the timeout was delay enough.
             if !tried_all && matches!(failure.error, ClientError::TimedOut { .. }) {
                 pause = Duration::ZERO;
@@ -731,11 +727,4 @@ pub(crate) fn instant_after(after: Duration) -> Instant {
 /// The instant halfway between now and `deadline`.
 fn halfway(deadline: Instant) -> Instant {
     deadline - deadline.saturating_duration_since(Instant::now()) / 2
-}
-
-/// Returns a random duration between half of `backoff` and `backoff`. The randomness comes from
-/// `RandomState`, which is good enough for jitter and avoids a dependency.
-pub(crate) fn jittered(backoff: Duration) -> Duration {
-    let share = RandomState::new().build_hasher().finish() % 1024;
-    backoff / 2 + (backoff / 2).mul_f64(share as f64 / 1024.0)
 }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     Client, ClientError, Content, FoundContent, GetOptions, PutOptions, Written,
     answer::CallKind,
-    client::{MAX_BACKOFF, MIN_BACKOFF, check, found, instant_after, jittered},
+    client::{BACKOFF, MIN_BACKOFF, check, found, instant_after},
     pool::{HttpAnswer, HttpCall},
     target,
 };
@@ -115,7 +115,7 @@ impl Client {
         // Nodes get a timeout only if the caller has set one, as in other calls.
         let node_timeout = || options.timeout.map(|_| time_left());
         let PutOptions { sloppy, consistency, .. } = *options;
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = BACKOFF;
         loop {
             let started = Instant::now();
             let read = GetOptions { r: None, sloppy, consistency, timeout: node_timeout() };
@@ -130,12 +130,11 @@ impl Client {
                 outcome => return Ok(outcome?.written()?),
             };
             // A write that times out has an unknown outcome, so do not retry close to the deadline.
-            let pause = jittered(backoff);
+            let pause = backoff.next_jittered();
             if pause + 2 * started.elapsed() + MIN_BACKOFF >= time_left() {
                 return Err(error.into());
             }
             sleep(pause).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorate_backoff::internal::Backoff;
 use quorate_client::{
     BatchItem, BatchResult, Client, ClientError, Consistency, GetOptions, PutOptions,
     internal::{ItemOperation, needs_upgrade, with_plain_majorities},
@@ -28,7 +29,7 @@ pub(crate) async fn patiently<T, F>(mut call: impl FnMut() -> F) -> Result<T, Cl
 where
     F: Future<Output = Result<T, ClientError>>,
 {
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     for _ in 1..ATTEMPTS {
         match call().await {
             Err(error) if needs_upgrade(&error) => return Err(error),
@@ -40,8 +41,7 @@ where
             ) => {}
             outcome => return outcome,
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        sleep(backoff.next_delay()).await;
     }
     call().await
 }

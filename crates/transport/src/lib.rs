@@ -59,7 +59,6 @@
 
 mod accept;
 mod address;
-mod backoff;
 mod codec;
 mod compat;
 mod cursor;

@@ -1,6 +1,5 @@
 use std::{
     collections::BTreeMap,
-    hash::{BuildHasher, Hasher, RandomState},
     io,
     net::SocketAddr,
     pin::Pin,
@@ -11,13 +10,14 @@ use std::{
     time::Duration,
 };
 
+use quorate_backoff::internal::Backoff;
 use quorate_node::{Envelope, Facts, Process};
 use quorate_record::NodeId;
 use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
     Address, DialError, Identity, Incoming, Introduction, Outbox, Resolver, SendError, Stream,
-    StreamEnd, StreamOptions, SystemResolver, Trust, backoff::Backoff, dial::dial_at,
+    StreamEnd, StreamOptions, SystemResolver, Trust, dial::dial_at,
 };
 
 /// The maximum number of a host name's addresses to try before resolving it again.
@@ -348,7 +348,7 @@ impl Keeper {
             {
                 backoff.reset();
             }
-            let wait = backoff.wait(random());
+            let wait = backoff.next_jittered();
             // Always wait a minimum time. Otherwise two nodes whose connections fail immediately
             // would wake each other and redial in a tight loop.
             let least = wait.min(self.options.first_wait / 2);
@@ -463,9 +463,4 @@ impl Drop for DisconnectOnDrop<'_> {
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// A random number taken from `RandomState`, which is good enough for jitter.
-fn random() -> u64 {
-    RandomState::new().build_hasher().finish()
 }

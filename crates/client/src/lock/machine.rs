@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorate_backoff::internal::Backoff;
 use quorate_record::Version;
 use tokio::time::Instant;
 
@@ -141,10 +142,10 @@ pub(super) struct LockMachine {
     has_unknown_delete: bool,
     /// The description of the last failure, unless a write or a read of a value has completed since.
     last_error: Option<String>,
-    backoff: Duration,
+    backoff: Backoff,
     /// Whether the latest wait has found the lock free.
     was_free: bool,
-    race_pause: Duration,
+    race_pause: Backoff,
     late_requests: u8,
     needs_poll: bool,
 }
@@ -172,9 +173,9 @@ impl LockMachine {
             has_unknown_create: false,
             has_unknown_delete: false,
             last_error: None,
-            backoff: MIN_BACKOFF,
+            backoff: Backoff::new(MIN_BACKOFF, MAX_BACKOFF.min(ttl / 10)),
             was_free: false,
-            race_pause: MIN_RACE_PAUSE,
+            race_pause: Backoff::new(MIN_RACE_PAUSE, MAX_RACE_PAUSE),
             late_requests: 0,
             needs_poll: true,
         }
@@ -302,7 +303,8 @@ impl LockMachine {
 
     fn responded(&mut self, response: LockResponse, now: Instant) {
         if matches!(response, LockResponse::Written(_) | LockResponse::Refused(_)) {
-            (self.last_error, self.backoff) = (None, MIN_BACKOFF);
+            self.last_error = None;
+            self.backoff.reset();
         }
         match (self.step, response) {
             (Step::Create, LockResponse::Written(version)) => {
@@ -331,12 +333,11 @@ impl LockMachine {
     fn pause_after_lost_race(&mut self, now: Instant) {
         let Phase::Acquiring { until } = self.phase else { return };
         // Leave time for further attempts.
-        let limit = self.race_pause.min(until.saturating_duration_since(now) / 4);
+        let limit = self.race_pause.next_delay().min(until.saturating_duration_since(now) / 4);
         // The value contains the random id.
         let [random, ..] =
             BuildHasherDefault::<DefaultHasher>::new().hash_one(self.value()).to_le_bytes();
         self.due = now + limit * u32::from(random) / 256;
-        self.race_pause = (self.race_pause * 2).min(MAX_RACE_PAUSE);
     }
 
     /// Handles a successful create or renewal.
@@ -384,8 +385,7 @@ impl LockMachine {
 
     fn failed(&mut self, kind: FailureKind, error: String, now: Instant) {
         self.last_error = Some(error);
-        self.due = now + self.backoff;
-        self.backoff = (self.backoff * 2).min(MAX_BACKOFF).min(self.ttl / 10);
+        self.due = now + self.backoff.next_delay();
         match kind {
             FailureKind::Indeterminate => {
                 self.has_unknown_create |= self.step == Step::Create;

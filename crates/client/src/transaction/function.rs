@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::{TransactionError, TransactionItem};
 use crate::{
     Client, Content,
-    client::{MAX_BACKOFF, MIN_BACKOFF, instant_after, jittered},
+    client::{BACKOFF, instant_after},
 };
 
 /// Where a [`Transaction`] sends its requests.
@@ -94,7 +94,7 @@ where
     F: Future<Output = Result<T, E>>,
     E: From<TransactionError<S::Error>>,
 {
-    let (deadline, mut backoff) = (instant_after(timeout), MIN_BACKOFF);
+    let (deadline, mut backoff) = (instant_after(timeout), BACKOFF);
     loop {
         let shared = Arc::<Mutex<Run>>::default();
         let result = function(Transaction { source, run: Arc::clone(&shared) }).await;
@@ -111,12 +111,11 @@ where
             Err(TransactionError::ConditionFailed { .. }) => drop(result),
             Err(error) => return Err(error.into()),
         }
-        let pause = jittered(backoff);
+        let pause = backoff.next_jittered();
         if Instant::now() + pause >= deadline {
             return Err(TransactionError::Contended.into());
         }
         sleep(pause).await;
-        backoff = (backoff * 2).min(MAX_BACKOFF);
     }
 }
 

@@ -3,15 +3,13 @@
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
+use quorate_backoff::internal::Backoff;
 use quorate_record::Key;
 use tokio::time::{Instant, sleep};
 
 use super::{Position, WatchError, WatchEvent, WatchSource, WatchStart, versions::Versions};
-use crate::client::jittered;
 
-/// The first delay between attempts, before jitter. It doubles up to [`MAX_BACKOFF`].
-const MIN_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::from_zero(Duration::from_millis(50), Duration::from_secs(2));
 /// A feed that lasts this long resets the backoff. One that ends sooner counts as a failed attempt,
 /// so that a node that accepts and ends every stream does not cause a busy loop.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
@@ -30,8 +28,7 @@ pub(super) struct Watcher<'a, S: WatchSource> {
     /// The events of a listing that have not been returned yet.
     listed: VecDeque<WatchEvent>,
     versions: Versions,
-    /// The delay before the next attempt.
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 /// A listing in progress.
@@ -61,7 +58,7 @@ impl<'a, S: WatchSource> Watcher<'a, S> {
             listing: may_list.then(Listing::default),
             listed: VecDeque::new(),
             versions: Versions::new(may_list),
-            backoff: Duration::ZERO,
+            backoff: BACKOFF,
         })
     }
 
@@ -101,7 +98,7 @@ impl<'a, S: WatchSource> Watcher<'a, S> {
     }
 
     async fn reopen(&mut self) -> Result<Option<WatchEvent>, WatchError<S::Error>> {
-        back_off(&mut self.backoff).await;
+        sleep(self.backoff.next_jittered()).await;
         let opening = self.source.open_feed(self.prefix.clone(), self.position.clone());
         let (feed, position) = opening.await?;
         (self.feed, self.position) = (Some((feed, Instant::now())), Some(position));
@@ -114,7 +111,7 @@ impl<'a, S: WatchSource> Watcher<'a, S> {
             Ok(Some(item)) => item,
             ended => {
                 if opened.elapsed() >= STABLE_AFTER {
-                    self.backoff = Duration::ZERO;
+                    self.backoff = BACKOFF;
                 }
                 self.feed = None;
                 return ended.map(|_| None);
@@ -131,7 +128,7 @@ impl<'a, S: WatchSource> Watcher<'a, S> {
     async fn list(&mut self) -> Result<Option<WatchEvent>, WatchError<S::Error>> {
         let listing = self.listing.as_mut().expect("a listing is in progress");
         if listing.has_failed {
-            back_off(&mut self.backoff).await;
+            sleep(self.backoff.next_jittered()).await;
         }
         let page = self.source.complete_page(self.prefix.clone(), listing.after.clone()).await;
         listing.has_failed = !page.as_ref().is_ok_and(|page| page.is_complete);
@@ -150,10 +147,4 @@ impl<'a, S: WatchSource> Watcher<'a, S> {
         }
         Ok(None)
     }
-}
-
-/// Waits for about `backoff`, and increases it.
-async fn back_off(backoff: &mut Duration) {
-    sleep(jittered(*backoff)).await;
-    *backoff = (*backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
 }

@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use quorate_backoff::internal::Backoff;
 use quorate_client::{Client, ClientError, Consistency};
 use quorate_record::Key;
 use tokio::time::sleep;
@@ -26,7 +27,7 @@ use crate::{
 };
 
 const ATTEMPTS: u32 = 16;
-const PAUSE: Duration = Duration::from_millis(25);
+const PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
 /// A key, and the value that it should have.
@@ -82,6 +83,7 @@ impl Writer {
     async fn apply_group(self, jobs: Vec<Job>) -> Result<Vec<(RemoteKey, Verdict)>, TransferError> {
         let open = jobs.into_iter().map(|job| Attempt { job, tried: None }).collect();
         let mut group = Group { open, ..Group::default() };
+        let mut backoff = Backoff::from_zero(PAUSE, LONGEST_PAUSE);
         for attempt in 0..ATTEMPTS {
             // Only an atomic read settles whether a write that has failed took effect.
             let consistency = if attempt == 0 { Consistency::Quorum } else { Consistency::Atomic };
@@ -90,7 +92,7 @@ impl Writer {
             if group.open.is_empty() {
                 return Ok(group.done);
             }
-            sleep((PAUSE * ((1 << attempt) - 1)).min(LONGEST_PAUSE)).await;
+            sleep(backoff.next_delay()).await;
         }
         let contended =
             || ClientError::Rejected { detail: "the key keeps changing".into(), acks: None };

@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    hash::{BuildHasher, RandomState},
     io::{self, ErrorKind},
     sync::{
         Mutex, MutexGuard, PoisonError,
@@ -16,6 +15,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use md5::{Digest, Md5};
+use quorate_backoff::internal::Backoff;
 use rusty_s3::{Credentials, Method, UrlStyle, signing::sign};
 
 use super::{
@@ -155,7 +155,7 @@ impl Client {
 
     /// Returns the first response that a retry would not change. An earlier attempt may have taken effect.
     pub(super) fn send(&self, call: &Call) -> io::Result<Response> {
-        let (mut failed_at, mut pause) = (None, FIRST_PAUSE);
+        let (mut failed_at, mut backoff) = (None, Backoff::new(FIRST_PAUSE, MAX_PAUSE));
         // The region, the clock and the credentials may each need one correction.
         let mut corrections = 0..3;
         let limit = if call.method == Method::Put { &self.put_stall } else { &self.other_stall };
@@ -179,10 +179,7 @@ impl Client {
             if now() >= *failed_at.get_or_insert_with(now) + patience {
                 return Err(error);
             }
-            // The random part spreads the retries of parallel requests.
-            let random = u32::try_from(RandomState::new().hash_one(0) % 512).unwrap_or(0);
-            sleep(pause / 2 + pause * random / 1_024);
-            pause = MAX_PAUSE.min(2 * pause);
+            sleep(backoff.next_jittered());
         }
     }
 
