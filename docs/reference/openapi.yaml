@@ -1281,7 +1281,7 @@ components:
         current: {type: [string, "null"]}
         version: {type: [string, "null"]}
         lacking: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
-        reason: {type: string, description: "`not_a_member` from a node that is not in the cluster, or why an update does not apply."}
+        reason: {type: string, description: "`not_a_member` from a node that is not in the cluster, why an update does not apply, or `upgrade_rejected` or `upgrade_unconfirmed`."}
         members: {type: array, items: {type: string}, description: Addresses to use instead of a node that is not in the cluster.}
     Item:
       description: Requires `key` or `key_base64`. A put also requires `text` or `value`, and may have `content_type` and either `ttl_ms` or `expires_ms`. An add requires `by`, and may have `min` and `max`. An expire requires `ttl_ms` or `expires_ms`, and only there `ttl_ms` may be `none`. A check requires a condition, and is allowed only in a transaction. A get may have no condition, and only a put or a delete may have a context.

@@ -222,3 +222,17 @@ fn an_upgrade_is_not_finished_through_a_node_of_an_earlier_release() {
     let finished = quorate_tests::run_in(cluster.folder(), &["upgrade", "finish"], &[]);
     assert_eq!(finished.code, Some(1), "{finished:?}");
 }
+
+#[test]
+fn an_upgrade_without_all_nodes_is_rejected_with_a_code() {
+    let mut cluster = Cluster::of(2).start();
+    cluster.stop("n2");
+    cluster.stop("n1");
+    // A data directory without this file is at the oldest level.
+    std::fs::remove_file(cluster.node("n1").data_dir().join("level")).unwrap();
+    cluster.start("n1");
+    let response = cluster.node("n1").request("POST", "/admin/upgrade/finish", "");
+    assert_eq!(response.expect_status(409).json()["reason"], "upgrade_rejected");
+    let failed = quorate_tests::run_in(cluster.folder(), &["upgrade", "finish"], &[]);
+    assert!(failed.stderr.contains("did not finish the upgrade"), "{failed:?}");
+}

@@ -245,6 +245,9 @@ impl View<'_> {
             queued_bytes: link.map_or(0, |link| link.queued_bytes()),
             clock_offset_ms: peer.clock_offset_ms,
             last_error: link.filter(|_| !connected).and_then(|link| link.last_error()),
+            last_error_code: link
+                .filter(|link| link.is_other_cluster())
+                .map(|_| wire::ErrorCode::OtherCluster),
         }
     }
 

@@ -9,18 +9,15 @@ use serde_json::Value;
 
 use crate::{
     Acks, ClientError, Written,
-    internal::REQUIRED_LEVEL_HEADER,
+    internal::{ErrorCode, REQUIRED_LEVEL_HEADER, from_json, older_nodes},
     pool::{ConnectionError, HttpAnswer, SendState},
 };
-
-/// Marks the errors for which [`needs_upgrade`] is true, because [`ClientError`] cannot get another field. The client adds it if
-/// the response has [`REQUIRED_LEVEL_HEADER`]. Older nodes lack that header, but all of them name the command.
-const UPGRADE_COMMAND: &str = "quorate upgrade finish";
 
 /// A failed attempt at a call.
 #[derive(Debug)]
 pub(crate) struct CallFailure {
     pub(crate) error: ClientError,
+    pub(crate) code: Option<ErrorCode>,
     /// Whether the call can be retried on another node without the risk of applying it twice.
     pub(crate) retriable: bool,
     /// Whether the failure was caused by the node or its replicas, as opposed to an invalid
@@ -67,9 +64,16 @@ impl CallFailure {
         Self::without_answer(error)
     }
 
-    fn without_answer(error: ClientError) -> Self {
+    pub(crate) fn without_answer(error: ClientError) -> Self {
         let retriable = !matches!(error, ClientError::Indeterminate { .. });
-        Self { error, retriable, is_node_failure: true, retry_after: None, members: Vec::new() }
+        Self {
+            error,
+            code: None,
+            retriable,
+            is_node_failure: true,
+            retry_after: None,
+            members: Vec::new(),
+        }
     }
 
     /// Creates the failure for a response with an unexpected status.
@@ -79,8 +83,8 @@ impl CallFailure {
         let acks = number("needed").zip(number("acked"));
         let acks = acks.map(|(needed, acked)| Acks { needed, acked });
         let mut detail = detail(answer, &problem);
-        if answer.headers.contains_key(REQUIRED_LEVEL_HEADER) && !detail.contains(UPGRADE_COMMAND) {
-            detail += &format!("; run `{UPGRADE_COMMAND}`");
+        if answer.headers.contains_key(REQUIRED_LEVEL_HEADER) {
+            older_nodes::mark_needs_upgrade(&mut detail);
         }
         let status = answer.status;
         let lacking = problem.get("lacking").and_then(Value::as_array).map(|ids| names(ids));
@@ -128,7 +132,8 @@ impl CallFailure {
         };
         let is_node_failure = retriable || matches!(error, ClientError::Indeterminate { .. });
         let (retry_after, members) = (retry_after(&answer.headers), members.unwrap_or_default());
-        Self { error, retriable, is_node_failure, retry_after, members }
+        let code = problem.get("reason").and_then(|it| from_json(it).ok());
+        Self { error, code, retriable, is_node_failure, retry_after, members }
     }
 }
 
@@ -174,12 +179,6 @@ impl HttpAnswer {
     }
 }
 
-/// Whether a request has failed because it uses a feature that is unavailable until an upgrade is finished.
-#[must_use]
-pub fn needs_upgrade(error: &ClientError) -> bool {
-    error.to_string().contains(UPGRADE_COMMAND)
-}
-
 fn names(ids: &[Value]) -> Vec<String> {
     ids.iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
@@ -204,6 +203,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::internal::needs_upgrade;
 
     const AFTER: Duration = Duration::from_secs(2);
 
@@ -235,6 +235,14 @@ mod tests {
         let failure = failure_of(504, body, CallKind::Write);
         let lacking = ClientError::Lacking { lacking: vec!["n3".into()] };
         assert_eq!((failure.error, failure.retriable), (lacking, false));
+    }
+
+    #[test]
+    fn the_reason_of_a_response_is_its_code() {
+        let code = |body| failure_of(409, body, CallKind::Read).code;
+        assert_eq!(code(r#"{"reason":"upgrade_rejected"}"#), Some(ErrorCode::UpgradeRejected));
+        assert_eq!(code(r#"{"reason":"new"}"#), Some(ErrorCode::Unknown));
+        assert_eq!(code("{}"), None);
     }
 
     #[test]

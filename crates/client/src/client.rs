@@ -24,7 +24,7 @@ use crate::{
 
 /// The timeout for finishing an upgrade. It must exceed the five seconds that the nodes have to
 /// confirm the new protocol level.
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for a backup. The node responds only after it has copied its whole store.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// The initial retry delay, before jitter.
@@ -362,8 +362,7 @@ impl Client {
     /// [`ClientError`]; the call is not retried. The request is rejected while any node is down or
     /// still runs an older version.
     pub async fn finish_upgrade(&self, addr: &str) -> Result<(), ClientError> {
-        let (path, timeout) = ("/admin/upgrade/finish", self.options.timeout.max(UPGRADE_TIMEOUT));
-        self.page(addr, Method::POST, path, timeout).await.map(drop)
+        crate::internal::finish_upgrade(self, addr).await.map_err(|(error, _)| error)
     }
 
     /// Requests a membership change through the node at `addr`, and returns a JSON description of
@@ -431,7 +430,7 @@ impl Client {
     ) -> Result<HeldKeys, ClientError> {
         let (path, body) = ("/internal/keys", held::question(after));
         let answer = self.ask(addr, Method::POST, path, body, self.options.timeout);
-        held::keys(&answer.await?.body)
+        held::keys(&answer.await.map_err(|failure| failure.error)?.body)
     }
 
     /// Fetches `path` from the node at `addr` and returns the response body as text. Use this for
@@ -490,17 +489,17 @@ impl Client {
         path: &str,
         after: Duration,
     ) -> Result<HttpAnswer, ClientError> {
-        self.ask(addr, method, path, Bytes::new(), after).await
+        self.ask(addr, method, path, Bytes::new(), after).await.map_err(|failure| failure.error)
     }
 
-    async fn ask(
+    pub(crate) async fn ask(
         &self,
         addr: &str,
         method: Method,
         path: &str,
         body: Bytes,
         after: Duration,
-    ) -> Result<HttpAnswer, ClientError> {
+    ) -> Result<HttpAnswer, CallFailure> {
         let other;
         let known = self.members.known();
         let node = match known.at(addr) {
@@ -509,7 +508,10 @@ impl Client {
                 let node = Endpoint::new(addr, &self.options);
                 let detail = |error: AddressError| error.to_string();
                 other = node.map(|node| Pool::new(node, 0)).map_err(|error| {
-                    ClientError::Unavailable { detail: detail(error), acks: None }
+                    CallFailure::without_answer(ClientError::Unavailable {
+                        detail: detail(error),
+                        acks: None,
+                    })
                 })?;
                 &other
             }
@@ -520,8 +522,7 @@ impl Client {
         let client_token = self.options.token.clone().filter(|_| path.starts_with("/admin/log?"));
         let call =
             HttpCall { token, client_token, ..self.client_call(method, path.to_owned(), body) };
-        let attempt = Self::attempt(node, &call, CallKind::Read, instant_after(after), after);
-        attempt.await.map_err(|failure| failure.error)
+        Self::attempt(node, &call, CallKind::Read, instant_after(after), after).await
     }
 
     /// The default timeout, for calls that do not set their own.

@@ -4,8 +4,9 @@
 //! older or newer than the node, so unknown fields and states are accepted, and a missing field gets its default.
 
 mod cluster;
+mod error_code;
 mod layout;
-mod older_nodes;
+pub(crate) mod older_nodes;
 mod repair;
 mod status;
 mod top;
@@ -13,10 +14,12 @@ mod top;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-pub use self::{cluster::*, layout::*, repair::*, status::*, top::*};
+pub use self::{
+    cluster::*, error_code::ErrorCode, layout::*, older_nodes::needs_upgrade, repair::*, status::*,
+    top::*,
+};
 use crate::{Client, ClientError, Quorums, Replicas};
 pub use crate::{
-    answer::needs_upgrade,
     batch::{ItemOperation, ItemParts},
     lock::LockQueues,
     transaction::{TransactionSource, transact},
@@ -51,6 +54,20 @@ pub async fn report_backup(client: &Client, addr: &str) -> Result<(), ClientErro
         .page(addr, hyper::Method::POST, "/admin/last-backup", std::time::Duration::from_secs(5))
         .await
         .map(drop)
+}
+
+/// Like [`Client::finish_upgrade`], and also returns the code of an error.
+pub async fn finish_upgrade(
+    client: &Client,
+    addr: &str,
+) -> Result<(), (ClientError, Option<ErrorCode>)> {
+    let (path, timeout) =
+        ("/admin/upgrade/finish", client.timeout().max(crate::client::UPGRADE_TIMEOUT));
+    let response = client.ask(addr, hyper::Method::POST, path, bytes::Bytes::new(), timeout).await;
+    response.map(drop).map_err(|failure| {
+        let code = failure.code.or_else(|| older_nodes::upgrade_code(&failure.error));
+        (failure.error, code)
+    })
 }
 
 /// The second that a follower reports while it has no base. Any real one is later, and takes precedence.

@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use hyper::{Method, StatusCode, http::request::Parts};
-use quorate_client::internal::{BaseState, FollowerReport};
-use quorate_node::{Command, Reply, internal::ReadyFor};
+use quorate_client::internal::{BaseState, ErrorCode, FollowerReport};
+use quorate_node::{Command, Reply, UpgradeError, internal::ReadyFor};
 use quorate_record::{Key, NodeId};
 use quorate_runtime::Principal;
 
@@ -220,7 +220,16 @@ pub(super) async fn finish_upgrade(service: &Service, query: &str) -> Result<Ans
         Reply::Upgrade(Ok(level)) => {
             Ok(answer::json(&serde_json::json!({ "level": level.number() })))
         }
-        Reply::Upgrade(Err(error)) => Err(Problem::new(StatusCode::CONFLICT, error.to_string())),
+        Reply::Upgrade(Err(error)) => {
+            let code = match error {
+                UpgradeError::NotUp(_) | UpgradeError::Older(_) | UpgradeError::Unsupported => {
+                    ErrorCode::UpgradeRejected
+                }
+                _ => ErrorCode::UpgradeUnconfirmed,
+            };
+            Err(Problem::new(StatusCode::CONFLICT, error.to_string())
+                .field("reason", serde_json::json!(code)))
+        }
         _ => Err(failure::unexpected_reply()),
     }
 }

@@ -3,6 +3,7 @@
 use std::{cell::Cell, time::Duration};
 
 use mlua::{Error, Result, Value};
+use quorate_redis::Reply;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::ScriptLimits;
@@ -24,16 +25,17 @@ pub(crate) enum Limit {
 }
 
 impl Limit {
-    pub(crate) fn describe(self, limits: ScriptLimits) -> String {
-        match self {
-            Self::Time => format!("the time limit of {} ms", limits.time.as_millis()),
+    pub(crate) fn error(self, limits: ScriptLimits) -> Reply {
+        let limit = match self {
+            Self::Time => return Reply::script_timeout(limits.time),
             Self::Memory => format!("the memory limit of {} bytes", limits.memory_bytes),
             Self::Body => format!("the source size limit of {} bytes", limits.max_body_bytes),
             Self::Depth => format!("the reply nesting limit of {MAX_DEPTH} levels"),
             Self::Search => {
                 format!("the search limit of {MAX_SEARCH_COST} (string length x pattern length)")
             }
-        }
+        };
+        Reply::error("ERR", format_args!("script exceeded {limit}"))
     }
 }
 

@@ -70,9 +70,7 @@ impl Luau {
     fn error_reply(&self, failure: Failure) -> Reply {
         let text = match failure {
             Failure::Syntax(text) => format!("ERR Error compiling script (new function): {text}"),
-            Failure::Exceeded(limit) => {
-                format!("ERR script exceeded {}", limit.describe(self.limits))
-            }
+            Failure::Exceeded(limit) => return limit.error(self.limits),
             Failure::Unsupported(reply) => return reply,
             Failure::Internal(text) => format!("ERR script interpreter failed: {text}"),
         };

@@ -106,7 +106,6 @@ pub mod internal {
         },
         context::{health::HealthReport, memory::RecordSizes},
         node::ReadyFor,
-        pubsub::TOO_MANY_SUBSCRIPTIONS,
         repair::purge::PurgeDelay,
         request::transaction::program::Body as TransactionBody,
     };

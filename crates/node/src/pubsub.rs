@@ -29,10 +29,6 @@ use crate::{
     context::{Context, ids::IdMap, routing::Origin},
 };
 
-/// How the error begins if there is no memory for a subscription.
-#[doc(hidden)]
-pub const TOO_MANY_SUBSCRIPTIONS: &str = "the subscriptions of this";
-
 #[derive(Debug, Default)]
 pub(crate) struct PubSub {
     process: u64,
@@ -198,7 +194,7 @@ impl PubSub {
     ) -> Pending {
         if let Err(holder) = self.subscribers.check_room(subscriber, token, kind, &names) {
             let text =
-                format!("{TOO_MANY_SUBSCRIPTIONS} {holder} would exceed its memory for them");
+                format!("the subscriptions of this {holder} would exceed its memory for them");
             return Pending::Reply(RedisReply::error("ERR", text));
         }
         let pushes = names.into_iter().map(|name| {

@@ -34,6 +34,7 @@ pub struct Command {
 pub(crate) enum Invalid {
     Name,
     Arity,
+    ExecArity,
     RepeatedKeys,
 }
 
@@ -45,6 +46,18 @@ impl Command {
     /// arguments. The connection stays usable.
     pub fn new(args: Vec<Bytes>) -> Result<Self, Reply> {
         Self::parse(args).map_err(|(_, reply)| reply)
+    }
+
+    /// Like [`new`](Self::new), but the error for an `EXEC` with arguments has the code `EXECABORT`. The caller must then discard
+    /// the transaction.
+    #[doc(hidden)]
+    pub fn from_client(args: Vec<Bytes>) -> Result<Self, Reply> {
+        Self::parse(args).map_err(|(why, reply)| match why {
+            Invalid::ExecArity => error::fixed(
+                "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command",
+            ),
+            _ => reply,
+        })
     }
 
     /// Like [`new`](Self::new), and also returns why a request is invalid.
@@ -60,7 +73,8 @@ impl Command {
         };
         let expected = integer::magnitude(spec.arity());
         if args.len() < expected || (spec.arity() > 0 && args.len() > expected) {
-            return Err((Invalid::Arity, error::wrong_arity(spec.name())));
+            let why = if spec.name() == "exec" { Invalid::ExecArity } else { Invalid::Arity };
+            return Err((why, error::wrong_arity(spec.name())));
         }
         if spec.keys == Keys::AfterUsage
             && !(rest[0].eq_ignore_ascii_case(b"usage") && rest.len() > 1)

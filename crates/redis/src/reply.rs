@@ -1,10 +1,13 @@
 //! Replies, and their encoding in RESP2 and RESP3.
 
-use std::fmt::Display;
+use std::{fmt::Display, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 
 use crate::{float, pubsub::Deferred};
+
+/// The start of the error for a script that has timed out. It serves as its code between nodes, so it cannot change (decision 77).
+const SCRIPT_TIMEOUT: &str = "ERR script exceeded the time limit";
 
 /// The protocol version of a connection.
 #[non_exhaustive]
@@ -96,6 +99,20 @@ impl Reply {
             }
             _ => self,
         }
+    }
+
+    /// The error for a script that has run for longer than `limit`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn script_timeout(limit: Duration) -> Self {
+        Self::Error(format!("{SCRIPT_TIMEOUT} of {} ms", limit.as_millis()).into())
+    }
+
+    /// Whether this is a [`script_timeout`](Self::script_timeout).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_script_timeout(&self) -> bool {
+        matches!(self, Self::Error(text) if text.starts_with(SCRIPT_TIMEOUT.as_bytes()))
     }
 
     /// Whether this is an error with this code.

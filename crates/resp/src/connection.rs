@@ -427,9 +427,9 @@ impl<'a> Connection<'a> {
                     }
                     Ok(other)
                 }
-                Err(error) if exec::has_arguments(&error) => {
-                    let reply = exec::abort(&mut self.session, &mut self.client);
-                    self.act(Action::Reply(reply), call);
+                Err(error) if error.has_code("EXECABORT") => {
+                    exec::abort(&mut self.session, &mut self.client);
+                    self.act(Action::Reply(error), call);
                     continue;
                 }
                 command => command,
@@ -516,7 +516,7 @@ impl<'a> Connection<'a> {
         }
         match parsed {
             Ok(Some(args)) if args.is_empty() => Some(Err(Reply::NO_MEMORY)),
-            Ok(args) => args.map(Command::new),
+            Ok(args) => args.map(Command::from_client),
             Err(error) => {
                 tracing::debug!(%error, "closing a Redis connection");
                 self.stop_reading();

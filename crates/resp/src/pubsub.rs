@@ -191,7 +191,11 @@ impl PubSub {
     }
 
     /// Takes the oldest reply if it is ready. That to a change follows the messages from before the change.
-    pub(super) fn pop_reply(&mut self, session: &mut Session) -> Option<(Reply, Protocol, Call)> {
+    pub(super) fn pop_reply(
+        &mut self,
+        session: &mut Session,
+        client: &Client<'_>,
+    ) -> Option<(Reply, Protocol, Call)> {
         let written = self.received - self.backlog.len() as u64;
         let QueuedReply { state: State::Done(reply), is_change, .. } =
             self.replies.front_mut().filter(|it| it.after <= written)?
@@ -201,6 +205,12 @@ impl PubSub {
         if *is_change {
             let &Delivery::Changed { is_subscribed } = self.backlog.front()? else { return None };
             session.set_subscribed(is_subscribed);
+            // The node gets only valid changes, so it uses this code only for its limits.
+            if let Reply::Error(text) = reply
+                && let Some(cause) = text.strip_prefix(b"ERR ")
+            {
+                client.note_limited(&format!("rejecting a subscription: {}", cause.escape_ascii()));
+            }
             self.backlog.pop_front();
             self.changes -= 1;
             self.is_resetting = false;

@@ -15,7 +15,7 @@ use crate::{
     Accepted, HandshakeError, Hello, Identity, Introduction, PeerCertificate, Stream,
     StreamOptions, Trust,
     hello::{read_nonce, write_proof},
-    introduction::{DIFFERENT_CLUSTER, covered},
+    introduction::{OTHER_CLUSTER, covered},
     pending::{Pending, Place},
     proof::{End, HexBytes, PROOF_BYTES, Secret, Transcript},
     refusals::Refusals,
@@ -397,8 +397,9 @@ fn refusal(error: &HandshakeError, to_stranger: bool) -> Response<Full<Bytes>> {
         _ => error.to_string(),
     };
     match error {
-        HandshakeError::BadHeader { name, .. } if DIFFERENT_CLUSTER.contains(name) => {
-            problem(StatusCode::MISDIRECTED_REQUEST, "The nodes do not agree", &detail)
+        _ if error.is_other_cluster() => {
+            let status = StatusCode::MISDIRECTED_REQUEST;
+            coded_problem(status, "The nodes do not agree", &detail, Some(OTHER_CLUSTER))
         }
         HandshakeError::BadHeader { .. } => problem(StatusCode::BAD_REQUEST, "Bad header", &detail),
         HandshakeError::OtherNode { .. }
@@ -419,9 +420,21 @@ fn refusal(error: &HandshakeError, to_stranger: bool) -> Response<Full<Bytes>> {
 
 /// Builds an error response with an RFC 9457 problem details body.
 fn problem(status: StatusCode, title: &str, detail: &str) -> Response<Full<Bytes>> {
-    let body = serde_json::json!({
+    coded_problem(status, title, detail, None)
+}
+
+fn coded_problem(
+    status: StatusCode,
+    title: &str,
+    detail: &str,
+    reason: Option<&str>,
+) -> Response<Full<Bytes>> {
+    let mut body = serde_json::json!({
         "type": "about:blank", "title": title, "status": status.as_u16(), "detail": detail,
     });
+    if let Some(reason) = reason {
+        body["reason"] = reason.into();
+    }
     let mut response = Response::new(Full::from(body.to_string()));
     *response.status_mut() = status;
     let json = HeaderValue::from_static("application/problem+json");

@@ -23,7 +23,7 @@ use crate::{
         HANDSHAKE_TIMEOUT, UPGRADE_PROTOCOL, asks_for_upgrade, bare_socket, stream_over, tune,
     },
     hello::{read_nonce, read_proof, write_proof},
-    introduction::covered,
+    introduction::{OTHER_CLUSTER, covered},
     proof::{End, HexBytes, Transcript},
     seal::Seals,
 };
@@ -104,6 +104,20 @@ pub enum DialError {
     },
 }
 
+/// A [`DialError`] with its code, for which that type has no field.
+pub(crate) struct DialFailure {
+    pub(crate) error: DialError,
+    pub(crate) is_other_cluster: bool,
+}
+
+impl From<DialError> for DialFailure {
+    fn from(error: DialError) -> Self {
+        let is_other_cluster =
+            matches!(&error, DialError::Disagreed { source, .. } if source.is_other_cluster());
+        Self { error, is_other_cluster }
+    }
+}
+
 /// Connects to the node `to` at `addr` and performs the handshake.
 ///
 /// Connecting times out after one second, and the handshake after three more.
@@ -118,7 +132,7 @@ pub async fn dial(
     trust: &Trust,
     options: StreamOptions,
 ) -> Result<Stream, DialError> {
-    dial_at(addr, &addr.into(), to, (identity, None), trust, options).await
+    dial_at(addr, &addr.into(), to, (identity, None), trust, options).await.map_err(|it| it.error)
 }
 
 /// Connects to a peer like [`dial`], and also sends an introduction if one is given. `host` is the
@@ -130,8 +144,8 @@ pub(crate) async fn dial_at(
     own: (&Identity, Option<&Introduction>),
     trust: &Trust,
     options: StreamOptions,
-) -> Result<Stream, DialError> {
-    trust.check_addr(addr)?;
+) -> Result<Stream, DialFailure> {
+    trust.check_addr(addr).map_err(DialError::from)?;
     let timed_out = |step, after| move |_| DialError::TimedOut { addr, step, after };
     let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(addr))
         .await
@@ -151,7 +165,7 @@ pub(crate) async fn dial_at(
                     .map_err(|source| DialError::Connect { addr, source })?;
                 shake_hands(socket, addr, host, to, own, trust, options).await
             }
-            Err(source) => Err(DialError::Tls { addr, source }),
+            Err(source) => Err(DialError::Tls { addr, source }.into()),
         }
     };
     timeout(HANDSHAKE_TIMEOUT, handshake)
@@ -167,7 +181,7 @@ async fn shake_hands(
     (identity, own): (&Identity, Option<&Introduction>),
     trust: &Trust,
     options: StreamOptions,
-) -> Result<Stream, DialError> {
+) -> Result<Stream, DialFailure> {
     let failed = |source| failed(addr, source);
     let (mut sender, connection) = http1::handshake(TokioIo::new(socket)).await.map_err(failed)?;
     let exchange = async move {
@@ -182,7 +196,7 @@ async fn shake_hands(
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(refused(addr, response).await);
         }
-        let disagreed = |source| DialError::Disagreed { addr, source };
+        let disagreed = |source| DialFailure::from(DialError::Disagreed { addr, source });
         if !asks_for_upgrade(response.headers()) {
             let problem = "the peer switched to a protocol other than quorate/1".into();
             return Err(disagreed(HandshakeError::BadHeader { name: "Upgrade", problem }));
@@ -276,13 +290,12 @@ fn legible(text: &str) -> String {
     chars.take(MOST_CHARS).collect()
 }
 
-async fn refused(addr: SocketAddr, response: Response<Incoming>) -> DialError {
+async fn refused(addr: SocketAddr, response: Response<Incoming>) -> DialFailure {
     let status = response.status().as_u16();
     let body = Limited::new(response.into_body(), MAX_REFUSAL_BYTES).collect().await;
-    let detail = body
-        .ok()
-        .and_then(|body| serde_json::from_slice::<serde_json::Value>(&body.to_bytes()).ok())
-        .and_then(|problem| Some(legible(problem.get("detail")?.as_str()?)))
-        .unwrap_or_else(|| "no reason given".into());
-    DialError::Refused { addr, status, detail }
+    let problem = body.ok().and_then(|body| serde_json::from_slice(&body.to_bytes()).ok());
+    let problem: serde_json::Value = problem.unwrap_or_default();
+    let detail = legible(problem["detail"].as_str().unwrap_or("no reason given"));
+    let error = DialError::Refused { addr, status, detail };
+    DialFailure { error, is_other_cluster: problem["reason"] == OTHER_CLUSTER }
 }

@@ -165,7 +165,19 @@ const PROVISIONAL: &str = "provisional";
 
 /// The header names that [`HandshakeError::BadHeader`] reports when the nodes belong to different
 /// clusters.
-pub(crate) const DIFFERENT_CLUSTER: [&str; 2] = ["Quorate-Cluster-Name", "Quorate-Cluster-Id"];
+const DIFFERENT_CLUSTER: [&str; 2] = ["Quorate-Cluster-Name", "Quorate-Cluster-Id"];
+
+/// The `reason` in the response to a node of another cluster.
+pub(crate) const OTHER_CLUSTER: &str = "other_cluster";
+
+impl HandshakeError {
+    pub(crate) fn is_other_cluster(&self) -> bool {
+        match self {
+            Self::BadHeader { name, .. } => DIFFERENT_CLUSTER.contains(name),
+            _ => matches!(self, Self::OtherCluster { .. }),
+        }
+    }
+}
 
 /// Serializes the headers that a proof must cover in addition to the [`Hello`](crate::Hello) when
 /// both sides send an introduction. These are all other headers that start with `Quorate-`, sorted

@@ -17,7 +17,8 @@ use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
     Address, DialError, Identity, Incoming, Introduction, Outbox, Resolver, SendError, Stream,
-    StreamEnd, StreamOptions, SystemResolver, Trust, dial::dial_at,
+    StreamEnd, StreamOptions, SystemResolver, Trust,
+    dial::{DialFailure, dial_at},
 };
 
 /// The maximum number of a host name's addresses to try before resolving it again.
@@ -149,6 +150,7 @@ struct Shared {
     was_refused: AtomicBool,
     outbox: Mutex<Option<Outbox>>,
     last_error: Mutex<Option<String>>,
+    is_other_cluster: AtomicBool,
     is_retired: AtomicBool,
     peer_is_up: Notify,
 }
@@ -236,6 +238,13 @@ impl Link {
     #[must_use]
     pub fn last_error(&self) -> Option<String> {
         locked(&self.shared.last_error).clone()
+    }
+
+    /// Whether the [last error](Self::last_error) is that the peer belongs to another cluster. Peers up to release 0.1.4 do not report that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_other_cluster(&self) -> bool {
+        self.shared.is_other_cluster.load(Ordering::Relaxed)
     }
 
     fn is_retired(&self) -> bool {
@@ -363,6 +372,7 @@ impl Keeper {
         let hosts = locked(&self.shared.addrs).clone();
         let (mut reasons, mut errors, mut unresolved) = (Vec::new(), Vec::new(), None);
         self.shared.was_refused.store(false, Ordering::Relaxed);
+        let mut is_other_cluster = false;
         for host in &hosts {
             let addrs = host.resolve(&*self.resolver).await.unwrap_or_else(|error| {
                 reasons.push(format!("{host} has no address: {error}"));
@@ -372,7 +382,10 @@ impl Keeper {
             for addr in addrs.into_iter().take(MAX_ADDRS) {
                 match self.dial(host, addr).await {
                     Ok(stream) => return Some((host.clone(), stream)),
-                    Err(error) => errors.push(error),
+                    Err(failure) => {
+                        is_other_cluster |= failure.is_other_cluster;
+                        errors.push(failure.error);
+                    }
                 }
             }
         }
@@ -383,6 +396,7 @@ impl Keeper {
         reasons.extend(errors.iter().map(DialError::to_string));
         reasons.sort_unstable();
         self.failed(hosts.first()?, reasons.join("; "), "cannot reach a peer");
+        self.shared.is_other_cluster.store(is_other_cluster, Ordering::Relaxed);
         if let Some(error) = unresolved {
             self.handler.unresolved(self.peer, &error);
         }
@@ -394,13 +408,13 @@ impl Keeper {
 
     /// Connects to `addr`. If both sides send an introduction, also waits until each has accepted
     /// the other's process.
-    async fn dial(&self, host: &Address, addr: SocketAddr) -> Result<Stream, DialError> {
+    async fn dial(&self, host: &Address, addr: SocketAddr) -> Result<Stream, DialFailure> {
         let Self { peer, identity, trust, options, .. } = self;
         let (peer, own) = (*peer, self.handler.introduction());
         let identity = (identity, own.as_ref());
         let mut stream = dial_at(addr, host, peer, identity, trust, options.stream).await?;
         let (Some(own), Some(theirs)) = (own, stream.introduction()) else { return Ok(stream) };
-        let refused = |detail| DialError::Refused { addr, status: 409, detail };
+        let refused = |detail| DialFailure::from(DialError::Refused { addr, status: 409, detail });
         let process = Process::new(theirs.process.instance(), Some(addr));
         let admission = self.handler.admit(peer, process);
         let (admitted, greeting) = tokio::join!(admission, stream.greeting());
@@ -425,6 +439,7 @@ impl Keeper {
     /// is the backoff reset, so a peer that accepts connections and drops them at once is dialed no
     /// more often than one that is down.
     async fn serve(&self, addr: &Address, stream: Stream) -> bool {
+        self.shared.is_other_cluster.store(false, Ordering::Relaxed);
         let incarnation = stream.peer().incarnation;
         tracing::info!(peer = %self.peer, %addr, "connected to a peer");
         // Publish the outbox first, so that the handler can send from `connected`.

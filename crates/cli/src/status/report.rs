@@ -14,10 +14,6 @@ use super::entry::{Entries, Entry};
 /// How long a node may be down before `--check` fails. This leaves time for a restart.
 const MAX_DOWN: Duration = Duration::from_secs(60);
 
-/// Parts of the handshake errors between nodes of different clusters. Nodes report these errors only as text.
-const OTHER_CLUSTER: [&str; 3] =
-    ["backup of another cluster", "belongs to cluster", "cluster fingerprint"];
-
 /// The state of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -185,11 +181,9 @@ impl<'a> Report<'a> {
 fn rejection<'a>(entries: &'a Entries, id: &str) -> Option<&'a str> {
     let is_ready = |page: &Entry| page.status.state == Readiness::Ready;
     entries.get(id).filter(|page| page.responds() && !is_ready(page))?;
-    let views =
+    let mut views =
         entries.values().filter(|page| is_ready(page)).filter_map(|it| it.status.peers.get(id));
-    views
-        .filter_map(|view| view.last_error.as_deref())
-        .find(|error| OTHER_CLUSTER.iter().any(|part| error.contains(part)))
+    views.find_map(PeerView::other_cluster_error)
 }
 
 /// Judges a member by its own status, or by its peers' `views` of it where they know better.

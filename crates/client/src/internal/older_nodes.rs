@@ -2,7 +2,46 @@
 //!
 //! The sentences that are parsed here are those of released versions, so they cannot change.
 
-use super::{Addresses, LayoutEntry, LayoutView, NodeStatus, Severity, Summary, from_json};
+use super::{
+    Addresses, ErrorCode, LayoutEntry, LayoutView, NodeStatus, PeerView, Severity, Summary,
+    from_json,
+};
+use crate::ClientError;
+
+/// Nodes without the header `Quorate-Required-Level` name this command in its place.
+const UPGRADE_COMMAND: &str = "quorate upgrade finish";
+
+/// Gives an error with that header the form that older nodes use, because [`ClientError`] cannot get a field for a code.
+pub(crate) fn mark_needs_upgrade(detail: &mut String) {
+    if !detail.contains(UPGRADE_COMMAND) {
+        *detail += &format!("; run `{UPGRADE_COMMAND}`");
+    }
+}
+
+/// Whether a request has failed because it uses a feature that is unavailable until an upgrade is finished.
+#[must_use]
+pub fn needs_upgrade(error: &ClientError) -> bool {
+    error.to_string().contains(UPGRADE_COMMAND)
+}
+
+/// The code of a failed `upgrade finish` whose response has none.
+pub(super) fn upgrade_code(error: &ClientError) -> Option<ErrorCode> {
+    let ClientError::BadRequest { status: 409, detail } = error else { return None };
+    let rejections = ["not up: start", "still run an earlier version", "does not support it"];
+    rejections.iter().any(|it| detail.contains(it)).then_some(ErrorCode::UpgradeRejected)
+}
+
+impl PeerView {
+    /// The last error, if it shows that the peer belongs to another cluster. It has no code if either node is older.
+    #[must_use]
+    pub fn other_cluster_error(&self) -> Option<&str> {
+        let parts = ["backup of another cluster", "belongs to cluster", "cluster fingerprint"];
+        self.last_error.as_deref().filter(|error| match self.last_error_code {
+            Some(code) => code == ErrorCode::OtherCluster,
+            None => parts.iter().any(|it| error.contains(it)),
+        })
+    }
+}
 
 impl NodeStatus {
     /// Whether the node is a member. In a release without layout changes, every node is.
@@ -76,6 +115,28 @@ mod tests {
         assert_eq!(layout.brief_summary(), "n4");
         layout.summary_brief = Some("other".into());
         assert_eq!(layout.brief_summary(), "other");
+    }
+
+    #[test]
+    fn errors_are_recognized_by_their_sentences_only_without_a_code() {
+        let is_foreign = |error: &str, code: Option<&str>| {
+            let view = json!({ "last_error": error, "last_error_code": code });
+            from_json::<PeerView>(&view).unwrap().other_cluster_error().is_some()
+        };
+        assert!(is_foreign("no", Some("other_cluster")) && !is_foreign("no", None));
+        assert!(is_foreign("n1 belongs to cluster a", None));
+        assert!(!is_foreign("n1 belongs to cluster a", Some("new")));
+
+        for (detail, is_rejected) in [
+            ("n2 not up: start it, and try again", true),
+            ("n2 still run an earlier version: upgrade them first", true),
+            ("this program does not support it", true),
+            ("the upgrade is finished, but not confirmed by n2 yet", false),
+            ("the new level could not be persisted", false),
+        ] {
+            let error = ClientError::BadRequest { status: 409, detail: detail.into() };
+            assert_eq!(upgrade_code(&error).is_some(), is_rejected, "{detail}");
+        }
     }
 
     #[test]

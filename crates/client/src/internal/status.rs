@@ -164,6 +164,8 @@ pub struct PeerView {
     pub queued_bytes: usize,
     pub clock_offset_ms: Option<i64>,
     pub last_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error_code: Option<super::ErrorCode>,
 }
 
 /// The verdict of the failure detector.

@@ -200,7 +200,7 @@ fn check_publishing(
 fn parse(args: Vec<Bytes>) -> Result<Command, CommandError> {
     Command::parse(args).map_err(|(why, reply)| match why {
         Invalid::Name => CommandError::Unavailable(UNKNOWN),
-        Invalid::Arity => {
+        Invalid::Arity | Invalid::ExecArity => {
             error::fixed("ERR Wrong number of args calling Redis command from script").into()
         }
         Invalid::RepeatedKeys => CommandError::SizeLimit(reply),

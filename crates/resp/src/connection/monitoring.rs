@@ -1,15 +1,11 @@
 //! Reports the commands of a connection to the statistics, `CLIENT LIST`, `quorate top` and the log.
 
 use quorate_listener::internal::Request;
-use quorate_node::internal::TOO_MANY_SUBSCRIPTIONS;
 use quorate_redis::{CommandSpec, Database, Family, Reply};
 use tokio::time::Instant;
 
 use super::Connection;
 use crate::statistics::Call;
-
-/// Redis errors have no code for this, and the script may have run on another node.
-const SCRIPT_TIMEOUT: &[u8] = b"ERR script exceeded the time limit";
 
 impl Connection<'_> {
     pub(super) fn note_reply(&self, reply: &Reply, call: Call, now: Instant) {
@@ -25,13 +21,6 @@ impl Connection<'_> {
             || spec.changes_subscriptions()
         {
             entry.set_state(self.session.state(), self.client.principal().token_name().cloned());
-        }
-        if let (true, Reply::Error(text)) = (spec.changes_subscriptions(), reply)
-            && let Some(cause) = text.strip_prefix(b"ERR ")
-            && cause.starts_with(TOO_MANY_SUBSCRIPTIONS.as_bytes())
-        {
-            self.client
-                .note_limited(&format!("rejecting a subscription: {}", cause.escape_ascii()));
         }
         if !call.has_operations {
             // These commands wait only for the replies before theirs.
@@ -51,10 +40,7 @@ impl Connection<'_> {
             (Family::Transaction, Reply::Array(items)) => items,
             _ => return,
         };
-        for _ in results
-            .iter()
-            .filter(|it| matches!(it, Reply::Error(text) if text.starts_with(SCRIPT_TIMEOUT)))
-        {
+        for _ in results.iter().filter(|it| it.is_script_timeout()) {
             self.service.events.script_timeouts.note("a script has timed out", &entry.describe());
         }
     }

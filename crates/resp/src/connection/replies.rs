@@ -41,7 +41,10 @@ impl Connection<'_> {
             if pubsub.backlog_bytes() > MAX_OUTPUT_BYTES {
                 return self.disconnect(&Cause::Backlog);
             }
-            let Some((reply, protocol, call)) = pubsub.pop_reply(&mut self.session) else { return };
+            let Some((reply, protocol, call)) = pubsub.pop_reply(&mut self.session, &self.client)
+            else {
+                return;
+            };
             self.encode(reply, protocol, call, Instant::now());
         }
     }

@@ -92,7 +92,15 @@ impl ArchiveError {
 #[error("{} {problem}", path.display())]
 pub struct Damage {
     path: PathBuf,
-    problem: String,
+    problem: Problem,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+enum Problem {
+    #[error("is missing")]
+    Missing,
+    #[error("{0}")]
+    Other(String),
 }
 
 /// The progress of reading the files that a command needs.
@@ -331,9 +339,10 @@ impl Archive {
             }
         }
         // Retention may have deleted files in the meantime. Only the newest headers tell.
-        if found.iter().any(|(_, damage)| damage.problem == MISSING) {
+        if found.iter().any(|(_, damage)| damage.problem == Problem::Missing) {
             *self = self.reopen()?;
-            for (name, damage) in found.into_iter().filter(|(_, it)| it.problem != MISSING) {
+            for (name, damage) in found.into_iter().filter(|(_, it)| it.problem != Problem::Missing)
+            {
                 self.lose(name, damage);
             }
         }
@@ -422,8 +431,8 @@ impl Archive {
             _ => name,
         };
         let mut problem = problem_of(&*self.store, file, error)?;
-        if matches!(file, Name::Pack(..)) && problem != MISSING {
-            problem += &format!(" (in {name})");
+        if let (Name::Pack(..), Problem::Other(text)) = (file, &mut problem) {
+            *text += &format!(" (in {name})");
         }
         let damage = Damage { path: self.path(file), problem };
         self.lose(name, damage.clone());
@@ -441,16 +450,14 @@ impl Archive {
     }
 }
 
-const MISSING: &str = "is missing";
-
 /// What is wrong with a file. Fails if `error` does not indicate damage, as with a missing permission or key.
-fn problem_of(store: &dyn Store, name: Name, error: io::Error) -> Result<String, ArchiveError> {
+fn problem_of(store: &dyn Store, name: Name, error: io::Error) -> Result<Problem, ArchiveError> {
     let is_bad_sector = error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
-    Ok(match error.kind() {
-        ErrorKind::NotFound => MISSING.to_owned(),
+    Ok(Problem::Other(match error.kind() {
+        ErrorKind::NotFound => return Ok(Problem::Missing),
         ErrorKind::UnexpectedEof => "is truncated".to_owned(),
         ErrorKind::InvalidData | ErrorKind::InvalidInput => format!("is damaged: {error}"),
         _ if is_bad_sector => format!("is unreadable: {error}"),
         _ => return Err(ArchiveError::Io { path: store.path(&name.to_string()), source: error }),
-    })
+    }))
 }

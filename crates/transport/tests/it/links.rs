@@ -82,6 +82,7 @@ async fn a_peer_that_dies_is_lost_at_once_and_connected_to_again() {
         assert_eq!(peer, id("n2"));
         assert_eq!(link.try_send(&ping(2)), Err(SendError::NotConnected));
         assert_eq!(link.last_error(), Some(reason));
+        assert!(!link.is_other_cluster());
     }
     assert_eq!(next(&mut events).await, connected("n2"));
     assert!(link.is_connected());
@@ -159,6 +160,7 @@ async fn a_refused_link_keeps_the_reason() {
         let Event::Unreachable { reason, .. } = next(&mut events).await else { panic!() };
         assert!(reason.contains("refused with 421: node n1 has cluster fingerprint"), "{reason}");
         assert_eq!(link.last_error(), Some(reason));
+        assert!(link.is_other_cluster());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
-use super::{Archive, Damage, scan::Scan};
+use super::{Archive, Damage, Problem, scan::Scan};
 use crate::history::files::Name;
 
 impl Archive {
@@ -36,9 +36,9 @@ impl Archive {
         // A bucket can fail for any time between a base and its change file, and the follower may not outlive that.
         let is_being_saved = self.store.is_remote() && last == number.checked_sub(1);
         if last < Some(number) && !is_being_saved {
-            let problem = format!(
+            let problem = Problem::Other(format!(
                 "is missing: {base} is newer than all files of changes, as in an incomplete copy"
-            );
+            ));
             self.damages.push(Damage { path: self.path(Name::Changes(number)), problem });
             self.lacks_end = true;
         }
@@ -48,8 +48,8 @@ impl Archive {
         let (first, last) = numbers.into_inner();
         let problem = match last.checked_sub(first) {
             None => return,
-            Some(0) => "is missing".to_owned(),
-            Some(_) => format!("to {} are missing", Name::Changes(last)),
+            Some(0) => Problem::Missing,
+            Some(_) => Problem::Other(format!("to {} are missing", Name::Changes(last))),
         };
         self.damages.push(Damage { path: self.path(Name::Changes(first)), problem });
     }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use super::{ArchiveError, Place, problem_of};
+use super::{ArchiveError, Place, Problem, problem_of};
 use crate::history::{
     Store,
     files::Name,
@@ -30,7 +30,7 @@ pub(super) struct Scan {
     /// The change files by number. Those that are no longer listed remain: the listing may have missed their new pack.
     pub(super) entries: BTreeMap<u64, (Place, Entry)>,
     /// What is wrong with each damaged file.
-    pub(super) problems: BTreeMap<Name, String>,
+    pub(super) problems: BTreeMap<Name, Problem>,
     indexed: BTreeSet<Name>,
 }
 
