@@ -230,7 +230,10 @@ fn an_upgrade_without_all_nodes_is_rejected_with_a_code() {
     cluster.stop("n1");
     // A data directory without this file is at the oldest level.
     std::fs::remove_file(cluster.node("n1").data_dir().join("level")).unwrap();
-    cluster.start("n1");
+    cluster.spawn("n1");
+    eventually("n1 responds", PATIENCE, || {
+        cluster.node("n1").try_json("GET", "/admin/layout", b"").is_ok()
+    });
     let response = cluster.node("n1").request("POST", "/admin/upgrade/finish", "");
     assert_eq!(response.expect_status(409).json()["reason"], "upgrade_rejected");
     let failed = quorate_tests::run_in(cluster.folder(), &["upgrade", "finish"], &[]);

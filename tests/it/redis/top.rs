@@ -101,10 +101,10 @@ fn clients_are_listed_logged_and_killed() {
 fn only_a_subscription_without_memory_counts_as_a_limited_client() {
     let cluster = cluster_of(1).start();
     let node = cluster.node("n1");
-    // The first has too long a name, and the second more names than the node can hold.
-    for (names, bytes, limited) in [(1, 2_000, 0), (100_000, 100, 1)] {
+    // The first has too long a name, and the second more patterns than the node can hold.
+    for (names, bytes, limited) in [(1, 2_000, 0), (20_000, 8, 1)] {
         let names = (0..names).map(|number| format!("{number:0bytes$}"));
-        let args: Vec<_> = ["SUBSCRIBE".to_owned()].into_iter().chain(names).collect();
+        let args: Vec<_> = ["PSUBSCRIBE".to_owned()].into_iter().chain(names).collect();
         assert_eq!(node.redis().call(&args).code(), "ERR");
         assert_eq!(metric(node, "quorate_limited_clients_total"), limited);
     }
