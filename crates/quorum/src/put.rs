@@ -54,7 +54,7 @@ pub struct Put<I, V> {
     deadline: Instant,
     relax_at: Option<Instant>, // see `relax.rs`
     phase_began: Instant,
-    restamp_at: Option<Instant>, // see `awaits_acks`
+    decide_at: Option<Instant>, // see `awaits_acks` and `awaits_rejections_until`
     end: Instant,
     armed: Option<Instant>,
     replied: bool,
@@ -217,7 +217,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             deadline: now + timeout,
             relax_at: None,
             phase_began: now,
-            restamp_at: None,
+            decide_at: None,
             end: now + timeout + timeout,
             armed: None,
             replied: false,
@@ -570,7 +570,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     /// Replies to the client, or requests a version for the next phase, as soon as further
     /// responses cannot change the decision.
     fn decide(&mut self, now: Instant) {
-        let restamp_at = self.restamp_at.take();
+        let decide_at = self.decide_at.take();
         if self.replied || self.awaits_version {
             return;
         }
@@ -579,9 +579,9 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         } else if self.quorums.iter().all(|(layout, quorum)| self.answered(layout) >= quorum.w())
             && self.may_restamp()
         {
-            let at = restamp_at.unwrap_or(now + now.duration_since(self.phase_began) / 2);
+            let at = decide_at.unwrap_or(now + now.duration_since(self.phase_began) / 2);
             if now < at && self.awaits_acks() {
-                self.restamp_at = Some(at);
+                self.decide_at = Some(at);
                 return;
             }
             self.awaits_version = true;
@@ -618,6 +618,19 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
                 .all(|(it, quorum)| self.acked(it) + self.pending(it) >= quorum.w())
     }
 
+    /// Until when a write that cannot succeed waits for the remaining nodes. If they reject it too, its outcome is certain.
+    fn awaits_rejections_until(&self) -> Option<Instant> {
+        let has_other_response = self.replicas.iter().any(|it| it.counted(true).is_some());
+        if self.may_be_stored || self.round == Round::Asking || has_other_response {
+            return None;
+        }
+        let late_at = |it: &Waiting<I>| {
+            let replica = &self.replicas[it.replica];
+            it.late_at.filter(|_| !(replica.is_down && it.node == replica.id))
+        };
+        self.waiting.iter().map(late_at).min()?.filter(|at| *at < self.deadline)
+    }
+
     fn owners_in(&self, layout: InLayout) -> impl Iterator<Item = &Replica<I>> {
         self.replicas.iter().filter(move |replica| replica.layouts.has(layout))
     }
@@ -641,6 +654,10 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         let is_lost_race = self.atomic && self.is_contended();
         let is_usable = |at: &&usize| !(is_lost_race && self.replicas[**at].is_down);
         if skipped.iter().filter(is_usable).count() + fallbacks.len() < missing {
+            self.decide_at = self.awaits_rejections_until().filter(|at| now < *at);
+            if self.decide_at.is_some() {
+                return;
+            }
             let (needed, acked, outcome) = self.shortfall(layout);
             return self.reply(Err(if self.clock_stuck {
                 PutError::ClockTooFar { needed, acked, outcome }
@@ -752,7 +769,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         let deadline = (!self.replied).then_some(self.deadline);
         let end = (!self.waiting.is_empty()).then_some(self.end);
         let next =
-            [late, deadline, end, self.relax_wake(), self.restamp_at].into_iter().flatten().min();
+            [late, deadline, end, self.relax_wake(), self.decide_at].into_iter().flatten().min();
         // Keep an existing earlier timer: firing early is harmless.
         if let Some(at) = next.filter(|next| self.armed.is_none_or(|armed| *next < armed)) {
             self.armed = Some(at);

@@ -326,8 +326,8 @@ fn a_replica_that_acks_after_the_deadline_gets_no_hint() {
 fn a_write_without_a_quorum_leaves_hints() {
     let mut case = Case::sent(&["a", "b", "c"], &[], 2, false);
     case.on(refused("b"));
-    assert_eq!(case.on(refused("c")), [too_few(0, Outcome::Indeterminate)]);
-    assert_eq!(case.on(stored("a")), [keep("b"), keep("c")]);
+    case.on(refused("c"));
+    assert_eq!(case.on(stored("a")), [too_few(1, Outcome::Indeterminate), keep("b"), keep("c")]);
     case.on(kept("b"));
     case.on(kept("c"));
     assert!(case.put.is_done());
@@ -350,9 +350,23 @@ fn a_write_that_all_nodes_refused_is_rejected_and_leaves_no_hint() {
 fn a_write_that_fails_early_and_is_not_stored_leaves_no_hint() {
     let mut case = Case::sent(&["a", "b", "c"], &[], 2, false);
     case.on(refused("a"));
-    assert_eq!(case.on(refused("b")), [too_few(0, Outcome::Indeterminate)]);
+    assert_eq!(case.on(refused("b")), [case.timer(PATIENCE)]);
+    assert_eq!(case.fire_at(PATIENCE)[0], too_few(0, Outcome::Indeterminate));
     assert_eq!(case.on(refused("c")), []);
     assert!(case.put.is_done());
+}
+
+#[test]
+fn the_last_response_decides_the_outcome_of_a_write_that_cannot_succeed() {
+    for (last, reply) in [
+        (refused("c"), too_few(0, Outcome::Rejected)),
+        (stored("c"), too_few(1, Outcome::Indeterminate)),
+    ] {
+        let mut case = Case::sent(&REPLICAS, &[], 2, false);
+        case.on(refused("a"));
+        case.on(refused("b"));
+        assert_eq!(case.on(last)[0], reply);
+    }
 }
 
 #[test]
