@@ -260,6 +260,9 @@ pub enum Rejection {
         "the key is locked by a transaction whose journal has no majority; start the nodes that are down"
     )]
     StuckLock,
+    /// The cluster supports the command, but this node has not saved the cluster's level yet.
+    #[error("this node is still saving the cluster's upgrade level; retry")]
+    SavingLevel,
 }
 
 /// A feature that older releases do not support.

@@ -27,9 +27,11 @@ impl Node {
     /// Checks a command without running it, for example before its value has been received.
     ///
     /// # Errors
-    /// Those of [`RequestRules::check`].
+    /// Those of [`RequestRules::check`], or [`Rejection::SavingLevel`].
     pub fn check(&self, command: &Command, now: Now) -> Result<(), Rejection> {
-        self.rules().check(command, || self.unix_ms(now))
+        self.rules()
+            .check(command, || self.unix_ms(now))
+            .map_err(|it| self.allow_for_unsaved_level(it))
     }
 
     /// How many long polls are open.
@@ -79,6 +81,7 @@ impl Node {
 
     fn execute(&mut self, request: u64, command: Box<Command>, now: Now) -> bool {
         self.try_execute(request, command, now).unwrap_or_else(|rejection| {
+            let rejection = self.allow_for_unsaved_level(rejection);
             self.environment.routing.reply(request, rejection.into());
             false
         })

@@ -1,7 +1,7 @@
 //! The level of the cluster, and what it means for the other parts.
 
 use super::Node;
-use crate::{Level, Levels, Now, context::Environment};
+use crate::{Level, Levels, Now, Rejection, context::Environment};
 
 impl Node {
     /// The level that the cluster has reached, which decides the formats and messages that it may use.
@@ -14,6 +14,17 @@ impl Node {
     #[must_use]
     pub fn has_conditions(&self) -> bool {
         self.environment.has_promises
+    }
+
+    /// Makes a rejection retryable if it lasts only until a new level is durable.
+    pub(super) fn allow_for_unsaved_level(&self, rejection: Rejection) -> Rejection {
+        let is_unsaved = |level| self.level.reached() < level && level <= self.level.heard();
+        match rejection {
+            Rejection::NeedsUpgrade(feature) if is_unsaved(feature.level()) => {
+                Rejection::SavingLevel
+            }
+            other => other,
+        }
     }
 
     pub(crate) fn start_levels(&mut self, levels: Levels) {

@@ -467,3 +467,21 @@ fn a_joining_node_is_not_ready_before_its_membership_is_durable() {
     assert_eq!(case.replies, [(1, Rejection::NotAMember.into())]);
     assert_eq!(case.node.readiness(case.now), Err(NotReady::NotAMember));
 }
+
+#[test]
+fn a_node_that_is_saving_its_level_does_not_ask_for_an_upgrade() {
+    let needs_upgrade = Rejection::NeedsUpgrade(crate::Feature::Conditions);
+    for (founded, expected) in
+        [(Level::NEWEST, Rejection::SavingLevel), (Level::OLDEST, needs_upgrade)]
+    {
+        let mut case =
+            Case::starting(1, |it| it.levels = Some(Levels::new(Level::OLDEST, founded)));
+        // The store never completes the write of the level.
+        case.pass(Duration::from_secs(3));
+        let create =
+            Command::Write(WriteCommand { condition: Some(Condition::Absent), ..write(Some("v")) });
+        assert_eq!(case.node.check(&create, case.now), Err(expected.clone()));
+        case.command(1, create);
+        assert_eq!(case.replies, [(1, expected.into())]);
+    }
+}

@@ -273,7 +273,10 @@ impl World {
     fn skip(&self, request: &Request, reached: Reached, reply: &Reply) -> Option<Skip> {
         let is_executed = match reply {
             Reply::Rejected(
-                Rejection::NeedsUpgrade(_) | Rejection::TooManySiblings(_) | Rejection::Cancelled,
+                Rejection::NeedsUpgrade(_)
+                | Rejection::SavingLevel
+                | Rejection::TooManySiblings(_)
+                | Rejection::Cancelled,
             ) => false,
             Reply::Rejected(Rejection::NoSpace(why)) => {
                 !(request.may_need(why) && self.has_been_full(why, request))
