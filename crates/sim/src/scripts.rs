@@ -343,6 +343,7 @@ mod tests {
         suspensions::last_holder_is_lost_before_the_seal,
         suspensions::one_link_is_cut,
         suspensions::return_during_a_change,
+        suspensions::returning_node_is_ready_only_once_resumed,
         suspensions::second_node_fails,
         suspensions::second_node_fails_while_counting,
         suspensions::two_nodes_are_absent,

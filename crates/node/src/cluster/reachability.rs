@@ -2,9 +2,12 @@
 //!
 //! A node can connect to its peers while they still dial its old address, for example because DNS has cached it. If it
 //! reported ready then, a rolling restart would stop the next node, and the remaining ones would have no quorum.
+//!
+//! A peer whose first request is from a later epoch counts only once the node has adopted that epoch. The node may have been
+//! suspended or removed while it was down.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     time::{Duration, Instant},
 };
 
@@ -17,21 +20,33 @@ const WAIT_FOR_ALL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(crate) struct Reachability {
-    /// The peers that have sent a request; `None` once enough have.
-    callers: Option<BTreeSet<NodeId>>,
+    /// The peers that have sent a request, each with the epoch of its first; `None` once enough have.
+    callers: Option<BTreeMap<NodeId, u64>>,
+    /// The epoch of this node.
+    epoch: u64,
     started: Instant,
 }
 
 impl Reachability {
     pub(crate) const fn new(now: Instant) -> Self {
-        Self { callers: Some(BTreeSet::new()), started: now }
+        Self { callers: Some(BTreeMap::new()), epoch: 0, started: now }
+    }
+
+    pub(crate) const fn begin_epoch(&mut self, epoch: u64) {
+        self.epoch = epoch;
     }
 
     /// Notes a request. A peer sends one as soon as it has connected, but in a large cluster it repeats a lost one only much later.
-    pub(crate) fn called_by(&mut self, peer: NodeId, peers: &Membership<NodeId>, now: Instant) {
+    pub(crate) fn called_by(
+        &mut self,
+        peer: NodeId,
+        epoch: u64,
+        peers: &Membership<NodeId>,
+        now: Instant,
+    ) {
         let Some(callers) = &mut self.callers else { return };
         if peers.state(peer).is_some() {
-            callers.insert(peer);
+            callers.entry(peer).or_insert(epoch);
             // The wait does not start again, because readiness must not drop whenever a peer returns.
             if self.awaited(peers, now).is_empty() {
                 self.callers = None;
@@ -42,11 +57,12 @@ impl Reachability {
     /// The peers that must connect to this node before it is ready. Peers that are down are not among them.
     pub(crate) fn awaited(&self, peers: &Membership<NodeId>, now: Instant) -> Vec<NodeId> {
         let is_over =
-            |callers: &&BTreeSet<_>| !callers.is_empty() && now >= self.started + WAIT_FOR_ALL;
+            |callers: &&BTreeMap<_, _>| !callers.is_empty() && now >= self.started + WAIT_FOR_ALL;
         let Some(callers) = self.callers.as_ref().filter(|callers| !is_over(callers)) else {
             return Vec::new();
         };
-        let others = peers.iter().filter(|(peer, _)| !callers.contains(peer));
+        let others =
+            peers.iter().filter(|(peer, _)| callers.get(peer).is_none_or(|it| *it > self.epoch));
         others.filter(|(_, state)| *state != PeerState::Down).map(|(peer, _)| peer).collect()
     }
 }
@@ -71,7 +87,7 @@ mod tests {
         let (now, later) = (origin(), origin() + WAIT_FOR_ALL);
         let (peers, mut node) = (connected_peers(now), Reachability::new(now));
         assert_eq!(node.awaited(&peers, later), ["n2", "n3"].map(id));
-        node.called_by(id("n2"), &peers, now);
+        node.called_by(id("n2"), 0, &peers, now);
         assert_eq!(node.awaited(&peers, now), [id("n3")]);
         assert_eq!(node.awaited(&peers, later), []);
     }
@@ -81,7 +97,18 @@ mod tests {
         let now = origin();
         let (mut peers, mut node) = (connected_peers(now), Reachability::new(now));
         peers.lost(id("n3"), now);
-        node.called_by(id("n2"), &peers, now);
+        node.called_by(id("n2"), 0, &peers, now);
         assert_eq!(node.awaited(&connected_peers(now), now), []);
+    }
+
+    #[test]
+    fn a_peer_in_a_later_epoch_is_awaited_until_the_node_has_caught_up() {
+        let now = origin();
+        let (peers, mut node) = (connected_peers(now), Reachability::new(now));
+        node.called_by(id("n2"), 2, &peers, now);
+        node.called_by(id("n3"), 0, &peers, now);
+        assert_eq!(node.awaited(&peers, now), [id("n2")]);
+        node.begin_epoch(2);
+        assert_eq!(node.awaited(&peers, now), []);
     }
 }

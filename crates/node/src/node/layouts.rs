@@ -299,6 +299,7 @@ impl Node {
             }
         }
         self.founding = Founding::Done;
+        self.reachability.begin_epoch(epoch.number);
         self.replica.begin_epoch();
         self.issuer.change_writer();
         self.adoptions.begin_epoch();

@@ -49,7 +49,8 @@ pub enum NotReady {
         /// The read quorum.
         needed: usize,
     },
-    /// The node has just started, and these peers have not connected to it yet. They may be using an old address.
+    /// The node has just started, and these peers have not connected to it yet. They may be using an old address, or a
+    /// layout that the node has yet to save.
     NotReachedBy(Vec<NodeId>),
     /// The node has started alone with an empty data directory, and is finding out whether its cluster exists already.
     Founding,

@@ -55,7 +55,7 @@ impl Node {
         if (epoch == own && self.accepts_from(from, &message))
             || self.is_valid_in_any_epoch(&message)
         {
-            return self.dispatch(from, via, message, now);
+            return self.dispatch(epoch, from, via, message, now);
         }
         if epoch > own
             && let Some(epochs) = self.layout.epochs_mut()
@@ -67,7 +67,7 @@ impl Node {
             PeerMessage::Request {
                 body: PeerRequest::Ping { .. } | PeerRequest::Status { .. },
                 ..
-            } => return self.dispatch(from, via, message, now),
+            } => return self.dispatch(epoch, from, via, message, now),
             PeerMessage::Response {
                 id,
                 body: PeerResponse::Status { wall_ms, .. } | PeerResponse::Pong { wall_ms },
@@ -141,11 +141,18 @@ impl Node {
     }
 
     /// Returns whether the message concerns one client request and nothing else.
-    fn dispatch(&mut self, from: NodeId, via: u64, message: PeerMessage, now: Now) -> bool {
+    fn dispatch(
+        &mut self,
+        epoch: u64,
+        from: NodeId,
+        via: u64,
+        message: PeerMessage,
+        now: Now,
+    ) -> bool {
         match message {
             PeerMessage::Request { id, time_left, body } => {
                 self.environment.peers.spoke(from, now.instant);
-                self.reachability.called_by(from, &self.environment.peers, now.instant);
+                self.reachability.called_by(from, epoch, &self.environment.peers, now.instant);
                 let format = body.format();
                 let origin = Origin::Peer { node: from, via, id, format };
                 let concerns_one_request = settling::concerns_one_request(&body);

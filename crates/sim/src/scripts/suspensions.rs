@@ -59,6 +59,19 @@ pub(crate) fn fence_fails_a_write(cluster: &mut Scripted) {
     cluster.world.start_all([ABSENT]);
 }
 
+/// The absent node restarts in its old epoch, in which it has all its data.
+#[cfg(test)]
+pub(crate) fn returning_node_is_ready_only_once_resumed(cluster: &mut Scripted) {
+    cluster.begin(3, 0);
+    cluster.suspend();
+    let sealed = cluster.world.node(0).map(quorate_node::Node::epoch);
+    cluster.world.start_all([ABSENT]);
+    cluster.wait_until("readiness", |world| {
+        world.node(ABSENT).is_some_and(|it| it.readiness(world.now_at(ABSENT)).is_ok())
+    });
+    assert!(cluster.world.node(ABSENT).map(quorate_node::Node::epoch) > sealed);
+}
+
 /// Hints for the absent node are the only copies of some writes.
 pub(crate) fn hints_are_the_only_copies(cluster: &mut Scripted) {
     cluster.without_pending_writes();
