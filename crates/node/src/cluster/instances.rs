@@ -8,7 +8,8 @@
 //! has one second for that. So a half-open connection after a power loss delays a restarted node by no more.
 //!
 //! Peers report the processes that they have accepted in their [`Facts`]. While two of them have accepted different processes of
-//! a node, it is *disputed*, and its responses do not count toward quorums.
+//! a node, it is *disputed*, and its responses do not count toward quorums. A node ignores reports of a process that has not
+//! responded since the node accepted its own, as after a power loss. The reporting peer still sees the dispute, so only one of the two counts.
 
 mod facts;
 
@@ -62,6 +63,8 @@ pub(crate) struct Instances {
     verdicts: VecDeque<Verdict>,
     has_news: bool,
     must_notify_peers: bool,
+    /// Whether any two processes of a node are reported, even if one of them is ignored.
+    has_conflict: bool,
     /// Whether a peer has rejected this process, and none has accepted it since.
     was_refused: bool,
     /// For each peer that has rejected this process: the process that it prefers, and when that expires.
@@ -80,6 +83,7 @@ pub(crate) struct Instances {
 #[derive(Debug, Default)]
 struct Known {
     accepted: Option<Process>,
+    accepted_at: Option<Instant>,
     /// The connections of the accepted process, and whether this node has dialled them.
     connections: BTreeMap<u64, bool>,
     /// Whether this node has lost its dialled connection to that process, and has received no facts since. After a power loss, the
@@ -99,6 +103,8 @@ struct PeerFacts {
     number: u64,
     /// When the first facts of this connection arrived.
     first_received: Instant,
+    /// When the latest facts arrived, with or without claims.
+    last_received: Instant,
     /// The facts were true at this time or later.
     as_of: Option<Instant>,
     claims: Vec<Claim>,
@@ -189,6 +195,7 @@ impl Instances {
         // A peer that has missed a change would take a restarted node for a duplicate.
         let needs_claims = |it: &PeerFacts| it.has_pending || it.as_of < self.claims_changed;
         !self.arrivals.is_empty()
+            || self.has_conflict
             || self.send_claims_until.is_some_and(|until| now < until)
             || self.peers.values().filter_map(|known| known.facts.as_ref()).any(needs_claims)
     }
@@ -307,7 +314,7 @@ impl Instances {
             let ended = std::mem::take(&mut known.connections).into_keys();
             let replaced = |connection| Verdict::Replaced { connection, by: process };
             self.verdicts.extend(ended.map(replaced));
-            known.proven = None;
+            (known.proven, known.accepted_at) = (None, Some(now));
             let replaced = known.accepted.map(|first| (first.instance, process));
             // Otherwise peers would consider the node disputed until the next status request.
             self.must_notify_peers |= replaced.is_some();
@@ -340,6 +347,7 @@ impl Instances {
                 disputed.insert(node);
             }
         };
+        let mut has_predecessor = false;
         self.rivals.retain(|_, (_, until)| now < *until);
         self.rivals.values().for_each(|(rival, _)| note(id, *rival));
         for (&peer, known) in &self.peers {
@@ -348,10 +356,29 @@ impl Instances {
                 .facts
                 .iter()
                 .filter(|it| it.outdated_at.is_none() && states.get(&peer) == Some(&PeerState::Up));
-            let claims = facts.flat_map(|facts| &facts.claims).filter(|claim| !claim.is_pending);
-            claims.for_each(|claim| note(claim.node, claim.process));
+            let claims = facts.flat_map(|facts| facts.claims.iter().map(move |it| (facts, it)));
+            for (facts, claim) in claims.filter(|(_, claim)| !claim.is_pending) {
+                match self.is_predecessor(claim, facts) {
+                    true => has_predecessor = true,
+                    false => note(claim.node, claim.process),
+                }
+            }
         }
+        self.has_conflict = has_predecessor || !disputed.is_empty();
         disputed
+    }
+
+    /// Whether a reported process last responded before this node accepted another one.
+    ///
+    /// Time in transit, and facts that omit their claims, make the response seem later. That errs on the side of a dispute.
+    fn is_predecessor(&self, claim: &Claim, facts: &PeerFacts) -> bool {
+        let Some(Known { accepted: Some(own), accepted_at: Some(at), .. }) =
+            self.peers.get(&claim.node)
+        else {
+            return false;
+        };
+        own.instance != claim.process.instance
+            && claim.answered_ago > Some(facts.last_received.saturating_duration_since(*at))
     }
 }
 
@@ -531,7 +558,11 @@ impl Instances {
             (self.has_news, self.was_refused) = (true, true);
             return News::default();
         }
-        self.peers.entry(from).and_modify(|known| known.may_have_ended = false);
+        if let Some(known) = self.peers.get_mut(&from) {
+            known.may_have_ended = false;
+            known.facts.iter_mut().for_each(|it| it.last_received = cx.now.instant);
+        }
+        self.has_news |= self.has_conflict;
         let is_accepted_again = std::mem::take(&mut self.was_refused);
         let members = cx.ring.nodes().iter().map(|node| node.id).filter(|id| *id != cx.id);
         if let Some((own, theirs)) = self.cluster.as_mut().zip(cluster) {
@@ -572,7 +603,15 @@ impl Instances {
             self.has_news |= self.rivals.remove(&from).is_some();
         }
         let has_pending = claims.iter().any(|claim| claim.is_pending);
-        let facts = PeerFacts { number, first_received, as_of, claims, has_pending, outdated_at };
+        let facts = PeerFacts {
+            number,
+            first_received,
+            last_received: now,
+            as_of,
+            claims,
+            has_pending,
+            outdated_at,
+        };
         self.peers.entry(from).or_default().facts = Some(facts);
         self.has_news |= is_new || !self.arrivals.is_empty();
         unproven

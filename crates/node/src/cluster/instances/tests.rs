@@ -132,3 +132,21 @@ fn rare_pings_do_not_prolong_the_claim_of_a_process_whose_connection_was_lost() 
     instances.told(id("n2"), Facts::default(), cx);
     assert_eq!(claims(&mut instances), 1, "it still uses its own connection");
 }
+
+#[test]
+fn a_report_of_the_previous_process_causes_a_dispute_only_if_it_may_have_responded_again() {
+    let report =
+        |ago| Some(vec![Claim { answered_ago: Some(ago), ..Claim::new(id("n2"), process(4)) }]);
+    for (later, is_disputed) in [(report(700 * MS), false), (report(100 * MS), true), (None, true)]
+    {
+        let mut surroundings = Surroundings::new(3);
+        let mut instances = instances(&mut surroundings);
+        for (number, claims, expected) in [(1, report(200 * MS), false), (2, later, is_disputed)] {
+            let cx = &surroundings.context();
+            instances.told(id("n3"), Facts { number, claims, ..Facts::default() }, cx);
+            assert_eq!(instances.run(cx).unwrap().disputed.contains(&id("n2")), expected);
+            assert!(instances.is_unsettled(cx.now.instant), "peers need the current ages");
+            surroundings.pass(500 * MS);
+        }
+    }
+}
