@@ -139,6 +139,10 @@ impl PubSub {
         }
     }
 
+    pub(crate) fn disconnected(&mut self, peer: NodeId) {
+        self.links.entry(peer).and_modify(Link::disconnected);
+    }
+
     /// Replies to the commands that need not wait any longer, and sends the batches that are due.
     pub(crate) fn run(&mut self, cx: &mut Context<'_>) {
         if !self.is_in_use {

@@ -29,6 +29,7 @@ impl Node {
         self.hand_over_all(now);
         self.environment.peers.lost(peer, now.instant);
         self.layout.set_connected(peer, false);
+        self.pubsub.disconnected(peer);
         self.instances.parted(peer);
         self.level.parted(peer);
         self.incarnations.disconnected(peer);

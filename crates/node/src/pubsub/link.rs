@@ -34,6 +34,9 @@ pub(super) struct Link {
     former_process: Option<u64>,
     pub(super) outbound: Outbound,
     sending: Sending,
+    /// The position after the last event that was sent, and its value when a connection was last lost.
+    sent_end: u64,
+    lost_end: u64,
     /// The commands that wait for the peer, each with the position that it must acknowledge.
     waiting: VecDeque<(u64, u64)>,
     unannounced: Option<Unannounced>,
@@ -99,6 +102,8 @@ impl Link {
             former_process: None,
             outbound,
             sending: Sending::NotBefore(now),
+            sent_end: position,
+            lost_end: position,
             waiting: VecDeque::new(),
             unannounced,
             inbound: None,
@@ -125,6 +130,10 @@ impl Link {
             self.restart(own, now);
         }
         self.probe(now);
+    }
+
+    pub(super) const fn disconnected(&mut self) {
+        self.lost_end = self.sent_end;
     }
 
     /// Sends at least one event, whose acknowledgement shows whether the peer still has the stream.
@@ -200,6 +209,7 @@ impl Link {
             let batch = self.outbound.batch(process, now);
             let bytes = batch.events.iter().map(RelayEvent::size_bytes).sum();
             let (start, end) = (batch.start, self.outbound.end());
+            self.sent_end = batch.first + batch.events.len() as u64;
             let body = PeerRequest::Relay(Box::new(batch));
             // A batch that is slow to transmit must not time out on every attempt.
             let waited = self.outbound.waiting_since.map_or(Duration::ZERO, |since| now - since);
@@ -315,12 +325,20 @@ impl Link {
         }
     }
 
-    /// Ends both streams if the peer has restarted.
+    /// Handles a restart of the peer. Its new subscribers get the queued messages, except those that its former process may have delivered.
     fn identify(&mut self, process: u64, own: &Subscribers, now: Instant) {
-        if let Some(former) = self.process.replace(process).filter(|it| *it != process) {
-            (self.former_process, self.outbound.waiting_since) = (Some(former), None);
-            self.forget_inbound(now);
-            self.restart(own, now);
+        let Some(former) = self.process.replace(process).filter(|it| *it != process) else {
+            return;
+        };
+        self.outbound.waiting_since = Some(now);
+        self.forget_inbound(now);
+        if self.former_process.replace(former) == Some(process) {
+            return self.restart(own, now); // it may have any of the messages
+        }
+        // A stream that is still at its beginning continues, because the new process may have accepted it.
+        if self.outbound.first > self.outbound.start {
+            self.outbound.restart_from(self.lost_end, own.listing(), now);
+            self.await_new_stream();
         }
     }
 
@@ -330,6 +348,10 @@ impl Link {
 
     fn restart(&mut self, own: &Subscribers, now: Instant) {
         self.outbound.restart(own.listing(), now);
+        self.await_new_stream();
+    }
+
+    fn await_new_stream(&mut self) {
         let positions = self.waiting.iter_mut().map(|(_, position)| position);
         for position in positions.chain(self.unannounced.as_mut().map(|it| &mut it.end)) {
             *position = self.outbound.end();
@@ -419,5 +441,33 @@ mod tests {
         assert!(cx.unanswered(call).is_some());
         link.close(cx);
         assert_eq!(cx.unanswered(call), None);
+    }
+
+    #[test]
+    fn a_restarted_peer_gets_the_messages_that_were_not_sent_to_its_former_process() {
+        let (mut surroundings, mut own) = (Surroundings::new(2), Subscribers::default());
+        let [old, new] = ["old", "new"].map(|it| {
+            Arc::new(Message { is_sharded: false, channel: "news".into(), payload: it.into() })
+        });
+        let ack = |process, next| {
+            Some(PeerResponse::Relayed(RelayAck { process, next, filtered_age: None }))
+        };
+        let cx = &mut surroundings.context();
+        let mut link = Link::new(id("n2"), 0, None, RemovedLink::default(), &own, cx.now.instant);
+        link.send(1, &own, cx);
+        link.responded(ack(2, Some(1)), &mut own, cx);
+        link.offer(&old, cx.now.instant);
+        link.send(1, &own, cx);
+        link.disconnected();
+        link.responded(None, &mut own, cx);
+
+        surroundings.pass(100 * MS);
+        let cx = &mut surroundings.context();
+        link.offer(&new, cx.now.instant);
+        link.send(1, &own, cx);
+        link.responded(ack(3, None), &mut own, cx);
+        let batch = link.outbound.batch(1, cx.now.instant);
+        assert_eq!(batch.events, [RelayEvent::Listed, RelayEvent::Message(new)]);
+        assert_eq!(batch.dropped_age, Some(100 * MS));
     }
 }

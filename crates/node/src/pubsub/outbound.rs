@@ -65,6 +65,22 @@ impl Outbound {
         self.listing_bytes = self.bytes;
     }
 
+    /// Like [`restart`](Self::restart), but moves the messages from `position` on to the new stream.
+    pub(super) fn restart_from(
+        &mut self,
+        position: u64,
+        listing: impl Iterator<Item = RelayEvent>,
+        now: Instant,
+    ) {
+        let later = (self.first..)
+            .zip(&self.events)
+            .filter(|(at, event)| *at >= position && matches!(event, RelayEvent::Message(_)));
+        let messages: Vec<_> = later.map(|(_, event)| event.clone()).collect();
+        let times = self.published.split_off(self.published.len() - messages.len());
+        self.restart(listing, now);
+        messages.into_iter().zip(times).for_each(|(message, at)| self.push(message, at));
+    }
+
     pub(super) fn has_only_changes(&self) -> bool {
         self.published.is_empty() && !self.events.is_empty()
     }
