@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+/// The default of [`MembershipOptions::ping_every`].
+pub const PING_INTERVAL: Duration = Duration::from_millis(500);
+/// The default of [`MembershipOptions::down_after`].
+pub const DOWN_AFTER: Duration = PING_INTERVAL.saturating_mul(4);
+
 /// The ping interval and timeouts of the failure detector.
 ///
 /// The suspicion level φ grows while a peer does not respond. It is −log₁₀ of the probability that
@@ -50,13 +55,13 @@ impl Default for MembershipOptions {
     /// peers stop responding together, marking them down takes 2 s longer.
     fn default() -> Self {
         Self {
-            ping_every: Duration::from_millis(500),
-            acceptable_pause: Duration::from_millis(400),
-            least_deviation: Duration::from_millis(100),
+            ping_every: PING_INTERVAL,
+            acceptable_pause: PING_INTERVAL * 4 / 5,
+            least_deviation: PING_INTERVAL / 5,
             suspect_phi: 1.0,
             down_phi: 8.0,
-            down_after: Duration::from_secs(2),
-            doubt_self_for: Duration::from_secs(2),
+            down_after: DOWN_AFTER,
+            doubt_self_for: DOWN_AFTER,
         }
     }
 }

@@ -21,6 +21,7 @@ mod replica;
 mod request;
 #[cfg(test)]
 mod testing;
+mod timing;
 mod watch;
 
 pub use api::{

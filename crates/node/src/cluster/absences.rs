@@ -11,12 +11,12 @@ use quorate_membership::{Membership, PeerState};
 use quorate_planted::planted;
 use quorate_record::NodeId;
 
+use crate::timing::FAILURE_REPORTED_WITHIN;
+
 /// Pings wake the node about this often, so the check needs no timer.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// The longest pause before an automatic suspension, after a new epoch or a failed attempt.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// The other members report a failure at most this long after this node has noticed it.
-const REPORTED_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct Absences {
@@ -72,7 +72,7 @@ impl Absences {
 
     /// Whether a peer is down for this node only: another member still hears from it, long after a failure would have shown.
     pub(crate) fn is_only_cut_off(&self, peer: NodeId, now: Instant) -> bool {
-        self.down_for(peer, now) >= REPORTED_WITHIN
+        self.down_for(peer, now) >= FAILURE_REPORTED_WITHIN
             && self.down.get(&peer).is_some_and(|it| it.absent_since.is_none())
     }
 

@@ -12,10 +12,7 @@
 mod persisted;
 mod recovery;
 
-use std::{
-    mem,
-    time::{Duration, Instant},
-};
+use std::{mem, time::Instant};
 
 use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Timestamp, Writer};
@@ -32,10 +29,8 @@ use crate::{
         routing::{Origin, StoreWaiter, Waiter},
     },
     replica::ReplicaStatus,
+    timing::STATUS_TIMEOUT,
 };
-
-/// The timeout of a status request.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Incarnations {

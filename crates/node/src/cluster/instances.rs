@@ -24,26 +24,15 @@ use quorate_record::NodeId;
 
 pub use self::facts::{Claim, Facts, Instance, Process, Verdict};
 use crate::{
-    ClusterId, PeerMessage, PeerRequest, PeerResponse, cluster::cluster_id::Agreement,
+    ClusterId, PeerMessage, PeerRequest, PeerResponse,
+    cluster::cluster_id::Agreement,
     context::Context,
+    timing::{MAX_PROCESS_SILENCE, PROCESS_TIMEOUT, SEND_CLAIMS_FOR, VERDICT_POLL_INTERVAL},
 };
-
-/// How long the first process has to respond to a ping after a second one has arrived.
-const RESPOND_WITHIN: Duration = Duration::from_secs(1);
-
-/// The interval between status requests while a process waits for its verdict.
-const POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// How long a rejected process stays rejected, unless it is found at the node's address. Otherwise a copy that keeps retrying
 /// would replace a node that is being restarted.
 const HOLD_OFF: Duration = Duration::from_secs(30);
-
-/// An accepted process that has been unresponsive for longer is not reported to other nodes.
-const MAX_SILENCE: Duration = Duration::from_secs(2);
-
-/// How long the full list of accepted processes is sent after a change. The longest interval between pings is added, so that
-/// every peer gets it.
-const SEND_CLAIMS_FOR: Duration = Duration::from_secs(3);
 
 /// With more peers than this, the accepted processes are not checked for changes before every status request.
 const FEW_PEERS: usize = 16;
@@ -153,7 +142,7 @@ impl Instances {
     pub(crate) fn peer_up(&mut self, peer: NodeId, now: Instant) {
         if let Some(facts) = self.peers.get_mut(&peer).and_then(|known| known.facts.as_mut()) {
             let is_new_connection =
-                facts.as_of.is_none() && now < facts.first_received + RESPOND_WITHIN;
+                facts.as_of.is_none() && now < facts.first_received + PROCESS_TIMEOUT;
             facts.outdated_at = (!is_new_connection).then_some(now);
         }
     }
@@ -212,7 +201,7 @@ impl Instances {
     fn take_status_due(&mut self, now: Instant) -> bool {
         let mut asks = std::mem::take(&mut self.must_notify_peers);
         for arrival in self.arrivals.values_mut().filter(|arrival| arrival.ask_at <= now) {
-            arrival.ask_at = now + POLL_EVERY;
+            arrival.ask_at = now + VERDICT_POLL_INTERVAL;
             asks = true;
         }
         asks
@@ -322,7 +311,7 @@ impl Instances {
             // This is now the first process, and gets its time to respond.
             for other in self.arrivals.values_mut().filter(|other| other.peer == peer) {
                 (other.since, other.ask_at) = (now, now);
-                other.accept_at = now + RESPOND_WITHIN;
+                other.accept_at = now + PROCESS_TIMEOUT;
             }
         }
         (known.accepted, known.may_have_ended) = (Some(process), false);
@@ -475,7 +464,7 @@ impl Instances {
         // then they cannot report which process of `peer` was first.
         let is_untried = |(id, state): (NodeId, _)| id != peer && state == PeerState::Suspect;
         let is_alone = !is_dialled && cx.peers.iter().any(is_untried);
-        let accept_at = now + if is_alone { 2 * RESPOND_WITHIN } else { RESPOND_WITHIN };
+        let accept_at = now + if is_alone { 2 * PROCESS_TIMEOUT } else { PROCESS_TIMEOUT };
         let arrival = Arrival { peer, process, is_dialled, since: now, accept_at, ask_at: now };
         self.arrivals.insert(connection, arrival);
         self.looked = None;
@@ -535,7 +524,7 @@ impl Instances {
             let rest = if known.may_have_ended { Duration::ZERO } else { peers.longest_rest() };
             let evidence = peers.evidence(peer, now);
             let heard = evidence.and_then(|it| it.last_answered.max(it.last_spoke));
-            heard.is_some_and(|at| ago(at) < MAX_SILENCE + rest)
+            heard.is_some_and(|at| ago(at) < MAX_PROCESS_SILENCE + rest)
         };
         let accepted = self.peers.iter().filter_map(|(&node, known)| {
             let process = known.accepted.filter(|_| is_heard(node, known))?;

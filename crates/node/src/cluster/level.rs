@@ -21,10 +21,9 @@ use crate::{
         Context,
         routing::{Origin, StoreWaiter, Waiter},
     },
+    timing::MAX_LEVELS_AGE,
 };
 
-/// How long a peer's report of its levels stays valid. Peers report them with each status, twice a second.
-const MAX_AGE: Duration = Duration::from_secs(5);
 /// How long the operator waits for the nodes to persist the new level.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before a failed write of the level is retried.
@@ -306,7 +305,7 @@ impl ClusterLevel {
             return Err(UpgradeError::Unsupported);
         }
         let is_newest = |peer: &NodeId| {
-            let told = self.peers.get(peer).filter(|(_, at)| cx.now.instant < *at + MAX_AGE);
+            let told = self.peers.get(peer).filter(|(_, at)| cx.now.instant < *at + MAX_LEVELS_AGE);
             told.is_some_and(|(levels, _)| levels.newest >= Level::NEWEST)
         };
         let peers = cx.peers.iter().map(|(peer, _)| peer);

@@ -14,10 +14,10 @@ use std::{
 use quorate_membership::{Membership, PeerState};
 use quorate_record::NodeId;
 
+use crate::timing::LINK_DISAGREEMENT;
+
 pub(crate) use self::disk::DiskWatch;
 
-/// Failure detectors that disagree for this long show a faulty link. Those of healthy links notice a failure within about a ping.
-const DISAGREEMENT: Duration = Duration::from_millis(1_200);
 /// A faulty link or a slow disk of a peer is remembered for this long, because such faults come and go.
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
 /// Once the delegate avoids a flapping link, little else shows that it still flaps.
@@ -101,7 +101,7 @@ impl Health {
             self.peers.insert(from, peer);
         }
         let had_faulty_link = self.faulty_link_at.is_some();
-        let is_evident = disagrees_since.is_some_and(|since| since + DISAGREEMENT <= now);
+        let is_evident = disagrees_since.is_some_and(|since| since + LINK_DISAGREEMENT <= now);
         self.faulty_link_at = is_evident.then_some(now).or(self.faulty_link_at.filter(is_recent));
         let unresponsive = self.unresponsive.len();
         self.unresponsive.retain(|_, at| now < *at + UNRESPONSIVE_FOR);

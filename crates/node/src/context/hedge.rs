@@ -6,20 +6,15 @@ use quorate_membership::{Membership, Reason};
 use quorate_planted::buggify;
 use quorate_record::NodeId;
 
-use crate::Limits;
+use crate::{
+    Limits,
+    timing::{DELAY_WITHOUT_BUDGET, HEDGE_DELAY, MAX_BUSY_TIME},
+};
 
 /// Each read adds this to the budget, so hedges stay below a tenth of the reads.
 const EARNED_PER_READ: f64 = 0.1;
 /// With a shorter delay, nearly every read would hedge.
 const MIN_DELAY: Duration = Duration::from_millis(1);
-/// The delay until a response time has been measured.
-const FIRST_DELAY: Duration = Duration::from_millis(20);
-
-/// A read without budget waits this much longer, and then hedges if its replica [hangs](is_hanging).
-pub(crate) const DELAY_WITHOUT_BUDGET: Duration = Duration::from_millis(40);
-
-/// A peer that responds to nothing for less than this may only be overloaded.
-pub(crate) const MAX_BUSY_TIME: Duration = Duration::from_millis(100);
 
 /// How soon a peer is expected to respond. Less is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -136,7 +131,7 @@ impl HedgePolicy {
     }
 
     fn delay(&self, timeout: Duration) -> Duration {
-        let delay = self.mean.map_or(FIRST_DELAY, |mean| mean + self.deviation * 4);
+        let delay = self.mean.map_or(HEDGE_DELAY, |mean| mean + self.deviation * 4);
         delay.clamp(MIN_DELAY, timeout.max(MIN_DELAY))
     }
 

@@ -27,10 +27,7 @@ use self::{
     level4::Contention,
     place::{Place, TakenBack},
 };
-pub(super) use self::{
-    preference::Preference,
-    take_back::{PATIENCE, usual_rtt},
-};
+pub(super) use self::{preference::Preference, take_back::usual_rtt};
 use super::{
     Action, KeyRequest, TimeoutScale, WriteExtras,
     direct::{ExtraOwners, WrittenInRound},
@@ -45,6 +42,7 @@ use super::{
 use crate::{
     Expiry, KeyAction, KeyOperation, Level, PeerResponse, PendingWriteStatus, Refusal, Reply,
     context::{Context, ids::IdMap, quorums::Resize},
+    timing::AVOID_AFTER_REJECTION,
 };
 
 /// The operations of this node's clients that need a round, and those that peers forward to it.
@@ -405,7 +403,7 @@ impl Forwarder {
 
     /// Passes over a peer that has not responded in time.
     pub(super) fn avoid(&mut self, peer: NodeId, now: Instant) {
-        self.preference.avoid(peer, preference::AVOID_AFTER_REJECTION, now);
+        self.preference.avoid(peer, AVOID_AFTER_REJECTION, now);
     }
 
     pub(super) fn stop_avoiding(&mut self, peer: NodeId) {

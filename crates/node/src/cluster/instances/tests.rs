@@ -81,7 +81,7 @@ fn claims_from_before_a_partition_cause_a_dispute_only_once_they_are_confirmed()
         Facts { number: 1, claims, ..Facts::default() },
         &surroundings.context(),
     );
-    let later = surroundings.now.instant + 5 * RESPOND_WITHIN;
+    let later = surroundings.now.instant + 5 * PROCESS_TIMEOUT;
     instances.peer_up(id("n3"), later);
     assert!(instances.run(&surroundings.context()).unwrap().disputed.is_empty());
     instances.answered(id("n3"), later);
@@ -123,7 +123,7 @@ fn rare_pings_do_not_prolong_the_claim_of_a_process_whose_connection_was_lost() 
     let mut instances = instances(&mut surroundings);
     instances.arrived(2, id("n2"), process(5), false, &surroundings.context());
     instances.run(&surroundings.context());
-    surroundings.pass(MAX_SILENCE);
+    surroundings.pass(MAX_PROCESS_SILENCE);
     let cx = &surroundings.context();
     let claims = |it: &mut Instances| it.facts(cx.peers, cx.now.instant).claims.unwrap().len();
     assert_eq!(claims(&mut instances), 1);

@@ -10,14 +10,12 @@ use crate::{
     context::{Context, quorums::Resize, routing::Timer},
     request::{
         direct::Entry,
-        forwarder::{Earlier, PATIENCE},
+        forwarder::Earlier,
         header::{ClientOperation, Header, Mode},
         participants::sees_majority,
     },
+    timing::{PATIENCE_DIVISOR, TAKEOVER_PATIENCE},
 };
-
-/// Requests wait for this fraction of the default timeout before they move to peers.
-const PATIENCE_DIVISOR: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct VersionWaits {
@@ -76,9 +74,9 @@ impl VersionWaits {
 
     /// Whether a round has waited for its versions so long that peers should coordinate instead. The disk may have stalled.
     pub(super) fn is_overdue(&self, now: Instant) -> bool {
-        self.queue
-            .iter()
-            .any(|it| matches!(it, VersionWait::Swap { since, .. } if *since + PATIENCE <= now))
+        self.queue.iter().any(
+            |it| matches!(it, VersionWait::Swap { since, .. } if *since + TAKEOVER_PATIENCE <= now),
+        )
     }
 
     pub(super) fn resize(&mut self, resize: Resize) {

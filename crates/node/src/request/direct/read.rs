@@ -22,7 +22,7 @@ use crate::{
     api::{peer::value_bytes, step::Step},
     context::{
         Context,
-        hedge::{DELAY_WITHOUT_BUDGET, is_hanging},
+        hedge::is_hanging,
         quorums::Resize,
         routing::{Timer, Waiter},
     },
@@ -36,6 +36,7 @@ use crate::{
         stored_results::may_be_from_round,
         transaction::{StepFailure, StepReply, failed_read, refused_step},
     },
+    timing::DELAY_WITHOUT_BUDGET,
 };
 
 /// A read repair gets at least this time, since it may be sent at the deadline of the read.

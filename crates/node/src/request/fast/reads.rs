@@ -16,10 +16,11 @@ use crate::{
     api::read_batch::{LookupResult, LookupResults},
     context::{
         Environment,
-        hedge::{MAX_BUSY_TIME, is_hanging, responsiveness, unresponsive_for},
+        hedge::{is_hanging, responsiveness, unresponsive_for},
         routing::Waiter,
     },
     request::direct::{HandedOverRead, max_wait_for_node},
+    timing::{MAX_BUSY_TIME, PATIENCE_DIVISOR},
 };
 
 /// The results of a call that its batch has not processed yet.
@@ -273,7 +274,8 @@ impl FastPath {
         let (is_single, has_hedged) = (batch.single().is_some(), batch.has_hedged());
         let is_continued = own_record(batch, *own).is_some();
         let until = batch.terms.began + max_wait_for_node(batch.terms.timeout);
-        let (now, patience) = (cx.now.instant, MAX_BUSY_TIME.min(batch.terms.timeout / 8));
+        let (now, patience) =
+            (cx.now.instant, MAX_BUSY_TIME.min(batch.terms.timeout / PATIENCE_DIVISOR));
         let hangs = late.iter().any(|&(peer, sent)| is_hanging(peers, peer, sent, now));
         let hedge_may_help = || {
             (!has_hedged || batch.awaits_hedges())

@@ -11,6 +11,7 @@ use super::read_batch::{Read, ReadBatch};
 use crate::{
     api::read_batch::MAX_BATCHED_READS,
     request::{KeyRequest, header::Header},
+    timing::HEDGE_RECHECK_INTERVAL,
 };
 
 /// Set in the ids of calls and store requests of the fast path, and in no others.
@@ -32,9 +33,6 @@ const MAX_WRITE_TIME: Duration = Duration::from_millis(400);
 
 /// A write with fewer acks than a majority waits this long for more, before it is handed over and becomes a pending write.
 const MAJORITY_WAIT: Duration = Duration::from_millis(2);
-
-/// How often an overdue read that cannot hedge is checked.
-const RECHECK_AFTER: Duration = Duration::from_millis(20);
 
 /// Whether this id belongs to the fast path.
 pub(crate) fn is_fast(id: u64) -> bool {
@@ -291,7 +289,7 @@ impl Slots {
 
     /// Schedules another check of an overdue read. Returns `false` if that would not be before `until`.
     pub(super) fn schedule_recheck(&mut self, id: u64, until: Instant, now: Instant) -> bool {
-        let at = now + RECHECK_AFTER;
+        let at = now + HEDGE_RECHECK_INTERVAL;
         if at < until {
             self.late_reads.0.push_back((at, call_id(id, 0)));
         }

@@ -6,8 +6,10 @@ use quorate_planted::planted;
 use quorate_quorum::{Failure, Outcome, PutError};
 use quorate_record::Timestamp;
 
-use super::preference::{AVOID_AFTER_REJECTION, AVOID_AFTER_TIMEOUT};
-use crate::{OperationOutcome, OperationResult, PeerResponse, Refusal, RequestFailure};
+use crate::{
+    OperationOutcome, OperationResult, PeerResponse, Refusal, RequestFailure,
+    timing::{AVOID_AFTER_REJECTION, AVOID_AFTER_TIMEOUT},
+};
 
 /// How the call with a forwarded copy has ended.
 #[derive(Clone, Debug, PartialEq)]

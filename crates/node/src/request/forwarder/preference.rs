@@ -10,12 +10,8 @@ use quorate_record::{Key, NodeId};
 use crate::{
     PeerRequest,
     context::{Context, routing::Waiter},
+    timing::AVOID_AFTER_TIMEOUT,
 };
-
-/// How long a peer is passed over after it has rejected an operation. Trying it again costs only a round trip.
-pub(super) const AVOID_AFTER_REJECTION: Duration = Duration::from_millis(250);
-/// How long a peer is passed over after an operation has timed out there. Trying it again may cost a request.
-pub(super) const AVOID_AFTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct Preference {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_quorum::internal::Ticket;
 use quorate_record::{Timestamp, Version};
 
-use super::{Forwarder, preference::AVOID_AFTER_REJECTION};
+use super::Forwarder;
 use crate::{
     Forward, KeyAction, KeyOperation, PeerResponse, Refusal,
     context::{Context, routing::Origin},
@@ -15,12 +15,8 @@ use crate::{
         pending::{PendingOperation, RetryState, Sender},
         proposer::Proposer,
     },
+    timing::STOP_LINGER,
 };
-
-/// How long a node that is stopping stays after its last response to a forwarded operation. Meanwhile that response is sent, and
-/// the operations that peers had already sent are rejected.
-const LINGER: Duration = Duration::from_millis(100);
-const _: () = assert!(LINGER.as_millis() < AVOID_AFTER_REJECTION.as_millis());
 
 impl Forwarder {
     /// Queues an operation that a peer has forwarded, unless the peer is better placed to coordinate it. This node `is_delayed`
@@ -104,7 +100,7 @@ impl Forwarder {
 
     /// Whether a response to a forwarded operation may still be on its way out.
     pub(crate) fn has_just_responded(&self, now: Instant) -> bool {
-        self.responded.is_some_and(|at| now < at + LINGER)
+        self.responded.is_some_and(|at| now < at + STOP_LINGER)
     }
 
     /// Rejects forwarded operations from now on. Their outcomes would be unknown if the process ended first.

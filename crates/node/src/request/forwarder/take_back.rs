@@ -8,19 +8,14 @@ use std::time::Duration;
 use quorate_planted::{buggify, planted};
 use quorate_record::NodeId;
 
-use super::{
-    Forwarder, forward::SentOperation, next_step::ForwardResult, place::Place,
-    preference::AVOID_AFTER_TIMEOUT,
-};
+use super::{Forwarder, forward::SentOperation, next_step::ForwardResult, place::Place};
 use crate::{
     OperationOutcome,
     context::{Context, ids::sorted, routing::Timer},
     request::{pending::PendingOperation, proposer::Proposer},
+    timing::{AVOID_AFTER_TIMEOUT, TAKEOVER_CHECK_INTERVAL, TAKEOVER_PATIENCE},
 };
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// A coordinator is pinged after this plus a round trip, and has this plus two round trips to respond.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(35);
 /// A round whose first attempt fails takes this many round trips, including the forwarding.
 pub(super) const SLOW_ROUND_TRIPS: u32 = 5;
 /// The average round trip of a healthy peer is at most this many times its baseline.
@@ -29,7 +24,10 @@ const MAX_JITTER: u32 = 3;
 impl Forwarder {
     pub(super) fn schedule_check(&mut self, cx: &mut Context<'_>) {
         if self.check_at.is_none() {
-            cx.set_timer(*self.check_at.insert(cx.now.instant + CHECK_INTERVAL), Timer::Forwards);
+            cx.set_timer(
+                *self.check_at.insert(cx.now.instant + TAKEOVER_CHECK_INTERVAL),
+                Timer::Forwards,
+            );
         }
     }
 
@@ -38,23 +36,22 @@ impl Forwarder {
         let now = cx.now.instant;
         // If this node was stalled itself, responses may be waiting in its sockets.
         let stall = self.check_at.take().map_or(Duration::ZERO, |at| now - at.min(now));
-        if stall > PATIENCE {
+        if stall > TAKEOVER_PATIENCE {
             self.sent.values_mut().for_each(|it| it.at = now.min(it.at + stall));
         }
         planted!(SilentCoordinatorAwaited, return);
         let is_hasty = buggify!(NoPatience);
-        let slow = self
-            .sent
-            .iter()
-            .filter(|(_, it)| it.pending.is_retryable() && (is_hasty || it.at + PATIENCE <= now));
+        let slow = self.sent.iter().filter(|(_, it)| {
+            it.pending.is_retryable() && (is_hasty || it.at + TAKEOVER_PATIENCE <= now)
+        });
         for id in sorted(slow.map(|(id, _)| id)) {
             let Some(&SentOperation { to, at, ref pending, .. }) = self.sent.get(&id) else {
                 continue;
             };
             let (waited, rtt) = (now - at, usual_rtt(to, cx));
             let time_left = pending.deadline.saturating_duration_since(now);
-            if waited >= PATIENCE + rtt {
-                self.preference.probe(to, PATIENCE + 2 * rtt + stall, cx);
+            if waited >= TAKEOVER_PATIENCE + rtt {
+                self.preference.probe(to, TAKEOVER_PATIENCE + 2 * rtt + stall, cx);
             }
             // It may be cut off from the other owners.
             let is_stuck = waited >= time_left.max(slow_round_at(to, cx));
@@ -84,7 +81,7 @@ impl Forwarder {
 
     /// Pings a peer on which transactions depend. Call it repeatedly until the peer responds or counts as unresponsive.
     pub(crate) fn probe(&mut self, peer: NodeId, cx: &mut Context<'_>) {
-        self.preference.probe(peer, PATIENCE + 2 * usual_rtt(peer, cx), cx);
+        self.preference.probe(peer, TAKEOVER_PATIENCE + 2 * usual_rtt(peer, cx), cx);
     }
 
     pub(crate) fn probe_ended(&mut self, peer: NodeId) {

@@ -11,14 +11,13 @@ use crate::{
     api::step::Step,
     context::{Context, ids::sorted, routing::Timer},
     request::{
-        forwarder::{PATIENCE, usual_rtt},
+        forwarder::usual_rtt,
         participants::{majorities, participants},
         pending::{PendingOperation, cut_off},
     },
+    timing::{PATIENCE_DIVISOR, TAKEOVER_PATIENCE},
 };
 
-/// An owner is unresponsive after this fraction of the default timeout, unless it is far away.
-const PATIENCE_DIVISOR: u32 = 8;
 /// A slow link or disk moves this much in a millisecond.
 const BYTES_PER_MS: u64 = 8 << 10;
 
@@ -31,7 +30,7 @@ impl Proposer {
 
     fn schedule_round_check(&mut self, cx: &mut Context<'_>) {
         self.is_checking_rounds = true;
-        cx.set_timer(cx.now.instant + PATIENCE, Timer::Rounds);
+        cx.set_timer(cx.now.instant + TAKEOVER_PATIENCE, Timer::Rounds);
     }
 
     /// `read_sent` tells when the open read of a locked key was sent. Such a key has no round.
@@ -94,7 +93,7 @@ fn lacks_majority(key: &Key, fails: impl Fn(NodeId) -> bool, cx: &Context<'_>) -
 
 /// How long a healthy peer may take to respond to a request that moves this many bytes.
 pub(super) fn patience(peer: NodeId, bytes: usize, cx: &Context<'_>) -> Duration {
-    (cx.requests.timeout / PATIENCE_DIVISOR).max(PATIENCE + 2 * usual_rtt(peer, cx))
+    (cx.requests.timeout / PATIENCE_DIVISOR).max(TAKEOVER_PATIENCE + 2 * usual_rtt(peer, cx))
         + Duration::from_millis(bytes as u64 / BYTES_PER_MS)
 }
 

@@ -22,10 +22,8 @@ use crate::{
         participants::{is_too_far_ahead, majorities, participants},
         report::Report,
     },
+    timing::OWN_READ_TIMEOUT,
 };
-
-/// A round waits this long for the local record. If the disk is slower, the other owners send theirs.
-const OWN_READ_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// After losing this many races, a swap assumes that the winner's clock is ahead, and keeps its lead during the pause. The
 /// winner's versions would otherwise pass each of its own before that is even issued.

@@ -27,9 +27,10 @@ use crate::{
         routing::{Timer, Waiter},
     },
     request::{
-        forwarder::{PATIENCE, Preference, usual_rtt},
+        forwarder::{Preference, usual_rtt},
         proposer::Proposer,
     },
+    timing::TAKEOVER_PATIENCE,
 };
 
 /// For this long after a node has not responded, its other locks are released without asking it, unless it sends something.
@@ -162,7 +163,7 @@ impl Resolver {
                     key: key.clone(),
                     lock,
                     since: now,
-                    ask_at: now + PATIENCE,
+                    ask_at: now + TAKEOVER_PATIENCE,
                     timer: None,
                     read_sent: None,
                     older_waits: false,
@@ -205,7 +206,7 @@ impl Resolver {
     /// transaction were aborted immediately, it would never end, and all others would wait for it.
     fn spared_until(&self, check: &Check, cx: &Context<'_>) -> Option<Instant> {
         if self.is_only_busy(check, cx) {
-            return Some(cx.now.instant + PATIENCE);
+            return Some(cx.now.instant + TAKEOVER_PATIENCE);
         }
         let holder = check.lock.holder.journal.node;
         let is_cut_off =
@@ -286,7 +287,7 @@ impl Resolver {
             >= check.since + if is_awaited { patience } else { IDLE_PATIENCE_FACTOR * patience };
         let check = self.checks.get_mut(&id).expect("it exists");
         (check.timer, check.is_awaited) = (None, is_awaited);
-        check.ask_at = now + if is_awaited { PATIENCE } else { IDLE_RETRY };
+        check.ask_at = now + if is_awaited { TAKEOVER_PATIENCE } else { IDLE_RETRY };
         if is_overdue && !self.overdue.contains(&check.lock.holder) {
             self.overdue.truncate(RECENT_RELEASES - 1);
             self.overdue.push_front(check.lock.holder);
@@ -297,7 +298,7 @@ impl Resolver {
         let (key, lock, older_waits) = (check.key.clone(), Box::new(check.lock), check.older_waits);
         let (body, within) = (
             PeerRequest::CheckLock { key, lock, older_waits },
-            PATIENCE + 2 * usual_rtt(holder, cx),
+            TAKEOVER_PATIENCE + 2 * usual_rtt(holder, cx),
         );
         cx.call_within(within, holder, body, Waiter::LockCheck { id });
     }
@@ -321,7 +322,7 @@ impl Resolver {
             return self.release(id, cx);
         };
         let Some(check) = self.checks.get_mut(&id) else { return };
-        if is_running && now < check.since + PATIENCE {
+        if is_running && now < check.since + TAKEOVER_PATIENCE {
             return check.pause(id, cx);
         }
         // An attempt that has ended has usually released its locks.
@@ -501,7 +502,7 @@ impl Resolver {
 
 /// How long a node usually holds a lock, if it waits for no other one.
 fn attempt_duration(node: NodeId, cx: &Context<'_>) -> Duration {
-    (2 * PATIENCE + ATTEMPT_ROUND_TRIPS * usual_rtt(node, cx)).min(cx.requests.timeout / 2)
+    (2 * TAKEOVER_PATIENCE + ATTEMPT_ROUND_TRIPS * usual_rtt(node, cx)).min(cx.requests.timeout / 2)
 }
 
 fn is_same_transaction(one: LockHolder, other: LockHolder) -> bool {
@@ -578,7 +579,7 @@ mod tests {
             resolver.watch(key.clone(), Lock { version: version(1), holder }, false, cx);
             resolver.release(resolver.by_key[&key], cx);
         }
-        node.pass(2 * PATIENCE);
+        node.pass(2 * TAKEOVER_PATIENCE);
         let (cx, mut reported) = (&mut node.context(), 0);
         while let Some(event) = resolver.poll_event() {
             reported += usize::from(matches!(event, Event::JournalUnreachable { .. }));

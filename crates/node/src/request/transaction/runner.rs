@@ -44,6 +44,7 @@ use crate::{
         header::ClientOperation,
         report::{Report, Reports},
     },
+    timing::TAKEOVER_CHECK_INTERVAL,
 };
 
 /// The number of attempts with locks that run at once. Further transactions wait, and then share an attempt.
@@ -52,8 +53,6 @@ const MAX_ATTEMPTS: usize = 16;
 const MAX_SCRIPT_ATTEMPTS: usize = MAX_ATTEMPTS * 3 / 4;
 /// The interval at which [`Runner::review`] runs while there is anything to review.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval while transactions are at a delegate, whose failure must be noticed soon.
-const DELEGATE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The transactions of this node's clients.
 #[derive(Debug, Default)]
@@ -363,7 +362,7 @@ impl Runner {
 
     fn schedule_review(&mut self, cx: &mut Context<'_>) {
         let interval =
-            if self.delegated.is_empty() { REVIEW_INTERVAL } else { DELEGATE_CHECK_INTERVAL };
+            if self.delegated.is_empty() { REVIEW_INTERVAL } else { TAKEOVER_CHECK_INTERVAL };
         let at = cx.now.instant + interval;
         if self.review_at.is_none_or(|planned| at < planned) {
             cx.replace_timer(&mut self.review_at, at, Timer::Attempts);

@@ -22,7 +22,7 @@ use crate::{
     },
     context::{Context, memory::Share, routing::Waiter},
     request::{
-        forwarder::{PATIENCE, Preference, usual_rtt},
+        forwarder::{Preference, usual_rtt},
         report::Report,
         transaction::{
             member::{Place, failure_reply},
@@ -30,6 +30,7 @@ use crate::{
             steps::{OpenStep, StepOutcome, StepReply},
         },
     },
+    timing::{PATIENCE_DIVISOR, TAKEOVER_PATIENCE},
 };
 
 /// The delegate is the preferred coordinator of this key, so that all nodes usually agree on it.
@@ -53,7 +54,8 @@ pub(super) struct Delegated {
 
 /// After this time, an attempt is waiting for something other than the network.
 pub(super) fn slow_after(cx: &Context<'_>) -> Duration {
-    (cx.requests.timeout / 8).max(PATIENCE + 3 * cx.distances.to_majority(cx.id))
+    (cx.requests.timeout / PATIENCE_DIVISOR)
+        .max(TAKEOVER_PATIENCE + 3 * cx.distances.to_majority(cx.id))
 }
 
 /// Noticing contention.
@@ -183,7 +185,8 @@ impl Runner {
 
     /// The delegates that are late, and the owners for which the transactions of peers have waited long.
     pub(crate) fn peers_to_probe(&self, cx: &Context<'_>) -> BTreeSet<NodeId> {
-        let late = self.delegated.values().filter(|it| it.sent + PATIENCE <= cx.now.instant);
+        let late =
+            self.delegated.values().filter(|it| it.sent + TAKEOVER_PATIENCE <= cx.now.instant);
         let keys = self.keys_that_delay_peers(cx);
         let owners = keys.iter().flat_map(|key| cx.ring.owners_of_key(key.as_bytes())).copied();
         late.map(|it| it.to)

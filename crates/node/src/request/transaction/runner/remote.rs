@@ -24,9 +24,10 @@ use crate::{
     },
     request::{
         TimeoutScale,
-        forwarder::{PATIENCE, Preference, usual_rtt},
+        forwarder::{Preference, usual_rtt},
         transaction::{journals::Choice, member::Place, pass::Run, program::Program},
     },
+    timing::TAKEOVER_PATIENCE,
 };
 
 /// The number of peers' transactions that a node runs at once.
@@ -162,7 +163,7 @@ impl Runner {
                     keys: member.keys.keys().cloned().collect(),
                     result: TransactionResult::of(reply).expect("it was not declined"),
                 };
-                let within = slow_after(cx).max(PATIENCE + 2 * usual_rtt(remote.node, cx));
+                let within = slow_after(cx).max(TAKEOVER_PATIENCE + 2 * usual_rtt(remote.node, cx));
                 let body = PeerRequest::ProposeCommit(Box::new(proposal));
                 cx.call_within(within, remote.node, body, Waiter::CommitProposal { attempt });
                 count += 1;
