@@ -91,7 +91,10 @@ pub mod internal {
             memory::{Buffer, BufferChange, Pressure, Sender},
             operation::{AttemptResult, KeepResult},
             peer::{Prepare, PutDelta},
-            pubsub::{Delivery, RelayAck, RelayBatch, RelayEvent},
+            pubsub::{
+                Delivery, MAX_SUBSCRIBER_STALL, RelayAck, RelayBatch, RelayEvent,
+                SUBSCRIBER_PROGRESS_BYTES,
+            },
             read_batch::{
                 Lookup, LookupResult, LookupResults, MAX_BATCHED_READS, MAX_BATCHED_RECORD_BYTES,
                 Wanted,

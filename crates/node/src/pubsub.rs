@@ -3,10 +3,14 @@
 //! A node sends each peer one ordered stream, with the changes of its subscriptions and the messages for that peer's
 //! subscribers. No stream exists until a client uses pub/sub.
 
+mod backlogs;
+mod backpressure;
 mod link;
 mod outbound;
 mod removed_links;
 mod subscribers;
+#[cfg(test)]
+mod tests;
 mod topics;
 
 use std::{
@@ -22,7 +26,9 @@ use quorate_redis::{
     internal::{Message, PubSubCommand, TopicKind},
 };
 
-use self::{link::Link, removed_links::RemovedLinks, subscribers::Subscribers};
+use self::{
+    backpressure::HeldPublisher, link::Link, removed_links::RemovedLinks, subscribers::Subscribers,
+};
 use crate::{
     Output, PeerResponse, Refusal, Rejection, Reply,
     api::pubsub::{Delivery, RelayBatch},
@@ -41,6 +47,9 @@ pub(crate) struct PubSub {
     published: Option<Instant>,
     /// The open commands by request id, each with the number of peers that it waits for.
     pending: IdMap<(Pending, usize)>,
+    /// In the order of their turns.
+    held: Vec<HeldPublisher>,
+    renew_pause_at: Option<Instant>,
     next_wake: Option<Instant>,
 }
 
@@ -82,16 +91,23 @@ impl PubSub {
     ) {
         self.add_links(cx);
         let is_change = command.changes_subscriptions();
+        if !matches!(command, PubSubCommand::Publish(_) | PubSubCommand::Progress(_)) {
+            self.flush_messages(subscriber, cx);
+        }
         let pending = match command {
+            PubSubCommand::Publish(message) => {
+                return self.publish_or_hold(request, subscriber, Arc::new(message), cx);
+            }
+            PubSubCommand::Progress(bytes) => {
+                self.subscribers.backlogs.note_progress(subscriber, bytes, cx.now.instant);
+                return cx.reply(request, Reply::PubSub(RedisReply::OK));
+            }
             PubSubCommand::Unsubscribe(kind, names) => self.unsubscribe(subscriber, kind, names),
             PubSubCommand::Reset => {
                 self.subscribers.remove_all(subscriber);
                 Pending::Reply(RedisReply::Status("RESET".into()))
             }
-            _ if !cx.epoch.is_member => {
-                Pending::Reply(RedisReply::error("CLUSTERDOWN", Rejection::NotAMember))
-            }
-            PubSubCommand::Publish(message) => return self.publish(request, Arc::new(message), cx),
+            _ if !cx.epoch.is_member => Pending::Reply(not_a_member()),
             PubSubCommand::Subscribe(kind, names) => self.subscribe(subscriber, token, kind, names),
             PubSubCommand::Channels(kind, pattern) => Pending::Channels(kind, pattern),
             PubSubCommand::CountSubscribers(kind, names) => Pending::CountSubscribers(kind, names),
@@ -116,6 +132,10 @@ impl PubSub {
         };
         let ack =
             link.and_then(|link| link.receive(batch, self.process, &mut self.subscribers, cx));
+        // The acknowledgement lets the peer publish more, so a pause must be sent first.
+        if !self.subscribers.backlogs.awaited.is_empty() {
+            self.run(cx);
+        }
         cx.respond(
             origin,
             ack.map_or(PeerResponse::Refused(Refusal::NotOwner), PeerResponse::Relayed),
@@ -149,6 +169,9 @@ impl PubSub {
             return;
         }
         self.add_links(cx);
+        // In this order, peers learn of the end of a pause even if this node's publishers cause the next one at once.
+        self.review_backlogs(cx);
+        self.release_messages(cx);
         self.release_commands(cx);
         if !cx.epoch.is_member {
             self.subscribers.disconnect(|_| true, cx);
@@ -163,7 +186,9 @@ impl PubSub {
             is_kept
         });
         self.links.values_mut().for_each(|link| link.send(self.process, &self.subscribers, cx));
-        self.next_wake = self.links.values().filter_map(|link| link.next_wake(cx)).min();
+        let of_links = self.links.values().filter_map(|link| link.next_wake(cx));
+        self.next_wake =
+            of_links.chain(self.subscribers.backlogs.next_wake()).chain(self.renew_pause_at).min();
     }
 
     fn add_links(&mut self, cx: &Context<'_>) {
@@ -226,6 +251,9 @@ impl PubSub {
     }
 
     fn publish(&mut self, request: u64, message: Arc<Message>, cx: &mut Context<'_>) {
+        if !cx.epoch.is_member {
+            return cx.reply(request, Reply::PubSub(not_a_member()));
+        }
         self.published = Some(cx.now.instant);
         let (mut receivers, mut uncounted, mut peers) =
             (self.subscribers.deliver(&message, cx), Vec::new(), 0);
@@ -329,4 +357,8 @@ impl PubSub {
             .filter(|(peer, _)| !cx.is_marked_down(**peer))
             .map(move |(_, link)| link.topics.of(kind))
     }
+}
+
+fn not_a_member() -> RedisReply {
+    RedisReply::error("CLUSTERDOWN", Rejection::NotAMember)
 }

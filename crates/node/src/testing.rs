@@ -139,6 +139,11 @@ impl Surroundings {
         (self.environment.level, self.environment.stores_results) = (Level::STORED_RESULTS, true);
     }
 
+    pub(crate) fn enable_paused_topics(&mut self) {
+        self.enable_conditions();
+        self.environment.level = Level::PAUSED_TOPICS;
+    }
+
     pub(crate) fn enable_scripts(&mut self) {
         self.environment.requests.runs_scripts = true;
     }

@@ -47,6 +47,8 @@ pub enum PubSubCommand {
     Channels(TopicKind, Option<Bytes>),
     CountSubscribers(TopicKind, Vec<Bytes>),
     CountPatterns,
+    /// Reports that the client has read this many more bytes of its messages.
+    Progress(usize),
 }
 
 /// Pub/sub work that stands in for a reply.
@@ -157,7 +159,7 @@ impl PubSubCommand {
                 names.iter().all(|name| host.allows(name, false))
             }
             Self::CountPatterns => host.allows(b"", false),
-            Self::Unsubscribe(..) | Self::Reset | Self::Channels(..) => true,
+            Self::Unsubscribe(..) | Self::Reset | Self::Channels(..) | Self::Progress(_) => true,
         };
         if is_allowed { Ok(()) } else { Err(NOT_ALLOWED) }
     }

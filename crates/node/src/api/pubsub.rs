@@ -5,6 +5,13 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use quorate_redis::internal::{Message, TopicKind};
 
+/// A connection reports its progress whenever its client has read this much.
+#[doc(hidden)]
+pub const SUBSCRIBER_PROGRESS_BYTES: usize = 256 << 10;
+/// Publishers stop waiting for a subscriber that has reported no progress for this long.
+#[doc(hidden)]
+pub const MAX_SUBSCRIBER_STALL: Duration = Duration::from_secs(1);
+
 /// An entry of the ordered stream from one node to another.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +25,8 @@ pub enum RelayEvent {
     /// The stream has listed all subscriptions of the sender.
     Listed,
     Message(Arc<Message>),
+    /// The topics whose publishers are to wait for the sender's subscribers. It replaces the previous list, and expires.
+    Paused(Vec<(TopicKind, Bytes)>),
 }
 
 /// Consecutive events of a stream. Positions only rise during the life of the sender.
@@ -66,6 +75,7 @@ impl RelayEvent {
             + match self {
                 Self::Subscribers { name, .. } => name.len(),
                 Self::Listed => 0,
+                Self::Paused(topics) => topics.iter().map(|it| size_of_val(it) + it.1.len()).sum(),
                 Self::Message(message) => message.size_bytes(),
             }
     }

@@ -6,16 +6,17 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_record::NodeId;
-use quorate_redis::internal::Message;
+use quorate_redis::internal::{Message, TopicKind};
 
 use super::{
     outbound::Outbound, removed_links::RemovedLink, subscribers::Subscribers, topics::Topics,
 };
 use crate::{
     PeerRequest, PeerResponse,
-    api::pubsub::{RelayAck, RelayBatch, RelayEvent},
+    api::pubsub::{MAX_SUBSCRIBER_STALL, RelayAck, RelayBatch, RelayEvent},
     context::{Context, routing::Waiter},
 };
 
@@ -47,6 +48,9 @@ pub(super) struct Link {
     incomplete_since: Option<Instant>,
     /// When a message was last not sent to the peer.
     filtered: Option<Instant>,
+    /// The topics whose subscribers at the peer are behind, and when that report expires.
+    paused: Topics<()>,
+    paused_until: Option<Instant>,
 }
 
 /// One batch is in flight at a time, which keeps the order, and leaves the connection to replication.
@@ -110,6 +114,8 @@ impl Link {
             topics: Topics::default(),
             incomplete_since: Some(now),
             filtered: published,
+            paused: Topics::default(),
+            paused_until: None,
         }
     }
 
@@ -156,10 +162,27 @@ impl Link {
         self.topics.matching(message).map(|(_, count)| count).sum()
     }
 
+    fn wants(&self, message: &Message) -> bool {
+        self.sending != Sending::Unsupported
+            && (!self.knows_topics() || self.receivers(message) > 0)
+    }
+
+    /// Whether the peer has paused a message's topic, or a full batch is queued. A pause would not stop the messages in a longer queue.
+    pub(super) fn must_wait(&self, message: &Message, cx: &Context<'_>) -> bool {
+        (self.paused_until > Some(cx.now.instant) && self.paused.matching(message).next().is_some())
+            || (self.outbound.is_full() && !self.is_unresponsive(cx) && self.wants(message))
+    }
+
+    /// Asks the peer to hold back the messages for these topics, and no others.
+    pub(super) fn pause(&mut self, topics: &[(TopicKind, Bytes)], cx: &Context<'_>) {
+        if !self.is_unresponsive(cx) {
+            self.outbound.push(RelayEvent::Paused(topics.to_vec()), cx.now.instant);
+        }
+    }
+
     /// Queues a message if the peer may have a subscriber for it. Returns whether it has.
     pub(super) fn offer(&mut self, message: &Arc<Message>, now: Instant) -> bool {
-        let is_wanted = self.sending != Sending::Unsupported
-            && (!self.knows_topics() || self.receivers(message) > 0);
+        let is_wanted = self.wants(message);
         match is_wanted {
             true => self.outbound.push(RelayEvent::Message(Arc::clone(message)), now),
             false => self.filtered = Some(now),
@@ -194,7 +217,7 @@ impl Link {
     /// Sends the next batch if it is due. `process` is this node's.
     pub(super) fn send(&mut self, process: u64, own: &Subscribers, cx: &mut Context<'_>) {
         let now = cx.now.instant;
-        // The queue of a responsive peer is bounded by the publishers that wait for it.
+        // The queue of a responsive peer is bounded by `must_wait`.
         if self.outbound.exceeds_limits(2 * cx.options.write_grace, now) && self.is_unresponsive(cx)
         {
             self.restart(own, now);
@@ -229,9 +252,14 @@ impl Link {
 
     pub(super) fn next_wake(&self, cx: &Context<'_>) -> Option<Instant> {
         let waits = [self.outbound.waiting_since, self.incomplete_since].into_iter();
-        let deadlines =
-            waits.filter(|_| !self.waiting.is_empty()).filter_map(|it| self.deadline(it, cx));
-        deadlines.chain(self.next_send(cx)).filter(|at| *at > cx.now.instant).min()
+        let deadlines = waits
+            .filter(|_| !self.waiting.is_empty() || self.outbound.is_full())
+            .filter_map(|it| self.deadline(it, cx));
+        deadlines
+            .chain(self.next_send(cx))
+            .chain(self.paused_until)
+            .filter(|at| *at > cx.now.instant)
+            .min()
     }
 
     /// Handles the response to a batch; `None` if the call has failed.
@@ -314,7 +342,7 @@ impl Link {
         Some(ack)
     }
 
-    fn apply(&mut self, event: RelayEvent, own: &Subscribers, cx: &mut Context<'_>) {
+    fn apply(&mut self, event: RelayEvent, own: &mut Subscribers, cx: &mut Context<'_>) {
         match event {
             RelayEvent::Subscribers { kind, name, count: 0 } => self.topics.remove(kind, &name),
             RelayEvent::Subscribers { kind, name, count } => {
@@ -322,6 +350,11 @@ impl Link {
             }
             RelayEvent::Listed => self.incomplete_since = None,
             RelayEvent::Message(message) => _ = own.deliver(&message, cx),
+            RelayEvent::Paused(topics) => {
+                self.paused = Topics::default();
+                topics.iter().for_each(|(kind, name)| _ = self.paused.get_or_insert(*kind, name));
+                self.paused_until = Some(cx.now.instant + MAX_SUBSCRIBER_STALL);
+            }
         }
     }
 
@@ -383,8 +416,6 @@ impl Link {
 
 #[cfg(test)]
 mod tests {
-    use quorate_redis::internal::TopicKind;
-
     use super::*;
     use crate::testing::{MS, Surroundings, id};
 

@@ -81,6 +81,11 @@ impl Outbound {
         messages.into_iter().zip(times).for_each(|(message, at)| self.push(message, at));
     }
 
+    /// Whether another event would not fit in the next batch.
+    pub(super) const fn is_full(&self) -> bool {
+        self.bytes >= MAX_BATCH_BYTES
+    }
+
     pub(super) fn has_only_changes(&self) -> bool {
         self.published.is_empty() && !self.events.is_empty()
     }

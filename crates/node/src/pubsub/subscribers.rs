@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use quorate_redis::internal::{Message, TopicKind};
 
-use super::topics::Topics;
+use super::{backlogs::Backlogs, topics::Topics};
 use crate::{
     Output,
     api::{
@@ -31,6 +31,7 @@ const TOKEN_PARTS: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Subscribers {
     pub(super) topics: Topics<BTreeSet<u64>>,
+    pub(super) backlogs: Backlogs,
     by_id: BTreeMap<u64, Subscriber>,
     bytes: usize,
     /// The sum of [`Subscriber::bytes`] for each token.
@@ -127,6 +128,7 @@ impl Subscribers {
         }
         if subscriber.names.iter().all(BTreeSet::is_empty) {
             self.by_id.remove(&id);
+            self.backlogs.remove(id);
         }
         let ids = self.topics.get_or_insert(kind, name);
         ids.remove(&id);
@@ -169,15 +171,40 @@ impl Subscribers {
     }
 
     /// Returns the number of subscriptions that match.
-    pub(super) fn deliver(&self, message: &Arc<Message>, cx: &mut Context<'_>) -> usize {
+    pub(super) fn deliver(&mut self, message: &Arc<Message>, cx: &mut Context<'_>) -> usize {
         let mut total = 0;
         for (pattern, ids) in self.topics.matching(message) {
+            ids.iter().for_each(|id| self.backlogs.add(*id, message.size_bytes(), cx));
             let (message, pattern, receivers) = (Arc::clone(message), pattern.cloned(), ids.len());
             let delivery = Delivery::Message { message, pattern, receivers };
             cx.output(Output::Deliver { subscribers: ids.iter().copied().collect(), delivery });
             total += receivers;
         }
         total
+    }
+
+    /// Whether a receiver of this message is behind.
+    pub(super) fn must_wait(&self, message: &Message) -> bool {
+        let awaited = &self.backlogs.awaited;
+        !awaited.is_empty()
+            && self.topics.matching(message).any(|(_, ids)| !ids.is_disjoint(awaited))
+    }
+
+    /// Up to `limit` topics of the subscribers that are behind.
+    pub(super) fn awaited_topics(&self, limit: usize) -> Vec<(TopicKind, Bytes)> {
+        let sets = self
+            .backlogs
+            .awaited
+            .iter()
+            .flat_map(|id| TopicKind::ALL.into_iter().zip(&self.by_id[id].names));
+        let mut all = sets.flat_map(|(kind, names)| names.iter().map(move |it| (kind, it.clone())));
+        let mut topics = BTreeSet::new();
+        while topics.len() < limit
+            && let Some(topic) = all.next()
+        {
+            topics.insert(topic);
+        }
+        topics.into_iter().collect()
     }
 
     /// The events with which a stream begins.

@@ -9,13 +9,12 @@ use tokio::sync::mpsc;
 use super::State;
 use crate::{Handle, PendingReply, Principal};
 
-/// A client of pub/sub. Dropping it ends its subscriptions.
+/// A client of pub/sub. Dropping it ends its subscriptions, and publishes its held messages.
 #[doc(hidden)]
 pub struct PubSubClient {
     handle: Handle,
     id: u64,
     deliveries: mpsc::UnboundedReceiver<Delivery>,
-    has_subscribed: bool,
     /// Identifies the client's token if there are several, which then share the memory for subscriptions.
     pub token: Option<u64>,
 }
@@ -29,17 +28,16 @@ impl PubSubClient {
         let id = state.fresh_id();
         state.subscribers.insert(id, sender);
         drop(state);
-        Self { handle, id, deliveries, has_subscribed: false, token: None }
+        Self { handle, id, deliveries, token: None }
     }
 
     /// Commands take effect in the order of the calls. The caller checks the client's rights.
     pub fn execute(&mut self, command: PubSubCommand) -> PendingReply {
-        self.has_subscribed |= command.changes_subscriptions();
         let command = Command::PubSub { subscriber: self.id, token: self.token, command };
         self.handle.execute(&Principal::operator(), command)
     }
 
-    /// The queue has no limit, so the caller must keep polling, and limit its own backlog.
+    /// The queue has no limit, so the caller must keep polling, report its progress, and limit its own backlog.
     pub fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Poll<Delivery> {
         self.deliveries.poll_recv(cx).map(|it| it.unwrap_or(Delivery::Gap))
     }
@@ -52,9 +50,7 @@ impl PubSubClient {
 impl Drop for PubSubClient {
     fn drop(&mut self) {
         self.handle.0.lock().subscribers.remove(&self.id);
-        if self.has_subscribed {
-            drop(self.execute(PubSubCommand::Reset));
-        }
+        drop(self.execute(PubSubCommand::Reset));
     }
 }
 

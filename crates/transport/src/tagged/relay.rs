@@ -27,6 +27,13 @@ pub(super) fn put_batch(batch: &RelayBatch, out: &mut Vec<u8>) {
             put_sized(&message.channel, out);
             put_sized(&message.payload, out);
         }
+        RelayEvent::Paused(topics) => {
+            out.push(3);
+            put_list(topics, out, |(kind, name), out| {
+                out.push(*kind as u8);
+                put_sized(name, out);
+            });
+        }
     });
 }
 
@@ -61,9 +68,11 @@ fn read_event(input: &mut Cursor<'_>) -> Option<RelayEvent> {
             .filter(|it| it.len() <= MAX_CHANNEL_BYTES)
             .map(Bytes::copy_from_slice)
     };
+    let read_kind =
+        |input: &mut Cursor<'_>| TopicKind::ALL.get(usize::from(input.array::<1>()?[0])).copied();
     Some(match input.array()? {
         [0] => RelayEvent::Subscribers {
-            kind: *TopicKind::ALL.get(usize::from(input.array::<1>()?[0]))?,
+            kind: read_kind(input)?,
             name: read_name(input)?,
             count: input.length()?,
         },
@@ -73,6 +82,7 @@ fn read_event(input: &mut Cursor<'_>) -> Option<RelayEvent> {
             channel: read_name(input)?,
             payload: Bytes::copy_from_slice(input.sized()?.rest),
         })),
+        [3] => RelayEvent::Paused(read_list(input, |it| Some((read_kind(it)?, read_name(it)?)))?),
         _ => return None,
     })
 }
@@ -96,6 +106,7 @@ mod tests {
             RelayEvent::Subscribers { kind: TopicKind::Pattern, name: "*".into(), count: 7 },
             RelayEvent::Listed,
             RelayEvent::Message(Arc::new(message)),
+            RelayEvent::Paused(vec![(TopicKind::Pattern, "*".into())]),
         ];
         let batch = RelayBatch {
             process: 1,
@@ -106,7 +117,7 @@ mod tests {
         };
         let mut out = Vec::new();
         put_batch(&batch, &mut out);
-        assert_eq!(&out[37..], b"\0\x01\x01\0\0\0*\x07\0\0\0\x01\x02\x01\x01\0\0\0c\x02\0\0\0hi");
+        assert_eq!(&out[37..], b"\0\x01\x01\0\0\0*\x07\0\0\0\x01\x02\x01\x01\0\0\0c\x02\0\0\0hi\x03\x01\0\0\0\x01\x01\0\0\0*");
         let read = |length| read_batch(&mut Cursor::new(&Bytes::copy_from_slice(&out[..length])));
         assert_eq!(read(out.len()), Some(batch));
         assert!((0..out.len()).all(|length| read(length).is_none()));

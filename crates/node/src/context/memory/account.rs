@@ -277,7 +277,7 @@ impl Account {
         })
     }
 
-    /// Whether another connection than that of this buffer waits. Publishers cannot wait, so they want room in advance.
+    /// Whether another connection than that of this buffer waits. Publishers do not queue here, so they want room in advance.
     pub(super) fn is_wanted(&self, id: u64) -> bool {
         match self.share {
             Share::Messages => self.pressure(id) >= Pressure::High,
