@@ -9,12 +9,16 @@ use futures_util::{
     FutureExt,
     future::{BoxFuture, join_all, ready},
 };
-use quorate_node::{RedisCall, Reply as NodeReply, internal::Delivery};
+use quorate_node::{
+    RedisCall, Reply as NodeReply,
+    internal::{Delivery, MAX_SUBSCRIBER_STALL, SUBSCRIBER_PROGRESS_BYTES},
+};
 use quorate_redis::{
     Host, Protocol, Reply, Session,
     internal::{Deferred, PubSubCommand},
 };
 use quorate_runtime::{Handle, internal::PubSubClient};
+use tokio::time::Instant;
 
 use super::{client::Client, output::Output, statistics::Call};
 
@@ -38,6 +42,9 @@ pub(super) struct PubSub {
     /// The size of the messages in the backlog, and this connection's share of their memory.
     backlog_bytes: usize,
     backlog_share_bytes: usize,
+    /// The size of the encoded messages that have not been reported as read, and the time of the last report.
+    unreported_bytes: usize,
+    reported_at: Option<Instant>,
 }
 
 struct QueuedReply {
@@ -80,6 +87,8 @@ impl PubSub {
             is_resetting: false,
             backlog_bytes: 0,
             backlog_share_bytes: 0,
+            unreported_bytes: 0,
+            reported_at: None,
         }
     }
 
@@ -180,6 +189,7 @@ impl PubSub {
                     if !self.is_resetting {
                         output.push_message(message, pattern.clone(), *receivers, protocol);
                     }
+                    self.unreported_bytes += message.size_bytes();
                     self.backlog_bytes -= message.size_bytes();
                     self.backlog_share_bytes -= share(message.size_bytes(), *receivers);
                     self.backlog.pop_front();
@@ -187,7 +197,21 @@ impl PubSub {
                 Some(_) => return Err(Interrupted),
             }
         }
+        self.report_progress(output.unsent_bytes());
         Ok(())
+    }
+
+    /// Whether the client reads fast enough for publishers to wait for it.
+    pub(super) fn is_reading(&self) -> bool {
+        self.reported_at.is_some_and(|at| at.elapsed() < MAX_SUBSCRIBER_STALL)
+    }
+
+    fn report_progress(&mut self, unsent_bytes: usize) {
+        let read_bytes = self.unreported_bytes.saturating_sub(unsent_bytes);
+        if read_bytes >= SUBSCRIBER_PROGRESS_BYTES {
+            (self.unreported_bytes, self.reported_at) = (unsent_bytes, Some(Instant::now()));
+            drop(self.node.execute(PubSubCommand::Progress(read_bytes)));
+        }
     }
 
     /// Takes the oldest reply if it is ready. That to a change follows the messages from before the change.

@@ -1,9 +1,9 @@
 //! Pub/sub across nodes.
 
-use std::thread;
+use std::{thread, time::Duration};
 
 use quorate_tests::{
-    Node, PATIENCE, eventually,
+    Node, PATIENCE, ReservedCore, eventually,
     resp::{Connection, words},
     run_in,
 };
@@ -170,4 +170,23 @@ fn a_large_message_reaches_many_subscribers_before_their_next_reply() {
     }
     node.redis().expect("SPUBLISH news no; PUBLISH news yes", ":1");
     assert_eq!(by_pattern.reply().to_string(), ">4 $pmessage $n?w* $news $yes");
+}
+
+#[test]
+fn a_slow_subscriber_survives_a_burst_from_all_nodes() {
+    let _core = ReservedCore::wait();
+    let cluster = cluster_of(3).start();
+    cluster.running().for_each(|node| node.redis().expect("SET started 1", "+OK"));
+    let mut subscriber = subscribe(cluster.node("n1"), "c");
+    cluster.running().for_each(|node| await_subscribers(node, 1));
+    let requests = &vec![words(&format!("PUBLISH c {}", "x".repeat(1 << 20))); 40];
+    thread::scope(|scope| {
+        for mut redis in cluster.running().map(Node::redis) {
+            scope.spawn(move || assert!(redis.pipeline(requests).iter().all(|it| it.kind == b':')));
+        }
+        for _ in 0..3 * requests.len() {
+            assert_eq!(subscriber.reply().items[2].text.len(), 1 << 20);
+            thread::sleep(Duration::from_millis(30)); // it is slower than the publishers
+        }
+    });
 }

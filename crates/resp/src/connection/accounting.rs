@@ -100,9 +100,9 @@ impl Buffers {
         self.replies.pressure < Pressure::Full
     }
 
-    /// Returns whether there is room for the unread messages. Publishers do not wait, and a few large messages fill their share, so a
-    /// subscriber without a backlog may borrow memory that no request needs.
-    fn report_messages(&mut self, bytes: usize) -> bool {
+    /// Returns whether there is room for the unread messages. A few large messages fill their share, so a
+    /// subscriber that reads or had no backlog may borrow memory that no request needs.
+    fn report_messages(&mut self, bytes: usize, is_reading: bool) -> bool {
         let had_backlog = self.messages.reported_bytes + self.borrowed_bytes > 0;
         self.borrowed_bytes = self.borrowed_bytes.min(bytes);
         let has_grown = self.messages.report(bytes - self.borrowed_bytes);
@@ -110,7 +110,8 @@ impl Buffers {
             return true;
         }
         self.messages.set(0);
-        let may_borrow = !had_backlog && self.replies.lease.pressure() == Pressure::Low;
+        let may_borrow =
+            (is_reading || !had_backlog) && self.replies.lease.pressure() == Pressure::Low;
         self.borrowed_bytes = if may_borrow { bytes } else { 0 };
         may_borrow
     }
@@ -190,7 +191,8 @@ impl Connection<'_> {
             + published;
         let message_bytes = backlog + self.output.message_bytes();
         self.report_requests(&mut buffers, request_bytes);
-        if !buffers.report_messages(message_bytes) {
+        let is_reading = self.pubsub.as_ref().is_some_and(|it| it.is_reading());
+        if !buffers.report_messages(message_bytes, is_reading) {
             self.disconnect(&Cause::NoMemory);
         }
 
