@@ -483,6 +483,12 @@ impl<'a> Connection<'a> {
                 Err(reply) => return Some(Err(reply)),
             },
         };
+        if let Some(pubsub) = &mut self.pubsub
+            && command.spec().name() == "reset"
+            && self.pipeline.is_empty()
+        {
+            pubsub.prepare_reset();
+        }
         // Which commands are allowed depends on the subscriptions.
         let awaits_change = self.pubsub.as_ref().is_some_and(|it| it.is_changing())
             && !command.spec().changes_subscriptions();

@@ -37,7 +37,8 @@ pub(super) struct PubSub {
     backlog: VecDeque<Delivery>,
     /// The number of deliveries so far.
     received: u64,
-    /// Whether the session has been reset, and the node has not ended its subscriptions yet.
+    is_subscribed: bool,
+    /// Whether a `RESET` waits for the end of the subscriptions.
     is_resetting: bool,
     /// The size of the messages in the backlog, and this connection's share of their memory.
     backlog_bytes: usize,
@@ -84,6 +85,7 @@ impl PubSub {
             changes: 0,
             backlog: VecDeque::new(),
             received: 0,
+            is_subscribed: false,
             is_resetting: false,
             backlog_bytes: 0,
             backlog_share_bytes: 0,
@@ -151,6 +153,14 @@ impl PubSub {
         });
     }
 
+    /// Ends all subscriptions before a `RESET` runs, so that their last messages are sent with the client's protocol and rights.
+    pub(super) fn prepare_reset(&mut self) {
+        if self.is_subscribed && !self.is_changing() {
+            (self.changes, self.is_resetting) = (1, true);
+            drop(self.node.execute(PubSubCommand::Reset));
+        }
+    }
+
     /// Completes when the node has delivered something, or has replied to the oldest command.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut progress = Poll::Pending;
@@ -184,11 +194,9 @@ impl PubSub {
             match self.backlog.front() {
                 None | Some(Delivery::Changed { .. }) => break,
                 Some(Delivery::Message { message, pattern, receivers })
-                    if self.is_resetting || client.allows(&message.channel, false) =>
+                    if client.allows(&message.channel, false) =>
                 {
-                    if !self.is_resetting {
-                        output.push_message(message, pattern.clone(), *receivers, protocol);
-                    }
+                    output.push_message(message, pattern.clone(), *receivers, protocol);
                     self.unreported_bytes += message.size_bytes();
                     self.backlog_bytes -= message.size_bytes();
                     self.backlog_share_bytes -= share(message.size_bytes(), *receivers);
@@ -220,29 +228,36 @@ impl PubSub {
         session: &mut Session,
         client: &Client<'_>,
     ) -> Option<(Reply, Protocol, Call)> {
-        let written = self.received - self.backlog.len() as u64;
-        let QueuedReply { state: State::Done(reply), is_change, .. } =
-            self.replies.front_mut().filter(|it| it.after <= written)?
-        else {
-            return None;
-        };
-        if *is_change {
-            let &Delivery::Changed { is_subscribed } = self.backlog.front()? else { return None };
-            session.set_subscribed(is_subscribed);
-            // The node gets only valid changes, so it uses this code only for its limits.
-            if let Reply::Error(text) = reply
-                && let Some(cause) = text.strip_prefix(b"ERR ")
-            {
-                client.note_limited(&format!("rejecting a subscription: {}", cause.escape_ascii()));
-            }
-            self.backlog.pop_front();
-            self.changes -= 1;
-            self.is_resetting = false;
+        if self.is_resetting {
+            self.is_resetting = !self.take_change(session);
         }
-        let reply = std::mem::replace(reply, Reply::Null);
-        let QueuedReply { protocol, call, bytes, .. } = self.replies.pop_front()?;
+        let written = self.received - self.backlog.len() as u64;
+        let is_due = |it: &&QueuedReply| it.after <= written && matches!(it.state, State::Done(_));
+        if self.replies.front().filter(is_due)?.is_change && !self.take_change(session) {
+            return None;
+        }
+        let QueuedReply { state, protocol, call, bytes, is_change, .. } =
+            self.replies.pop_front()?;
+        let State::Done(reply) = state else { unreachable!("a reply that is due has ended") };
+        // The node gets only valid changes, so it uses this code only for its limits.
+        if is_change
+            && let Reply::Error(text) = &reply
+            && let Some(cause) = text.strip_prefix(b"ERR ")
+        {
+            client.note_limited(&format!("rejecting a subscription: {}", cause.escape_ascii()));
+        }
         self.reply_bytes -= bytes;
         Some((reply, protocol, call))
+    }
+
+    /// Applies the next change of subscriptions. Returns `false` if it has not arrived, or messages precede it.
+    fn take_change(&mut self, session: &mut Session) -> bool {
+        let Some(&Delivery::Changed { is_subscribed }) = self.backlog.front() else { return false };
+        session.set_subscribed(is_subscribed);
+        self.is_subscribed = is_subscribed;
+        self.backlog.pop_front();
+        self.changes -= 1;
+        true
     }
 
     fn add_to_backlog(&mut self, delivery: Delivery) {
@@ -287,7 +302,6 @@ impl PubSub {
             return ready(error).boxed();
         }
         self.changes += usize::from(command.changes_subscriptions());
-        self.is_resetting |= command == PubSubCommand::Reset;
         let lists_for =
             matches!(command, PubSubCommand::Channels(..)).then(|| client.principal().clone());
         self.node.token = client.token_among_several().map(|it| it.0);

@@ -190,3 +190,23 @@ fn a_slow_subscriber_survives_a_burst_from_all_nodes() {
         }
     });
 }
+
+#[test]
+fn reset_follows_the_earlier_messages_in_their_protocol() {
+    let cluster =
+        cluster_of(1).field("client_auth", "token").field("client_tokens", json!(["all"])).start();
+    let [mut subscriber, mut publisher] = [(); 2].map(|()| cluster.node("n1").redis());
+    subscriber.expect("AUTH all; HELLO 3; SUBSCRIBE c", ">3 $subscribe $c :1");
+    publisher.expect("AUTH all", "+OK");
+    // They do not fit in the buffers of the sockets.
+    let payload = "x".repeat(20_000);
+    publisher.pipeline(&vec![words(&format!("PUBLISH c {payload}")); 500]);
+    subscriber.send(b"RESET\r\n");
+    for _ in 0..500 {
+        let message = subscriber.reply();
+        assert_eq!((message.kind, message.items.len()), (b'>', 3));
+    }
+    assert_eq!(subscriber.reply().text, "RESET");
+    publisher.expect("PUBLISH c late", ":0");
+    subscriber.expect("GET k", "-NOAUTH");
+}
