@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::store::Store;
+use super::{keyspace::visit, store::Store};
 
 const SAMPLE_KEYS: usize = 8192;
 const SAMPLE_BYTES: u64 = 64 << 20;
@@ -122,14 +122,10 @@ impl Census {
     }
 }
 
-/// Counts the first keys of a database in the whole cluster, and returns whether there are more.
+/// Counts the first keys of a database in the whole cluster, and returns whether there may be more.
 async fn first_page(database: Database, store: &Store) -> Result<(usize, bool), Reply> {
-    let (mut count, mut has_more) = (0, false);
-    for range in database.ranges(b"") {
-        let page = store.list(range.prefix(), None, MAX_LISTED).await?;
-        (count, has_more) = (count + page.keys.len(), has_more || page.next.is_some());
-    }
-    Ok((count, has_more))
+    let count = visit(database, b"", MAX_LISTED, store, |_| Ok(())).await?;
+    Ok((count, count > MAX_LISTED))
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the counts are estimates")]

@@ -141,7 +141,7 @@ async fn matching_keys(
 }
 
 /// Calls `each` for the keys with a prefix, and returns their number. It stops once that exceeds `limit`.
-async fn visit(
+pub(super) async fn visit(
     database: Database,
     prefix: &[u8],
     limit: usize,

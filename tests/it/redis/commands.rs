@@ -214,3 +214,15 @@ fn a_joined_node_serves_once_it_is_a_member(cluster: &mut Cluster) {
     eventually("n4 is ready", PATIENCE, || joined.is_ready());
     joined.redis().expect("INCR b", ":3");
 }
+
+#[test]
+fn info_counts_the_keys_that_follow_a_page_of_expired_ones() {
+    let cluster = cluster_of(1).field("timeout_ms", 60_000).start();
+    let mut redis = cluster.node("n1").redis();
+    let expiring = (0..1_100).map(|key| words(&format!("SET a{key} v PX 1")));
+    redis.pipeline(&expiring.collect::<Vec<_>>());
+    eventually("the keys expire", PATIENCE, || redis.run("DBSIZE").text == "0");
+    assert!(!redis.run("INFO keyspace").to_string().contains("db0:"));
+    redis.expect("MSET x 1 y 1 z 1", "+OK");
+    assert!(redis.run("INFO keyspace").to_string().contains("db0:keys=3,"));
+}
