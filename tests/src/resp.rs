@@ -137,7 +137,7 @@ impl<S: Read + Write> Connection<S> {
     /// Sends all requests before it reads their replies.
     #[track_caller]
     pub fn pipeline(&mut self, requests: &[Vec<Bytes>]) -> Vec<Frame> {
-        self.send(&requests.iter().flat_map(|request| multibulk(request)).collect::<Vec<_>>());
+        self.send(&requests.iter().map(|request| multibulk(request)).collect::<Vec<_>>().concat());
         requests.iter().map(|_| self.reply()).collect()
     }
 
