@@ -91,8 +91,17 @@ impl ScriptEngine for Luau {
         call: &mut dyn FnMut(Vec<Bytes>) -> Reply,
     ) -> Result<Reply, Reply> {
         self.check_size(script.body)?;
-        match self.with_vm(|vm| vm.run(script, self.limits, call)) {
+        let memory_bytes = self.limits.memory_bytes.min(script.max_heap_bytes);
+        match self.with_vm(|vm| vm.run(script, ScriptLimits { memory_bytes, ..self.limits }, call))
+        {
             Ok(reply) => Ok(reply),
+            Err(Failure::Exceeded(Limit::Memory)) if memory_bytes < self.limits.memory_bytes => {
+                let free = format!("the {memory_bytes} bytes that max_memory_bytes leaves free");
+                Err(Reply::error(
+                    "OOM",
+                    format_args!("script exceeded {free}; nothing was written"),
+                ))
+            }
             Err(failure @ Failure::Syntax(_)) => Ok(self.error_reply(failure)),
             Err(failure) => Err(self.error_reply(failure)),
         }

@@ -5,6 +5,8 @@ use bytes::Bytes;
 
 use crate::Reply;
 
+pub(crate) const RESULT_TOO_LARGE: Reply =
+    fixed("OOM the result does not fit in the node's memory; use fewer keys");
 pub(crate) const SYNTAX: Reply = fixed("ERR syntax error");
 pub(crate) const WRONG_TYPE: Reply =
     fixed("WRONGTYPE Operation against a key holding the wrong kind of value");

@@ -248,6 +248,12 @@ impl MultiOperation {
         self.commands.iter().map(Command::passes_over_value).sum()
     }
 
+    /// Whether one of its commands returns the union of sets.
+    #[must_use]
+    pub fn has_union(&self) -> bool {
+        self.commands.iter().any(|it| matches!(it.spec().name(), "sunion" | "zunion"))
+    }
+
     /// The client and the script whose share of the workers it uses.
     #[must_use]
     pub fn workload(&self) -> Workload {
@@ -272,6 +278,7 @@ impl MultiOperation {
             };
             match result {
                 _ if keys.is_too_large() => Err(Self::TOO_LARGE),
+                Ok(reply) if !keys.keep(&reply) => Err(error::RESULT_TOO_LARGE),
                 Err(CommandError::SizeLimit(reply)) if self.commands.len() > 1 => {
                     cause = Cause::CommandTooLarge;
                     Err(reply)

@@ -60,6 +60,9 @@ pub enum Watch {
     },
 }
 
+/// Enough to build the largest reply of a transaction from the shortest members.
+const MAX_BUILT_BYTES: usize = 128 << 20;
+
 /// Everything besides the value that the outcome of an [`Operation`] depends on.
 #[non_exhaustive]
 #[derive(Clone, Copy)]
@@ -83,6 +86,12 @@ pub struct Environment<'a> {
     /// Whether a script that uses another key aborts its whole operation, so that this can run again as a transaction.
     #[doc(hidden)]
     pub aborts_at_other_key: bool,
+    /// The memory for the results that commands on several keys build. The collections that they keep decoded take as much again.
+    #[doc(hidden)]
+    pub max_built_bytes: usize,
+    /// See [`Script::max_heap_bytes`](crate::Script::max_heap_bytes).
+    #[doc(hidden)]
+    pub max_heap_bytes: usize,
 }
 
 /// The result of applying an [`Operation`].
@@ -144,6 +153,8 @@ impl Environment<'_> {
             clock_us: None,
             has_pubsub: false,
             aborts_at_other_key: false,
+            max_built_bytes: MAX_BUILT_BYTES,
+            max_heap_bytes: usize::MAX,
         }
     }
 

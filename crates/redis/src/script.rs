@@ -18,6 +18,9 @@ pub struct Script<'a> {
     pub args: &'a [Bytes],
     /// The seed of the script's random numbers.
     pub seed: u64,
+    /// The memory that is free for this run, which may be less than the interpreter's limit.
+    #[doc(hidden)]
+    pub max_heap_bytes: usize,
 }
 
 /// An interpreter for scripts.
@@ -47,7 +50,7 @@ impl<'a> Script<'a> {
     /// A run with the seed 0.
     #[must_use]
     pub const fn new(body: &'a [u8], keys: &'a [Bytes], args: &'a [Bytes]) -> Self {
-        Self { body, keys, args, seed: 0 }
+        Self { body, keys, args, seed: 0, max_heap_bytes: usize::MAX }
     }
 
     /// The name by which `EVALSHA` finds a script: the SHA-1 of its text, in lowercase hex.

@@ -73,6 +73,15 @@ fn the_time_limit_ends_a_function_that_parses_many_long_arguments() {
 }
 
 #[test]
+fn a_script_gets_only_the_memory_that_is_free() {
+    use quorate_redis::ScriptEngine as _;
+    let mut script = quorate_redis::Script::new(b"return #string.rep('x', 5e5)", &[], &[]);
+    script.max_heap_bytes = 100_000;
+    let result = quorate_lua::Luau::default().run(script, &mut |_| unreachable!());
+    assert!(result.unwrap_err().has_code("OOM"));
+}
+
+#[test]
 fn the_memory_limit_cannot_be_caught() {
     let bodies = [
         "local t = {} while true do t = {t} end",

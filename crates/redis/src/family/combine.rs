@@ -7,13 +7,15 @@ use bytes::Bytes;
 use super::{KeyState, keys::KeySet, keyword, zset};
 use crate::{
     Command, Reply, ValueType,
-    collection::{Collection, Set, SortedSet},
+    collection::{self, Collection, MAX_COLLECTION_BYTES, Set, SortedSet},
     error::{self, CommandError},
     float, integer,
 };
 
 pub(super) const NO_KEYS: &str = "ERR numkeys should be greater than 0";
 const NEGATIVE_LIMIT: &str = "ERR LIMIT can't be negative";
+/// The memory of a member of a union, while it is collected, sorted and turned into a reply.
+const MEMBER_BYTES: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operator {
@@ -50,6 +52,7 @@ pub(crate) fn sets(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Co
             let mut all = BTreeSet::new();
             for input in &inputs {
                 all.extend(keys.key(input.name).load::<Set>()?.iter().cloned());
+                check_union(keys, all.len(), stores.then_some(size_of::<u32>()))?;
             }
             all.into_iter().collect()
         }
@@ -103,7 +106,10 @@ pub(crate) fn sorted_sets(keys: &mut dyn KeySet, command: &Command) -> Result<Re
             _ => return Err(error::SYNTAX.into()),
         }
     }
-    let mut elements = combine(keys, operator, inputs, aggregate)?;
+    let mut elements = match operator {
+        Operator::Union => union(keys, inputs, aggregate, stores)?,
+        _ => combine(keys, operator, inputs, aggregate)?,
+    };
     elements.sort_unstable_by(|a, b| a.partial_cmp(b).expect("each score is a number"));
     let elements = elements.iter().map(|(score, member)| (*score, member));
     match stores {
@@ -119,7 +125,40 @@ fn intersection_len(keys: &mut dyn KeySet, inputs: Vec<Input<'_>>) -> Result<usi
     }
 }
 
-/// Returns the scores and members of the result. If all inputs are plain sets, the result is sorted by member.
+/// Fails once a union has too many members. If it will be stored, each one takes at least `stored_bytes`.
+fn check_union(
+    keys: &dyn KeySet,
+    len: usize,
+    stored_bytes: Option<usize>,
+) -> Result<(), CommandError> {
+    if stored_bytes.is_some_and(|bytes| len * bytes > MAX_COLLECTION_BYTES) {
+        return Err(collection::TOO_LARGE);
+    }
+    match len * MEMBER_BYTES > keys.room_bytes() {
+        true => Err(CommandError::SizeLimit(error::RESULT_TOO_LARGE)),
+        false => Ok(()),
+    }
+}
+
+/// Like [`combine`], for a union.
+fn union(
+    keys: &mut dyn KeySet,
+    mut inputs: Vec<Input<'_>>,
+    aggregate: Aggregate,
+    stores: bool,
+) -> Result<Vec<(f64, Bytes)>, CommandError> {
+    inputs.sort_by_key(|input| input.len);
+    let mut all = BTreeMap::new();
+    for input in &inputs {
+        for (score, member) in weighted(keys, input)? {
+            all.entry(member).and_modify(|it| *it = aggregate(*it, score)).or_insert(score);
+        }
+        check_union(keys, all.len(), stores.then_some(size_of::<f64>() + size_of::<u32>()))?;
+    }
+    Ok(all.into_iter().map(|(member, score)| (score, member)).collect())
+}
+
+/// Returns the scores and members of an intersection or a difference. If all inputs are plain sets, the result is sorted by member.
 fn combine(
     keys: &mut dyn KeySet,
     operator: Operator,
@@ -129,15 +168,6 @@ fn combine(
     // Redis starts with the smallest input too, which decides how sums are rounded.
     if operator != Operator::Difference {
         inputs.sort_by_key(|input| input.len);
-    }
-    if operator == Operator::Union {
-        let mut all = BTreeMap::new();
-        for input in &inputs {
-            for (score, member) in weighted(keys, input)? {
-                all.entry(member).and_modify(|it| *it = aggregate(*it, score)).or_insert(score);
-            }
-        }
-        return Ok(all.into_iter().map(|(member, score)| (score, member)).collect());
     }
     let mut kept = weighted(keys, &inputs[0])?;
     for input in &inputs[1..] {

@@ -4,15 +4,17 @@ use std::any::Any;
 
 use bytes::Bytes;
 
-use super::KeyState;
+use super::{KeyState, hyperloglog::REGISTERS};
 use crate::{
     Command, Reply, Value, ValueType,
-    collection::{Collection, MAX_COLLECTION_BYTES},
+    collection::{Collection, MAX_COLLECTION_BYTES, element_count},
     error::CommandError,
 };
 
 /// The most that an argument adds to a collection beyond its own bytes: a length with a score or a 64-bit sum.
 const ELEMENT_BYTES: usize = 24;
+/// The memory of a decoded element of a sorted set. Other types need less.
+const DECODED_ELEMENT_BYTES: usize = 96;
 /// The longest text of an 80-bit float.
 const FLOAT_BYTES: usize = 5 << 10;
 
@@ -55,6 +57,21 @@ impl KeyState {
         }
         let decoded: &mut dyn Any = self.decoded.as_deref_mut().expect("it was just decoded");
         Ok(decoded.downcast_mut().expect("it has this type"))
+    }
+
+    /// About the most that the value takes once it is decoded.
+    pub(crate) fn decoded_bytes(&self) -> usize {
+        let Some(value) = &self.value else { return 0 };
+        match element_count(value) as usize + self.reserved_bytes / ELEMENT_BYTES {
+            0 if self.decoded.is_some() || value.bytes.starts_with(b"HYLL") => REGISTERS,
+            count => count.min(MAX_COLLECTION_BYTES) * DECODED_ELEMENT_BYTES,
+        }
+    }
+
+    /// Keeps only the encoded value.
+    pub(crate) fn unload(&mut self) {
+        self.encoded();
+        self.decoded = None;
     }
 
     /// Makes the loaded collection the key's value, and keeps the expiry. An empty collection deletes the key.

@@ -14,7 +14,7 @@ use crate::{
 };
 
 const INDEX_BITS: u32 = 14;
-const REGISTERS: usize = 1 << INDEX_BITS;
+pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
 /// The bits of a hash that remain after the index.
 const RANK_BITS: usize = 50;
 const HEADER_BYTES: usize = 16;

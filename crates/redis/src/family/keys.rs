@@ -21,6 +21,11 @@ pub(crate) trait KeySet {
 
     /// The client's database, if it is known.
     fn database(&self) -> Option<Database>;
+
+    /// The memory in which a command must build its result. The size of a collection bounds that of a single key.
+    fn room_bytes(&self) -> usize {
+        usize::MAX
+    }
 }
 
 impl KeySet for KeyState {

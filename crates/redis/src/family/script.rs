@@ -130,7 +130,8 @@ pub(crate) fn eval(
 ) -> Result<Reply, CommandError> {
     let Some(engine) = environment.scripts else { return Err(error::NO_SCRIPTING.into()) };
     let (keys, args) = command.args()[3..].split_at(command.keys().count());
-    let script = Script { body: &command.args()[1], keys, args, seed: state.begin_script() };
+    let (seed, max_heap_bytes) = (state.begin_script(), environment.max_heap_bytes);
+    let script = Script { body: &command.args()[1], keys, args, seed, max_heap_bytes };
     let mut has_other_key = false;
     let (mut messages, mut message_bytes) = (Vec::new(), 0);
     let mut call = |args: Vec<Bytes>| {

@@ -33,6 +33,10 @@ pub(super) struct AllKeys<'a> {
     /// The keys that the running script may have written.
     written: BTreeMap<Key, ScriptStart>,
     grown_bytes: usize,
+    /// The sum over all entries.
+    decoded_bytes: usize,
+    /// The memory of the elements of the replies so far.
+    reply_bytes: usize,
     has_too_many_keys: bool,
 }
 
@@ -40,6 +44,8 @@ struct Entry {
     state: KeyState,
     /// The greatest size that the value has had.
     peak_bytes: usize,
+    /// The memory of the decoded value, if it has been used since it was last unloaded.
+    decoded_bytes: usize,
 }
 
 impl<'a> AllKeys<'a> {
@@ -57,12 +63,24 @@ impl<'a> AllKeys<'a> {
             random: KeyState::new(None, environment),
             written: BTreeMap::new(),
             grown_bytes: 0,
+            decoded_bytes: 0,
+            reply_bytes: 0,
             has_too_many_keys: false,
         }
     }
 
     pub(super) const fn is_too_large(&self) -> bool {
         self.has_too_many_keys || self.grown_bytes > MAX_GROWTH_BYTES
+    }
+
+    /// Counts the elements of a reply that is kept until the operation ends. Returns whether they fit.
+    pub(super) fn keep(&mut self, reply: &Reply) -> bool {
+        self.reply_bytes += match reply {
+            Reply::Array(items) | Reply::Set(items) => size_of_val(&items[..]),
+            Reply::Map(pairs) | Reply::Pairs(pairs) => size_of_val(&pairs[..]),
+            _ => 0,
+        };
+        self.reply_bytes <= self.environment.max_built_bytes
     }
 
     pub(super) fn into_changes(self) -> Vec<(Key, Change)> {
@@ -74,16 +92,35 @@ impl<'a> AllKeys<'a> {
     }
 
     fn entry(&mut self, key: &Key) -> &mut Entry {
+        if self.decoded_bytes > self.environment.max_built_bytes {
+            self.unload_except(key);
+        }
         let slot = match self.operation.keys.binary_search_by(|it| it.0.cmp(key)) {
             Ok(index) => &mut self.named[index],
             Err(_) => self.found.entry(key.clone()).or_default(),
         };
-        slot.get_or_insert_with(|| {
+        let entry = slot.get_or_insert_with(|| {
             let mut environment = *self.environment;
             environment.seed = self.random.random();
             let state = KeyState::new((self.current)(key), &environment);
-            Entry { peak_bytes: state.size_bytes(), state }
-        })
+            Entry { peak_bytes: state.size_bytes(), decoded_bytes: 0, state }
+        });
+        let growth = entry.state.decoded_bytes().saturating_sub(entry.decoded_bytes);
+        entry.decoded_bytes += growth;
+        self.decoded_bytes += growth;
+        entry
+    }
+
+    /// The key that stays is no longer counted, so that one which is too large by itself is not decoded for every command.
+    #[cold]
+    fn unload_except(&mut self, kept: &Key) {
+        let named = self.operation.keys.iter().map(|(key, _)| key).zip(&mut self.named);
+        let others = named.chain(&mut self.found).filter(|(key, _)| *key != kept);
+        for entry in others.filter_map(|(_, entry)| entry.as_mut()) {
+            entry.state.unload();
+            entry.decoded_bytes = 0;
+        }
+        self.decoded_bytes = 0;
     }
 }
 
@@ -98,6 +135,10 @@ impl KeySet for AllKeys<'_> {
 
     fn database(&self) -> Option<Database> {
         Some(self.operation.scope.database)
+    }
+
+    fn room_bytes(&self) -> usize {
+        self.environment.max_built_bytes.saturating_sub(self.reply_bytes)
     }
 }
 
@@ -138,7 +179,7 @@ impl ScriptKeys for AllKeys<'_> {
         let result = keys::execute(self, command);
         if command.spec().is_write() {
             for key in command.stored_keys(self.operation.scope.database).flatten() {
-                let Entry { state, peak_bytes } = self.entry(&key);
+                let Entry { state, peak_bytes, .. } = self.entry(&key);
                 let growth = state.size_bytes().saturating_sub(*peak_bytes);
                 *peak_bytes += growth;
                 self.grown_bytes += growth;
@@ -151,5 +192,62 @@ impl ScriptKeys for AllKeys<'_> {
         for (key, start) in std::mem::take(&mut self.written) {
             self.entry(&key).state.undo_script(start);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::multi_operation::Rights;
+
+    /// Fills the sets `a` to `d` with 100 members each, and then runs `lines`.
+    fn operation(lines: &[&str]) -> MultiOperation {
+        let members = |key| (0..100).map(|it| format!(" {key}{it}")).collect::<String>();
+        let adds = ["a", "b", "c", "d"].map(|key| format!("SADD {key}{}", members(key)));
+        let parse =
+            |line: &str| Command::new(line.split(' ').map(|it| it.to_owned().into()).collect());
+        let commands = adds.iter().map(String::as_str).chain(lines.iter().copied()).map(parse);
+        let scope = (Database::default(), Rights { prefix: Bytes::new(), may_write: true });
+        MultiOperation::new(scope, commands.map(Result::unwrap).collect(), Vec::new())
+    }
+
+    fn with_memory(max_built_bytes: usize) -> Environment<'static> {
+        Environment { max_built_bytes, ..Environment::new(0, 0) }
+    }
+
+    #[test]
+    fn results_that_do_not_fit_abort_the_operation() {
+        for lines in [
+            &["SUNION a b c d"][..],
+            &["SUNIONSTORE e a b c d"],
+            &["ZUNION 4 a b c d"],
+            &["ZUNIONSTORE e 4 a b c d"],
+            &["ZDIFF 2 a b"; 12],
+        ] {
+            let error =
+                |bytes| operation(lines).apply(&|_| None, &with_memory(bytes)).replies.err();
+            assert_eq!(
+                [30_000, 60_000].map(error),
+                [Some(error::RESULT_TOO_LARGE), None],
+                "{lines:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn values_are_unloaded_for_lack_of_memory_and_keep_their_changes() {
+        let operation =
+            operation(&["PFADD h x", "SMOVE a b a1", "PFADD h y", "SDIFFSTORE e b c d"]);
+        let [small, large] = [1, usize::MAX].map(|bytes| {
+            let environment = with_memory(bytes);
+            let mut keys = AllKeys::new(&operation, &|_| None, &environment);
+            assert!(operation.commands.iter().all(|it| keys.execute(it).is_ok()));
+            (
+                keys.named.iter().flatten().filter(|it| it.decoded_bytes > 0).count(),
+                keys.into_changes(),
+            )
+        });
+        assert_eq!((small.0, large.0), (1, 6));
+        assert_eq!(small.1, large.1);
     }
 }
