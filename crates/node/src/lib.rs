@@ -88,7 +88,7 @@ pub mod internal {
                 LogHold, LogStatus, MAX_LOG_HOLD, MemberRole, Members, OpenWork, RecordPage,
                 RecordsRequest, put_history_record,
             },
-            memory::{Buffer, BufferChange, Pressure, Sender},
+            memory::{Buffer, BufferChange, NodeMemory, Pressure, Sender},
             operation::{AttemptResult, KeepResult},
             peer::{Prepare, PutDelta},
             pubsub::{

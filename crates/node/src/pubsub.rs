@@ -108,7 +108,9 @@ impl PubSub {
                 Pending::Reply(RedisReply::Status("RESET".into()))
             }
             _ if !cx.epoch.is_member => Pending::Reply(not_a_member()),
-            PubSubCommand::Subscribe(kind, names) => self.subscribe(subscriber, token, kind, names),
+            PubSubCommand::Subscribe(kind, names) => {
+                self.subscribe(subscriber, token, kind, names, cx)
+            }
             PubSubCommand::Channels(kind, pattern) => Pending::Channels(kind, pattern),
             PubSubCommand::CountSubscribers(kind, names) => Pending::CountSubscribers(kind, names),
             PubSubCommand::CountPatterns => Pending::CountPatterns,
@@ -220,8 +222,11 @@ impl PubSub {
         token: Option<u64>,
         kind: TopicKind,
         names: Vec<Bytes>,
+        cx: &Context<'_>,
     ) -> Pending {
-        if let Err(holder) = self.subscribers.check_room(subscriber, token, kind, &names) {
+        let max_bytes = cx.memory.plan.subscription_bytes;
+        if let Err(holder) = self.subscribers.check_room(subscriber, token, kind, &names, max_bytes)
+        {
             let text =
                 format!("the subscriptions of this {holder} would exceed its memory for them");
             return Pending::Reply(RedisReply::error("ERR", text));

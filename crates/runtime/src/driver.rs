@@ -16,6 +16,7 @@ mod workers;
 
 use std::{
     collections::BTreeMap,
+    ops::RangeInclusive,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Instant,
 };
@@ -72,6 +73,7 @@ pub(crate) struct Settings {
     pub(crate) cluster_name: Option<String>,
     pub(crate) scripts: Option<Arc<dyn ScriptEngine>>,
     pub(crate) max_scripts: usize,
+    pub(crate) heap_bytes: RangeInclusive<usize>,
 }
 
 /// The settings by which nodes recognize their cluster.
@@ -119,7 +121,7 @@ impl Driver {
         Started { mut node, data_dir, fingerprint, .. }: Started,
         lock: DirLock,
         scrub: Scrub,
-        Settings { cluster_name, scripts, max_scripts }: Settings,
+        Settings { cluster_name, scripts, max_scripts, heap_bytes }: Settings,
         addresses: AddressBook,
         stored: Arc<Notify>,
         tasks: &mut JoinSet<()>,
@@ -140,7 +142,7 @@ impl Driver {
             is_shut_down: false,
         };
         let (lanes, files, scans) = Lanes::new();
-        let (workers, jobs) = Workers::new(scripts, max_scripts);
+        let (workers, jobs) = Workers::new(scripts, max_scripts, heap_bytes);
         let (releases, released) = mpsc::unbounded_channel();
         let driver = Arc::new(Self {
             state: Mutex::new(state),
@@ -191,7 +193,7 @@ impl Driver {
         });
     }
 
-    /// Cancels a long poll whose client has disconnected.
+    /// Cancels a long poll or a read-only transaction whose client has disconnected.
     pub(crate) fn cancel(&self, request: u64) {
         self.update(|state, now| {
             if state.replies.remove(&request).is_some() {

@@ -31,14 +31,14 @@ pub struct Handle(pub(crate) Arc<Driver>);
 #[derive(Clone)]
 pub struct WeakHandle(Weak<Driver>);
 
-/// A future for the reply to a command. Dropping it cancels a long poll or a watch, but other commands run to
+/// A future for the reply to a command. Dropping it cancels a long poll, a watch or a read-only transaction, but other commands run to
 /// completion. A large reply counts against the node's memory until this is dropped.
 #[must_use = "the command runs anyway, but its reply is lost"]
 pub struct PendingReply {
     receiver: Receiver,
-    /// For a long poll that has no reply yet, the driver and the request id that are needed to
+    /// For such a command that has no reply yet, the driver and the request id that are needed to
     /// cancel it.
-    poll: Option<(Weak<Driver>, u64)>,
+    cancel: Option<(Weak<Driver>, u64)>,
     guard: ReplyGuard,
     coordinator: Option<NodeId>,
 }
@@ -61,11 +61,12 @@ impl Handle {
         if !principal.allows(command.scope()) {
             return Reply::from(Rejection::Forbidden).into();
         }
-        let is_poll = matches!(*command, Command::Poll(_) | Command::Watch(_));
+        let may_cancel =
+            matches!(*command, Command::Poll(_) | Command::Watch(_) | Command::Transaction(_));
         let (sender, receiver) = oneshot::channel();
         let request = self.0.submit(principal.sender, command, ReplyTo::Channel(sender));
-        let poll = is_poll.then(|| (Arc::downgrade(&self.0), request));
-        PendingReply { receiver: Receiver::Node(receiver), poll, guard: None, coordinator: None }
+        let cancel = may_cancel.then(|| (Arc::downgrade(&self.0), request));
+        PendingReply { receiver: Receiver::Node(receiver), cancel, guard: None, coordinator: None }
     }
 
     /// Reads the state of the node. The node is locked meanwhile, so `inspect` must be quick and must not execute commands.
@@ -193,7 +194,7 @@ impl PendingReply {
                 ready!(Pin::new(receiver).poll(cx)).map(|it| (it, None, None))
             }
         };
-        self.poll = None;
+        self.cancel = None;
         let (reply, guard, coordinator) = received.map_err(|_| Stopped)?;
         (self.guard, self.coordinator) = (guard, coordinator);
         Poll::Ready(Ok(reply))
@@ -202,7 +203,7 @@ impl PendingReply {
 
 impl From<oneshot::Receiver<Box<Reply>>> for PendingReply {
     fn from(receiver: oneshot::Receiver<Box<Reply>>) -> Self {
-        Self { receiver: Receiver::Other(receiver), poll: None, guard: None, coordinator: None }
+        Self { receiver: Receiver::Other(receiver), cancel: None, guard: None, coordinator: None }
     }
 }
 
@@ -224,7 +225,7 @@ impl Future for PendingReply {
 
 impl Drop for PendingReply {
     fn drop(&mut self) {
-        if let Some((driver, request)) = self.poll.take()
+        if let Some((driver, request)) = self.cancel.take()
             && let Some(driver) = driver.upgrade()
         {
             driver.cancel(request);

@@ -2,7 +2,10 @@
 
 use std::{
     mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     task::{Context, Poll, Waker},
 };
 
@@ -27,6 +30,8 @@ pub struct Mailbox {
     handle: Handle,
     principal: Principal,
     inbox: Arc<Inbox>,
+    /// The id of the latest transaction, or 0. It is cancelled if it only reads, and outlasts the mailbox.
+    transaction: AtomicU64,
 }
 
 #[derive(Default)]
@@ -51,7 +56,7 @@ impl Mailbox {
     /// A mailbox for the commands of `principal`.
     #[must_use]
     pub fn new(handle: Handle, principal: Principal) -> Self {
-        Self { handle, principal, inbox: Arc::default() }
+        Self { handle, principal, inbox: Arc::default(), transaction: AtomicU64::new(0) }
     }
 
     /// Sets the client for which the following commands wait for memory.
@@ -62,7 +67,11 @@ impl Mailbox {
     /// Starts a command.
     pub fn execute(&self, tag: usize, command: Box<Command>) {
         if let Some(reply_to) = self.authorize(tag, command.scope()) {
-            self.handle.0.submit(self.principal.sender, command, reply_to);
+            let is_transaction = matches!(*command, Command::RedisTransaction(_));
+            let request = self.handle.0.submit(self.principal.sender, command, reply_to);
+            if is_transaction {
+                self.transaction.store(request, Ordering::Relaxed);
+            }
         }
     }
 
@@ -111,6 +120,9 @@ impl Mailbox {
 impl Drop for Mailbox {
     fn drop(&mut self) {
         *self.inbox.lock() = Contents { is_closed: true, ..Contents::default() };
+        if let request @ 1.. = *self.transaction.get_mut() {
+            self.handle.0.cancel(request);
+        }
     }
 }
 

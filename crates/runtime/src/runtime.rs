@@ -1,11 +1,14 @@
 //! Starts a node with its background tasks, and stops it.
 
-use std::{any::Any, collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    any::Any, collections::BTreeMap, ops::RangeInclusive, path::PathBuf, sync::Arc, time::Duration,
+};
 
 use quorate_local::{
     DataDir, Local, OpenError, StartConfig, StartError,
     internal::{DiskFault, renew_if_replaced},
 };
+use quorate_node::internal::NodeMemory;
 use quorate_record::{NodeId, Writer};
 use quorate_redis::ScriptEngine;
 use quorate_storage::{RealFs, lock_dir};
@@ -52,6 +55,12 @@ pub struct RuntimeConfig {
     /// Lowers the number of scripts that run at a time.
     #[doc(hidden)]
     pub max_scripts: usize,
+    /// The heap that a script always gets, and the one up to which it borrows from the ledger.
+    #[doc(hidden)]
+    pub script_heap_bytes: RangeInclusive<usize>,
+    /// The capacities from a memory plan that [`StartConfig`] does not have.
+    #[doc(hidden)]
+    pub memory: NodeMemory,
     /// The memory for the large values that the node holds for reads, in bytes. It is a quarter of
     /// [`Limits::request_bytes`](quorate_node::Limits::request_bytes), which any other value than the default replaces.
     pub max_read_bytes: usize,
@@ -104,6 +113,8 @@ impl RuntimeConfig {
             scrub_interval: None,
             scripts: None,
             max_scripts: usize::MAX,
+            script_heap_bytes: usize::MAX..=usize::MAX,
+            memory: NodeMemory::FULL,
             max_read_bytes: default_read_bytes(),
             process: None,
         }
@@ -138,7 +149,8 @@ impl Runtime {
         let stored = Arc::new(Notify::new());
         let notified = Arc::clone(&stored);
         let on_progress = move || notified.notify_one();
-        let started = quorate_local::start(Arc::new(RealFs), &dir, settings, now, on_progress)?;
+        let mut started = quorate_local::start(Arc::new(RealFs), &dir, settings, now, on_progress)?;
+        started.node.plan_memory(config.memory);
         started.data_dir.store().expect_lists();
         started.data_dir.check_replacement(); // the first check learns which files are open
 
@@ -147,8 +159,12 @@ impl Runtime {
         let identity = Identity { node: id, incarnation, fingerprint, newest: Protocol::NEWEST };
         let scrub = Scrub::new(config.scrub_interval, &dir);
         let mut tasks = JoinSet::new();
-        let kept =
-            Settings { cluster_name, scripts: config.scripts, max_scripts: config.max_scripts };
+        let kept = Settings {
+            cluster_name,
+            scripts: config.scripts,
+            max_scripts: config.max_scripts,
+            heap_bytes: config.script_heap_bytes,
+        };
         let driver = Driver::start(started, lock, scrub, kept, book, stored, &mut tasks);
         // The version of a move must be durable before it is announced. If this fails, `follow_members` retries.
         let text = driver.known_addresses();

@@ -68,6 +68,32 @@ impl Sender {
     }
 }
 
+/// The part of a memory plan that the node enforces besides its [`Limits`](crate::Limits) (decision 74).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeMemory {
+    /// The ledger's own memory, to which it adds what the keys leave unused. With `None`, it has a fixed size and lends nothing.
+    pub ledger_bytes: Option<usize>,
+    /// For the subscriptions of this node. Each peer needs at most as much for its copy.
+    pub subscription_bytes: usize,
+    /// For the messages that are kept for one unresponsive peer.
+    pub relay_bytes: usize,
+    /// For the records of held promises.
+    pub held_promise_bytes: usize,
+    /// For the scripts of the transactions that peers have delegated.
+    pub remote_script_bytes: usize,
+}
+
+impl NodeMemory {
+    /// The sizes on a node without a memory limit.
+    pub const FULL: Self = Self {
+        ledger_bytes: None,
+        subscription_bytes: 32 << 20,
+        relay_bytes: 32 << 20,
+        held_promise_bytes: 16 << 20,
+        remote_script_bytes: 16 << 20,
+    };
+}
+
 /// A kind of memory that a front end holds for a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Buffer {

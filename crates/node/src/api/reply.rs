@@ -243,7 +243,7 @@ pub enum Rejection {
     /// A long poll or a watch was ended because the node is stopping.
     #[error("this node is stopping; retry on another one")]
     Stopping,
-    /// A long poll or a watch was [cancelled](crate::Input::Cancel).
+    /// A long poll, a watch or a read-only transaction was [cancelled](crate::Input::Cancel).
     #[error("the request was cancelled")]
     Cancelled,
     /// The node cannot execute the command now.
@@ -263,6 +263,17 @@ pub enum Rejection {
     /// The cluster supports the command, but this node has not saved the cluster's level yet.
     #[error("this node is still saving the cluster's upgrade level; retry")]
     SavingLevel,
+    /// The request would not fit in the node's memory even if it ran alone.
+    #[error(
+        "the request needs {needed_bytes} bytes of memory, and max_memory_bytes leaves {available_bytes} beside the keys; \
+         split the request or add memory"
+    )]
+    ExceedsMemory {
+        /// The size of its values and of their copies.
+        needed_bytes: usize,
+        /// The node's memory for all requests.
+        available_bytes: usize,
+    },
 }
 
 /// A feature that older releases do not support.

@@ -71,9 +71,9 @@ impl TryFrom<Reply> for ClientReply {
             Reply::Rejected(Rejection::Refused(why)) => Self::Refused(why),
             Reply::Rejected(Rejection::NotAMember) => Self::Refused(Refusal::NotOwner),
             Reply::Rejected(Rejection::NoSpace(_)) => Self::Refused(Refusal::DiskFull),
-            Reply::Rejected(Rejection::NoMemory | Rejection::StuckLock) => {
-                Self::Refused(Refusal::Overloaded)
-            }
+            Reply::Rejected(
+                Rejection::NoMemory | Rejection::ExceedsMemory { .. } | Rejection::StuckLock,
+            ) => Self::Refused(Refusal::Overloaded),
             Reply::Rejected(_) => Self::Refused(Refusal::Malformed),
             other => return Err(Box::new(other)),
         })

@@ -1,9 +1,10 @@
 //! The ledger of the memory that requests in flight hold or wait for (decision 63).
 //!
 //! Each stage of a request has a [`Share`]. Work waits only for a later share than those that it holds, so the shares cannot
-//! deadlock. [`account`] has the rules within one.
+//! deadlock. [`account`] has the rules within one, and [`loans`] those for their total size.
 
 mod account;
+mod loans;
 mod sizes;
 #[cfg(test)]
 mod tests;
@@ -12,17 +13,19 @@ use quorate_record::Key;
 
 pub(crate) use self::account::Claim;
 pub use self::sizes::RecordSizes;
-use self::{account::Account, sizes::Sizes};
+use self::{account::Account, loans::Loans, sizes::Sizes};
 use super::Context;
 use crate::{
     Capacity,
-    api::memory::{Buffer, Pressure, Sender},
+    api::memory::{Buffer, NodeMemory, Pressure, Sender},
 };
 
 /// A value that is read may come from two replicas, and may be copied into its reply.
 pub(crate) const READ_COPIES: usize = 2;
 /// A decoded collection of short members takes about this many times its stored size.
 pub(crate) const DECODED_COPIES: usize = 8;
+/// The same, together with its part of a union.
+pub(crate) const UNION_COPIES: usize = 24;
 /// The small values of a transaction count as a large one once they add up to this many times the threshold.
 pub(crate) const SMALL_VALUES: usize = 16;
 
@@ -53,6 +56,10 @@ pub(crate) type Holder = (Share, u64);
 pub(crate) struct Ledger {
     accounts: [Account; Share::ALL.len()],
     pub(crate) sizes: Sizes,
+    pub(crate) plan: NodeMemory,
+    /// The most that the shares add up to.
+    max_bytes: usize,
+    loans: Loans,
 }
 
 impl Share {
@@ -65,6 +72,10 @@ impl Share {
         Self::Rounds,
         Self::Messages,
     ];
+
+    fn part_of(self, capacity_bytes: usize) -> usize {
+        (capacity_bytes / 16 * self.sixteenths()).max(1)
+    }
 
     const fn sixteenths(self) -> usize {
         match self {
@@ -88,8 +99,14 @@ impl From<Buffer> for Share {
 
 impl Ledger {
     pub(crate) fn new(capacity_bytes: usize) -> Self {
-        let account = |it: Share| Account::new(it, (capacity_bytes / 16 * it.sixteenths()).max(1));
-        Self { accounts: Share::ALL.map(account), sizes: Sizes::default() }
+        let account = |it: Share| Account::new(it, it.part_of(capacity_bytes));
+        Self {
+            accounts: Share::ALL.map(account),
+            sizes: Sizes::default(),
+            plan: NodeMemory::FULL,
+            max_bytes: capacity_bytes,
+            loans: Loans::default(),
+        }
     }
 
     pub(crate) const fn capacity_bytes(&self, share: Share) -> usize {

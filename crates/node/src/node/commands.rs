@@ -411,6 +411,8 @@ impl Node {
         self.polls.cancel(request, cx);
         self.streams.cancel(request, cx);
         self.waits.finish(request, cx);
+        self.large_requests.cancel(request, cx);
+        self.coordinate(now, |it, cx| it.cancel(request, cx));
     }
 
     pub(super) fn stop_polls(&mut self, now: Now) {

@@ -4,8 +4,8 @@ use quorate_record::Key;
 
 use super::Node;
 use crate::{
-    Now,
-    api::memory::{Buffer, Pressure},
+    Now, Usage,
+    api::memory::{Buffer, NodeMemory, Pressure},
     context::memory::{RecordSizes, Share},
 };
 
@@ -15,6 +15,30 @@ impl Node {
     /// driver must release each [reply that is counted](Self::counts_reply).
     pub fn count_large_values(&mut self, index: RecordSizes) {
         self.environment.memory.sizes.enable(index, self.environment.limits.request_bytes);
+    }
+
+    /// Applies a memory plan. Call this before the first input.
+    pub const fn plan_memory(&mut self, plan: NodeMemory) {
+        self.environment.memory.plan = plan;
+    }
+
+    /// The memory that the keys and the fixed buffers leave for requests and scripts.
+    #[must_use]
+    pub fn memory_pool_bytes(&self) -> usize {
+        self.environment.memory.pool_bytes()
+    }
+
+    /// Lends up to `max_bytes` to the heap of a script, and returns the amount.
+    pub fn lend_memory(&mut self, max_bytes: usize, now: Now) -> usize {
+        let bytes = self.environment.memory.lend(max_bytes);
+        self.shares_resized(now);
+        bytes
+    }
+
+    /// Ends a [loan](Self::lend_memory).
+    pub fn repay_memory(&mut self, bytes: usize, now: Now) {
+        self.environment.memory.repay(bytes);
+        self.shares_resized(now);
     }
 
     /// The maximum size of a value or buffer that needs no reservation.
@@ -78,14 +102,31 @@ impl Node {
         self.environment.memory.is_wanted((buffer.into(), id))
     }
 
-    /// The sum of all reservations.
+    /// The sum of all reservations and loans.
     #[must_use]
     pub fn reserved_bytes(&self) -> usize {
-        Share::ALL.into_iter().map(|it| self.environment.memory.used_bytes(it)).sum()
+        let memory = &self.environment.memory;
+        memory.lent_bytes() + Share::ALL.into_iter().map(|it| memory.used_bytes(it)).sum::<usize>()
     }
 }
 
 impl Node {
+    pub(super) fn review_loans(&mut self, usage: &Usage, now: Now) {
+        if self.environment.memory.plan.ledger_bytes.is_some() {
+            self.environment.memory.review_loans(usage, now.instant);
+            self.shares_resized(now);
+        }
+    }
+
+    /// Starts the work that fits now.
+    fn shares_resized(&mut self, now: Now) {
+        if self.environment.memory.may_grant(&Share::ALL) {
+            self.now = now;
+            self.coordinate(now, |_, _| {});
+            self.settle(now);
+        }
+    }
+
     /// Admits the requests that have got their memory.
     pub(super) fn run_large_requests(&mut self, now: Now) {
         while self.large_requests.has_work(&self.environment.memory)

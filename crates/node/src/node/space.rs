@@ -40,6 +40,7 @@ impl Node {
 
     pub(super) fn usage_measured(&mut self, usage: Usage, now: Now) {
         self.layout.usages.set_own(usage);
+        self.review_loans(&usage, now);
         if usage.shortage != Shortage::default() {
             self.handoff.evict_best_effort();
         }

@@ -236,6 +236,23 @@ fn a_poll_ends_when_the_value_expires() {
 }
 
 #[test]
+fn a_read_only_transaction_frees_its_memory_when_its_client_leaves() {
+    let mut case =
+        Case::starting(3, |it| it.levels = Some(Levels::new(Level::NEWEST, Level::NEWEST)));
+    case.node.startup = Startup::default();
+    case.connect(3);
+    let items =
+        ["cat", "dog"].map(|it| crate::TransactionItem::new(key(it), crate::ItemAction::Get));
+    case.command(1, Command::Transaction(crate::TransactionCommand::new(items.into())));
+    assert!(case.reply(1).is_none() && case.node.reserved_bytes() > 0, "{:?}", case.reply(1));
+    case.input(Input::Cancel { request: 1 });
+    assert_eq!(
+        (case.reply(1), case.node.reserved_bytes()),
+        (Some(&Rejection::Cancelled.into()), 0)
+    );
+}
+
+#[test]
 fn polls_beyond_the_limit_are_rejected_until_one_is_cancelled() {
     let mut case = Case::starting(1, |config| config.limits.polls = 1);
     case.command(1, poll(Condition::Absent, LONG));

@@ -218,7 +218,8 @@ impl Link {
     pub(super) fn send(&mut self, process: u64, own: &Subscribers, cx: &mut Context<'_>) {
         let now = cx.now.instant;
         // The queue of a responsive peer is bounded by `must_wait`.
-        if self.outbound.exceeds_limits(2 * cx.options.write_grace, now) && self.is_unresponsive(cx)
+        if self.outbound.exceeds_limits(cx.memory.plan.relay_bytes, 2 * cx.options.write_grace, now)
+            && self.is_unresponsive(cx)
         {
             self.restart(own, now);
         }

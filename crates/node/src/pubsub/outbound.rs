@@ -11,8 +11,6 @@ use crate::api::pubsub::{RelayBatch, RelayEvent};
 
 /// The size of a batch, unless it has only one event.
 const MAX_BATCH_BYTES: usize = 1 << 20;
-/// How much is kept for an unresponsive peer besides the listing of subscriptions.
-const MAX_BYTES: usize = 32 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
@@ -90,8 +88,8 @@ impl Outbound {
         self.published.is_empty() && !self.events.is_empty()
     }
 
-    pub(super) fn exceeds_limits(&self, max_age: Duration, now: Instant) -> bool {
-        self.bytes > self.listing_bytes + MAX_BYTES
+    pub(super) fn exceeds_limits(&self, max_bytes: usize, max_age: Duration, now: Instant) -> bool {
+        self.bytes > self.listing_bytes + max_bytes
             || self.published.front().is_some_and(|at| now > *at + max_age)
     }
 

@@ -20,8 +20,6 @@ use crate::{
     context::Context,
 };
 
-/// The memory for the subscriptions of one node. Each peer needs at most as much for its copy.
-const MAX_BYTES: usize = 32 << 20;
 /// The memory of a subscription without its name.
 const ENTRY_BYTES: usize = 128;
 /// One connection leaves a quarter of the memory to others, and one token an eighth.
@@ -80,6 +78,7 @@ impl Subscribers {
         token: Option<u64>,
         kind: TopicKind,
         names: &[Bytes],
+        max_bytes: usize,
     ) -> Result<(), &'static str> {
         let subscriber = self.by_id.get(&id);
         let is_new =
@@ -88,10 +87,10 @@ impl Subscribers {
             names.iter().filter(is_new).map(|name| self.added_bytes(kind, name)).sum();
         let (token, own) = subscriber.map_or((token, 0), |it| (it.token, it.bytes));
         let share =
-            |held| FairShare { limit: MAX_BYTES, used: self.bytes + added, held: held + added };
+            |held| FairShare { limit: max_bytes, used: self.bytes + added, held: held + added };
         match self.token_bytes.get(&token).copied().unwrap_or(0) {
             _ if added == 0 => Ok(()),
-            _ if self.bytes + added > MAX_BYTES => Err("node"),
+            _ if self.bytes + added > max_bytes => Err("node"),
             _ if !share(own).is_allowed(CONNECTION_PARTS) => Err("connection"),
             held if token.is_some() && !share(held).is_allowed(TOKEN_PARTS) => Err("token"),
             _ => Ok(()),
@@ -239,11 +238,13 @@ fn unshared_bytes(kind: TopicKind, name: &Bytes) -> usize {
 mod tests {
     use super::*;
 
+    const MAX_BYTES: usize = 32 << 20;
+
     /// Subscribes to long channels until that fails, and returns their number and the cause.
     fn fill(subscribers: &mut Subscribers, id: u64, token: Option<u64>) -> (usize, &'static str) {
         let subscribe = |count| {
             let names = [Bytes::from(format!("{count:<1000}"))];
-            let room = subscribers.check_room(id, token, TopicKind::Channel, &names);
+            let room = subscribers.check_room(id, token, TopicKind::Channel, &names, MAX_BYTES);
             room.map(|()| subscribers.add(id, token, TopicKind::Channel, &names[0]))
                 .err()
                 .map(|it| (count, it))
@@ -260,7 +261,10 @@ mod tests {
         assert_eq!(fill(&mut subscribers, 3, Some(7)), (0, "token"));
         assert!(matches!(fill(&mut subscribers, 3, Some(8)), (1_000.., "connection")));
         let known = [Bytes::from(format!("{:<1000}", 0))];
-        assert_eq!(subscribers.check_room(1, Some(7), TopicKind::Channel, &known), Ok(()));
+        assert_eq!(
+            subscribers.check_room(1, Some(7), TopicKind::Channel, &known, MAX_BYTES),
+            Ok(())
+        );
         (1..=3).for_each(|id| subscribers.remove_all(id));
         assert_eq!((subscribers.bytes, subscribers.token_bytes.len()), (0, 0));
     }

@@ -79,6 +79,11 @@ impl LargeRequests {
         cx: &mut Context<'_>,
     ) {
         self.release(request, cx);
+        let (needed_bytes, available_bytes) = (need.min_bytes(&body), cx.memory.pool_bytes());
+        if needed_bytes > available_bytes {
+            cx.note_full(Capacity::RequestBytes);
+            return cx.reply(request, Rejection::ExceedsMemory { needed_bytes, available_bytes });
+        }
         let (large, sender) = (LargeRequest { request, body, need }, Sender::of(request));
         if !sender.is_pipeline() {
             return self.begin_waiting(large, cx);
@@ -216,6 +221,19 @@ impl LargeRequests {
         for request in [request].into_iter().chain(later.map(|it| it.request)) {
             cx.counters.refused_overloaded += 1;
             cx.reply(request, Rejection::NoMemory);
+        }
+    }
+
+    /// Ends the wait of a read-only transaction whose client has left.
+    pub(crate) fn cancel(&mut self, request: u64, cx: &mut Context<'_>) {
+        if let Some(Waiting { large, until, .. }) = self.waiting.get(&request)
+            && matches!(&large.body.action, Action::Transaction(program) if !program.may_write())
+        {
+            cx.clear_timer(*until, Timer::Memory(request));
+            self.waiting.remove(&request);
+            self.release(request, cx);
+            cx.reply(request, Rejection::Cancelled);
+            self.continue_pipeline(Sender::of(request), cx);
         }
     }
 

@@ -179,7 +179,9 @@ impl RedisCall {
                     RedisReply::value_too_large(*bytes, *limit_bytes)
                 }
                 Rejection::NotReady { .. } => RedisReply::error("LOADING", why),
-                Rejection::NoSpace(_) => RedisReply::error("OOM", why),
+                Rejection::NoSpace(_) | Rejection::ExceedsMemory { .. } => {
+                    RedisReply::error("OOM", why)
+                }
                 Rejection::NotAMember | Rejection::StuckLock => {
                     RedisReply::error("CLUSTERDOWN", why)
                 }

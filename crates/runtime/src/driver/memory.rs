@@ -39,6 +39,12 @@ pub struct Lease {
     grant: Option<oneshot::Receiver<usize>>,
 }
 
+/// Memory that the ledger has lent to a script, until this is dropped.
+pub(super) struct Loan<'a> {
+    driver: &'a Driver,
+    pub(super) bytes: usize,
+}
+
 impl Lease {
     /// An empty reservation.
     #[must_use]
@@ -116,7 +122,29 @@ impl Drop for MemoryGuard {
     }
 }
 
+impl Drop for Loan<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            return; // the node's state may be inconsistent
+        }
+        self.driver.update(|state, now| {
+            if !state.is_shut_down {
+                state.node.repay_memory(self.bytes, now);
+                self.driver.drain(state, now);
+            }
+        });
+    }
+}
+
 impl Driver {
+    pub(super) fn borrow_memory(&self, max_bytes: usize) -> Loan<'_> {
+        self.update(|state, now| {
+            let bytes = state.node.lend_memory(max_bytes, now);
+            self.drain(state, now);
+            Loan { driver: self, bytes }
+        })
+    }
+
     pub(super) fn guard(&self, buffer: Buffer, id: u64) -> MemoryGuard {
         MemoryGuard { buffer, id, releases: self.releases.clone() }
     }

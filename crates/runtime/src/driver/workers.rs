@@ -1,11 +1,12 @@
 //! Runs scripts, and Redis commands on large collections, off the event loop.
 
 use std::{
+    ops::RangeInclusive,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use quorate_node::{Evaluated, EvaluationJob, Input};
+use quorate_node::{Evaluated, EvaluationJob, Input, Node};
 use quorate_redis::{
     Environment, ScriptEngine,
     internal::{ScriptClock, Workload},
@@ -30,9 +31,13 @@ const MAX_BATCH_JOBS: usize = 64;
 /// The result of a longer job may also keep the event loop busy for milliseconds.
 const LONG_JOB: Duration = Duration::from_millis(4);
 
+/// A job's stored values, its decoded ones and its results each get one of this many parts of the memory for requests.
+const JOB_PARTS: usize = 3;
+
 pub(crate) struct Workers {
     pub(crate) scripts: Option<Arc<dyn ScriptEngine>>,
     shares: Shares,
+    heap_bytes: RangeInclusive<usize>,
     clock: Arc<ScriptClock>,
     /// Unbounded, because each job belongs to a running round, and is dropped when that times out.
     jobs: mpsc::UnboundedSender<Box<EvaluationJob>>,
@@ -42,9 +47,22 @@ pub(super) type Jobs = mpsc::UnboundedReceiver<Box<EvaluationJob>>;
 
 impl Workers {
     /// Also returns the receiver for [`Driver::evaluate`].
-    pub(super) fn new(scripts: Option<Arc<dyn ScriptEngine>>, max_scripts: usize) -> (Self, Jobs) {
+    pub(super) fn new(
+        scripts: Option<Arc<dyn ScriptEngine>>,
+        max_scripts: usize,
+        heap_bytes: RangeInclusive<usize>,
+    ) -> (Self, Jobs) {
         let (jobs, queued) = mpsc::unbounded_channel();
-        (Self { scripts, shares: Shares::new(max_scripts), clock: Arc::default(), jobs }, queued)
+        (
+            Self {
+                scripts,
+                shares: Shares::new(max_scripts),
+                heap_bytes,
+                clock: Arc::default(),
+                jobs,
+            },
+            queued,
+        )
     }
 
     pub(super) fn queue(&self, job: Box<EvaluationJob>) {
@@ -67,16 +85,24 @@ impl Driver {
         let permits =
             timeout_at(deadline.into(), self.workers.shares.acquire(workload)).await.ok()?;
         let (scripts, clock_us) = (self.workers.scripts.clone(), self.script_clock());
+        let (own_bytes, max_bytes) = self.workers.heap_bytes.clone().into_inner();
+        let loan = (workload.script.is_some() && own_bytes < max_bytes)
+            .then(|| self.borrow_memory(max_bytes - own_bytes));
+        let heap_bytes = own_bytes + loan.as_ref().map_or(0, |it| it.bytes);
+        let built_bytes = self.inspect(Node::memory_pool_bytes) / JOB_PARTS;
         let thread = spawn_blocking(move || {
             let started = now().instant;
             let elapsed = || now().instant - started;
             let mut environment = Environment::new(0, 0);
             (environment.scripts, environment.elapsed) = (scripts.as_deref(), &elapsed);
             environment.clock_us = Some(&clock_us);
+            environment.max_heap_bytes = heap_bytes;
+            environment.max_built_bytes = environment.max_built_bytes.min(built_bytes);
             (work(environment), elapsed(), permits)
         });
         // The worker stays occupied until the event loop takes the result, so that large results cannot pile up there.
         let (result, took, _permits) = joined(thread.await).await;
+        drop(loan);
         self.workers.shares.note_run(workload, took);
         if took > LONG_JOB {
             yield_now().await; // the sockets are polled first

@@ -7,6 +7,7 @@
 //!   final size.
 //! - So could connections that keep some replies while they wait for others. One of them at a time is *favored*, and runs its
 //!   requests one by one beyond the limit.
+//! - The replies of slow readers move out of the share, into memory that the ledger lends.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,6 +24,8 @@ const TOKEN_DIVISOR: usize = 4;
 const OVERDRAFT_DIVISOR: usize = 3;
 /// The most that a favored connection adds: the largest reply, and those behind it.
 const FAVORED_BYTES: usize = 80 << 20;
+/// A reader is slow if its replies outlast this many reviews. One that has stalled while others wait is disconnected earlier.
+const SLOW_REVIEWS: u8 = 3;
 
 #[derive(Debug)]
 pub(super) struct Account {
@@ -30,9 +33,12 @@ pub(super) struct Account {
     capacity_bytes: usize,
     /// Large work starts while less than this is in use.
     limit_bytes: usize,
+    /// The most for `limit_bytes`, whatever the capacity is.
+    max_limit_bytes: usize,
+    favored_bytes: usize,
     held: BTreeMap<u64, Reservation>,
     /// The sums of `held`, by [`Pool`].
-    pool_bytes: [usize; 3],
+    pool_bytes: [usize; 4],
     tokens: BTreeMap<u32, TokenUse>,
     /// In the order of arrival.
     waiting: VecDeque<Claim>,
@@ -57,6 +63,8 @@ struct Reservation {
     bytes: usize,
     pool: Pool,
     is_buffer: bool,
+    /// The number of reviews since it last grew.
+    age: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +72,8 @@ enum Pool {
     Large,
     Small,
     Overdraft,
+    /// It does not count toward the share.
+    Loan,
 }
 
 /// The lesser of two is next.
@@ -98,6 +108,12 @@ impl Claim {
     }
 }
 
+impl Reservation {
+    fn share_bytes(&self) -> usize {
+        if self.pool == Pool::Loan { 0 } else { self.bytes }
+    }
+}
+
 /// Changes.
 impl Account {
     pub(super) fn new(share: Share, capacity_bytes: usize) -> Self {
@@ -105,20 +121,41 @@ impl Account {
             share,
             capacity_bytes,
             limit_bytes: capacity_bytes,
+            max_limit_bytes: usize::MAX,
+            favored_bytes: FAVORED_BYTES,
             held: BTreeMap::new(),
-            pool_bytes: [0; 3],
+            pool_bytes: [0; 4],
             tokens: BTreeMap::new(),
             waiting: VecDeque::new(),
             may_grant: false,
             turns: 0,
             favored: None,
         };
-        account.set_limit(capacity_bytes - account.overdraft_bytes());
+        account.set_limit(usize::MAX);
         account
     }
 
     pub(super) fn set_limit(&mut self, bytes: usize) {
-        self.limit_bytes = bytes.max(1);
+        self.max_limit_bytes = bytes;
+        self.limit_bytes = bytes.min(self.capacity_bytes - self.overdraft_bytes()).max(1);
+        self.note_change();
+    }
+
+    /// Changes the capacity, and keeps all reservations. `ledger_bytes` is the memory of the whole ledger.
+    pub(super) fn resize(&mut self, capacity_bytes: usize, ledger_bytes: usize) {
+        (self.capacity_bytes, self.favored_bytes) =
+            (capacity_bytes, FAVORED_BYTES.min(ledger_bytes));
+        self.set_limit(self.max_limit_bytes);
+    }
+
+    /// Ages the buffers, and moves the old ones out of the share until `max_bytes` are lent.
+    pub(super) fn lend_to_slow_readers(&mut self, max_bytes: usize) {
+        let buffers = self.held.iter().filter(|(_, it)| it.is_buffer && it.pool != Pool::Loan);
+        for (id, old) in buffers.map(|(id, it)| (*id, *it)).collect::<Vec<_>>() {
+            let moves = old.age >= SLOW_REVIEWS && self.lent_bytes() + old.bytes <= max_bytes;
+            let pool = if moves { Pool::Loan } else { old.pool };
+            self.replace(id, Reservation { pool, age: old.age.saturating_add(1), ..old });
+        }
         self.note_change();
     }
 
@@ -138,9 +175,13 @@ impl Account {
 
     pub(super) fn set(&mut self, claim: Claim) {
         self.stop_waiting(claim.id);
-        let overdraft =
-            self.held.get(&claim.id).map(|it| it.pool).filter(|it| *it == Pool::Overdraft);
-        self.insert(claim, overdraft.unwrap_or_else(|| self.pool_of(claim)));
+        let Claim { id, bytes, is_buffer, .. } = claim;
+        let (pool, age) = match self.held.get(&id) {
+            Some(old) if old.pool == Pool::Overdraft => (old.pool, 0),
+            Some(old) if old.pool == Pool::Loan && bytes <= old.bytes => (old.pool, old.age),
+            old => (self.pool_of(claim), old.filter(|it| bytes <= it.bytes).map_or(0, |it| it.age)),
+        };
+        self.replace(id, Reservation { bytes, pool, is_buffer, age });
         self.note_change();
     }
 
@@ -194,16 +235,22 @@ impl Account {
     }
 
     fn insert(&mut self, Claim { id, bytes, is_buffer, .. }: Claim, pool: Pool) {
+        self.replace(id, Reservation { bytes, pool, is_buffer, age: 0 });
+    }
+
+    fn replace(&mut self, id: u64, reservation: Reservation) {
         self.remove(id);
-        self.held.insert(id, Reservation { bytes, pool, is_buffer });
-        self.pool_bytes[pool as usize] += bytes;
-        self.tokens.entry(self.sender_of(id).token()).or_default().bytes += bytes;
+        self.held.insert(id, reservation);
+        self.pool_bytes[reservation.pool as usize] += reservation.bytes;
+        self.tokens.entry(self.sender_of(id).token()).or_default().bytes +=
+            reservation.share_bytes();
     }
 
     fn remove(&mut self, id: u64) -> Option<Reservation> {
         let reservation = self.held.remove(&id)?;
         self.pool_bytes[reservation.pool as usize] -= reservation.bytes;
-        self.tokens.entry(self.sender_of(id).token()).or_default().bytes -= reservation.bytes;
+        self.tokens.entry(self.sender_of(id).token()).or_default().bytes -=
+            reservation.share_bytes();
         Some(reservation)
     }
 }
@@ -263,7 +310,8 @@ impl Account {
     fn may_be_favored(&self, id: u64) -> bool {
         let sender = self.sender_of(id);
         let may_continue = |it: Favored| {
-            it.sender == sender && self.connection_bytes(sender) <= it.from_bytes + FAVORED_BYTES
+            it.sender == sender
+                && self.connection_bytes(sender) <= it.from_bytes + self.favored_bytes
         };
         self.favored.is_none_or(may_continue)
             && self.connection_bytes(sender) > 0
@@ -289,7 +337,7 @@ impl Account {
         let (used, capacity) = (self.used_bytes(), self.capacity_bytes);
         let max_bytes = match self.share {
             Share::Messages => capacity,
-            _ => capacity + capacity / 2 + FAVORED_BYTES,
+            _ => capacity + capacity / 2 + self.favored_bytes,
         };
         let is_among_larger = self.held_bytes(id).unwrap_or(0) >= used / self.held.len().max(1) / 2;
         if used > max_bytes && is_among_larger {
@@ -311,8 +359,12 @@ impl Account {
     }
 
     pub(super) const fn used_bytes(&self) -> usize {
-        let [large, small, overdraft] = self.pool_bytes;
+        let [large, small, overdraft, _] = self.pool_bytes;
         large + small + overdraft
+    }
+
+    pub(super) const fn lent_bytes(&self) -> usize {
+        self.pool_bytes[Pool::Loan as usize]
     }
 
     pub(super) fn held_bytes(&self, id: u64) -> Option<usize> {
@@ -361,7 +413,7 @@ impl Account {
         if used == 0 && self.held.is_empty() && self.waiting.is_empty() {
             return;
         }
-        let held: usize = self.held.values().map(|it| it.bytes).sum();
+        let held: usize = self.held.values().map(Reservation::share_bytes).sum();
         let of_tokens: usize = self.tokens.values().map(|it| it.bytes).sum();
         assert_eq!([held, of_tokens], [used; 2], "the ledger does not add up");
         assert_eq!(self.next_turn(), None, "work waits although {share:?} has room");

@@ -15,6 +15,8 @@ use crate::{
 const KEY_BYTES: usize = 1 << 10;
 /// A transaction with at most this many keys is small, unless its values are large.
 const MAX_SMALL_KEYS: usize = 256;
+/// A new value is in its request and in its record. That of a transaction is also in its journal.
+const WRITE_COPIES: usize = 2;
 
 /// The reservations of a request. Each is 0 unless it is large.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +66,19 @@ impl Need {
     pub(crate) fn with_values(body: &KeyRequest, bytes: usize, cx: &Context<'_>) -> Self {
         let need = Self::of(body, cx).unwrap_or_default();
         Self { value_bytes: need.value_bytes.max(bytes), ..need }
+    }
+
+    /// The memory without which the request cannot run. That is none for a delete, because a full node must accept it.
+    pub(super) fn min_bytes(self, body: &KeyRequest) -> usize {
+        match &body.action {
+            Action::Read => self.value_bytes,
+            Action::Delete => 0,
+            Action::Put(_) | Action::Update(_) => WRITE_COPIES * self.write_bytes,
+            Action::Transaction(program) if program.may_write() => {
+                2 * WRITE_COPIES * program.write_bytes().min(MAX_TRANSACTION_BYTES)
+            }
+            Action::Transaction(program) => self.value_bytes / program.read_copies(),
+        }
     }
 
     /// The default timeout that moving these values takes.

@@ -251,3 +251,26 @@ fn a_reader_reserves_in_advance_if_its_small_values_add_up() {
     assert_eq!(needed_bytes(256, 7_000), Some(2 * 256 * 7_000));
     assert_eq!([needed_bytes(256, 100), needed_bytes(16, 7_000)], [None; 2]);
 }
+
+#[test]
+fn a_request_that_cannot_fit_alone_is_rejected_at_once_with_that_reason() {
+    let (mut it, available_bytes) = (Fixture::new(), 10 << 20);
+    it.node.context().memory.plan.ledger_bytes = Some(available_bytes);
+    it.push(&[1], &put());
+    let why = Rejection::ExceedsMemory { needed_bytes: 16 << 20, available_bytes };
+    assert_eq!((it.started(), it.node.replies()), (vec![], vec![(1, why.into())]));
+}
+
+#[test]
+fn only_a_read_only_transaction_gives_up_its_place_when_its_client_leaves() {
+    let mut it = Fixture::new();
+    it.push(&[1], &Action::Read);
+    it.started();
+    for (request, action) in [(2, ItemAction::Get), (3, ItemAction::Delete)] {
+        let body = TransactionBody::Items(vec![TransactionItem::new(key("cat"), action)]);
+        it.push(&[request], &Action::Transaction(Box::new(Program::new(body))));
+        it.requests.cancel(request, &mut it.node.context());
+    }
+    assert_eq!(it.node.replies(), [(2, Rejection::Cancelled.into())]);
+    assert_eq!(it.end_after(0, 1), [(3, MS * 800)]);
+}

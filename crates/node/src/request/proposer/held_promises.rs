@@ -22,9 +22,8 @@ use crate::{
     request::participants::sees_majority,
 };
 
-/// Beyond these limits, rounds ask for no further promises. The first keeps the owners from settling held promises for room.
+/// Beyond this, rounds ask for no further promises. That keeps the owners from settling held promises for room.
 const MAX_KEYS: usize = 4_096;
-const MAX_BYTES: usize = 16 << 20;
 /// Unused promises are released in batches, at this interval.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(250);
 /// With a round trip of at least this to an owner, even the first round of a key asks for a promise. Below it, keys that are
@@ -62,7 +61,7 @@ impl HeldPromises {
         cx: &Context<'_>,
     ) -> bool {
         let is_distant = |owner: &NodeId| cx.peers.rtt(*owner).is_some_and(|rtt| rtt >= DISTANT);
-        self.has_room(record)
+        self.has_room(record, cx)
             && !record.is_sibling_set()
             && !replaced.is_some_and(Record::is_sibling_set)
             && (is_reused
@@ -82,7 +81,7 @@ impl HeldPromises {
         cx: &mut Context<'_>,
     ) {
         self.remove(key);
-        let record = Some(record).filter(|record| self.has_room(record));
+        let record = Some(record).filter(|record| self.has_room(record, cx));
         self.record_bytes += record.as_ref().map_or(0, value_bytes);
         let until = issued + hold_time(cx);
         self.held.insert(key.detached(), Hold { promise, record, until, is_key_reused });
@@ -150,8 +149,9 @@ impl HeldPromises {
         assert_eq!(bytes, self.record_bytes, "the size of the held records is miscounted");
     }
 
-    fn has_room(&self, record: &Record) -> bool {
-        self.held.len() < MAX_KEYS && self.record_bytes + value_bytes(record) <= MAX_BYTES
+    fn has_room(&self, record: &Record, cx: &Context<'_>) -> bool {
+        self.held.len() < MAX_KEYS
+            && self.record_bytes + value_bytes(record) <= cx.memory.plan.held_promise_bytes
     }
 
     fn remove(&mut self, key: &Key) -> Option<Hold> {

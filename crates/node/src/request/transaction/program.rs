@@ -13,7 +13,7 @@ use crate::{
     ItemError, Rejection, Reply, TransactionItem,
     api::delegation::{MAX_DELEGATED_BYTES, MAX_DELEGATED_SCRIPT_BYTES},
     cluster::space::Restriction,
-    context::memory::{DECODED_COPIES, READ_COPIES},
+    context::memory::{DECODED_COPIES, READ_COPIES, UNION_COPIES},
 };
 
 /// A transaction that has been validated.
@@ -140,9 +140,10 @@ impl Program {
 
     /// The memory that it needs for each byte that it reads.
     pub(crate) fn read_copies(&self) -> usize {
-        match self.redis().is_some_and(|it| it.passes_over_values() != Some(0)) {
-            true => DECODED_COPIES,
-            false => READ_COPIES,
+        match self.redis().filter(|it| it.passes_over_values() != Some(0)) {
+            Some(operation) if operation.has_union() => UNION_COPIES,
+            Some(_) => DECODED_COPIES,
+            None => READ_COPIES,
         }
     }
 

@@ -128,6 +128,17 @@ impl Runner {
         self.end(request, Rejection::NoMemory.into(), cx);
     }
 
+    /// Ends a read-only transaction whose client has left, so that others get its memory.
+    pub(crate) fn cancel(&mut self, request: u64, cx: &mut Context<'_>) {
+        if self.is_reader(request)
+            && !self.members[&request].program.may_write()
+            && let Some(member) = self.remove(request, cx)
+        {
+            self.leave_place(&member.place, cx);
+            self.reply(request, Rejection::Cancelled.into(), cx);
+        }
+    }
+
     /// Whether an attempt with locks may start for these transactions.
     pub(super) fn has_memory_for(&self, requests: &[u64], cx: &mut Context<'_>) -> bool {
         let keys = requests.iter().map(|it| self.members[it].keys.len()).sum();

@@ -32,8 +32,6 @@ use crate::{
 
 /// The number of peers' transactions that a node runs at once.
 const MAX_REMOTE_MEMBERS: usize = 1_024;
-/// The total size of their scripts.
-const MAX_REMOTE_SCRIPT_BYTES: usize = 16 << 20;
 
 /// The sender of a transaction that a peer has delegated.
 #[derive(Debug)]
@@ -80,7 +78,8 @@ impl Runner {
         let can_run = cx.has_pending_writes
             && cx.epoch.is_member
             && self.remote.len() < MAX_REMOTE_MEMBERS
-            && (script_bytes == 0 || held_bytes() + script_bytes <= MAX_REMOTE_SCRIPT_BYTES)
+            && (script_bytes == 0
+                || held_bytes() + script_bytes <= cx.memory.plan.remote_script_bytes)
             && (cx.requests.runs_scripts || !program.has_script())
             && program.declared_keys().all(|key| cx.large_bytes(key) == 0);
         let (Origin::Peer { node, .. }, true) = (origin, can_run) else {

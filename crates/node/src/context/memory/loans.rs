@@ -1,0 +1,146 @@
+//! The memory that the ledger borrows from the keys, and lends to scripts and slow readers (decision 74).
+
+use std::time::{Duration, Instant};
+
+use super::{Ledger, Share};
+use crate::Usage;
+
+/// The shares leave one of this many parts of the pool free, because each may be exceeded.
+const MARGIN_PARTS: usize = 4;
+/// The interval at which unread replies age.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Loans {
+    from_keys_bytes: usize,
+    to_scripts_bytes: usize,
+    next_review: Option<Instant>,
+}
+
+impl Ledger {
+    /// The ledger's own memory, and what the keys leave unused. No request can have more.
+    pub(crate) fn pool_bytes(&self) -> usize {
+        self.plan
+            .ledger_bytes
+            .map_or(usize::MAX, |it| it.saturating_add(self.loans.from_keys_bytes))
+    }
+
+    /// Adapts the shares to the size of the index, and takes the replies of slow readers out of theirs.
+    pub(crate) fn review_loans(&mut self, usage: &Usage, now: Instant) {
+        let unused = usage.max_key_memory_bytes.unwrap_or(0).saturating_sub(usage.key_memory_bytes);
+        self.loans.from_keys_bytes = usize::try_from(unused).unwrap_or(usize::MAX);
+        if self.loans.next_review.is_none_or(|at| at <= now) {
+            self.loans.next_review = Some(now + REVIEW_INTERVAL);
+            let max_bytes = (self.pool_bytes() / 2).min(self.max_bytes);
+            self.accounts[Share::Values as usize].lend_to_slow_readers(max_bytes);
+        }
+        self.resize_shares();
+    }
+
+    /// Lends up to half of the free memory to the heap of a script, and returns the amount.
+    pub(crate) fn lend(&mut self, max_bytes: usize) -> usize {
+        // A reservation far beyond its share is a worst case, and may be that of the script itself.
+        let used = self.accounts.iter().map(|it| it.used_bytes().min(2 * it.capacity_bytes()));
+        let bytes = max_bytes.min(self.unlent_bytes().saturating_sub(used.sum()) / 2);
+        self.loans.to_scripts_bytes += bytes;
+        self.resize_shares();
+        bytes
+    }
+
+    /// Ends a [loan](Self::lend).
+    pub(crate) fn repay(&mut self, bytes: usize) {
+        self.loans.to_scripts_bytes -= bytes;
+        self.resize_shares();
+    }
+
+    pub(crate) const fn lent_bytes(&self) -> usize {
+        self.loans.to_scripts_bytes + self.accounts[Share::Values as usize].lent_bytes()
+    }
+
+    fn unlent_bytes(&self) -> usize {
+        self.pool_bytes().saturating_sub(self.lent_bytes())
+    }
+
+    fn resize_shares(&mut self) {
+        let (pool_bytes, unlent_bytes) = (self.pool_bytes(), self.unlent_bytes());
+        let bytes = (unlent_bytes - unlent_bytes / MARGIN_PARTS).min(self.max_bytes);
+        for (share, account) in Share::ALL.into_iter().zip(&mut self.accounts) {
+            account.resize(share.part_of(bytes), pool_bytes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::{context::memory::Claim, testing::origin};
+
+    const OWN_BYTES: usize = 6_400;
+    const KEY_BYTES: usize = 64_000;
+
+    fn ledger() -> Ledger {
+        let mut ledger = Ledger::new(32_000);
+        ledger.plan.ledger_bytes = Some(OWN_BYTES);
+        ledger
+    }
+
+    fn review(ledger: &mut Ledger, key_bytes: usize, second: u32) {
+        let (key_memory_bytes, max_key_memory_bytes) = (key_bytes as u64, Some(KEY_BYTES as u64));
+        let usage = Usage { key_memory_bytes, max_key_memory_bytes, ..Usage::default() };
+        ledger.review_loans(&usage, origin() + REVIEW_INTERVAL * second);
+    }
+
+    fn read(ledger: &mut Ledger, id: u64) -> bool {
+        ledger.accounts[Share::Values as usize].claim(Claim::of_work(id, 2_000))
+    }
+
+    #[test]
+    fn requests_borrow_the_memory_that_the_keys_do_not_use() {
+        let ledger = &mut ledger();
+        review(ledger, KEY_BYTES, 0);
+        assert!(read(ledger, 1) && !read(ledger, 2));
+        assert_eq!(ledger.poll_granted(&Share::ALL), None);
+        review(ledger, 0, 0);
+        assert_eq!(ledger.poll_granted(&Share::ALL), Some((Share::Values, 2)));
+    }
+
+    #[test]
+    fn a_slow_reader_leaves_its_share_to_others_until_its_replies_grow() {
+        let ledger = &mut ledger();
+        ledger.set_buffer((Share::Values, 1), 9_000);
+        assert!(!read(ledger, 2));
+        let granted = [0, 0, 1, 2, 3].map(|second| {
+            review(ledger, 0, second);
+            ledger.poll_granted(&Share::ALL).is_some()
+        });
+        assert_eq!(granted, [false, false, false, false, true]);
+        let lent = [8_000, 8_001].map(|bytes| {
+            ledger.set_buffer((Share::Values, 1), bytes);
+            ledger.verify(|_| true);
+            ledger.lent_bytes()
+        });
+        assert_eq!(lent, [8_000, 0]);
+    }
+
+    proptest! {
+        #[test]
+        fn keys_shares_and_loans_fit_together(
+            key_bytes in 0..=KEY_BYTES,
+            replies in prop::collection::vec(1..20_000_usize, 0..20),
+            heaps in prop::collection::vec(0..KEY_BYTES, 0..4),
+        ) {
+            let ledger = &mut ledger();
+            (0..).zip(replies).for_each(|(id, bytes)| ledger.set_buffer((Share::Values, id), bytes));
+            (0..5).for_each(|second| review(ledger, key_bytes, second));
+            let shares = |it: &Ledger| Share::ALL.map(|share| it.capacity_bytes(share)).iter().sum();
+            let before: usize = shares(ledger);
+            let loans: Vec<_> = heaps.into_iter().map(|it| ledger.lend(it)).collect();
+            prop_assert!(key_bytes + shares(ledger) + ledger.lent_bytes() <= KEY_BYTES + OWN_BYTES);
+            loans.into_iter().for_each(|it| ledger.repay(it));
+            prop_assert_eq!(shares(ledger), before);
+            ledger.verify(|_| false);
+        }
+    }
+}
