@@ -3,6 +3,9 @@
 No node may be killed, small requests must succeed, and every failure must be a rejection without an effect. With
 --patient, no request may fail. Each load gets a new cluster. Needs Linux and root, except in a small run, which
 configures the memory limit without enforcing it.
+
+The load `mixed` fills the index, and then runs maximum transactions, scripts, stuck readers and stuck subscribers
+together for five minutes. Nodes with 256 MiB and with 1 GiB must survive that, and their memory must level off.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ from local_nodes import LocalCluster, local_cluster
 from measurement import IS_SMALL, default_binary, miss_limit, size
 from memory_cgroup import MemoryCgroup, memory_cgroup, status_mib
 from memory_loads import LOADS, MIB, PATIENCE_SECONDS, Load, Request
+from memory_mixed import index_percent, mixed_load, store_data
 from servers import free_port
 
 if TYPE_CHECKING:
@@ -40,6 +44,9 @@ SMALL_REQUEST_PAUSE_SECONDS = 0.02
 WAKE_SECONDS = 0.5
 # No further request starts once the files of the average node have this size.
 MAX_DISK_BYTES = 1024 * MIB
+MIXED = "mixed"
+# Memory has leveled off if its peak in the last period exceeds the earlier ones by at most this part of the limit.
+PERIODS, MAX_GROWTH = 5, 0.05
 ROW = "{:<24}{:>7}{:>9}{:>7}{:>9}{:>8}{:>7}{:>10}{:>13}{:>10}{:>6}  {}\n"
 COLUMNS = ("ok", "rejected", "other", "anon MiB", "RSS MiB", "killed", "effects", "small failed", "small p99", "s")
 
@@ -70,9 +77,9 @@ class Node:
 
 
 @contextmanager
-def limited_cluster(options: argparse.Namespace) -> Iterator[tuple[LocalCluster, list[Node]]]:
+def limited_cluster(options: argparse.Namespace, memory_mib: int) -> Iterator[tuple[LocalCluster, list[Node]]]:
     """Run a cluster with a cgroup for each node."""
-    limit_bytes = options.memory_mib * MIB
+    limit_bytes = memory_mib * MIB
     fields = {"timeout_ms": options.timeout_ms, "sync": options.sync}
     if IS_SMALL:
         fields["max_memory_bytes"] = limit_bytes
@@ -271,7 +278,7 @@ def exit_reason(node: Node, directory: Path) -> str:
 def measure(name: str, options: argparse.Namespace) -> bool:
     """Run a load and print its row. Return whether it meets all criteria."""
     load, notes, effects = LOADS[name].with_least_data() if IS_SMALL else LOADS[name], [], None
-    with limited_cluster(options) as (cluster, nodes):
+    with limited_cluster(options, options.memory_mib) as (cluster, nodes):
         with closing(BulkClient(nodes[0].ports, 2 * PATIENCE_SECONDS)) as client:
             try:
                 load.data.store(client)
@@ -319,9 +326,39 @@ def measure(name: str, options: argparse.Namespace) -> bool:
     return not missed
 
 
+def peak_mib(nodes: list[Node], seconds: float) -> int:
+    """Return the highest anonymous memory of any node from now on, for this long or until one exits."""
+    end = time.monotonic() + seconds
+    for node in nodes:
+        node.anonymous_mib = 0
+    while all(node.sample() for node in nodes) and time.monotonic() < end:
+        time.sleep(SAMPLE_SECONDS)
+    return max(node.anonymous_mib for node in nodes)
+
+
+def measure_mixed(memory_mib: int, options: argparse.Namespace) -> bool:
+    """Run the mixed load and print its results. Return whether the nodes have survived and leveled off."""
+    with limited_cluster(options, memory_mib) as (cluster, nodes):
+        store_data(cluster, nodes[0].ports, options.index_percent)
+        start = f"index {index_percent(cluster):.0f}% full, {peak_mib(nodes, 0)} MiB at the start"
+        with small_requests(nodes) as small, mixed_load([node.ports for node in nodes]) as results:
+            peaks = [peak_mib(nodes, options.mixed_seconds / PERIODS) for _ in range(PERIODS)]
+        exits = [exit_reason(node, cluster.directory) for node in nodes if not node.sample()]
+    missed = exits or (["memory still grows"] if peaks[-1] > max(peaks[:-1]) + MAX_GROWTH * memory_mib else [])
+    result = f"MISSED: {', '.join(missed)}" if missed else "ok"
+    sys.stdout.write(f"{MIXED}, {memory_mib} MiB: {start}, peaks of anon MiB {peaks}: {result}\n")
+    for name, outcomes in (results | {"small": small.outcomes}).items():
+        counts = f"{outcomes.successes} ok, {outcomes.rejections.total()} rejected, {outcomes.failures.total()} other"
+        errors = "".join(f"        x{count}: {message}\n" for message, count in outcomes.errors().most_common(2))
+        sys.stdout.write(f"    {name}: {counts}\n{errors}")
+    sys.stdout.flush()
+    return not missed
+
+
 def parse_options() -> argparse.Namespace:
     """Parse the command line, and fill in the defaults of the selected mode."""
-    parser = argparse.ArgumentParser(description=__doc__, epilog=f"Loads: {', '.join(LOADS)}")
+    names = [*LOADS, MIXED]
+    parser = argparse.ArgumentParser(description=__doc__, epilog=f"Loads: {', '.join(names)}")
     parser.add_argument("loads", nargs="*", default=["*"], help="names, or patterns such as 'http-*' (default: all)")
     parser.add_argument("--patient", action="store_true", default=IS_SMALL, help="few clients and a long timeout")
     parser.add_argument("--clients", type=int, help="default: 200, or 12 with --patient")
@@ -329,13 +366,16 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, default=size(4, 0), help="how long each load starts requests")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--memory-mib", type=int, default=512, help="the limit of each node")
+    parser.add_argument("--mixed-mib", type=int, nargs="+", default=[256, 1024], help="the limits for the mixed load")
+    parser.add_argument("--mixed-seconds", type=float, default=size(300, 2), help="its duration at each limit")
+    parser.add_argument("--index-percent", type=int, default=size(90, 1), help="how full its index is")
     parser.add_argument("--sync", default="always", help="the nodes' sync setting")
     parser.add_argument("--binary", type=Path, help="default: QUORATE_BIN, or a dist build")
     options = parser.parse_intermixed_args()
     for pattern in options.loads:
-        if not any(fnmatch(name, pattern) for name in LOADS):
+        if not any(fnmatch(name, pattern) for name in names):
             parser.error(f"no load matches '{pattern}'")
-    options.loads = [name for name in LOADS if any(fnmatch(name, pattern) for pattern in options.loads)]
+    options.loads = [name for name in names if any(fnmatch(name, pattern) for pattern in options.loads)]
     options.clients = options.clients or size(12 if options.patient else 200, 1)
     options.timeout_ms = options.timeout_ms or (60_000 if options.patient else 800)
     options.binary = options.binary or default_binary()
@@ -346,13 +386,15 @@ def main() -> None:
     """Print a row as each load finishes."""
     options, missed = parse_options(), []
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that nodes and cgroups are removed
-    sys.stdout.write(
-        f"nodes: {options.nodes} of {options.memory_mib} MiB, clients: {options.clients}, "
-        f"timeout: {options.timeout_ms} ms\n{ROW.format('load', *COLUMNS, 'result')}"
-    )
+    if options.loads != [MIXED]:
+        sys.stdout.write(
+            f"nodes: {options.nodes} of {options.memory_mib} MiB, clients: {options.clients}, "
+            f"timeout: {options.timeout_ms} ms\n{ROW.format('load', *COLUMNS, 'result')}"
+        )
     for name in options.loads:
         sys.stdout.flush()
-        if not measure(name, options):
+        met = [measure_mixed(mib, options) for mib in options.mixed_mib] if name == MIXED else [measure(name, options)]
+        if not all(met):
             missed.append(name)
     sys.stdout.flush()
     if missed:
