@@ -188,3 +188,16 @@ fn an_application_may_keep_more_values_than_its_embedded_node_has_memory_for() {
         assert!(kept.iter().all(|value| value.len() == 1 << 20));
     });
 }
+
+#[test]
+fn a_node_with_too_little_memory_warns_and_rejects_what_cannot_fit() {
+    let builder = Cluster::of(1).redis().field("max_memory_bytes", "16MiB");
+    let cluster = builder.field("timeout_ms", 60_000).start();
+    let (node, value) = (cluster.node("n1"), "x".repeat(VALUE_BYTES));
+    node.wait_for_log("the memory limit is too small");
+    assert!(node.put("cat", &value).expect_status(507).text().contains("max_memory_bytes"));
+    assert_eq!(node.redis().call(&["SET", "cat", &value]).code(), "OOM");
+    node.redis().expect("EVAL return(#string.rep('x',2e7)) 1 k", "-OOM");
+    // This fits only in memory that is borrowed from the keys.
+    node.put("cat", &value[..3 << 20]).expect_status(204);
+}

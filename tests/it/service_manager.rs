@@ -30,4 +30,5 @@ fn a_start_is_reported_only_if_it_succeeds_and_without_waiting_for_peers() {
 fn the_memory_limit_is_logged_with_its_source() {
     let cluster = Cluster::of(1).field("max_memory_bytes", 256 << 20).start();
     cluster.node("n1").wait_for_log("memory limit: 256 MiB, from max_memory_bytes");
+    cluster.node("n1").wait_for_log("memory plan: keys 128 MiB, requests ");
 }

@@ -12,10 +12,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode, body::Incoming};
 use quorate_client::internal as wire;
-use quorate_config::{
-    ClusterConfig,
-    internal::{MemoryLimit, resident_share},
-};
+use quorate_config::{ClusterConfig, internal::resident_share};
 use quorate_http::{
     Answer, DebugPage, Elsewhere, HttpSettings, KeysPage, NoBackup, NodeChanges,
     internal::{NodeApi, bare_socket},
@@ -74,7 +71,6 @@ pub struct ServedNode {
     settings: HttpSettings,
     environment: Environment,
     observed: Observed,
-    memory_limit: MemoryLimit,
     /// Locked during a collection, so that concurrent requests share it.
     figures: Mutex<Figures>,
     /// Allows only one snapshot and one backup at a time, so that repeated requests do not use up
@@ -101,7 +97,6 @@ impl ServedNode {
         let observed = Observed::new(Arc::clone(&environment.clients.times));
         let is_stopping = AtomicBool::new(false);
         Self {
-            memory_limit: MemoryLimit::of(&config),
             handle,
             acceptor,
             config,
@@ -196,7 +191,7 @@ impl ServedNode {
     fn memory(&self) -> MemoryUse {
         MemoryUse {
             resident_bytes: resident_share(self.config.nodes_per_process),
-            max_bytes: self.memory_limit.bytes(),
+            max_bytes: self.environment.clients.memory.limit_bytes,
         }
     }
 

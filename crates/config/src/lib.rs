@@ -53,7 +53,9 @@ pub mod internal {
         founding::{founding_layout, ring_without_groups},
         live_access::ReloadOutcome,
         memory::{
-            MemoryLimit, has_small_memory_limit, log_limit, max_connections,
+            has_small_memory_limit,
+            plan::{MemoryPlan, PlanInput},
+            plan_memory,
             resident::{resident_bytes, resident_share},
         },
         snapshot::ConfigSnapshot,

@@ -1,69 +1,21 @@
-//! Divides a node's memory between its keys, its buffers and its connections (decisions 53 and 63).
+//! Finds a node's memory limit, and logs the plan that divides it (decision 74).
 
 mod available;
+pub(crate) mod plan;
 pub(crate) mod resident;
 
 use std::{num::NonZeroU16, path::Path};
 
-use quorate_record::MAX_VALUE_BYTES;
-
-use self::available::{Available, available};
+use self::{
+    available::{Available, available},
+    plan::{MemoryPlan, PlanInput, SMALL_BELOW_BYTES},
+};
 use crate::{ClusterConfig, cluster::DEFAULT_MAX_CONNECTIONS, size, snapshot::ConfigSnapshot};
 
-/// From this limit on, the buffers have their full sizes, and half of it is set aside for them.
-const FULL_BUFFERS_FROM_BYTES: u64 = 2 << 30;
-
-/// The memory that a busy connection holds outside the ledger: its task, its buffers, and 64 KiB of requests or replies.
-const CONNECTION_BYTES: u64 = 128 << 10;
-/// By default, the connections of a listener may take one of this many parts of the limit.
-const CONNECTION_PARTS: u64 = 3;
-/// Even the smallest node must serve ordinary connection pools.
-const MIN_CONNECTIONS: usize = 256;
-
-/// The memory that a node may use, in bytes; `None` for no limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MemoryLimit(Option<u64>);
-
-impl MemoryLimit {
-    /// The configured limit, or else that of the process's cgroup, or its share of the machine.
-    pub fn of(config: &ClusterConfig) -> Self {
-        Self(
-            config
-                .max_memory_bytes
-                .or_else(|| available_to(config).map(|it| it.bytes))
-                .filter(|bytes| *bytes > 0),
-        )
-    }
-
-    /// `None` if there is no limit.
-    pub const fn bytes(self) -> Option<u64> {
-        self.0
-    }
-
-    /// The part for the index. Repair and a restart can add a quarter to it.
-    pub fn for_keys(self) -> Option<u64> {
-        self.0.map(|bytes| (bytes - bytes.min(FULL_BUFFERS_FROM_BYTES) / 2).min(bytes / 10 * 7))
-    }
-
-    /// The most for the heap of one script. It is only an eighth, because a script's reply and the blocks that the allocator
-    /// keeps can each take as much again.
-    pub fn for_script_heap(self) -> usize {
-        self.buffer(256 << 20, 0).max(4 * MAX_VALUE_BYTES)
-    }
-
-    /// The default of `max_connections`.
-    fn connections(self) -> usize {
-        let count = self.0.unwrap_or(u64::MAX) / CONNECTION_PARTS / CONNECTION_BYTES;
-        usize::try_from(count).unwrap_or(usize::MAX).clamp(MIN_CONNECTIONS, DEFAULT_MAX_CONNECTIONS)
-    }
-
-    /// Scales a buffer down to this limit. It keeps room for `values` of the largest size.
-    pub fn buffer(self, full_bytes: usize, values: usize) -> usize {
-        let bytes = self.0.unwrap_or(u64::MAX).min(FULL_BUFFERS_FROM_BYTES);
-        let scaled = usize::try_from(full_bytes as u64 * bytes / FULL_BUFFERS_FROM_BYTES)
-            .unwrap_or(full_bytes);
-        scaled.max(values * (MAX_VALUE_BYTES + (128 << 10))).min(full_bytes)
-    }
+/// The configured limit, or else that of the process's cgroup, or its share of the machine; `None` for no limit.
+fn limit_bytes(config: &ClusterConfig) -> Option<u64> {
+    let bytes = config.max_memory_bytes.or_else(|| available_to(config).map(|it| it.bytes));
+    bytes.filter(|bytes| *bytes > 0)
 }
 
 fn available_to(config: &ClusterConfig) -> Option<Available> {
@@ -84,24 +36,37 @@ pub fn has_small_memory_limit(
         file.and_then(ConfigSnapshot::take).and_then(|it| it.max_memory_bytes());
     config.nodes_per_host = nodes_per_host;
     config.set_nodes_per_process(nodes_per_process);
-    MemoryLimit::of(&config).bytes().is_some_and(|bytes| bytes < FULL_BUFFERS_FROM_BYTES)
+    limit_bytes(&config).is_some_and(|bytes| bytes < SMALL_BELOW_BYTES as u64)
 }
 
-/// The configured `max_connections`, or else as many as the node's memory allows. Logs a lowered default.
-pub fn max_connections(config: &ClusterConfig) -> usize {
-    config.explicit_max_connections().unwrap_or_else(|| {
-        let count = MemoryLimit::of(config).connections();
-        if count < DEFAULT_MAX_CONNECTIONS {
-            tracing::info!(
-                "the memory limit allows {count} connections per address; for more, add memory or set max_connections"
-            );
-        }
-        count
-    })
+/// Makes and logs the plan of a node that has this many listeners for clients.
+pub fn plan_memory(config: &ClusterConfig, listeners: usize) -> MemoryPlan {
+    log_limit(config);
+    let (limit_bytes, max_connections) = (limit_bytes(config), config.explicit_max_connections());
+    let peers = config.nodes.len().saturating_sub(1);
+    let plan = MemoryPlan::new(PlanInput { limit_bytes, listeners, peers, max_connections });
+    if limit_bytes.is_some() {
+        let parts = plan.parts().map(|(name, bytes)| format!("{name} {}", size(bytes as u64)));
+        tracing::info!("memory plan: {}", parts.join(", "));
+    }
+    if !plan.fits() {
+        let alternative = max_connections.map_or("", |_| ", or lower max_connections");
+        tracing::warn!(
+            "the memory limit is too small: a full, busy node can need {}, and rejects requests that cannot fit; add memory{alternative}",
+            size(plan.total_bytes() as u64)
+        );
+    }
+    if listeners > 0 && max_connections.is_none() && plan.connections < DEFAULT_MAX_CONNECTIONS {
+        tracing::info!(
+            "the memory limit allows {} connections per address; for more, add memory or set max_connections",
+            plan.connections
+        );
+    }
+    plan
 }
 
 /// Logs the node's limit and where it comes from.
-pub fn log_limit(config: &ClusterConfig) {
+fn log_limit(config: &ClusterConfig) {
     match (config.max_memory_bytes, available_to(config)) {
         (Some(0), _) => tracing::info!("memory limit: none, from max_memory_bytes"),
         (Some(bytes), Some(available)) if bytes > available.bytes => tracing::warn!(
@@ -124,20 +89,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_limit_shrinks_the_buffers() {
-        let [small, large] = [256 << 20, 10 << 30].map(|bytes| MemoryLimit(Some(bytes)));
-        assert_eq!((small.for_keys(), small.buffer(256 << 20, 1)), (Some(128 << 20), 32 << 20));
-        assert_eq!((large.for_keys(), large.buffer(256 << 20, 1)), (Some(7 << 30), 256 << 20));
-        assert!(small.buffer(64 << 20, 2) > 2 * MAX_VALUE_BYTES);
-    }
-
-    #[test]
     fn only_the_default_of_max_connections_follows_the_limit() {
         let config = |mib: u64, fields: &str| {
             let nodes = r#""nodes": [{"id": "n1", "addr": "127.0.0.1:9001"}]"#;
             let text = format!(r#"{{{nodes}, "max_memory_bytes": {}{fields}}}"#, mib << 20);
             ClusterConfig::parse(&text).unwrap()
         };
+        let max_connections = |config: &ClusterConfig| plan_memory(config, 1).connections;
         let defaults =
             [32, 256, 512, 1_536, 65_536, 0].map(|mib| max_connections(&config(mib, "")));
         assert_eq!(defaults, [256, 682, 1_365, 4_096, 4_096, 4_096]);
@@ -147,12 +105,5 @@ mod tests {
         }
         let assigned = ClusterConfig { max_connections: 2_000, ..config(256, "") };
         assert_eq!(max_connections(&assigned), 2_000);
-    }
-
-    #[test]
-    fn scripts_get_an_eighth_of_a_small_limit() {
-        let heaps =
-            [64, 256, 512, 8_192].map(|mib| MemoryLimit(Some(mib << 20)).for_script_heap() >> 20);
-        assert_eq!(heaps, [32, 32, 64, 256]);
     }
 }

@@ -169,7 +169,9 @@ pub(super) fn rejection(rejection: &Rejection) -> Problem {
             Problem::overloaded(detail)
         }
         Rejection::Refused(why) => refusal(why),
-        Rejection::NoSpace(_) => Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail),
+        Rejection::NoSpace(_) | Rejection::ExceedsMemory { .. } => {
+            Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail)
+        }
         _ => Problem::unavailable(detail),
     }
 }

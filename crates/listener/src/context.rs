@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use quorate_config::LiveAccess;
+use quorate_config::{LiveAccess, internal::MemoryPlan};
 
 use crate::{events::Events, process::SharedProcess, timing::RequestTimes, traffic::Traffic};
 
-/// The credentials of a node's clients, and the counters of their requests.
+/// The credentials of a node's clients, the memory for them, and the counters of their requests.
 pub struct ClientContext {
     pub access: LiveAccess,
+    pub memory: MemoryPlan,
     pub traffic: Arc<Traffic>,
     pub events: Arc<Events>,
     pub times: Arc<RequestTimes>,
@@ -19,8 +20,13 @@ pub struct ClientContext {
 }
 
 impl ClientContext {
-    pub fn new(access: LiveAccess, are_served: bool, process: Option<SharedProcess>) -> Self {
+    pub fn new(
+        access: LiveAccess,
+        memory: MemoryPlan,
+        are_served: bool,
+        process: Option<SharedProcess>,
+    ) -> Self {
         let (traffic, events, times) = Default::default();
-        Self { access, traffic, events, times, are_served, process }
+        Self { access, memory, traffic, events, times, are_served, process }
     }
 }

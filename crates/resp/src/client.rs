@@ -185,7 +185,7 @@ impl Host for Client<'_> {
         info.connections = usize::try_from(self.addressed.status.connections.get()).unwrap_or(0);
         info.max_connections = service.connection_limit.max;
         info.max_value_bytes = rules.settings().max_value_bytes;
-        info.max_memory_bytes = service.memory_limit.bytes().unwrap_or(0);
+        info.max_memory_bytes = service.memory.limit_bytes.unwrap_or(0);
         info.majority = Quorum::majority(rules.settings().quorum.n());
         info
     }

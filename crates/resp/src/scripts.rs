@@ -82,8 +82,12 @@ impl Caller {
 }
 
 impl ScriptCache {
-    pub(super) fn new(store: Store) -> Arc<Self> {
-        Arc::new(Self { table: Table::new(store.clone()), store, copies: Mutex::default() })
+    pub(super) fn new(store: Store, max_bytes: usize) -> Arc<Self> {
+        Arc::new(Self {
+            table: Table::new(store.clone()),
+            store,
+            copies: Mutex::new(Copies::new(max_bytes)),
+        })
     }
 
     pub(super) async fn execute(

@@ -7,7 +7,7 @@ use std::{
 };
 
 use prometheus_client::metrics::counter::Counter;
-use quorate_config::{ClusterConfig, LiveAccess, internal::MemoryLimit};
+use quorate_config::{ClusterConfig, LiveAccess, internal::MemoryPlan};
 use quorate_listener::internal::{
     ClientContext, CommandLabels, Events, ListenerSettings, RedisStatus, Threads, Traffic,
 };
@@ -20,9 +20,6 @@ use crate::{
     scripts::ScriptCache, slots::SharedSlots, slow_log::SlowLog, statistics::Statistics,
     store::Store,
 };
-
-/// The memory for the watched keys of all connections, unless the node has little.
-const WATCH_MEMORY_BYTES: usize = 128 << 20;
 
 const OUTCOMES: [&str; 4] = ["ok", "error", "unavailable", "indeterminate"];
 
@@ -41,7 +38,7 @@ pub struct Service {
     /// Clients keep watched keys for as long as they like, so those are outside the ledger, where requests would wait for them.
     pub(crate) watch_memory: Arc<Budget>,
     pub(crate) connection_limit: ConnectionLimit,
-    pub(crate) memory_limit: MemoryLimit,
+    pub(crate) memory: MemoryPlan,
     pub(crate) nodes_per_process: NonZeroU16,
     /// `None` if the node is alone in its process.
     pub(crate) threads: Option<Threads>,
@@ -79,24 +76,24 @@ impl Service {
                 |outcome| status.commands.get_or_create_owned(&CommandLabels { family, outcome });
             (of, OUTCOMES.map(counter))
         });
-        let memory_limit = MemoryLimit::of(config);
+        let memory = &clients.memory;
         let store = Store::new(handle, Arc::clone(&clients.times));
         Self {
             node: store.handle.inspect(|node| node.writer().node),
-            scripts: ScriptCache::new(store.clone()),
+            scripts: ScriptCache::new(store.clone(), memory.script_copy_bytes),
             script_history: Arc::default(),
             store,
             access: clients.access.clone(),
             timeout: config.timeout,
             max_memory_wait: config.timeout * 3 / 4,
-            pipeline_slots: SharedSlots::new(memory_limit),
+            pipeline_slots: SharedSlots::new(memory),
             connection_limit: ConnectionLimit::new(
                 limits.max_connections,
                 config,
                 clients.process.as_ref(),
             ),
-            watch_memory: Arc::new(Budget::new(memory_limit.buffer(WATCH_MEMORY_BYTES, 1))),
-            memory_limit,
+            watch_memory: Arc::new(Budget::new(memory.watched_key_bytes)),
+            memory: memory.clone(),
             nodes_per_process: config.nodes_per_process,
             threads: clients.process.as_ref().map(|it| it.threads::<Self>()),
             statistics: Statistics::new(),

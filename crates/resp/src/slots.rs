@@ -4,16 +4,13 @@
 
 use std::sync::Arc;
 
-use quorate_config::internal::MemoryLimit;
+use quorate_config::internal::MemoryPlan;
 use quorate_runtime::{Budget, Held};
 
 /// A planned command takes about 700 bytes, however short it is.
 const OWN_COMMANDS: usize = 16;
-/// A node with little memory has fewer.
-const SHARED_COMMANDS: usize = 65_536;
 /// A running operation may return a small value, which reaches the ledger only as a reply.
 const OWN_OPERATIONS: usize = 4;
-const SHARED_OPERATIONS: usize = 4_096;
 
 pub(super) struct SharedSlots {
     commands: Arc<Budget>,
@@ -27,10 +24,10 @@ pub(super) struct Slots {
 }
 
 impl SharedSlots {
-    pub(super) fn new(memory: MemoryLimit) -> Self {
+    pub(super) fn new(memory: &MemoryPlan) -> Self {
         Self {
-            commands: Arc::new(Budget::new(memory.buffer(SHARED_COMMANDS, 0))),
-            operations: Arc::new(Budget::new(SHARED_OPERATIONS)),
+            commands: Arc::new(Budget::new(memory.pipeline_commands)),
+            operations: Arc::new(Budget::new(memory.pipeline_operations)),
         }
     }
 
@@ -68,10 +65,11 @@ mod tests {
 
     #[test]
     fn a_pipeline_has_its_own_slots_while_another_holds_all_shared_ones() {
-        let shared = SharedSlots::new(MemoryLimit::default());
+        let plan = MemoryPlan::new(Default::default());
+        let shared = SharedSlots::new(&plan);
         let (mut greedy, mut other) = (shared.for_pipeline(), shared.for_pipeline());
-        assert!(greedy.reserve_command(SHARED_COMMANDS));
-        greedy.reserve_operations((0, SHARED_OPERATIONS), || true);
+        assert!(greedy.reserve_command(plan.pipeline_commands));
+        greedy.reserve_operations((0, plan.pipeline_operations), || true);
         assert!(other.reserve_command(OWN_COMMANDS - 1) && !other.reserve_command(OWN_COMMANDS));
         assert_eq!(other.reserve_operations((0, 64), || true), OWN_OPERATIONS);
 

@@ -107,7 +107,7 @@ impl Service {
         let mut fields = self.statistics.fields();
         fields.push(("Clients", "blocked_clients:0".to_owned()));
         let used = resident_share(self.nodes_per_process).unwrap_or(0);
-        let limit = self.memory_limit.bytes().unwrap_or(0);
+        let limit = self.memory.limit_bytes.unwrap_or(0);
         let human = |bytes| format!("{:.2}M", bytes as f64 / f64::from(1 << 20));
         for name in ["used_memory", "used_memory_rss"] {
             fields.push(("Memory", format!("{name}:{used} {name}_human:{}", human(used))));

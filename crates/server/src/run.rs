@@ -12,7 +12,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use quorate_admin::internal::{EmptyStart, Environment, LastBackup, ServedNode};
 use quorate_config::{
     ClusterConfig, ConfigErrors, LiveAccess, ReadRepair, RequiredAuth, SyncPolicy, ValueError,
-    internal::{MemoryLimit, founding_layout, log_limit, max_connections, ring_without_groups},
+    internal::{MemoryPlan, founding_layout, plan_memory, ring_without_groups},
 };
 use quorate_http::{
     HttpLimits, HttpSettings,
@@ -188,13 +188,13 @@ async fn serve(
         });
     }
     let others = [&peers, &operators, &redis].into_iter().flatten().count();
-    log_limit(&config);
-    let max_connections = max_connections(&config);
+    let memory = plan_memory(&config, usize::from(serves_clients) + usize::from(redis.is_some()));
+    let max_connections = memory.connections;
     let files = FileBudget::of_process(&config, max_connections, 1 + others);
 
     let failed = |source| ServeError::Data { dir: data_dir.clone(), source };
     let layout = founding_layout(&founding).map_err(|error| failed(error.into()))?;
-    let mut node = start_config(&config, id, layout.clone(), addr, files);
+    let mut node = start_config(&config, id, layout.clone(), addr, files, &memory);
     node.addr = Some(place.dialled().to_string());
     node.reported_epoch = options.join.as_ref().map(|join| join.epoch.clone());
     node.fingerprint = options.join.as_ref().map(|join| join.fingerprint);
@@ -207,15 +207,13 @@ async fn serve(
     runtime.snapshot_interval = config.snapshot_interval;
     runtime.process = options.process.as_ref().map(|it| it.member.clone());
     runtime.scrub_interval = config.scrub_interval;
+    (runtime.memory, runtime.max_scripts) = (memory.node, memory.scripts);
+    runtime.script_heap_bytes = memory.script_heap_bytes.clone();
     #[cfg(feature = "scripting")]
     if config.redis_allow_scripts {
         let mut limits = quorate_lua::ScriptLimits::default();
         limits.time = config.redis_script_time_limit;
-        let heap_bytes = MemoryLimit::of(&config).for_script_heap();
-        if heap_bytes < limits.memory_bytes {
-            // With only one script at a time, a slow one would hold up those of all tokens.
-            (limits.memory_bytes, runtime.max_scripts) = (heap_bytes, 2);
-        }
+        limits.memory_bytes = *memory.script_heap_bytes.end();
         runtime.scripts = Some(Arc::new(quorate_lua::Luau::new(limits)));
     }
     let mut runtime = Runtime::start(runtime).map_err(|error| failed(error.into()))?;
@@ -241,8 +239,10 @@ async fn serve(
         is_exclusive: true,
     };
     let peers = config.nodes.iter().map(|node| node.id).filter(|peer| *peer != id);
-    let acceptor =
-        Acceptor::new(runtime.identity(), peers, trust, StreamOptions::default()).taking_others();
+    let mut streams = StreamOptions::default();
+    // One large response must not keep out the small ones.
+    streams.queue_bytes = streams.queue_bytes.min(2 * memory.peer_bytes);
+    let acceptor = Acceptor::new(runtime.identity(), peers, trust, streams).taking_others();
     // Other machines cannot dial 0.0.0.0.
     let reached = if addr.ip().is_unspecified() { place.addr.clone() } else { addr.into() };
     let redis_status = redis.is_some().then(Arc::default);
@@ -254,7 +254,7 @@ async fn serve(
         tls: tls.clone(),
         last_backup: LastBackup::load(&data_dir),
         redis: redis_status,
-        clients: ClientContext::new(access, serves_clients, options.process),
+        clients: ClientContext::new(access, memory, serves_clients, options.process),
     };
     let settings = HttpSettings { tls, ..http_settings(&config, id, files) };
     let (handle, shutdown_delay) = (runtime.handle().clone(), config.shutdown_delay);
@@ -364,41 +364,37 @@ fn warn_if_outdated(handle: &Handle, configured: &Layout) {
     }
 }
 
-/// The maximum size of each log's write queue. A write in progress can hold the same amount again.
-/// If the disk cannot keep up with four maximum-size values, a longer queue would not help.
-const LOG_QUEUE_BYTES: usize = 32 << 20;
-
-/// The size of the store's cache of small records (decision 8).
-const RECORD_CACHE_BYTES: usize = 64 << 20;
-
 fn start_config(
     config: &ClusterConfig,
     id: NodeId,
     founding: Layout,
     addr: SocketAddr,
     files: FileBudget,
+    memory: &MemoryPlan,
 ) -> StartConfig {
-    let (mut local, memory) = (LocalOptions::default(), MemoryLimit::of(config));
+    let mut local = LocalOptions::default();
     for log in [&mut local.store.log, &mut local.hints.log] {
         log.sync = log_sync(config.sync);
-        log.queue_bytes = memory.buffer(LOG_QUEUE_BYTES, 2) as u64;
         log.max_open_files = files.segments;
     }
-    local.store.cache_bytes = memory.buffer(RECORD_CACHE_BYTES, 0) as u64;
+    local.store.cache_bytes = memory.cache_bytes as u64;
+    local.store.log.queue_bytes = memory.log_queue_bytes as u64;
+    local.hints.log.queue_bytes = memory.hint_queue_bytes as u64;
     let mut start = StartConfig::new(id, founding, this_process(Some(addr)), local);
     start.options = node_options(config);
     start.max_promises = config.max_promises;
-    (start.suspend_after, start.max_key_memory_bytes) = (config.suspend_after, memory.for_keys());
+    (start.suspend_after, start.max_key_memory_bytes) = (config.suspend_after, memory.key_bytes);
     let limits = &mut start.limits;
-    limits.request_bytes = memory.buffer(limits.request_bytes, 16);
-    limits.deferred_bytes = memory.buffer(limits.deferred_bytes, 1);
+    limits.request_bytes = memory.max_request_bytes;
+    limits.deferred_bytes = memory.deferred_bytes;
+    limits.delta_base_bytes = memory.delta_base_bytes;
     // The large values in these queues have reserved their memory, here or at the peer that has forwarded them.
     for bytes in
         [&mut limits.queued_bytes, &mut limits.queued_operation_bytes, &mut limits.sibling_bytes]
     {
         *bytes = limits.request_bytes / 4;
     }
-    start.options.max_peer_bytes = memory.buffer(start.options.max_peer_bytes, 2);
+    start.options.max_peer_bytes = memory.peer_bytes;
     start.requests = RequestSettings::new(default_quorum(config));
     start.requests.timeout = config.timeout;
     start.requests.timeout_follows_distance =

@@ -59,7 +59,7 @@ fn a_watch_that_does_not_fit_fails_its_transaction_until_another_client_has_made
     let cluster = start();
     let keys: String = (0..1_000).map(|it| format!(" {it:01000}")).collect();
     let watch = format!("WATCH{keys}");
-    let mut clients: Vec<_> = (0..8).map(|_| cluster.node("n1").redis()).collect();
+    let mut clients: Vec<_> = (0..2).map(|_| cluster.node("n1").redis()).collect();
     clients.iter_mut().for_each(|it| it.expect(&watch, "+OK"));
     let mut late = cluster.node("n1").redis();
     late.expect(&watch, "-TRYAGAIN");

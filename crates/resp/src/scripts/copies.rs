@@ -7,8 +7,6 @@ use std::{
 
 use bytes::Bytes;
 
-/// The size above which the older copies are dropped, until half of it is left.
-const MAX_BYTES: usize = 16 << 20;
 /// The memory of a copy besides its text.
 const OVERHEAD_BYTES: usize = 256;
 
@@ -25,10 +23,11 @@ pub(super) enum Stored {
 }
 
 /// The copies by their digests.
-#[derive(Default)]
 pub(super) struct Copies {
     scripts: BTreeMap<String, LocalCopy>,
     bytes: usize,
+    /// The size above which the older copies are dropped, until half of it is left.
+    max_bytes: usize,
     flushes: u64,
 }
 
@@ -61,6 +60,10 @@ impl Stored {
 }
 
 impl Copies {
+    pub(super) const fn new(max_bytes: usize) -> Self {
+        Self { scripts: BTreeMap::new(), bytes: 0, max_bytes, flushes: 0 }
+    }
+
     pub(super) fn get(&self, digest: &str) -> Option<(Bytes, Stored)> {
         self.scripts.get(digest).map(|copy| (copy.body.clone(), copy.stored))
     }
@@ -85,12 +88,12 @@ impl Copies {
 
     pub(super) fn insert(&mut self, digest: &str, body: &[u8], stored: Stored, now: Instant) {
         self.remove(digest);
-        if self.bytes > MAX_BYTES {
+        if self.bytes > self.max_bytes {
             let mut ages: Vec<_> =
                 self.scripts.iter().map(|(digest, it)| (it.checked_at, digest.clone())).collect();
             ages.sort_unstable();
             for (_, oldest) in ages {
-                if self.bytes > MAX_BYTES / 2 {
+                if self.bytes > self.max_bytes / 2 {
                     self.remove(&oldest);
                 }
             }
@@ -108,7 +111,7 @@ impl Copies {
     /// Drops all copies if the node's count of flushes has risen.
     pub(super) fn note_flushes(&mut self, flushes: u64) {
         if flushes > self.flushes {
-            *self = Self { flushes, ..Self::default() };
+            *self = Self { flushes, ..Self::new(self.max_bytes) };
         }
     }
 }
@@ -119,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_size_is_bounded_and_a_script_in_use_stays() {
-        let (mut copies, body) = (Copies::default(), vec![0; 1 << 20]);
+        let (mut copies, body) = (Copies::new(16 << 20), vec![0; 1 << 20]);
         let start = quorate_runtime::now().instant;
         copies.insert("in use", &body, Stored::No, start);
         for second in 0..100 {
@@ -131,7 +134,7 @@ mod tests {
 
     #[test]
     fn one_run_per_second_checks_a_copy_and_knows_whether_the_last_check_has_succeeded() {
-        let (mut copies, start) = (Copies::default(), quorate_runtime::now().instant);
+        let (mut copies, start) = (Copies::new(16 << 20), quorate_runtime::now().instant);
         copies.insert("a", b"text", Stored::Permanently, start);
         let run = |copies: &mut Copies, seconds| {
             let run = copies.start_run("a", start + Duration::from_secs(seconds)).unwrap();
