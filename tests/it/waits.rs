@@ -83,6 +83,38 @@ fn a_small_node_limits_its_polls_and_sends_a_large_value_to_all_of_them() {
 }
 
 #[test]
+fn the_polls_of_a_key_share_one_copy_of_its_large_siblings() {
+    const MAX_POLLS: usize = 192;
+    let _core = ReservedCore::wait();
+    let cluster =
+        Cluster::of(1).field("timeout_ms", 60_000).field("max_memory_bytes", 96 << 20).start();
+    let (node, (sender, responses)) = (cluster.node("n1"), mpsc::channel());
+    let add_sibling = || {
+        let (headers, value) = (["Quorate-Context: none"], vec![b'x'; 500_000]);
+        request_with(node.addr(), "PUT", "/kv/cat", &headers, &value).unwrap().expect_status(204)
+    };
+    add_sibling();
+    let tag = node.get("cat").header("etag").to_owned();
+    for _ in 0..=MAX_POLLS {
+        let (addr, sender, tag) = (node.addr(), sender.clone(), tag.clone());
+        thread::spawn(move || {
+            let path = "/kv/cat?siblings=true&wait_ms=60000";
+            _ = sender.send(request_with(
+                addr,
+                "GET",
+                path,
+                &[&format!("If-None-Match: {tag}")],
+                b"",
+            ));
+        });
+    }
+    let next = || responses.recv_timeout(PATIENCE).unwrap().unwrap();
+    assert!(next().expect_status(503).text().contains("too many long polls"));
+    add_sibling();
+    (0..MAX_POLLS).for_each(|_| _ = next().expect_status(300));
+}
+
+#[test]
 fn a_node_stops_although_requests_wait() {
     let mut cluster = cluster(1);
     let addr = cluster.node("n1").addr();

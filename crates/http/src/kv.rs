@@ -14,7 +14,7 @@ use hyper::{
 use quorate_node::{
     Command, PollCommand, ReadCommand, ReadReply, Rejection, UpdateReply, WriteCommand, WriteReply,
 };
-use quorate_record::{MediaType, NodeId};
+use quorate_record::{Key, MediaType, NodeId};
 use quorate_runtime::Principal;
 
 use super::{
@@ -27,7 +27,8 @@ use super::{
     problem::Problem,
     receipt,
     service::Service,
-    siblings, trace, update, value,
+    siblings::{self, SharedBodies},
+    trace, update, value,
 };
 
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
@@ -134,12 +135,13 @@ pub(super) fn response(
     headers: &HeaderMap,
     this: NodeId,
     has_waited: bool,
+    poll: Option<(&Key, &SharedBodies)>,
 ) -> Result<Answer, Problem> {
     let this = success.coordinator.unwrap_or(this);
     match success.contents() {
         SuccessRef::Written(written) => write_response(written, this, has_waited),
         SuccessRef::Updated(updated) => update_response(updated, this),
-        SuccessRef::Read(read) => read_response(read, headers),
+        SuccessRef::Read(read) => read_response(read, headers, poll),
     }
 }
 
@@ -191,7 +193,11 @@ fn update_response(updated: &UpdateReply, this: NodeId) -> Result<Answer, Proble
     Ok(response)
 }
 
-fn read_response(read: &ReadReply, request: &HeaderMap) -> Result<Answer, Problem> {
+fn read_response(
+    read: &ReadReply,
+    request: &HeaderMap,
+    poll: Option<(&Key, &SharedBodies)>,
+) -> Result<Answer, Problem> {
     let proof = receipt::read(read);
     let found = read.receipt.found.as_ref();
     let version = found.map(|record| receipt::version(&record.version));
@@ -209,7 +215,7 @@ fn read_response(read: &ReadReply, request: &HeaderMap) -> Result<Answer, Proble
     match precondition.unwrap_or(Precondition::Holds) {
         Precondition::Holds => match read.siblings.as_ref().filter(|all| all.values.len() > 1) {
             Some(all) => {
-                let mut response = siblings::response(&all.values);
+                let mut response = siblings::response(&all.values, poll);
                 add_headers(&mut response, headers.chain(context));
                 Ok(response)
             }

@@ -17,7 +17,7 @@ use quorate_node::{
 use quorate_runtime::{Budget, Handle, Held, SMALL_VALUE_BYTES, internal::Lease};
 use tokio::time::timeout;
 
-use super::NodeApi;
+use super::{NodeApi, siblings::SharedBodies};
 
 /// The memory for bodies and responses.
 pub(super) struct Memory {
@@ -27,6 +27,7 @@ pub(super) struct Memory {
     batches: AtomicU32,
     /// The reservations that responses can share, by the address and the length of their body.
     shared: Mutex<BTreeMap<(usize, usize), Weak<Reservation>>>,
+    pub(super) siblings: SharedBodies,
 }
 
 enum Source {
@@ -61,6 +62,7 @@ impl Memory {
             max_small_bytes: node.handle().map_or(0, |it| it.inspect(Node::max_small_bytes)),
             batches: AtomicU32::new(0),
             shared: Mutex::default(),
+            siblings: SharedBodies::default(),
         }
     }
 

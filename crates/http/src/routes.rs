@@ -325,7 +325,9 @@ impl Service {
             }
             None => execution.await,
         };
-        let mut result = success.and_then(|it| kv::response(&it, &parts.headers, this, has_waited));
+        let poll = polled_key.as_ref().map(|key| (key, &self.memory().siblings));
+        let mut result =
+            success.and_then(|it| kv::response(&it, &parts.headers, this, has_waited, poll));
         if method != Method::HEAD {
             result = result.and_then(|response| match polled_key {
                 Some(_) => self.with_shared_room(response, upload.sender()),

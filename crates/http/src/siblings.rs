@@ -1,10 +1,16 @@
 //! Siblings: the context of a write, and the headers and JSON that show a key's concurrent values.
 
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError, Weak},
+};
+
+use bytes::Bytes;
 use hyper::{
     StatusCode,
     header::{HeaderMap, HeaderName, HeaderValue},
 };
-use quorate_record::{CausalContext, Sibling};
+use quorate_record::{CausalContext, Key, Sibling, Version};
 use serde::Serialize;
 
 use super::{
@@ -91,12 +97,46 @@ pub(super) fn count_header(count: usize) -> Option<(HeaderName, HeaderValue)> {
     (count > 1).then(|| (QUORATE_SIBLINGS, HeaderValue::from(count)))
 }
 
-/// A `300` response with all values of a key.
-pub(super) fn response(values: &[Sibling]) -> Answer {
+/// A `300` response with all values of a key. A long poll has that key, and the bodies that it can share.
+pub(super) fn response(values: &[Sibling], poll: Option<(&Key, &SharedBodies)>) -> Answer {
+    let body = poll.map_or_else(|| encode(values), |(key, bodies)| bodies.get(key, values));
+    answer::with_body(StatusCode::MULTIPLE_CHOICES, Some("application/json"), body)
+}
+
+fn encode(values: &[Sibling]) -> Bytes {
     let body =
         Body { siblings: values.iter().map(|it| SiblingForm::new(it, Encoding::Base64)).collect() };
     let capacity =
         values.iter().map(|it| Encoding::Base64.size_bytes(&it.value) + SIBLING_BYTES).sum();
-    let body = answer::json_line_with_capacity(&body, capacity);
-    answer::with_body(StatusCode::MULTIPLE_CHOICES, Some("application/json"), body)
+    answer::json_line_with_capacity(&body, capacity)
+}
+
+/// The bodies that are being sent to long polls. All polls that a write wakes get the same bytes.
+#[derive(Default)]
+pub(super) struct SharedBodies(Mutex<BTreeMap<BodyId, Weak<Bytes>>>);
+
+/// A key, with the version and the expiry of each of its values.
+type BodyId = (Key, Vec<(Version, Option<u64>)>);
+
+/// Unlike an `Arc<[u8]>`, this frees a body with its last response, although the map still refers to it.
+struct SharedBody(Arc<Bytes>);
+
+impl AsRef<[u8]> for SharedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl SharedBodies {
+    fn get(&self, key: &Key, values: &[Sibling]) -> Bytes {
+        let id = (key.clone(), values.iter().map(|it| (it.version, it.expires_ms)).collect());
+        let mut bodies = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let body = bodies.get(&id).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let body = Arc::new(encode(values));
+            bodies.retain(|_, it| it.strong_count() > 0);
+            bodies.insert(id, Arc::downgrade(&body));
+            body
+        });
+        Bytes::from_owner(SharedBody(body))
+    }
 }

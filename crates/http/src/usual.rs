@@ -173,7 +173,7 @@ impl Usual {
             }
             success => {
                 let answer = success.and_then(|success| {
-                    kv::response(&success, &self.headers, settings.node, false)
+                    kv::response(&success, &self.headers, settings.node, false, None)
                 });
                 let result = answer.and_then(|answer| service.with_room(answer, upload.sender()));
                 service.served(result.as_ref(), &self.method, came, pace);
