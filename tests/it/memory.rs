@@ -201,3 +201,15 @@ fn a_node_with_too_little_memory_warns_and_rejects_what_cannot_fit() {
     // This fits only in memory that is borrowed from the keys.
     node.put("cat", &value[..3 << 20]).expect_status(204);
 }
+
+#[test]
+fn p8_clients_that_fill_their_sockets_with_small_responses_are_disconnected() {
+    let builder = Cluster::of(1).field("max_memory_bytes", "4MiB");
+    let cluster = builder.field("timeout_ms", 60_000).start();
+    let node = cluster.node("n1");
+    node.put("cat", vec![7; 8_000]).expect_status(204);
+    let requests = "GET /kv/cat HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(1_000);
+    let streams: Vec<_> = (0..8).map(|_| TcpStream::connect(node.addr()).unwrap()).collect();
+    streams.iter().for_each(|mut it| it.write_all(requests.as_bytes()).unwrap());
+    node.wait_for_log("closing an HTTP connection that does not read its response");
+}

@@ -36,7 +36,7 @@ pub mod internal {
         redis_status::{CommandLabels, RedisStatus},
         reports::Report,
         settings::ListenerSettings,
-        stall::{MAX_STALL, MIN_PROGRESS_BYTES, Progress},
+        stall::{FULL_SOCKET_BYTES, MAX_STALL, MIN_PROGRESS_BYTES, Progress},
         throttle::Throttle,
         timing::{Operation, Outcome, RequestTimes},
         token_slots::{NoSlot, TokenHash, TokenSlot, TokenSlots},

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use quorate_transport::PeerCertificate;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncRead, AsyncWrite, DuplexStream},
     net::TcpStream,
     sync::watch,
 };
@@ -51,9 +51,14 @@ pub trait Handler: Send + 'static {
 }
 
 /// A socket, with or without TLS.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {
+    /// Limits the kernel's memory for input. That also limits the throughput over long distances, so peers are exempt.
+    fn limit_received(&mut self, bytes: usize);
+}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
+impl Stream for DuplexStream {
+    fn limit_received(&mut self, _: usize) {} // a pipe has a fixed size
+}
 
 /// The other end of a connection, as its handshakes describe it.
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Detects a stalled upload or response.
+//! Detects a stalled upload or response, and limits the socket buffers that it fills.
 
 use std::{io, time::Duration};
 
@@ -7,6 +7,8 @@ use tokio::{net::TcpStream, time::Instant};
 /// A transfer is stalled if it moves fewer than [`MIN_PROGRESS_BYTES`] in this time.
 pub const MAX_STALL: Duration = Duration::from_secs(1);
 pub const MIN_PROGRESS_BYTES: usize = 64 << 10;
+/// What a connection counts in the ledger while its client does not read: its unsent data, and the default receive buffer.
+pub const FULL_SOCKET_BYTES: usize = 4 * MIN_PROGRESS_BYTES;
 
 /// The progress of a transfer in the current period.
 pub struct Progress {
@@ -36,4 +38,10 @@ pub(crate) fn limit_unsent(socket: &TcpStream) -> io::Result<()> {
     #[cfg(not(target_os = "linux"))]
     let _ = socket;
     Ok(())
+}
+
+/// Fixes the size of the receive buffer, which Linux would otherwise grow to many MiB. Call it before much data has arrived.
+pub(crate) fn limit_received(socket: &TcpStream, bytes: usize) -> io::Result<()> {
+    // Linux doubles the size for its bookkeeping.
+    socket2::SockRef::from(socket).set_recv_buffer_size(bytes / 2)
 }

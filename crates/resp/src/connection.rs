@@ -21,7 +21,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use quorate_listener::internal::Placement;
+use quorate_listener::internal::{MAX_STALL, Placement};
 use quorate_node::RequestRules;
 use quorate_redis::{
     Action, Command, Database, Host, KeyspaceCommand, Pipeline, Reply, RequestLimits, Session,
@@ -378,7 +378,9 @@ impl<'a> Connection<'a> {
             return None;
         };
         let since = *self.stalled_since.get_or_insert_with(Instant::now);
-        Some(match self.buffers.as_ref().map(|it| it.next_stall_check(since)) {
+        // From then on, its socket has a reservation.
+        let first_check = (!self.output.is_empty()).then(|| since + MAX_STALL);
+        Some(match self.buffers.as_ref().map(|it| it.next_stall_check(since)).or(first_check) {
             Some(check) if check < since + timeout => (check, Event::Stalled),
             _ => (since + timeout, event),
         })

@@ -165,7 +165,7 @@ impl Handler for Accepted {
         }
     }
 
-    async fn serve(self, stream: impl Stream, client: Remote) {
+    async fn serve(self, mut stream: impl Stream, client: Remote) {
         let error = match &self {
             Self::Rejected { .. } => TOO_MANY_CLIENTS,
             Self::Admitted { .. } if client.expects_tls => {
@@ -173,6 +173,9 @@ impl Handler for Accepted {
                 NO_TLS
             }
             Self::Admitted { service, id, local_addr, placement, stopped, .. } => {
+                if let Some(bytes) = service.memory.socket_bytes {
+                    stream.limit_received(bytes);
+                }
                 let entry = Arc::new(Entry::new(*id, client.addr, *local_addr));
                 return connection::serve(stream, entry, service, placement, stopped.clone()).await;
             }

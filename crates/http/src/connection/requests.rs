@@ -15,6 +15,7 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use quorate_listener::internal::{Handler, MovableSocket, Placement, Remote, Stream};
+use quorate_node::internal::{Buffer, Sender};
 use quorate_transport::PeerCertificate;
 use tokio::{
     net::TcpStream,
@@ -105,7 +106,8 @@ async fn serve_requests(
         ..
     } = service.settings().limits;
     let pace = &Pace::new(Pauses { first: first_pause, most: longest_pause });
-    let read_limits = ReadLimits { head: head_timeout, idle: idle_timeout };
+    let socket_bytes = service.node().clients().and_then(|it| it.memory.socket_bytes);
+    let read_limits = ReadLimits { head: head_timeout, idle: idle_timeout, socket_bytes };
     let (socket, connection_state) =
         CheckedStream::new(socket, read_limits, Arc::clone(&registered.0));
     let socket = WriteTimeout::new(socket, write_timeout);
@@ -192,6 +194,7 @@ async fn serve_requests(
     let mut connection = pin!(connection);
     let is_unused = || !connection_state.has_requests();
     let asked_to_end = async {
+        let reserve = || service.memory().reservation(Buffer::Replies, Sender::ANONYMOUS);
         let dismissed = async {
             placement.dismissed().await;
             Box::pin(sleep(LAST_CALL)).await;
@@ -200,7 +203,7 @@ async fn serve_requests(
             () = dismissed => End::Gracefully { evicted_at: None },
             () = last_call(&mut stopped, opened, is_unused) => End::Gracefully { evicted_at: None },
             at = eviction(activity, opened, linger, is_unused) => End::Gracefully { evicted_at: Some(at) },
-            () = connection_state.stalled_with_memory() => {
+            () = connection_state.stalled_with_memory(reserve) => {
                 service.note_evicted_response();
                 End::AtOnce
             }

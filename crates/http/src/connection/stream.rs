@@ -15,7 +15,7 @@ use hyper::{
     body::Body,
     header::{CONTENT_LENGTH, HeaderValue},
 };
-use quorate_listener::internal::Progress;
+use quorate_listener::internal::{FULL_SOCKET_BYTES, Progress, Stream};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::Notify,
@@ -43,13 +43,14 @@ pub(super) struct CheckedStream<S> {
     scan: Scan,
     connection_state: Arc<ConnectionState>,
     activity: Arc<Activity>,
-    is_stalled: bool, // a response is blocked until the client reads more
     pending_output: PendingOutput,
     limits: ReadLimits,
+    /// Counted only until the receive buffer has been set.
+    received_bytes: usize,
     wait: Option<(Awaited, Pin<Box<Sleep>>)>,
 }
 
-/// The read timeouts of a [`CheckedStream`].
+/// The limits on the input of a [`CheckedStream`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadLimits {
     /// The time allowed from the first byte of a request to the end of its headers.
@@ -57,6 +58,8 @@ pub(super) struct ReadLimits {
     /// The time allowed between requests. An idle connection is closed after at most twice this
     /// time.
     pub(super) idle: Duration,
+    /// The size of a client's receive buffer, until it has been set.
+    pub(super) socket_bytes: Option<usize>,
 }
 
 /// State shared between a [`CheckedStream`] and the handler of its requests.
@@ -70,6 +73,8 @@ pub(crate) struct ConnectionState {
     is_closing: AtomicBool,
     /// The memory reservations of responses that have not been written yet.
     held: Mutex<Vec<Arc<Reservation>>>,
+    /// Whether a response is blocked until the client reads more.
+    is_stalled: AtomicBool,
     began_holding: Notify,
     /// The bytes that were written since [`stalled_with_memory`](Self::stalled_with_memory) last looked.
     written_bytes: AtomicUsize,
@@ -86,6 +91,9 @@ pub(crate) struct ConnectionState {
 /// a separate packet, which the client's TCP stack can delay by 40 ms.
 const UNANNOUNCED_BODY_WAIT: Duration = Duration::from_millis(100);
 
+/// A connection that sends more than this as HTTP is not the stream of a peer.
+const MAX_UPGRADE_BYTES: usize = 16 << 10;
+
 impl<S> CheckedStream<S> {
     pub(super) fn new(
         stream: S,
@@ -100,6 +108,7 @@ impl<S> CheckedStream<S> {
             is_http_over: AtomicBool::new(false),
             is_closing: AtomicBool::new(false),
             held: Mutex::default(),
+            is_stalled: AtomicBool::new(false),
             began_holding: Notify::new(),
             written_bytes: AtomicUsize::new(0),
             host: OnceLock::new(),
@@ -112,9 +121,9 @@ impl<S> CheckedStream<S> {
             scan: Scan::default(),
             connection_state: Arc::clone(&connection_state),
             activity,
-            is_stalled: false,
             pending_output: PendingOutput::default(),
             limits,
+            received_bytes: 0,
             wait: None,
         };
         (checked, connection_state)
@@ -135,7 +144,8 @@ impl<S> CheckedStream<S> {
 
     /// Whether a response is still being produced or written.
     fn awaits_answer(&self, requests: u64) -> bool {
-        self.is_stalled || self.connection_state.answered.load(Ordering::Relaxed) < requests
+        self.connection_state.is_stalled()
+            || self.connection_state.answered.load(Ordering::Relaxed) < requests
     }
 
     /// Fails when the header timeout or the idle timeout expires.
@@ -236,19 +246,42 @@ impl ConnectionState {
         self.began_holding.notify_one();
     }
 
-    /// Completes when a response with a memory reservation is stalled, and others need that memory.
-    pub(super) async fn stalled_with_memory(&self) {
+    fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed)
+    }
+
+    fn set_stalled(&self, is_stalled: bool) {
+        if is_stalled && !self.is_stalled() {
+            self.began_holding.notify_one();
+        }
+        self.is_stalled.store(is_stalled, Ordering::Relaxed);
+    }
+
+    /// Completes when a response is stalled, and others need its memory or that of its socket. `reserve` returns an empty reservation.
+    pub(super) async fn stalled_with_memory(&self, reserve: impl Fn() -> Reservation) {
         let held = || self.held.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             self.began_holding.notified().await;
             let mut progress = Progress::start();
             self.written_bytes.store(0, Ordering::Relaxed);
-            while !held().is_empty() {
+            let mut socket = None;
+            while self.is_stalled() || !held().is_empty() {
                 Box::pin(sleep_until(progress.period_end)).await;
                 // If the node itself was delayed, the connection must get the chance to write first.
                 tokio::task::yield_now().await;
                 progress.bytes = self.written_bytes.swap(0, Ordering::Relaxed);
-                if progress.end_period() && held().iter().any(|it| it.is_needed()) {
+                if !progress.end_period() {
+                    continue;
+                }
+                if self.is_stalled() {
+                    socket.get_or_insert_with(&reserve).set(FULL_SOCKET_BYTES);
+                }
+                if held()
+                    .iter()
+                    .map(Arc::as_ref)
+                    .chain(socket.as_ref().filter(|_| self.is_stalled()))
+                    .any(Reservation::is_needed)
+                {
                     return;
                 }
             }
@@ -298,7 +331,7 @@ impl ConnectionState {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for CheckedStream<S> {
+impl<S: Stream> AsyncRead for CheckedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -312,6 +345,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for CheckedStream<S> {
         if read.is_pending() {
             self.note_idle();
             return self.poll_timeout(cx);
+        }
+        if let Some(bytes) = self.limits.socket_bytes {
+            self.received_bytes += buf.filled().len() - before;
+            if self.received_bytes > MAX_UPGRADE_BYTES {
+                self.stream.limit_received(bytes);
+                self.limits.socket_bytes = None;
+            }
         }
         let asked = self.scan.requests;
         self.scan.feed(&buf.filled()[before..]);
@@ -349,7 +389,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CheckedStream<S> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = self.poll_answer(cx, bufs);
-        self.is_stalled |= written.is_pending();
+        if written.is_pending() {
+            self.connection_state.set_stalled(true);
+        }
         if let Poll::Ready(Ok(bytes)) = written {
             self.connection_state.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         }
@@ -368,7 +410,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CheckedStream<S> {
         if let Poll::Ready(Ok(())) = flushed {
             flushed = Pin::new(stream).poll_flush(cx);
         }
-        self.is_stalled = flushed.is_pending();
+        self.connection_state.set_stalled(flushed.is_pending());
         // hyper also flushes when it has written nothing.
         if flushed.is_ready() && !self.connection_state.is_flushed.load(Ordering::Relaxed) {
             self.connection_state.is_flushed.store(true, Ordering::Relaxed);

@@ -14,6 +14,7 @@ use tokio::{
 };
 
 use super::{Placement, task::MovableTask};
+use crate::{protocol::Stream, stall::limit_received};
 
 /// Registers the socket of the stream `T` with the runtime that its connection has moved to. Otherwise the first thread would
 /// still poll it, and wake the other for each request.
@@ -69,6 +70,14 @@ impl<T: Unpin> MovableSocket<T> {
         }
         // The waker of the other direction is gone with the old registration.
         cx.waker().wake_by_ref();
+    }
+}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for MovableSocket<T> {
+    fn limit_received(&mut self, bytes: usize) {
+        if let Err(error) = limit_received((self.socket_of)(&mut self.stream), bytes) {
+            tracing::debug!(%error, "cannot set socket options");
+        }
     }
 }
 

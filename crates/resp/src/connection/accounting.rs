@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_listener::internal::{MAX_STALL, MIN_PROGRESS_BYTES};
+use quorate_listener::internal::{FULL_SOCKET_BYTES, MAX_STALL, MIN_PROGRESS_BYTES};
 use quorate_node::{
     Node,
     internal::{Buffer, Pressure},
@@ -140,7 +140,10 @@ impl Connection<'_> {
             + self.pipeline.size_bytes()
             + self.pipeline.split_bytes()
             + self.output.memory_bytes();
-        match bytes + of_pubsub {
+        let is_stuck = self
+            .stalled_since
+            .is_some_and(|it| !self.output.is_empty() && it.elapsed() >= MAX_STALL);
+        match bytes + of_pubsub + if is_stuck { FULL_SOCKET_BYTES } else { 0 } {
             ..=OWN_BYTES => self.buffers = None,
             total_bytes => self.report_buffers(total_bytes),
         }
