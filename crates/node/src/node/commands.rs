@@ -210,8 +210,9 @@ impl Node {
             }
             StepWaiter::Poll => {
                 let steps = self.polls.step_ended(request, reply, context!(self, now));
-                // A poll that continues has dropped the value.
+                // A poll that continues has dropped the value. If it later shares a read, only the leader counts that value.
                 if self.environment.routing.holds_memory(request) {
+                    self.environment.routing.delivery(request).holds_memory = false;
                     self.large_requests.release(request, context!(self, now));
                 }
                 for (poll, step) in steps {
