@@ -191,25 +191,27 @@ fn an_application_may_keep_more_values_than_its_embedded_node_has_memory_for() {
 
 #[test]
 fn a_node_with_too_little_memory_warns_and_rejects_what_cannot_fit() {
-    let builder = Cluster::of(1).redis().field("max_memory_bytes", "16MiB");
+    let builder = Cluster::of(1).redis().field("max_memory_bytes", "32MiB");
     let cluster = builder.field("timeout_ms", 60_000).start();
-    let (node, value) = (cluster.node("n1"), "x".repeat(VALUE_BYTES));
+    let (node, value) = (cluster.node("n1"), "x".repeat(4_000_000));
     node.wait_for_log("the memory limit is too small");
-    assert!(node.put("cat", &value).expect_status(507).text().contains("max_memory_bytes"));
-    assert_eq!(node.redis().call(&["SET", "cat", &value]).code(), "OOM");
+    let items = ["cat", "dog"].map(|key| json!({"op": "put", "key": key, "value": value}));
+    let response = node.request("POST", "/transaction", json!({ "items": items }).to_string());
+    assert!(response.expect_status(507).text().contains("max_memory_bytes"));
+    assert_eq!(node.redis().call(&["MSET", "cat", &value, "dog", &value]).code(), "OOM");
     node.redis().expect("EVAL return(#string.rep('x',2e7)) 1 k", "-OOM");
     // This fits only in memory that is borrowed from the keys.
-    node.put("cat", &value[..3 << 20]).expect_status(204);
+    node.put("cat", &value).expect_status(204);
 }
 
 #[test]
 fn p8_clients_that_fill_their_sockets_with_small_responses_are_disconnected() {
-    let builder = Cluster::of(1).field("max_memory_bytes", "4MiB");
+    let builder = Cluster::of(1).field("max_memory_bytes", "32MiB");
     let cluster = builder.field("timeout_ms", 60_000).start();
     let node = cluster.node("n1");
     node.put("cat", vec![7; 8_000]).expect_status(204);
     let requests = "GET /kv/cat HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(1_000);
-    let streams: Vec<_> = (0..8).map(|_| TcpStream::connect(node.addr()).unwrap()).collect();
+    let streams: Vec<_> = (0..24).map(|_| TcpStream::connect(node.addr()).unwrap()).collect();
     streams.iter().for_each(|mut it| it.write_all(requests.as_bytes()).unwrap());
     node.wait_for_log("closing an HTTP connection that does not read its response");
 }
