@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod compat;
+pub mod config;
 mod discovery;
 mod embed;
 mod open_files;
@@ -23,19 +24,6 @@ pub use compat::serve_options::*;
 pub use embed::{EmbeddedHandle, EmbeddedNode};
 pub use run::{Ended, ServeError, run};
 pub use serve_config::ServeConfig;
-
-/// Loads and validates `nodes.json`. [`ClusterConfig`](config::ClusterConfig) is the parsed file.
-pub mod config {
-    #[doc(hidden)]
-    pub use quorate_config::credentials_in_file;
-    #[doc(inline)]
-    #[expect(deprecated, reason = "released items stay exported")]
-    pub use quorate_config::{
-        ClusterConfig, ClusterNode, Config, ConfigErrors, MAX_CONFIG_BYTES, MIN_SECRET_CHARS,
-        NodeConfig, Overrides, Place, Problem, ReadRepair, Secret, SyncPolicy, ValueError,
-        addr_beside, check_loopback, parse_addr, parse_duration, parse_listen_addr, parse_size,
-    };
-}
 
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]

@@ -3,5 +3,6 @@
 
 #![expect(deprecated, reason = "this module defines the deprecated items")]
 
+pub(crate) mod config;
 mod embed;
 pub(crate) mod serve_options;
