@@ -18,7 +18,7 @@ const _: () = assert!(MAX_TRANSACTION_ITEMS <= MAX_SCALE as usize * KEYS_PER_TIM
 pub(crate) fn for_distance(configured: Duration, round_trip: Duration) -> Duration {
     round_trip
         .saturating_mul(ROUND_TRIPS_PER_TIMEOUT)
-        .clamp(configured, TimeoutScale(MAX_SCALE).timeout(configured))
+        .clamp(configured, TimeoutScale::MAX.timeout(configured))
 }
 
 /// The multiple of the default timeout that a request gets.
@@ -27,7 +27,8 @@ pub(crate) struct TimeoutScale(u8);
 
 impl TimeoutScale {
     /// For a timeout that never grows, such as one that the client has chosen.
-    pub(crate) const FIXED: Self = Self(MAX_SCALE);
+    pub(crate) const FIXED: Self = Self(u8::MAX);
+    pub(crate) const MAX: Self = Self(MAX_SCALE);
     pub(crate) const DEFAULT: Self = Self(1);
 
     /// The scale with which a client's request starts.
@@ -49,7 +50,10 @@ impl TimeoutScale {
 
     /// The whole timeout at this scale.
     pub(crate) fn timeout(self, default: Duration) -> Duration {
-        default.saturating_mul(self.0.into()).min(RequestRules::MAX_DURATION).max(default)
+        default
+            .saturating_mul(self.0.min(MAX_SCALE).into())
+            .min(RequestRules::MAX_DURATION)
+            .max(default)
     }
 
     /// Raises the scale to at least `needed`, and returns the time that this adds.

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_node::{Command, ItemAction, Level, Rejection, Reply, TransactionItem};
+use quorate_node::{
+    Command, ItemAction, Level, Rejection, Reply, TransactionCommand, TransactionItem,
+};
 use quorate_record::{Key, Record};
 
 use super::{
@@ -73,6 +75,28 @@ fn large_attempt_times_out(cluster: &mut Scripted) {
     cluster.wait_ms(50);
     let unlocked = KEYS - locked(&cluster.world);
     assert!((1..=256).contains(&unlocked), "{unlocked} unlocks are open");
+}
+
+#[test]
+fn only_the_default_timeout_of_a_large_transaction_follows_its_progress() {
+    assert_eq!(super::run(large_transaction_is_slow, 0), [""; 0]);
+}
+
+/// The transaction has few steps open, as under load, and so needs many round trips.
+fn large_transaction_is_slow(cluster: &mut Scripted) {
+    const TIMEOUT: Duration = Duration::from_millis(100);
+    cluster.world.config.requests.timeout = TIMEOUT;
+    cluster.world.config.limits.request_bytes = 256 << 10;
+    cluster.begin(3, 0);
+    let items = || Vec::from_iter(keys(1_025).map(|key| put(&key)));
+    let reply = cluster.execute(0, within(2 * TIMEOUT, items()));
+    assert!(matches!(reply, Some(Reply::WriteFailed { .. })), "{reply:?}");
+    cluster.wait_ms(2_000);
+    let began = cluster.world.now();
+    let reply = cluster.execute(0, Command::Transaction(TransactionCommand::new(items())));
+    assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+    assert!(cluster.world.now() > began + 5 * TIMEOUT, "its size alone has given it enough time");
+    cluster.wait_ms(5_000);
 }
 
 /// The transactions of a lone client time out at each stage, and meet the locks of the previous one.

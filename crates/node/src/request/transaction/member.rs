@@ -18,7 +18,7 @@ use crate::{
     MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Refusal, Rejection, Reply, RequestFailure,
     context::{Context, memory::Share, routing::Timer},
     request::{
-        Action, KeyRequest, TimeoutScale,
+        Action, KeyRequest, RequestRules, TimeoutScale,
         header::Mode,
         participants::{majorities, sees_majority},
     },
@@ -149,6 +149,18 @@ impl Member {
         self.timeout += added;
         self.deadline += added;
         cx.set_timer(self.deadline, Timer::Transaction(request));
+    }
+
+    /// Starts a default timeout again if half of it is used, because the transaction has made progress. Load decides how long
+    /// thousands of steps take, and a retry would only add to it.
+    pub(super) fn renew_timeout(&mut self, request: u64, cx: &mut Context<'_>) {
+        let (now, timeout) = (cx.now.instant, self.scale.timeout(cx.requests.timeout));
+        if self.scale != TimeoutScale::FIXED && self.deadline < now + timeout / 2 {
+            cx.clear_timer(self.deadline, Timer::Transaction(request));
+            let latest = self.arrived + RequestRules::MAX_DURATION;
+            self.deadline = (now + timeout).min(latest).max(self.deadline);
+            cx.set_timer(self.deadline, Timer::Transaction(request));
+        }
     }
 
     /// Whether a commit of this size may start. One that times out would have an unknown outcome.

@@ -234,6 +234,12 @@ impl Runner {
             running.window.step_ended(&key);
             if !matches!(event, AttemptEvent::Abandoned) {
                 running.progressed = Some(cx.now.instant);
+                if is_large(running.keys.len())
+                    && let [request] = running.requests[..]
+                    && let Some(member) = self.members.get_mut(&request)
+                {
+                    member.renew_timeout(request, cx);
+                }
             }
         }
         self.handle(id, &key, event, cx);
