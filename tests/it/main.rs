@@ -24,6 +24,7 @@ mod doctor;
 mod durability;
 mod expired_values;
 mod expiry;
+mod fair_shares;
 mod full_disk;
 mod groups;
 mod healing;

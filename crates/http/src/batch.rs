@@ -2,29 +2,29 @@
 //! concurrently, and each can fail independently. A batch that only reads is a [snapshot] if possible.
 //!
 //! A batch can be rejected as a whole only before its first item starts. From then on the response is `200`, because
-//! clients retry a rejected batch and would repeat its writes.
+//! clients retry a rejected batch and would repeat its writes. So overload is judged once, before the first item (decision 75).
 
 mod forecast;
 mod plain;
+pub(super) mod slots;
 mod snapshot;
-mod turns;
 
 use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 
 use hyper::{Method, StatusCode, http::request::Parts};
+use quorate_listener::internal::Permit;
 use quorate_node::{
-    Command, ItemAction, ReadCommand, ReadReply, Scope, TransactionItem, UpdateCommand,
+    Command, ItemAction, ReadCommand, ReadReply, Refusal, Scope, TransactionItem, UpdateCommand,
     UpdateReply, WriteCommand, WriteReply,
     internal::{Buffer, Sender},
 };
 use quorate_record::Version;
-use quorate_runtime::{Budget, Principal, Share};
+use quorate_runtime::Principal;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use self::forecast::Forecast;
-pub(super) use self::turns::{Turn, Turns};
 use super::{
     Answer, answer,
     body::Upload,
@@ -66,6 +66,14 @@ pub(super) enum ItemResult {
 }
 
 impl ItemResult {
+    /// Whether the item has fallen back, or has failed for a reason other than its own content.
+    fn is_degraded(&self) -> bool {
+        match self {
+            Self::Done { record, .. } => record.sloppy,
+            Self::Failed(fields) => fields.get("status").and_then(Value::as_u64) >= Some(500),
+        }
+    }
+
     fn new(result: Result<(StatusCode, RecordForm), Problem>, service: &Service) -> Self {
         match result {
             Ok((status, record)) => Self::Done { status: status.as_u16(), record },
@@ -187,14 +195,8 @@ impl<'a> ValueMemory<'a> {
 
 /// An item that has been started, or was rejected before it could start.
 #[expect(clippy::large_enum_variant, reason = "nearly all items are started")]
-enum Running<'a> {
-    Started {
-        submitted: Submitted,
-        method: Method,
-        since: Instant,
-        has_fallen_back: bool,
-        _share: Share<&'a Budget>,
-    },
+enum Running {
+    Started { submitted: Submitted, method: Method, since: Instant, has_fallen_back: bool },
     Rejected(Problem),
 }
 
@@ -228,7 +230,7 @@ pub(super) async fn call(
     // items.
     let mut received = service.collect(upload, MAX_BYTES, params.options.timeout).await?;
     let timeout = rules.timeout(&params.options);
-    let mut turn = service.batch_turn(upload.sender(), received.bytes.len(), timeout).await?;
+    let mut turn = service.batch_turn(upload.token, received.bytes.len(), timeout).await?;
     let came = Instant::now();
     let form: Form<MAX_ITEMS> = json::parse(&mem::take(&mut received.bytes))?;
     let items = form.items.into_iter().map(|item| command(item, service, &params));
@@ -251,6 +253,7 @@ pub(super) async fn call(
 
     let principal = &mut service.current_rights(parts)?;
     principal.sender = service.memory().batch_of(principal.sender);
+    let _slots = admit(service, upload, items.len(), timeout)?;
 
     // No error may be returned from here on.
     let batch = Batch { service, principal, came, timeout, encoding: params.encoding };
@@ -261,6 +264,23 @@ pub(super) async fn call(
         batch.run(items).await
     };
     Ok(response(results, Some(is_snapshot), memory))
+}
+
+/// Takes the request slots for all of a batch's items, or fails with `503`.
+fn admit(
+    service: &Service,
+    upload: &Upload,
+    items: usize,
+    timeout: Duration,
+) -> Result<Permit, Problem> {
+    let stages = items.div_ceil(MAX_RUNNING);
+    if let Some(handle) = service.node().handle()
+        && !handle.inspect(|node| node.admits_batch(upload.sender(), stages, timeout))
+    {
+        return Err(failure::rejection(&Refusal::Overloaded.into()));
+    }
+    service
+        .request_slots(upload.token, items.min(MAX_RUNNING).min(service.settings().max_in_flight))
 }
 
 /// Builds the response, which keeps its memory until it is written.
@@ -334,9 +354,18 @@ impl Batch<'_> {
         let is_read = |item: &Command| matches!(item, Command::Read(_));
         let mut reads_left = items.iter().filter(|it| is_read(it)).count();
         let mut has_memory = true;
+        // A default timeout starts with each item, because a batch must not time out behind itself. That ends with the first
+        // failure or fallback, or else all further items could each wait for the same replica or lock.
+        let mut is_renewed =
+            items.first().and_then(Command::options).is_some_and(|it| it.timeout.is_none());
+        let mut began = self.came;
         for item in items {
             if running.len() == MAX_RUNNING {
                 results.extend(self.end(running.pop_front(), &mut memory).await);
+                is_renewed &= !results.last().is_some_and(ItemResult::is_degraded);
+                if is_renewed {
+                    began = Instant::now();
+                }
             }
             if is_read(&item) {
                 let reads = running.len() + reads_left;
@@ -347,7 +376,7 @@ impl Batch<'_> {
                     continue;
                 }
             }
-            running.push_back(self.start(item));
+            running.push_back(self.start(item, began.elapsed()));
         }
         while !running.is_empty() {
             results.extend(self.end(running.pop_front(), &mut memory).await);
@@ -356,15 +385,9 @@ impl Batch<'_> {
         Finished { results, memory, is_snapshot: false }
     }
 
-    /// Starts an item. The time since the batch arrived counts against the item's timeout.
-    fn start(&self, mut command: Command) -> Running<'_> {
-        let (service, elapsed) = (self.service, self.came.elapsed());
-        let _share = match service.request_place() {
-            Ok(share) => share,
-            Err(problem) => {
-                return Running::Rejected(failure::not_started(problem, &command, service));
-            }
-        };
+    /// Starts an item. `elapsed` counts against its timeout.
+    fn start(&self, mut command: Command, elapsed: Duration) -> Running {
+        let service = self.service;
         let method = match &command {
             Command::Write(write) if write.value.is_some() => Method::PUT,
             Command::Write(_) => Method::DELETE,
@@ -377,18 +400,18 @@ impl Batch<'_> {
         let has_fallen_back =
             elapsed > self.timeout / 2 && plain::fall_back(&mut command, &service.node().rules());
         let submitted = Submitted::new(service, self.principal, command);
-        Running::Started { submitted, method, since: Instant::now(), has_fallen_back, _share }
+        Running::Started { submitted, method, since: Instant::now(), has_fallen_back }
     }
 
     /// Waits for an item to finish and returns its result.
     async fn end(
         &self,
-        running: Option<Running<'_>>,
+        running: Option<Running>,
         memory: &mut ValueMemory<'_>,
     ) -> Option<ItemResult> {
         let result = match running? {
             Running::Rejected(problem) => Err(problem),
-            Running::Started { mut submitted, method, since, has_fallen_back, _share } => {
+            Running::Started { mut submitted, method, since, has_fallen_back } => {
                 let result = submitted.reply(self.service).await.and_then(|success| {
                     let (status, record) = shown(success.contents(), memory)?;
                     let sloppy = has_fallen_back || is_sloppy(success.contents());

@@ -8,7 +8,7 @@ use hyper::{
     header::{EXPECT, HeaderMap},
 };
 use quorate_listener::internal::Progress;
-use quorate_node::internal::{Buffer, Sender};
+use quorate_node::internal::{Buffer, Sender, TokenId, token_id};
 use tokio::{
     task::yield_now,
     time::{Instant, timeout, timeout_at},
@@ -25,7 +25,7 @@ use super::{
 pub(super) struct Upload {
     incoming: Incoming,
     state: State,
-    sender: Sender,
+    pub(super) token: TokenId,
 }
 
 enum State {
@@ -63,13 +63,13 @@ impl Upload {
         } else {
             State::Coming
         };
-        let sender = admit::bearer_token(headers).map_or(Sender::ANONYMOUS, Sender::with_token);
-        Self { incoming, state, sender }
+        let token = admit::bearer_token(headers).map_or(0, token_id);
+        Self { incoming, state, token }
     }
 
     /// The client, as the memory ledger knows it.
     pub(super) const fn sender(&self) -> Sender {
-        self.sender
+        Sender::with_token_id(self.token)
     }
 
     /// Reads the body to its end. While it is stalled, `evicts` decides whether it must end, given whether others need its memory.
@@ -126,7 +126,7 @@ impl Upload {
                 return Err(Problem::too_large(most_bytes));
             }
             if memory.counts_body(bytes.len() + data.len()) {
-                let new = || Box::new(memory.reservation(Buffer::Requests, self.sender));
+                let new = || Box::new(memory.reservation(Buffer::Requests, self.sender()));
                 let (reservation, began) = (reservation.get_or_insert_with(new), Instant::now());
                 let (final_bytes, time_left) =
                     (announced.unwrap_or(most_bytes), max_wait.saturating_sub(waited));

@@ -102,7 +102,9 @@ pub(super) async fn execute(
     let _place = match *command {
         Command::Poll(_) => None, // the caller has taken a slot for long polls
         _ => Some(
-            service.request_place().map_err(|it| failure::not_started(it, &command, service))?,
+            service
+                .request_slots(upload.token, 1)
+                .map_err(|it| failure::not_started(it, &command, service))?,
         ),
     };
 

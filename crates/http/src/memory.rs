@@ -19,6 +19,9 @@ use tokio::time::timeout;
 
 use super::{NodeApi, siblings::SharedBodies};
 
+/// Stalled clients must release their part of a capacity if less than one of this many parts is free.
+pub(super) const SHORT_PARTS: usize = 3;
+
 /// The memory for bodies and responses.
 pub(super) struct Memory {
     source: Source,
@@ -152,13 +155,8 @@ impl Reservation {
     pub(super) fn is_needed(&self) -> bool {
         match self {
             Self::Lease(lease) => lease.pressure() >= Pressure::High,
-            Self::Fixed(_, budget) => is_short(budget),
+            Self::Fixed(_, budget) => !budget.has(budget.limit() / SHORT_PARTS),
             Self::Shared { held, .. } => held.is_needed(),
         }
     }
-}
-
-/// Whether stalled clients must release their part of a budget.
-pub(super) fn is_short(budget: &Budget) -> bool {
-    !budget.has(budget.limit() / 3)
 }

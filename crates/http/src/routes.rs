@@ -212,8 +212,10 @@ impl Service {
         }
         if let Route::Batch = route {
             self.check_member()?;
-            // The batch takes no request slot, because each of its items takes one.
-            return batch::call(self, parts, upload).await;
+            self.turn(self.settings().timeout, pace).await;
+            let result = batch::call(self, parts, upload).await;
+            self.set_pace(result.as_ref(), pace);
+            return result;
         }
         if let Route::Transaction = route {
             // Boxed to keep the futures of all other requests small.
@@ -223,7 +225,9 @@ impl Service {
             conditions::check_unconditional(&parts.headers)?;
         }
         let _share = match route.class() {
-            Class::Client | Class::Peer | Class::Stream => Some(self.request_place()?),
+            Class::Client | Class::Peer | Class::Stream => {
+                Some(self.request_slots(upload.token, 1)?)
+            }
             // These take no request slot, so that an overloaded node can still be diagnosed.
             Class::Open | Class::Discovery | Class::Monitor | Class::Operator => {
                 self.ignore(upload).await?;

@@ -14,21 +14,20 @@ use hyper::{
     header::{CACHE_CONTROL, CONNECTION, HeaderValue, X_CONTENT_TYPE_OPTIONS},
     http::request::Parts,
 };
-use quorate_listener::internal::{NoSlot, Outage, Threads, Throttle, TokenSlot, TokenSlots};
+use quorate_listener::internal::{Limit, Outage, Permit, Threads, Throttle};
 use quorate_node::{
     Rejection,
-    internal::{Buffer, ReadyFor, Sender},
+    internal::{Buffer, Denied, Holder, Lane, Quota, ReadyFor, Sender, TokenId},
 };
 use quorate_runtime::{Budget, Principal, SMALL_VALUE_BYTES, Share};
 use tokio::time::{self, Instant, sleep_until};
 
 use super::{
-    Answer, HttpSettings, NodeApi, admit,
-    batch::{Turn, Turns},
+    Answer, HttpSettings, NodeApi, admit, batch,
     body::{Received, Upload},
     connection::{Pace, Spread},
     hosts::Hosts,
-    memory::{Memory, is_short},
+    memory::{Memory, SHORT_PARTS},
     problem::Problem,
     revocation, sender,
     trace::{self, ShownPath},
@@ -38,10 +37,10 @@ use super::{
 pub(crate) struct Service {
     node: Arc<dyn NodeApi>,
     hosts: Hosts,
-    requests: Budget,
-    batch_turns: Turns,
-    polls: Arc<TokenSlots>,
-    watches: Arc<TokenSlots>,
+    requests: Limit,
+    batches: Limit,
+    polls: Limit,
+    watches: Limit,
     inspections: Budget,
     memory: Memory,
     log: Throttle,
@@ -75,10 +74,10 @@ impl Service {
         let settings = node.settings();
         Self {
             hosts: Hosts::new(&settings.allowed_hosts),
-            requests: Budget::new(settings.max_in_flight),
-            batch_turns: Turns::new(settings.max_in_flight),
-            polls: TokenSlots::new(max_polls(settings.max_connections)),
-            watches: TokenSlots::new(MAX_WATCHES),
+            requests: Limit::new(Quota::above(settings.max_in_flight)),
+            batches: batch::slots::limit(settings.max_in_flight),
+            polls: Limit::new(Quota::within(max_polls(settings.max_connections))),
+            watches: Limit::new(Quota::within(MAX_WATCHES)),
             inspections: Budget::new(MAX_INSPECTIONS),
             memory: Memory::new(&*node),
             log: Throttle::default(),
@@ -124,45 +123,45 @@ impl Service {
             .await
     }
 
-    /// Takes one of the `max_in_flight` request slots, or fails with `503`.
-    pub(super) fn request_place(&self) -> Result<Share<&Budget>, Problem> {
-        self.requests.take(1).ok_or_else(|| Problem::overloaded("too many requests at once"))
+    /// Takes `count` of the `max_in_flight` request slots, or fails with `503`.
+    pub(super) fn request_slots(&self, token: TokenId, count: usize) -> Result<Permit, Problem> {
+        let permit = self.requests.try_take(Holder::new(token, Lane::Ordinary), count);
+        permit.map_err(|_| Problem::overloaded("too many requests at once"))
     }
 
     /// Waits until a batch may run, or fails with `503` after three quarters of its `timeout`.
     pub(super) async fn batch_turn(
         &self,
-        sender: Sender,
+        token: TokenId,
         body_bytes: usize,
         timeout: Duration,
-    ) -> Result<Turn, Problem> {
+    ) -> Result<Permit, Problem> {
         // Boxed to keep the futures of all other requests small.
-        Box::pin(time::timeout(timeout * 3 / 4, self.batch_turns.take(sender, body_bytes)))
-            .await
-            .map_err(|_| Problem::overloaded("too many batches and transactions at once"))
+        Box::pin(time::timeout(
+            timeout * 3 / 4,
+            batch::slots::take(&self.batches, token, body_bytes),
+        ))
+        .await
+        .map_err(|_| Problem::overloaded("too many batches and transactions at once"))
     }
 
     /// Takes one of the slots for long polls, or fails with `503`.
-    pub(super) fn poll_place(&self, parts: &Parts) -> Result<TokenSlot, Problem> {
+    pub(super) fn poll_place(&self, parts: &Parts) -> Result<Permit, Problem> {
         self.slot_of(&self.polls, parts, &Rejection::TooManyPolls)
     }
 
     /// Takes a slot for a watch and one for a long poll, or fails with `503`.
-    pub(super) fn watch_place(&self, parts: &Parts) -> Result<[TokenSlot; 2], Problem> {
+    pub(super) fn watch_place(&self, parts: &Parts) -> Result<[Permit; 2], Problem> {
         let take = |slots| self.slot_of(slots, parts, &Rejection::TooManyWatches);
         Ok([take(&self.watches)?, take(&self.polls)?])
     }
 
-    fn slot_of(
-        &self,
-        slots: &Arc<TokenSlots>,
-        parts: &Parts,
-        full: &Rejection,
-    ) -> Result<TokenSlot, Problem> {
+    fn slot_of(&self, slots: &Limit, parts: &Parts, full: &Rejection) -> Result<Permit, Problem> {
         let token = admit::bearer_token(&parts.headers);
-        slots.take(token, &self.node.access()).map_err(|cause| match cause {
-            NoSlot::AllTaken => Problem::overloaded(full.to_string()),
-            NoSlot::ShareUsed => {
+        let access = self.node.access();
+        slots.try_take(access.holder(&access.client(token)), 1).map_err(|cause| match cause {
+            Denied::Full => Problem::overloaded(full.to_string()),
+            Denied::ShareUsed => {
                 let text = "this token has too many long polls and watches on this node";
                 sender::note_limited(self, token, text);
                 Problem::overloaded(text)
@@ -172,7 +171,8 @@ impl Service {
 
     /// Decides whether a stalled upload must end because others need its memory or its request slot, and logs that.
     fn evicts_upload(&self, is_memory_needed: bool) -> bool {
-        let is_needed = is_memory_needed || is_short(&self.requests);
+        let slots = self.settings().max_in_flight;
+        let is_needed = is_memory_needed || self.requests.used() > slots - slots / SHORT_PARTS;
         if is_needed {
             sender::note_limited(
                 self,

@@ -57,15 +57,14 @@ pub(super) async fn call(
     let mut has_writes = true;
     let result = async {
         service.check_member().map_err(rejected)?;
-        let _slot = service.request_place().map_err(rejected)?;
+        let _slot = service.request_slots(upload.token, 1).map_err(rejected)?;
         // The body is freed after parsing, but its memory reservation is kept to cover the items.
         let mut received =
             service.collect(upload, MAX_BODY_BYTES, Some(timeout)).await.map_err(rejected)?;
         let mut turn = None;
         if received.bytes.len() > MAX_SHORT_BODY_BYTES {
             let bytes = received.bytes.len() / ITEMS_PER_SLOT;
-            turn =
-                Some(service.batch_turn(upload.sender(), bytes, timeout).await.map_err(rejected)?);
+            turn = Some(service.batch_turn(upload.token, bytes, timeout).await.map_err(rejected)?);
         }
         let form = json::parse(&mem::take(&mut received.bytes))?;
         let command = command(service, form, params.options, elapsed)?;

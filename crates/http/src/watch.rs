@@ -16,7 +16,7 @@ use hyper::{
     header::{CONNECTION, HeaderValue},
     http::request::Parts,
 };
-use quorate_listener::internal::TokenSlot;
+use quorate_listener::internal::Permit;
 use quorate_node::{ChangeBatch, Command, Rejection, Reply, WatchCommand, WatchPosition};
 use serde::Serialize;
 
@@ -39,7 +39,7 @@ struct Watch {
     /// The request, whose token is checked again for every batch.
     parts: Parts,
     command: WatchCommand,
-    _place: [TokenSlot; 2],
+    _place: [Permit; 2],
 }
 
 #[derive(Serialize)]

@@ -6,6 +6,7 @@ mod bound;
 mod context;
 mod events;
 mod handshake;
+mod limit;
 mod listener;
 mod outage;
 mod process;
@@ -18,7 +19,6 @@ mod stall;
 mod throttle;
 mod time_slices;
 mod timing;
-mod token_slots;
 mod traffic;
 
 /// Items for the other Quorate crates. They may change in any release.
@@ -29,6 +29,7 @@ pub mod internal {
         context::ClientContext,
         events::{Event, Events},
         handshake::log_failure,
+        limit::{Limit, Permit},
         listener::{Listener, log_panic},
         outage::Outage,
         process::{MovableSocket, Placement, SharedProcess, Threads},
@@ -39,7 +40,6 @@ pub mod internal {
         stall::{FULL_SOCKET_BYTES, MAX_STALL, MIN_PROGRESS_BYTES, Progress},
         throttle::Throttle,
         timing::{Operation, Outcome, RequestTimes},
-        token_slots::{NoSlot, TokenHash, TokenSlot, TokenSlots},
         traffic::{
             Contention, LAST_COMMAND, Request, SAMPLE_EVERY, Traffic, merge_tops, value_bytes,
         },

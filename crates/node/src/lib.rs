@@ -77,20 +77,22 @@ pub use watch::{
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use quorate_redis::internal::TokenId;
+
     pub use crate::{
         api::{
             delegation::{
                 CommitProposal, Delegation, DelegationEnd, DelegationOutcome, TransactionResult,
             },
-            fair_share::FairShare,
             history::{
                 HistoryCursor, HistoryRecords, HistoryRequest, HistoryResponse, HistoryStart,
                 LogHold, LogStatus, MAX_LOG_HOLD, MemberRole, Members, OpenWork, RecordPage,
                 RecordsRequest, put_history_record,
             },
-            memory::{Buffer, BufferChange, NodeMemory, Pressure, Sender},
+            memory::{Buffer, BufferChange, NodeMemory, Pressure, Sender, token_id},
             operation::{AttemptResult, KeepResult},
             peer::{Prepare, PutDelta},
+            permits::{Denied, Holder, Holdings, Lane, Permits, Quota, Waiter},
             pubsub::{
                 Delivery, MAX_SUBSCRIBER_STALL, RelayAck, RelayBatch, RelayEvent,
                 SUBSCRIBER_PROGRESS_BYTES,

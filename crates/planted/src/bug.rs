@@ -548,6 +548,8 @@ bugs! {
         "A put or a delete gets a version from before it began, because its round uses an older promise.";
     TransactionDatedByLocks, "transaction-dated-by-locks",
         "A transaction gets a version from before it began, because its locks have used older promises.";
+    PermitsIgnoreTokens, "permits-ignore-tokens",
+        "Queued requests start in the order of their arrival, however many slots their token holds.";
 }
 
 impl Bug {

@@ -3,8 +3,8 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
-use quorate_listener::internal::{NoSlot, Request, TokenHash, TokenSlot};
-use quorate_node::internal::Sender;
+use quorate_listener::internal::{Permit, Request};
+use quorate_node::internal::{Denied, Holder, Sender, TokenId};
 use quorate_quorum::Quorum;
 use quorate_redis::{
     Host, Reply, ServerInfo,
@@ -25,8 +25,9 @@ pub(super) struct Client<'a> {
     access: Arc<Access>,
     password: Option<Bytes>,
     principal: Principal,
+    pub(super) holder: Holder,
     /// The connection's place in the share of its token.
-    slot: Option<Result<[TokenSlot; 2], NoSlot>>,
+    slot: Option<Result<[Permit; 2], Denied>>,
 }
 
 impl<'a> Client<'a> {
@@ -36,7 +37,16 @@ impl<'a> Client<'a> {
         service.statistics.connections.fetch_add(1, Ordering::Relaxed);
         let access = service.access.current();
         let principal = access.client(None);
-        Self { addressed: service, service, entry, principal, access, password: None, slot: None }
+        Self {
+            addressed: service,
+            service,
+            entry,
+            holder: access.holder(&principal),
+            principal,
+            access,
+            password: None,
+            slot: None,
+        }
     }
 
     pub(super) const fn principal(&self) -> &Principal {
@@ -50,9 +60,8 @@ impl<'a> Client<'a> {
     }
 
     /// `None` unless the cluster has several client tokens.
-    pub(super) fn token_among_several(&self) -> Option<TokenHash> {
-        let has_several = self.access.clients.as_ref().is_some_and(|tokens| tokens.len() > 1);
-        has_several.then(|| TokenHash::of(self.password.as_deref()))
+    pub(super) fn token_among_several(&self) -> Option<TokenId> {
+        (self.holder != Holder::SOLE).then(|| self.principal.token_id())
     }
 
     /// Whether the token that the client has sent has too many connections.
@@ -77,7 +86,7 @@ impl<'a> Client<'a> {
 
     /// This client as a user of the script cache.
     pub(super) fn caller(&self) -> Caller {
-        Caller::new(self.password.as_deref(), self.allows(b"", true))
+        Caller::new(self.principal.token_id(), self.allows(b"", true))
     }
 
     /// Applies a change of the tokens, so that a revoked one stops working on open connections too.
@@ -85,6 +94,7 @@ impl<'a> Client<'a> {
         let access = self.service.access.current();
         if !Arc::ptr_eq(&access, &self.access) {
             (self.principal, self.access) = (access.client(self.password.as_deref()), access);
+            self.holder = self.access.holder(&self.principal);
             self.entry.set_token(self.principal.token_name().cloned());
         }
     }
@@ -112,9 +122,10 @@ impl Host for Client<'_> {
         if is_accepted {
             let password = password.filter(|_| self.requires_password());
             (self.principal, self.password) = (principal, password.cloned());
+            self.holder = self.access.holder(&self.principal);
             self.slot = None; // it must not count against the new one
-            self.slot = password
-                .map(|it| self.addressed.connection_limit.take_token_slots(it, &self.access));
+            self.slot =
+                password.map(|_| self.addressed.connection_limit.take_token_slots(self.holder));
         } else {
             self.service
                 .events

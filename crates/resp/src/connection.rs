@@ -402,10 +402,11 @@ impl<'a> Connection<'a> {
                 self.reply(reply, protocol, call, now());
             }
             self.advance_pubsub();
-            let is_blocked = !self.slots.reserve_command(self.pipeline.command_count())
-                || self.exclusive.is_some()
-                || !self.pipeline.has_room()
-                || self.pubsub.as_ref().is_some_and(|it| it.is_full());
+            let is_blocked =
+                !self.slots.reserve_command(self.client.holder, self.pipeline.command_count())
+                    || self.exclusive.is_some()
+                    || !self.pipeline.has_room()
+                    || self.pubsub.as_ref().is_some_and(|it| it.is_full());
             let Some(command) =
                 (self.may_start() && !is_blocked).then(|| self.next_command()).flatten()
             else {
@@ -552,9 +553,10 @@ impl<'a> Connection<'a> {
             Action::Run(database, plan) => {
                 return self.pipeline.push_plan(database, plan, protocol, call);
             }
-            Action::Watch(_) => {
-                store.watch_all(self.session.unread_watches()).map(Finished::Watch).boxed()
-            }
+            Action::Watch(_) => store
+                .watch_all(self.client.principal().sender, self.session.unread_watches())
+                .map(Finished::Watch)
+                .boxed(),
             // Nobody would get the result of these scans.
             Action::Keyspace(
                 KeyspaceCommand::Scan(..) | KeyspaceCommand::Keys(..) | KeyspaceCommand::Count(_),

@@ -2,29 +2,27 @@
 //!
 //! A proxy uses one address for all nodes of a process. If their default limits are lowered, the listeners therefore pool them.
 
-use std::sync::Arc;
-
 use quorate_config::{ClusterConfig, internal::DEFAULT_MAX_CONNECTIONS};
-use quorate_listener::internal::{NoSlot, SharedProcess, TokenSlot, TokenSlots};
-use quorate_runtime::{Access, Budget, Held};
+use quorate_listener::internal::{Limit, Permit, SharedProcess};
+use quorate_node::internal::{Denied, Holder, Quota};
 
 pub(super) struct ConnectionLimit {
     /// The maximum for this listener.
     pub(super) max: usize,
-    own: ConnectionPool,
-    pool: ConnectionPool,
+    own: SharedLimits,
+    pool: SharedLimits,
 }
 
 /// The connections that one or more listeners may have in total.
 #[derive(Clone)]
-struct ConnectionPool {
-    open: Arc<Budget>,
-    tokens: Arc<TokenSlots>,
+struct SharedLimits {
+    open: Limit,
+    tokens: Limit,
 }
 
-impl ConnectionPool {
+impl SharedLimits {
     fn new(max: usize) -> Self {
-        Self { open: Arc::new(Budget::new(max)), tokens: TokenSlots::new(max) }
+        Self { open: Limit::new(Quota::within(max)), tokens: Limit::new(Quota::within(max)) }
     }
 }
 
@@ -40,34 +38,30 @@ impl ConnectionLimit {
         let (max, pool) = match process.filter(|_| is_lowered) {
             Some(process) => {
                 let total = per_node * listeners(config, process);
-                let pool = process.shared(|| ConnectionPool::new(total));
+                let pool = process.shared(|| SharedLimits::new(total));
                 (total.min(DEFAULT_MAX_CONNECTIONS), pool)
             }
-            None => (per_node, ConnectionPool::new(per_node)),
+            None => (per_node, SharedLimits::new(per_node)),
         };
-        Self { max, own: ConnectionPool::new(max), pool }
+        Self { max, own: SharedLimits::new(max), pool }
     }
 
     /// Whether there is room for another connection.
     pub(super) fn has_room(&self) -> bool {
-        self.own.open.has(1) && self.pool.open.has(1)
+        !self.own.open.is_full() && !self.pool.open.is_full()
     }
 
     /// Counts a new connection until the result is dropped; `None` if there is no room.
-    pub(super) fn admit(&self) -> Option<[Held; 2]> {
-        Some([self.own.open.hold(1)?, self.pool.open.hold(1)?])
+    pub(super) fn admit(&self) -> Option<[Permit; 2]> {
+        Some([
+            self.own.open.try_take(Holder::SOLE, 1).ok()?,
+            self.pool.open.try_take(Holder::SOLE, 1).ok()?,
+        ])
     }
 
     /// Counts a connection against its token's shares of the listener and of the pool.
-    pub(super) fn take_token_slots(
-        &self,
-        token: &[u8],
-        access: &Access,
-    ) -> Result<[TokenSlot; 2], NoSlot> {
-        Ok([
-            self.own.tokens.take(Some(token), access)?,
-            self.pool.tokens.take(Some(token), access)?,
-        ])
+    pub(super) fn take_token_slots(&self, holder: Holder) -> Result<[Permit; 2], Denied> {
+        Ok([self.own.tokens.try_take(holder, 1)?, self.pool.tokens.try_take(holder, 1)?])
     }
 }
 
@@ -84,7 +78,7 @@ fn listeners(config: &ClusterConfig, process: &SharedProcess) -> usize {
 mod tests {
     use std::iter::from_fn;
 
-    use quorate_runtime::ClientToken;
+    use quorate_runtime::{Access, ClientToken};
 
     use super::*;
 
@@ -112,9 +106,10 @@ mod tests {
     fn a_token_cannot_fill_the_pool_through_several_addresses() {
         let ([first, second], mut access) = (pair(8, ""), Access::default());
         access.clients = Some(["a", "b"].map(ClientToken::new).into());
-        let taken: Vec<_> = from_fn(|| first.take_token_slots(b"a", &access).ok()).collect();
+        let [a, b] = [b"a", b"b"].map(|it| access.holder(&access.client(Some(it))));
+        let taken: Vec<_> = from_fn(|| first.take_token_slots(a).ok()).collect();
         assert_eq!(taken.len(), 14);
-        assert_eq!(second.take_token_slots(b"a", &access).err(), Some(NoSlot::ShareUsed));
-        assert!(second.take_token_slots(b"b", &access).is_ok());
+        assert_eq!(second.take_token_slots(a).err(), Some(Denied::ShareUsed));
+        assert!(second.take_token_slots(b).is_ok());
     }
 }

@@ -11,8 +11,8 @@ use std::{
 };
 
 use quorate_listener::internal::{
-    Bound, Handler, Listener, ListenerSettings, Placement, Protocol, Remote, Stream, Threads,
-    log_failure,
+    Bound, Handler, Listener, ListenerSettings, Permit, Placement, Protocol, Remote, Stream,
+    Threads, log_failure,
 };
 use quorate_redis::Reply;
 use quorate_runtime::{Budget, Held};
@@ -90,7 +90,7 @@ enum Accepted {
         local_addr: SocketAddr,
         placement: Placement,
         stopped: watch::Receiver<()>,
-        _counted: [Held; 2],
+        _counted: [Permit; 2],
     },
     Rejected {
         _counted: Held,

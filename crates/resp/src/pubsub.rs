@@ -304,7 +304,7 @@ impl PubSub {
         self.changes += usize::from(command.changes_subscriptions());
         let lists_for =
             matches!(command, PubSubCommand::Channels(..)).then(|| client.principal().clone());
-        self.node.token = client.token_among_several().map(|it| it.0);
+        self.node.token = client.token_among_several().map(u64::from);
         let reply = self.node.execute(command).map(move |reply| match (reply, lists_for) {
             (Ok(NodeReply::PubSub(Reply::Array(mut names))), Some(principal)) => {
                 names.retain(

@@ -18,7 +18,6 @@ use futures_util::stream::{self, StreamExt};
 use quorate_node::{Command as NodeCommand, Reply as NodeReply, internal::ScriptChange};
 use quorate_redis::{Command, Eval, Reply, Script, ScriptCommand, internal::TokenId};
 use quorate_runtime::{Principal, now};
-use ring::digest;
 use tokio::{task::JoinHandle, time::timeout};
 
 use self::{
@@ -68,11 +67,8 @@ pub(super) enum Resolved {
 struct Unavailable;
 
 impl Caller {
-    /// The id of the token is a part of its hash, which is the same on every node and too short to log in with.
-    pub(super) fn new(password: Option<&[u8]>, may_keep: bool) -> Self {
-        let hash = password.map(|password| digest::digest(&digest::SHA256, password));
-        let start = hash.and_then(|hash| hash.as_ref().first_chunk().copied());
-        Self { token: start.map_or(0, TokenId::from_le_bytes), may_keep }
+    pub(super) const fn new(token: TokenId, may_keep: bool) -> Self {
+        Self { token, may_keep }
     }
 
     /// Whether its command stores a script permanently.

@@ -17,7 +17,7 @@ use quorate_runtime::{Budget, Handle, now};
 
 use crate::{
     census::Census, connection_limit::ConnectionLimit, cursors::Cursors, registry::Registry,
-    scripts::ScriptCache, slots::SharedSlots, slow_log::SlowLog, statistics::Statistics,
+    scripts::ScriptCache, slots::PipelineLimits, slow_log::SlowLog, statistics::Statistics,
     store::Store,
 };
 
@@ -34,7 +34,7 @@ pub struct Service {
     pub(crate) timeout: Duration,
     /// How long an incoming request may wait for buffer memory before it is rejected.
     pub(crate) max_memory_wait: Duration,
-    pub(crate) pipeline_slots: SharedSlots,
+    pub(crate) pipeline_slots: PipelineLimits,
     /// Clients keep watched keys for as long as they like, so those are outside the ledger, where requests would wait for them.
     pub(crate) watch_memory: Arc<Budget>,
     pub(crate) connection_limit: ConnectionLimit,
@@ -86,7 +86,7 @@ impl Service {
             access: clients.access.clone(),
             timeout: config.timeout,
             max_memory_wait: config.timeout * 3 / 4,
-            pipeline_slots: SharedSlots::new(memory),
+            pipeline_slots: PipelineLimits::new(memory),
             connection_limit: ConnectionLimit::new(
                 limits.max_connections,
                 config,

@@ -10,7 +10,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use quorate_listener::internal::RequestTimes;
 use quorate_node::{
     Command, Consistency, KeyList, ListCommand, Node, ReadCommand, ReadReply, RedisCall,
-    Reply as NodeReply, RequestOptions, WriteCommand,
+    Reply as NodeReply, RequestOptions, WriteCommand, internal::Sender,
 };
 use quorate_record::{Key, RESERVED_PREFIX};
 use quorate_redis::{Command as RedisCommand, Reply, Watch, internal::is_large_built_reply};
@@ -27,12 +27,20 @@ pub(super) struct Store {
     pub(super) max_value_bytes: usize,
     /// Set once the cluster has been seen to have transactions.
     has_transactions: Arc<AtomicBool>,
+    /// Its sender is the client whose share of the node the commands use.
+    principal: Principal,
 }
 
 impl Store {
     pub(super) fn new(handle: Handle, times: Arc<RequestTimes>) -> Self {
         let max_value_bytes = handle.inspect(|node| node.rules().settings().max_value_bytes);
-        Self { handle, times, max_value_bytes, has_transactions: Arc::default() }
+        Self {
+            handle,
+            times,
+            max_value_bytes,
+            has_transactions: Arc::default(),
+            principal: Principal::client(),
+        }
     }
 
     pub(super) fn has_transactions(&self) -> bool {
@@ -56,8 +64,14 @@ impl Store {
     }
 
     /// Reads the states of keys for `WATCH`, in order.
-    pub(super) async fn watch_all(&self, keys: Vec<Key>) -> Result<Vec<Watch>, Reply> {
-        stream::iter(keys).map(|key| self.watch(key)).buffered(WATCHES_AT_ONCE).try_collect().await
+    pub(super) async fn watch_all(
+        &self,
+        sender: Sender,
+        keys: Vec<Key>,
+    ) -> Result<Vec<Watch>, Reply> {
+        let mut store = self.clone();
+        store.principal.sender = sender;
+        stream::iter(keys).map(|key| store.watch(key)).buffered(WATCHES_AT_ONCE).try_collect().await
     }
 
     async fn watch(&self, key: Key) -> Result<Watch, Reply> {
@@ -74,7 +88,7 @@ impl Store {
     pub(super) async fn run_atomic(&self, mut command: Command) -> Result<NodeReply, Reply> {
         *command.options_mut().expect("it is a client's command") = options(Consistency::Atomic);
         let is_read = matches!(command, Command::Read(_));
-        self.handle.execute(&Principal::client(), command).await.map_err(|Stopped| match is_read {
+        self.handle.execute(&self.principal, command).await.map_err(|Stopped| match is_read {
             true => Reply::error("TRYAGAIN", Stopped),
             false => Reply::indeterminate(Stopped),
         })
@@ -111,7 +125,7 @@ impl Store {
         let mut list = ListCommand::new(prefix.clone());
         (list.after, list.limit) = (after, limit);
         list.options = options(Consistency::Quorum);
-        match self.handle.execute(&Principal::client(), Command::List(list)).await {
+        match self.handle.execute(&self.principal, Command::List(list)).await {
             Ok(NodeReply::Listed(page)) if page.is_complete => Ok(page),
             Ok(NodeReply::Listed(page)) => {
                 let code = if page.is_overloaded { "TRYAGAIN" } else { "CLUSTERDOWN" };

@@ -3,6 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
+use quorate_node::internal::{Holder, Lane};
 use subtle::ConstantTimeEq;
 
 use crate::Principal;
@@ -99,6 +100,16 @@ impl Access {
                 .with_token(&known.text, known.name.clone()),
             None if token.is_some_and(|token| self.is_own(token)) => Principal::client(),
             None => Principal::nobody(),
+        }
+    }
+
+    /// A client as the holder of permits. It leaves a reserve only if there are other client tokens.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn holder(&self, client: &Principal) -> Holder {
+        match self.clients.as_deref() {
+            Some([_, _, ..]) => Holder::new(client.token_id(), Lane::Ordinary),
+            _ => Holder::SOLE,
         }
     }
 

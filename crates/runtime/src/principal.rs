@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_node::{Scope, internal::Sender};
+use quorate_node::{
+    Scope,
+    internal::{Sender, token_id},
+};
+use quorate_redis::internal::TokenId;
 
 /// The permissions of the authenticated sender of a command.
 #[derive(Clone, Debug, Eq)]
@@ -12,6 +16,7 @@ pub struct Principal {
     /// The sender may access only keys with this prefix.
     key_prefix: Bytes,
     token_name: Option<Arc<str>>,
+    token_id: TokenId,
     /// Whose turn it is when its commands wait for memory.
     #[doc(hidden)]
     pub sender: Sender,
@@ -58,11 +63,19 @@ impl Principal {
     }
 
     const fn new(role: Role, key_prefix: Bytes) -> Self {
-        Self { role, key_prefix, token_name: None, sender: Sender::ANONYMOUS }
+        Self { role, key_prefix, token_name: None, token_id: 0, sender: Sender::ANONYMOUS }
     }
 
     pub(crate) fn with_token(self, text: &str, token_name: Option<Arc<str>>) -> Self {
-        Self { token_name, sender: Sender::with_token(text.as_bytes()), ..self }
+        let token_id = token_id(text.as_bytes());
+        Self { token_name, token_id, sender: Sender::with_token_id(token_id), ..self }
+    }
+
+    /// The identity of its token in all limits; 0 without a token.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn token_id(&self) -> TokenId {
+        self.token_id
     }
 
     #[doc(hidden)]

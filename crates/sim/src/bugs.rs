@@ -354,6 +354,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::UnstoredReplyNotSent => Setting::Script(scripts::pops::node_hangs_during_pops),
         Bug::RewriteErasesSiblings => Setting::Script(modes::lock_meets_an_unseen_sibling),
         Bug::AnnouncementIgnoresStore => Setting::Script(modes::write_follows_a_forgotten_round),
+        Bug::PermitsIgnoreTokens => Setting::Script(scripts::overload::one_token_floods_a_node),
         Bug::RejectionKeepsMemory => Setting::Profile("pipelines-limits"),
         Bug::ReservationKept => Setting::Profile("transactions"),
     }

@@ -13,6 +13,7 @@ mod hosts;
 mod large_transactions;
 pub(crate) mod machines;
 pub(crate) mod modes;
+pub(crate) mod overload;
 pub(crate) mod plain_writes;
 pub(crate) mod pops;
 pub(crate) mod promises;
@@ -297,6 +298,7 @@ mod tests {
         modes::write_is_slow,
         modes::write_meets_an_old_lock,
         modes::write_overtakes_a_delivery,
+        overload::one_token_floods_a_node,
         plain_writes::hot_key_leaves_its_rounds,
         plain_writes::result_outlasts_plain_writes,
         plain_writes::slow_key_leaves_its_rounds,

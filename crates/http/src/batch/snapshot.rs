@@ -141,7 +141,6 @@ impl Batch<'_> {
         reads: &[Command],
         timeout: Option<Duration>,
     ) -> Result<Vec<quorate_node::ItemResult>, NoSnapshot> {
-        let _slot = self.service.request_place().map_err(|_| NoSnapshot::Failed)?;
         let item = |key: &Key| TransactionItem::new(key.clone(), ItemAction::Get);
         let mut command =
             TransactionCommand::new(reads.iter().filter_map(key_of).map(item).collect());

@@ -2,6 +2,14 @@
 
 use std::ops::RangeInclusive;
 
+use quorate_redis::internal::TokenId;
+
+/// The identity of a token in all limits. It is a part of its hash, which is the same on every node and too short to log in with.
+#[must_use]
+pub fn token_id(token: &[u8]) -> TokenId {
+    (quorate_ring::token(token) >> 32) as TokenId
+}
+
 /// The token and the connection from which a request comes.
 ///
 /// It is the upper half of the id of a request or a buffer. It therefore follows a request along every path, and costs small
@@ -20,10 +28,16 @@ impl Sender {
     /// A client with this token, whose requests are independent.
     #[must_use]
     pub fn with_token(token: &[u8]) -> Self {
-        Self(Self::of(quorate_ring::token(token)).0 << TOKEN_SHIFT)
+        Self::with_token_id(token_id(token))
     }
 
-    /// The same token on a connection that keeps some replies until it has others.
+    /// Like [`with_token`](Self::with_token). A sender has room for only the low bits of the id.
+    #[must_use]
+    pub const fn with_token_id(token: TokenId) -> Self {
+        Self(token << TOKEN_SHIFT)
+    }
+
+    /// The same token on a connection that keeps some replies until it has others: a batch, unless it is made a pipeline.
     #[must_use]
     pub const fn on_connection(self, number: u32) -> Self {
         Self(self.token() << TOKEN_SHIFT | (1 + number % CONNECTION_MASK))
@@ -61,6 +75,11 @@ impl Sender {
 
     pub(crate) const fn has_connection(self) -> bool {
         self.0 & CONNECTION_MASK != 0
+    }
+
+    /// Whether its requests are the items of a batch, which has been [admitted](crate::Node::admits_batch) as a whole.
+    pub(crate) const fn is_batch(self) -> bool {
+        self.has_connection() && !self.is_pipeline()
     }
 
     pub(crate) const fn is_pipeline(self) -> bool {

@@ -9,6 +9,7 @@ use super::{Node, readiness::KeyShare};
 use crate::{
     Command, Feature, Fullness, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply,
     RequestOptions, RequestRules, Scope, SiblingCounts, WriteCommand,
+    api::memory::Sender,
     cluster::founding::Founding,
     cluster::shared_scripts::SharedScripts,
     context::{Environment, StepWaiter, routing::Origin},
@@ -32,6 +33,16 @@ impl Node {
         self.rules()
             .check(command, || self.unix_ms(now))
             .map_err(|it| self.allow_for_unsaved_level(it))
+    }
+
+    /// Whether a batch may start, whose items run in this many `stages`, one after another. Admission then rejects none of them on
+    /// arrival, so the caller must bound their number.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn admits_batch(&self, sender: Sender, stages: usize, timeout: Duration) -> bool {
+        let time = timeout / u32::try_from(stages.max(1)).unwrap_or(u32::MAX);
+        let (options, open) = (&self.environment.options, self.open_requests());
+        self.admission.admits_batch(sender, time, open, options, self.now.instant)
     }
 
     /// How many long polls are open.

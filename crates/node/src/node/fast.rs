@@ -46,7 +46,7 @@ impl Node {
         {
             let room = self.environment.options.max_requests.saturating_sub(self.open_requests());
             let wanted = reads.len().min(MAX_BATCHED_READS).min(room);
-            match self.admission.admit_many(wanted, now.instant) {
+            match self.admission.admit_many(&reads.as_slice()[..wanted], now.instant) {
                 0 => break,
                 admitted => {
                     let admitted = reads.by_ref().take(admitted);
@@ -159,9 +159,9 @@ impl Node {
     #[inline]
     pub(super) fn pass_fast_events(&mut self, now: Now) {
         loop {
-            while let Some(took) = self.fast.poll_latency() {
+            while let Some((request, took)) = self.fast.poll_latency() {
                 self.admission.succeeded(took);
-                self.admission.left();
+                self.admission.left(request);
             }
             if !self.fast.has_events() {
                 return;

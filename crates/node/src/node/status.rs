@@ -46,6 +46,7 @@ impl Node {
     /// If an invariant does not hold.
     #[doc(hidden)]
     pub fn verify(&self) {
+        self.admission.verify();
         self.fast.verify();
         self.coordinator.verify();
         self.verify_memory();

@@ -14,7 +14,7 @@ use super::{backlogs::Backlogs, topics::Topics};
 use crate::{
     Output,
     api::{
-        fair_share::FairShare,
+        permits::Quota,
         pubsub::{Delivery, RelayEvent},
     },
     context::Context,
@@ -86,13 +86,16 @@ impl Subscribers {
         let added: usize =
             names.iter().filter(is_new).map(|name| self.added_bytes(kind, name)).sum();
         let (token, own) = subscriber.map_or((token, 0), |it| (it.token, it.bytes));
-        let share =
-            |held| FairShare { limit: max_bytes, used: self.bytes + added, held: held + added };
+        let exceeds = |parts: usize, held| {
+            Quota { total: max_bytes, reserve: max_bytes / parts }
+                .check(self.bytes + added, held + added)
+                .is_err()
+        };
         match self.token_bytes.get(&token).copied().unwrap_or(0) {
             _ if added == 0 => Ok(()),
             _ if self.bytes + added > max_bytes => Err("node"),
-            _ if !share(own).is_allowed(CONNECTION_PARTS) => Err("connection"),
-            held if token.is_some() && !share(held).is_allowed(TOKEN_PARTS) => Err("token"),
+            _ if exceeds(CONNECTION_PARTS, own) => Err("connection"),
+            held if token.is_some() && exceeds(TOKEN_PARTS, held) => Err("token"),
             _ => Ok(()),
         }
     }

@@ -1,24 +1,32 @@
 //! Admission control: limits how many client requests run at once, and queues or rejects the others.
+//!
+//! Tokens share the slots and the queue by the rule of [`Permits`].
 
 mod background;
 mod limiter;
 mod queue;
+#[cfg(test)]
+mod tests;
 
 use std::time::{Duration, Instant};
 
 use quorate_histogram::Histogram;
 use quorate_membership::{Membership, PeerState};
 use quorate_planted::buggify;
-use quorate_record::NodeId;
+use quorate_record::{Key, NodeId};
 
 use self::{
     limiter::Limiter,
-    queue::{Queue, Queued},
+    queue::{QueueUsage, Queued},
 };
 use crate::{
     Capacity, Limits, NodeOptions, Refusal,
+    api::{
+        memory::Sender,
+        permits::{Holder, Holdings, Lane, Permits, Quota, Waiter},
+    },
     context::{Context, Load, ids::IdMap, quorums::Resize, routing::Timer},
-    request::{Action, KeyRequest},
+    request::{Action, KeyRequest, TimeoutScale},
 };
 
 /// A request is rejected immediately if its expected time in the queue exceeds this fraction of its timeout.
@@ -50,7 +58,10 @@ impl Fraction {
 #[derive(Debug)]
 pub(crate) struct Admission {
     limiter: Limiter,
-    queue: Queue,
+    slots: Permits<Queued>,
+    queue: QueueUsage,
+    /// The number of running scripts that have given up their slots.
+    slow_scripts: Holdings,
     waits: Histogram,
     /// The running requests with a script, and when each gives up its slot; `None` once it has.
     scripts: IdMap<Option<Instant>>,
@@ -64,7 +75,9 @@ impl Admission {
             Limiter::new(limits.min_admitted, options.max_in_flight, options.target_latency);
         Self {
             limiter,
-            queue: Queue::default(),
+            slots: Permits::default(),
+            queue: QueueUsage::default(),
+            slow_scripts: Holdings::default(),
             waits: Histogram::default(),
             scripts: IdMap::default(),
             background_until: None,
@@ -98,11 +111,13 @@ impl Admission {
 
     /// Adapts the quorums of queued requests to a new layout.
     pub(crate) fn resize(&mut self, resize: Resize) {
-        self.queue.resize(resize);
+        for Queued { body, .. } in self.slots.values_mut() {
+            body.quorum = resize.quorum(body.quorum);
+        }
     }
 
     pub(crate) fn queued(&self) -> usize {
-        self.queue.len()
+        self.slots.waiting()
     }
 
     /// A histogram of the time that requests were queued before they were admitted.
@@ -124,96 +139,172 @@ impl Admission {
         open: usize,
         cx: &mut Context<'_>,
     ) -> Option<KeyRequest> {
-        let now = cx.now.instant;
-        if open >= cx.options.max_requests || buggify!(RefuseClient) {
+        let (now, holder) = (cx.now.instant, holder_of(request, body.has_script()));
+        if (!self.may_open(holder, open, cx.options) || buggify!(RefuseClient))
+            && !Sender::of(request).is_batch()
+        {
             refuse(request, cx);
             return None;
         }
-        if self.queue.len() == 0 && !buggify!(QueueClient) && self.limiter.enter(now) {
-            self.waits.add(Duration::ZERO);
-            self.note_start(request, &body, cx);
-            return Some(body);
+        if self.queued() == 0 && !buggify!(QueueClient) {
+            let quota = self.quota(holder, now);
+            if self.slots.held.check(quota, holder, 1).is_ok() {
+                self.slots.held.add(holder, 1);
+                self.note_start(request, &body, Duration::ZERO, cx);
+                return Some(body);
+            }
+            self.limiter.denied(now);
         }
-        if self.limiter.is_at_minimum() {
-            cx.note_full(Capacity::MinAdmitted);
-        }
-        // Cap the timeout, so that clients with long timeouts cannot build up a long queue that delays everyone else.
-        let time = body.timeout.min(TIMEOUT_IN_TARGETS * cx.options.target_latency);
-        // A write that starts too late to finish would have an unknown outcome.
-        let needed = body.round_trips() * cx.distances.to_majority(cx.id);
-        let max_wait = MAX_WAIT.of(time.min(body.timeout.saturating_sub(needed)));
-        let queued = Queued { request, body, arrived: now, until: now + max_wait };
-        let is_too_large = self.queue.bytes_with(&queued) > cx.limits.queued_bytes;
-        if is_too_large {
-            cx.note_full(Capacity::QueuedBytes);
-        }
-        let is_full =
-            is_too_large || self.limiter.running() + self.queue.len() >= cx.options.max_in_flight;
-        if is_full || self.expected_wait(now) > MAX_EXPECTED_WAIT.of(time) {
-            refuse(request, cx);
-            return None;
-        }
-        let id = cx.fresh_id();
-        cx.set_timer(queued.until, Timer::Queued(id));
-        self.queue.push(id, queued);
+        self.enqueue(holder, Queued { request, body, arrived: now, until: now }, cx);
         None
     }
 
-    /// Admits as many of `wanted` requests as may start now, and returns their number. The others go to [`admit`](Self::admit).
-    pub(crate) fn admit_many(&mut self, wanted: usize, now: Instant) -> usize {
-        if self.queue.len() > 0 {
-            return 0;
-        }
-        let admitted = self.limiter.enter_many(wanted, now);
-        (0..admitted).for_each(|_| self.waits.add(Duration::ZERO));
-        admitted
+    /// The quota for running requests, if `holder` is next.
+    #[inline]
+    fn quota(&mut self, holder: Holder, now: Instant) -> Quota {
+        self.slots.held.soft_quota(self.limiter.limit_at(now), holder)
     }
 
-    /// Estimates how long a new request would be queued: the greater of the oldest queued request's wait so far, and
-    /// the time that the limiter needs to work off the current queue.
-    fn expected_wait(&self, now: Instant) -> Duration {
+    /// Whether the limit on open requests leaves room for one of `holder`.
+    #[inline]
+    fn may_open(&self, holder: Holder, open: usize, options: &NodeOptions) -> bool {
+        if open < options.max_requests {
+            return true;
+        }
+        // Requests stay open after their replies. Those are attributed in proportion to the others.
+        let known = [&self.slots.held, &self.queue.requests, &self.slow_scripts];
+        let own: usize = known.iter().map(|it| it.of(holder)).sum();
+        let held = (open * own).checked_div(known.iter().map(|it| it.total()).sum());
+        Quota::above(options.max_requests).check(open + 1, held.unwrap_or(open) + 1).is_ok()
+    }
+
+    /// Queues a request and sets the end of its wait, or rejects it.
+    fn enqueue(&mut self, holder: Holder, mut queued: Queued, cx: &mut Context<'_>) {
+        if self.limiter.is_at_minimum() {
+            cx.note_full(Capacity::MinAdmitted);
+        }
+        let (timeout, now) = (queued.body.timeout, cx.now.instant);
+        // A write that starts too late to finish would have an unknown outcome.
+        let spare =
+            timeout.saturating_sub(queued.body.round_trips() * cx.distances.to_majority(cx.id));
+        queued.until += if queued.keeps_timeout() {
+            TimeoutScale::MAX.timeout(timeout)
+        } else if queued.is_batch_item() {
+            MAX_WAIT.of(spare)
+        } else if self.has_room(holder, queued.bytes(), cx)
+            && self.is_wait_short(holder, timeout, cx.options, now)
+        {
+            MAX_WAIT.of(capped(spare, cx.options))
+        } else {
+            return refuse(queued.request, cx);
+        };
+        let waiter = Waiter { id: cx.fresh_id(), holder, amount: 1, value: queued };
+        cx.set_timer(waiter.value.until, Timer::Queued(waiter.id));
+        self.queue.add(&waiter);
+        self.slots.push(waiter);
+    }
+
+    /// Whether the queue has room for a request of `holder` with this size.
+    fn has_room(&self, holder: Holder, bytes: usize, cx: &mut Context<'_>) -> bool {
+        if self.queue.bytes.check(Quota::above(cx.limits.queued_bytes), holder, bytes).is_err() {
+            cx.note_full(Capacity::QueuedBytes);
+            return false;
+        }
+        let (running, queued) = (&self.slots.held, &self.queue.requests);
+        let max = cx.options.max_in_flight;
+        running.total() + queued.total() < max
+            || running.of(holder) + queued.of(holder) < queued.assured(max, holder)
+    }
+
+    /// Applies the rules for a new request to a whole batch, whose items each have this much `time`.
+    pub(crate) fn admits_batch(
+        &self,
+        sender: Sender,
+        time: Duration,
+        open: usize,
+        options: &NodeOptions,
+        now: Instant,
+    ) -> bool {
+        let holder = Holder::new(sender.token(), Lane::Batch);
+        self.may_open(holder, open, options) && self.is_wait_short(holder, time, options, now)
+    }
+
+    /// Admits as many of `reads` as may start now, and returns their number. The others go to [`admit`](Self::admit).
+    pub(crate) fn admit_many(&mut self, reads: &[(u64, Key)], now: Instant) -> usize {
+        if self.queued() > 0 {
+            return 0;
+        }
+        let free = self.limiter.limit_at(now).saturating_sub(self.limiter.running());
+        let admitted = &reads[..free.min(reads.len())];
+        for alike in admitted.chunk_by(|(a, _), (b, _)| Sender::of(*a) == Sender::of(*b)) {
+            self.slots.held.add(holder_of(alike[0].0, false), alike.len());
+        }
+        self.limiter.entered(admitted.len());
+        admitted.iter().for_each(|_| self.waits.add(Duration::ZERO));
+        admitted.len()
+    }
+
+    /// Whether a new request would start early enough for its `timeout`. Its expected wait is the greater of the longest current
+    /// wait of its holder, and the time that the limiter needs to work off the requests ahead of it.
+    fn is_wait_short(
+        &self,
+        holder: Holder,
+        timeout: Duration,
+        options: &NodeOptions,
+        now: Instant,
+    ) -> bool {
         let waited =
-            self.queue.first().map(|(_, first)| now.saturating_duration_since(first.arrived));
-        waited.unwrap_or_default().max(self.limiter.time_for(self.queue.len()))
+            self.slots.oldest_of(holder).map(|it| now.saturating_duration_since(it.arrived));
+        let expected =
+            waited.unwrap_or_default().max(self.limiter.time_for(self.slots.ahead_of(holder)));
+        expected <= MAX_EXPECTED_WAIT.of(capped(timeout, options))
     }
 
     /// Whether a read is next in the queue, and too few slots are free for a batch.
     pub(crate) fn lacks_slots_for_batch(&self) -> bool {
-        let wanted = SLOTS_FOR_BATCH.min(self.limit() / 8).min(self.queue.len());
+        let wanted = SLOTS_FOR_BATCH.min(self.limit() / 8).min(self.slots.waiting());
         let free = self.limit().saturating_sub(self.limiter.running());
         (1..wanted).contains(&free)
-            && self.queue.first().is_some_and(|(_, first)| first.body.action == Action::Read)
+            && self.slots.next().is_some_and(|next| next.value.body.action == Action::Read)
     }
 
     /// Dequeues the next request if a slot is free, and subtracts its queue time from its timeout. Rejects requests
     /// that have waited too long.
     pub(crate) fn next(&mut self, cx: &mut Context<'_>) -> Option<(u64, KeyRequest)> {
         let now = cx.now.instant;
-        while let Some((id, first)) = self.queue.first() {
-            let until = first.until;
-            let is_late = until <= now;
-            if !is_late && (buggify!(QueueClient) || !self.limiter.enter(now)) {
-                return None;
-            }
-            cx.clear_timer(until, Timer::Queued(id));
-            if is_late {
+        while let Some(&Waiter { id, holder, value: Queued { until, .. }, .. }) = self.slots.next()
+        {
+            if until <= now {
+                cx.clear_timer(until, Timer::Queued(id));
                 self.waited_too_long(id, cx);
                 continue;
             }
-            let Queued { request, mut body, arrived, .. } = self.queue.remove(id)?;
-            let waited = now.saturating_duration_since(arrived);
-            self.waits.add(waited);
-            body.timeout -= waited;
-            self.note_start(request, &body, cx);
-            return Some((request, body));
+            if buggify!(QueueClient) {
+                return None;
+            }
+            let quota = self.quota(holder, now);
+            let Some(waiter) = self.slots.grant(quota) else {
+                self.limiter.denied(now);
+                return None;
+            };
+            cx.clear_timer(until, Timer::Queued(id));
+            self.queue.release(&waiter);
+            let mut queued = waiter.value;
+            let waited = now.saturating_duration_since(queued.arrived);
+            if !queued.keeps_timeout() {
+                queued.body.timeout -= waited;
+            }
+            self.note_start(queued.request, &queued.body, waited, cx);
+            return Some((queued.request, queued.body));
         }
         None
     }
 
     /// Rejects a request that has reached its maximum wait.
     pub(crate) fn waited_too_long(&mut self, id: u64, cx: &mut Context<'_>) {
-        if let Some(Queued { request, .. }) = self.queue.remove(id) {
-            refuse(request, cx);
+        if let Some(waiter) = self.slots.remove(id) {
+            self.queue.release(&waiter);
+            refuse(waiter.value.request, cx);
         }
     }
 
@@ -222,7 +313,16 @@ impl Admission {
         self.limiter.serves(now);
     }
 
-    fn note_start(&mut self, request: u64, body: &KeyRequest, cx: &mut Context<'_>) {
+    #[inline]
+    fn note_start(
+        &mut self,
+        request: u64,
+        body: &KeyRequest,
+        waited: Duration,
+        cx: &mut Context<'_>,
+    ) {
+        self.limiter.entered(1);
+        self.waits.add(waited);
         if body.has_script() {
             let at = cx.now.instant + cx.options.target_latency / 2;
             cx.set_timer(at, Timer::SlowScript(request));
@@ -234,23 +334,45 @@ impl Admission {
     /// and a few dozen such requests would keep all others out. It still counts as open.
     pub(crate) fn release_slow_script(&mut self, request: u64) {
         if self.scripts.get_mut(&request).and_then(Option::take).is_some() {
-            self.left();
+            self.slow_scripts.add(holder_of(request, true), 1);
+            self.release(holder_of(request, true));
         }
     }
 
     /// Releases the slot of a request that has ended, unless it has given that up.
     pub(crate) fn ended(&mut self, request: u64, cx: &mut Context<'_>) {
         match self.scripts.remove(&request) {
-            Some(None) => return,
-            Some(Some(at)) => cx.clear_timer(at, Timer::SlowScript(request)),
-            None => {}
+            Some(None) => self.slow_scripts.release(holder_of(request, true), 1),
+            Some(Some(at)) => {
+                cx.clear_timer(at, Timer::SlowScript(request));
+                self.release(holder_of(request, true));
+            }
+            None => self.left(request),
         }
-        self.left();
     }
 
     /// Releases a slot. A request that may have a script needs [`ended`](Self::ended).
-    pub(crate) fn left(&mut self) {
+    #[inline]
+    pub(crate) fn left(&mut self, request: u64) {
+        self.release(holder_of(request, false));
+    }
+
+    #[inline]
+    fn release(&mut self, holder: Holder) {
+        self.slots.held.release(holder, 1);
         self.limiter.left();
+    }
+
+    pub(crate) fn verify(&self) {
+        assert_eq!(
+            self.slots.held.total(),
+            self.limiter.running(),
+            "a slot was released for the wrong holder"
+        );
+        assert!(
+            self.queue.requests.total() <= self.queued(),
+            "a place in the queue was not released"
+        );
     }
 
     /// Records the latency of a successful request.
@@ -263,7 +385,7 @@ impl Admission {
     /// The latencies of successful requests would not reveal that overload: a request that was queued has little time
     /// left, so only the fast ones succeed.
     pub(crate) fn timed_out(&mut self, peers: &Membership<NodeId>) {
-        if self.queue.len() > 0 && peers.iter().all(|(_, state)| state == PeerState::Up) {
+        if self.slots.waiting() > 0 && peers.iter().all(|(_, state)| state == PeerState::Up) {
             self.limiter.timed_out();
         }
     }
@@ -274,122 +396,22 @@ impl Admission {
     }
 }
 
+const fn holder_of(request: u64, has_script: bool) -> Holder {
+    let sender = Sender::of(request);
+    let lane = match (has_script, sender.is_batch()) {
+        (true, _) => Lane::Script,
+        (false, true) => Lane::Batch,
+        (false, false) => Lane::Ordinary,
+    };
+    Holder::new(sender.token(), lane)
+}
+
+/// Caps a timeout, so that clients with long timeouts cannot build up a long queue that delays everyone else.
+fn capped(timeout: Duration, options: &NodeOptions) -> Duration {
+    timeout.min(TIMEOUT_IN_TARGETS * options.target_latency)
+}
+
 fn refuse(request: u64, cx: &mut Context<'_>) {
     cx.counters.refused_overloaded += 1;
     cx.reply(request, Refusal::Overloaded);
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_quorum::Quorum;
-
-    use super::*;
-    use crate::{
-        request::Action,
-        testing::{MS, Surroundings, key},
-    };
-
-    fn read() -> KeyRequest {
-        KeyRequest {
-            key: key("cat"),
-            action: Action::Read,
-            quorum: Quorum::new(3, 2, 2, true).unwrap(),
-            mode: crate::request::header::Mode::Plain,
-            wait_for_owners: false,
-            scale: crate::request::TimeoutScale::FIXED,
-            extras: None,
-            timeout: MS * 800,
-        }
-    }
-
-    /// Creates an `Admission` whose two slots are both taken. `max_in_flight` limits running and queued requests
-    /// together.
-    fn admission(surroundings: &mut Surroundings, max_in_flight: usize) -> Admission {
-        let mut admission = Admission::new(
-            &NodeOptions { max_in_flight: 2, ..NodeOptions::default() },
-            &Limits::default(),
-        );
-        surroundings.options().max_in_flight = max_in_flight;
-        for request in [1, 2] {
-            assert!(admission.admit(request, read(), 0, &mut surroundings.context()).is_some());
-        }
-        admission
-    }
-
-    #[test]
-    fn a_slow_script_gives_up_its_slot_once() {
-        let mut surroundings = Surroundings::new(3);
-        let mut admission = admission(&mut surroundings, 9);
-        let cx = &mut surroundings.context();
-        let eval = quorate_redis::Command::new(["EVAL", "", "1", "k"].map(Into::into).into());
-        let operation = quorate_redis::Operation::new("k".into(), vec![eval.unwrap()]).unwrap();
-        let action = Action::Update(crate::Update::Redis(operation.into()));
-        for (request, body) in [(3, KeyRequest { action, ..read() }), (4, read()), (5, read())] {
-            admission.admit(request, body, 0, cx);
-        }
-        admission.ended(1, cx);
-        assert_eq!(admission.next(cx).map(|it| it.0), Some(3));
-        assert!(admission.next(cx).is_none());
-        admission.release_slow_script(3);
-        assert_eq!(admission.next(cx).map(|it| it.0), Some(4));
-        admission.ended(3, cx);
-        assert!(admission.next(cx).is_none());
-    }
-
-    #[test]
-    fn requests_wait_for_their_turn_and_get_what_is_left_of_their_time() {
-        let mut surroundings = Surroundings::new(3);
-        let mut admission = admission(&mut surroundings, 4);
-        for request in [3, 4] {
-            assert!(admission.admit(request, read(), 0, &mut surroundings.context()).is_none());
-        }
-        assert_eq!((admission.queued(), surroundings.actions()), (2, vec![]));
-        assert!(admission.next(&mut surroundings.context()).is_none(), "two are running");
-        surroundings.pass(MS * 10);
-        admission.left();
-        let (request, body) = admission.next(&mut surroundings.context()).expect("there is room");
-        assert_eq!((request, body.timeout), (3, MS * 790));
-        let waits = admission.waits();
-        assert_eq!((waits.count(), waits.sum()), (3, MS * 10), "two did not wait");
-        assert!(admission.next(&mut surroundings.context()).is_none());
-    }
-
-    #[test]
-    fn a_request_without_room_in_the_queue_is_refused_at_once() {
-        let mut surroundings = Surroundings::new(3);
-        let mut admission = admission(&mut surroundings, 2);
-        assert!(admission.admit(3, read(), 0, &mut surroundings.context()).is_none());
-        let reply = Box::new(Refusal::Overloaded.into());
-        assert_eq!(surroundings.actions(), [crate::Output::Reply { request: 3, reply }]);
-        assert_eq!(surroundings.counters().refused_overloaded, 1);
-    }
-
-    #[test]
-    fn a_write_is_refused_while_the_queued_values_leave_no_room_for_it() {
-        let mut surroundings = Surroundings::new(3);
-        let mut admission = admission(&mut surroundings, 10);
-        surroundings.limits().queued_bytes = 7;
-        let write = || KeyRequest { action: Action::Put("meow".into()), ..read() };
-        for (request, body) in [(3, write()), (4, write()), (5, read())] {
-            admission.admit(request, body, 0, &mut surroundings.context());
-        }
-        assert_eq!(surroundings.replies(), [(4, Refusal::Overloaded.into())]);
-        assert_eq!(surroundings.times_full(Capacity::QueuedBytes), 1);
-
-        admission.left();
-        assert!(admission.next(&mut surroundings.context()).is_some());
-        admission.admit(6, write(), 0, &mut surroundings.context());
-        assert_eq!((admission.queued(), surroundings.replies()), (2, vec![]));
-    }
-
-    #[test]
-    fn a_request_that_has_waited_too_long_is_refused() {
-        let mut surroundings = Surroundings::new(3);
-        let mut admission = admission(&mut surroundings, 4);
-        admission.admit(3, read(), 0, &mut surroundings.context());
-        surroundings.pass(MS * 600);
-        admission.left();
-        assert!(admission.next(&mut surroundings.context()).is_none());
-        assert_eq!((admission.queued(), surroundings.actions().len()), (0, 1));
-    }
 }

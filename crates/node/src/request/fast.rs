@@ -64,7 +64,7 @@ pub(crate) struct FastPath {
     answered: u64,
     events: Events,
     /// One for each reply, until the node polls it.
-    latencies: VecDeque<Duration>,
+    latencies: VecDeque<(u64, Duration)>,
 }
 
 /// Starting requests.
@@ -253,12 +253,12 @@ impl FastPath {
         cx: &mut FastContext<'_>,
     ) {
         self.answered += 1;
-        self.latencies.push_back(took);
+        self.latencies.push_back((request, took));
         cx.environment.routing.reply(request, reply);
     }
 
-    /// The latency of the next request that has succeeded, not counting the distance to its replicas.
-    pub(crate) fn poll_latency(&mut self) -> Option<Duration> {
+    /// The id and the latency of the next request that has succeeded, not counting the distance to its replicas.
+    pub(crate) fn poll_latency(&mut self) -> Option<(u64, Duration)> {
         self.latencies.pop_front()
     }
 }

@@ -20,8 +20,8 @@ use super::{Action, KeyRequest, TimeoutScale};
 use crate::{
     Capacity, Output, Rejection, Reply,
     api::{
-        fair_share::FairShare,
         memory::{Buffer, BufferChange, Sender},
+        permits::Quota,
     },
     context::{
         Context,
@@ -33,8 +33,6 @@ use crate::{
 
 /// The shares that requests and buffers wait for here.
 const SHARES: [Share; 3] = [Share::Writes, Share::Values, Share::Requests];
-/// The last of this many parts of the queue is left to the tokens that have few requests in it.
-const QUEUE_PARTS: usize = 8;
 /// The queue has at least this length, which a few batches need.
 const MIN_QUEUE_LEN: usize = 256;
 /// A timeout may leave no time to wait, and its timer must not fire again at once.
@@ -201,7 +199,7 @@ impl LargeRequests {
             (waiting.large.request, (cx.options.max_in_flight / 2).max(MIN_QUEUE_LEN));
         let token = |id: &u64| Sender::of(*id).token();
         let held = 1 + self.waiting.keys().filter(|it| token(it) == token(&request)).count();
-        if !(FairShare { limit, used: self.waiting.len() + 1, held }).is_allowed(QUEUE_PARTS) {
+        if Quota::within(limit).check(self.waiting.len() + 1, held).is_err() {
             return self.reject(request, cx);
         }
         self.pace.note_wait(cx.now.instant);

@@ -160,7 +160,11 @@ impl Connection<'_> {
         let has_room = || {
             may_start && (has_turn || self.service.store.handle.inspect(Node::has_room_for_replies))
         };
-        let count = self.slots.reserve_operations(self.pipeline.running_and_wanted(), has_room);
+        let count = self.slots.reserve_operations(
+            self.client.holder,
+            self.pipeline.running_and_wanted(),
+            has_room,
+        );
         self.pipeline.limit_running(count);
         may_start
     }

@@ -74,23 +74,22 @@ impl Limiter {
         }
     }
 
-    /// Admits a request if the limit allows it. It counts as running until [`left`](Self::left).
-    pub(super) fn enter(&mut self, now: Instant) -> bool {
-        let admitted = self.enter_many(1, now) == 1;
-        if !admitted {
-            self.overloaded_until = Some(now + OVERLOADED_FOR);
-        }
-        admitted
-    }
-
-    /// Admits as many of `wanted` requests as the limit allows, and returns their number.
-    pub(super) fn enter_many(&mut self, wanted: usize, now: Instant) -> usize {
+    /// The limit for a request that wants to start now.
+    pub(super) fn limit_at(&mut self, now: Instant) -> usize {
         self.turn(now);
         self.serves(now);
-        let admitted = wanted.min(self.limit.saturating_sub(self.running));
-        self.running += admitted;
+        self.limit
+    }
+
+    /// Counts requests as running, each until [`left`](Self::left).
+    pub(super) fn entered(&mut self, count: usize) {
+        self.running += count;
         self.window.peak = self.window.peak.max(self.running);
-        admitted
+    }
+
+    /// Notes that the limit has kept a request from starting.
+    pub(super) fn denied(&mut self, now: Instant) {
+        self.overloaded_until = Some(now + OVERLOADED_FOR);
     }
 
     /// Notes that this node takes part in a client request, which a peer may coordinate.
@@ -202,6 +201,17 @@ mod tests {
     use crate::testing::{MS, origin};
 
     const MIN_LIMIT: usize = 64;
+
+    impl Limiter {
+        fn enter(&mut self, now: Instant) -> bool {
+            let has_room = self.running < self.limit_at(now);
+            match has_room {
+                true => self.entered(1),
+                false => self.denied(now),
+            }
+            has_room
+        }
+    }
 
     /// As many requests as are admitted, and a node that does ten of them each millisecond, the oldest first. Returns how
     /// long they took of late, and the limit.

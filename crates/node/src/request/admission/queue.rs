@@ -1,21 +1,17 @@
 //! Client requests that wait until fewer are running.
+//!
+//! A rejection costs about as much as a small read, and the client then retries. So a request that can still finish in time is
+//! queued, and only one that would wait in vain is rejected.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::time::Instant;
 
 use crate::{
-    context::quorums::Resize,
-    request::{Action, KeyRequest},
+    api::{
+        memory::Sender,
+        permits::{Holdings, Waiter},
+    },
+    request::{Action, KeyRequest, TimeoutScale},
 };
-
-/// Requests in the order of arrival.
-///
-/// A rejection costs about as much as a small read, and the client then retries. So a request that can still finish in time is
-/// queued, and only one that would wait in vain is rejected.
-#[derive(Debug, Default)]
-pub(super) struct Queue {
-    waiting: BTreeMap<u64, Queued>,
-    bytes: usize,
-}
 
 #[derive(Debug)]
 pub(super) struct Queued {
@@ -26,7 +22,7 @@ pub(super) struct Queued {
 }
 
 impl Queued {
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         match &self.body.action {
             Action::Update(update) => update.size_bytes(),
             Action::Put(value) => value.len(),
@@ -34,36 +30,36 @@ impl Queued {
             Action::Read | Action::Delete => 0,
         }
     }
+
+    pub(super) const fn is_batch_item(&self) -> bool {
+        Sender::of(self.request).is_batch()
+    }
+
+    /// Whether its timeout starts only when it leaves the queue.
+    pub(super) fn keeps_timeout(&self) -> bool {
+        self.is_batch_item() && self.body.scale != TimeoutScale::FIXED
+    }
 }
 
-impl Queue {
-    pub(super) fn len(&self) -> usize {
-        self.waiting.len()
-    }
+/// The number and the size of the queued requests. The items of batches do not count, because their front end bounds them.
+#[derive(Debug, Default)]
+pub(super) struct QueueUsage {
+    pub(super) requests: Holdings,
+    pub(super) bytes: Holdings,
+}
 
-    /// The total size of the queued values, if this request were added.
-    pub(super) fn bytes_with(&self, queued: &Queued) -> usize {
-        self.bytes + queued.bytes()
-    }
-
-    pub(super) fn first(&self) -> Option<(u64, &Queued)> {
-        self.waiting.first_key_value().map(|(&id, queued)| (id, queued))
-    }
-
-    pub(super) fn push(&mut self, id: u64, queued: Queued) {
-        self.bytes += queued.bytes();
-        self.waiting.insert(id, queued);
-    }
-
-    pub(super) fn resize(&mut self, resize: Resize) {
-        for Queued { body, .. } in self.waiting.values_mut() {
-            body.quorum = resize.quorum(body.quorum);
+impl QueueUsage {
+    pub(super) fn add(&mut self, waiter: &Waiter<Queued>) {
+        if !waiter.value.is_batch_item() {
+            self.requests.add(waiter.holder, 1);
+            self.bytes.add(waiter.holder, waiter.value.bytes());
         }
     }
 
-    pub(super) fn remove(&mut self, id: u64) -> Option<Queued> {
-        let queued = self.waiting.remove(&id)?;
-        self.bytes -= queued.bytes();
-        Some(queued)
+    pub(super) fn release(&mut self, waiter: &Waiter<Queued>) {
+        if !waiter.value.is_batch_item() {
+            self.requests.release(waiter.holder, 1);
+            self.bytes.release(waiter.holder, waiter.value.bytes());
+        }
     }
 }

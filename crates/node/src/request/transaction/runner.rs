@@ -171,6 +171,14 @@ impl Runner {
 
     /// Starts an attempt if one is possible, after keys or a journal have become free.
     fn dispatch(&mut self, cx: &mut Context<'_>) {
+        self.waiting.first_token = self.waiting.overtaking_token(&self.members);
+        if self.waiting.first_token.is_some() {
+            self.search_whole_queue(cx);
+        }
+        self.search_whole_queue(cx);
+    }
+
+    fn search_whole_queue(&mut self, cx: &mut Context<'_>) {
         let running = self.locking.values().map(|id| &self.running[id].keys);
         let running = running.filter(|keys| !is_large(keys.len())).flat_map(BTreeMap::keys);
         let committing =

@@ -6,8 +6,15 @@ use std::collections::BTreeSet;
 
 use quorate_record::{Key, Timestamp};
 
-use super::member::Member;
-use crate::{MAX_TRANSACTION_BYTES, api::memory::Sender, context::ids::IdMap};
+use super::member::{Member, Place};
+use crate::{
+    MAX_TRANSACTION_BYTES,
+    api::{
+        memory::Sender,
+        permits::{Holder, Holdings, Lane},
+    },
+    context::ids::IdMap,
+};
 
 /// The maximum number of transactions in an attempt.
 const MAX_MEMBERS: usize = 256;
@@ -48,6 +55,8 @@ pub(super) struct Waiting {
     lacks_room: bool,
     /// Whether the last attempt has left transactions out because of their tokens.
     pub(super) has_skipped: bool,
+    /// If set, the first transaction of the next attempt must have this token.
+    pub(super) first_token: Option<u32>,
 }
 
 impl Waiting {
@@ -73,6 +82,17 @@ impl Waiting {
         self.requests.iter().map(|(_, request)| *request)
     }
 
+    /// The waiting token that has the fewest transactions in progress, unless its turn is next anyway.
+    pub(super) fn overtaking_token(&self, members: &IdMap<Member>) -> Option<u32> {
+        let tokens = || self.requests().map(|it| Sender::of(it).token());
+        let oldest = tokens().next()?;
+        tokens().find(|it| *it != oldest)?;
+        let (holder, mut held) = (|token| Holder::new(token, Lane::Ordinary), Holdings::default());
+        let started = members.iter().filter(|(_, it)| !matches!(it.place, Place::Waiting));
+        started.for_each(|(request, _)| held.add(holder(Sender::of(*request).token()), 1));
+        tokens().min_by_key(|it| held.of(holder(*it))).filter(|it| *it != oldest)
+    }
+
     /// Forgets the keys that have become free, given those of the running attempts that are not [large](is_large).
     pub(super) fn reset<'a>(&mut self, running: impl Iterator<Item = &'a Key>) {
         (self.busy, self.lacks_room) = (running.map(hash).collect(), false);
@@ -94,6 +114,7 @@ impl Waiting {
         let (mut chosen, mut keys) = (Vec::new(), BTreeSet::new());
         let (mut write_bytes, mut is_full) = (0, false);
         let (mut tokens, mut has_script) = (BTreeSet::new(), false);
+        let first_token = self.first_token.take();
         self.has_skipped = false;
         for request in self.requests.range((from, 0)..).map(|(_, request)| *request) {
             let member = &members[&request];
@@ -116,6 +137,7 @@ impl Waiting {
                     && !runs_alone
                     && write_bytes + bytes <= MAX_TRANSACTION_BYTES
                     && keys.len() + new_keys() <= MAX_SHARED_KEYS);
+            let has_turn = !chosen.is_empty() || first_token.is_none_or(|it| it == token);
             let is_busy = |key| {
                 let mut large = self.large.iter().filter_map(|it| members.get(it));
                 self.busy.contains(&hash(key))
@@ -123,7 +145,7 @@ impl Waiting {
                     || large.any(|it| it.keys.contains_key(key))
             };
             // Attempts unlock their keys in order, so the last ones are the most likely to be busy.
-            let is_ready = fits && !member.keys.keys().rev().any(is_busy);
+            let is_ready = fits && has_turn && !member.keys.keys().rev().any(is_busy);
             let has_room =
                 write_bytes + bytes <= if self.lacks_room { SMALL_BYTES } else { room_bytes };
             self.lacks_room |= is_ready && !has_room;
@@ -170,7 +192,7 @@ mod tests {
         testing::origin,
     };
 
-    /// The indexes of the commands that form the first attempt. Each has a token.
+    /// The indexes of the commands that form the first attempt. Each has a token. If the first has the token `busy`, it is running.
     fn first_attempt(commands: &[(&str, &'static str)], may_start_script: bool) -> Vec<u64> {
         let (mut waiting, mut members) = (Waiting::default(), IdMap::default());
         for (index, (token, line)) in (0..).zip(commands) {
@@ -178,12 +200,16 @@ mod tests {
             let scope = (Database::default(), Rights { prefix: Bytes::new(), may_write: true });
             let body = Body::Redis(Arc::new(MultiOperation::new(scope, vec![command], Vec::new())));
             let age = Timestamp::from_bits(index);
-            let member =
+            let mut member =
                 Member::new(Program::new(body), age, Duration::ZERO, TimeoutScale::FIXED, origin());
             let request = Sender::with_token(token.as_bytes()).id(index);
-            waiting.insert(request, &member);
+            match (index, *token) {
+                (0, "busy") => member.place = Place::Running { attempt: 0 },
+                _ => waiting.insert(request, &member),
+            }
             members.insert(request, member);
         }
+        waiting.first_token = waiting.overtaking_token(&members);
         let chosen = waiting.next_attempt(
             Timestamp::ZERO,
             SMALL_BYTES,
@@ -192,6 +218,13 @@ mod tests {
             |_| may_start_script,
         );
         chosen.iter().map(|request| members[request].age.bits()).collect()
+    }
+
+    #[test]
+    fn a_token_overtakes_a_busier_one_except_on_the_same_key() {
+        let (running, waiting) = (("busy", "SET a 1"), ("busy", "SET b 1"));
+        assert_eq!(first_attempt(&[running, waiting, ("light", "SET c 1")], true), [2]);
+        assert!(first_attempt(&[running, waiting, ("light", "SET b 1")], true).is_empty());
     }
 
     #[test]
