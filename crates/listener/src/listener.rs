@@ -62,7 +62,8 @@ impl<P: Protocol> Listener<P> {
         is_exclusive: bool,
         shutdown: impl Future<Output = ()>,
     ) {
-        self.serve_until(socket, is_exclusive, shutdown).await;
+        self.accept_until(&socket, shutdown).await;
+        self.close(socket, is_exclusive).await;
         self.finish().await;
     }
 
@@ -87,8 +88,11 @@ impl<P: Protocol> Listener<P> {
                         }
                         tracing::info!(%addr, "refusing {} connections, because the node is not ready", P::NAME);
                     };
-                    self.serve_until(socket, true, unless(shutdown.clone(), not_ready).map(drop))
-                        .await;
+                    if !unless(shutdown.clone(), self.accept_until(&socket, not_ready)).await {
+                        // A proxy that finds the port closed may cut the connections, so they must not start further work.
+                        self.drain = watch::Sender::default();
+                    }
+                    self.close(socket, true).await;
                 }
                 Err(error) => {
                     tracing::warn!(
@@ -118,14 +122,12 @@ impl<P: Protocol> Listener<P> {
         }
     }
 
-    /// Accepts connections until `end` completes, and then closes the socket.
-    async fn serve_until(
-        &mut self,
-        socket: TcpListener,
-        is_exclusive: bool,
-        end: impl Future<Output = ()>,
-    ) {
+    async fn accept_until(&mut self, socket: &TcpListener, end: impl Future<Output = ()>) {
         unless(end, self.accept(|| socket.accept().map(|it| Ok(it?.0)))).await;
+    }
+
+    /// Closes the socket, and starts the connections in its backlog.
+    async fn close(&mut self, socket: TcpListener, is_exclusive: bool) {
         self.protocol.closing();
         if is_exclusive && let Err(error) = backlog::refuse_new(&socket) {
             tracing::debug!(%error, "cannot refuse new connections before closing the listener");

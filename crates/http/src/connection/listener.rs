@@ -20,7 +20,7 @@ use crate::{ConnectionSources, NodeApi, listeners::Scope, service::Service};
 ///
 /// On shutdown, the listeners are closed, and each connection may send one last request. An idle
 /// connection has 50 ms to do so, and a new one has until 5 s after it was opened. The function
-/// returns when all requests have completed or [`drain`](HttpLimits::drain) has elapsed, without
+/// returns when all requests have completed or [`drain`](crate::HttpLimits::drain) has elapsed, without
 /// waiting for peer streams.
 ///
 /// [`max_connections`](crate::HttpSettings::max_connections) applies to each listener
