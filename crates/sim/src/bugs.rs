@@ -345,7 +345,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::CommitExpiryRenames => Setting::Script(modes::locked_value_expires),
         Bug::DefaultWriteIsPlain => Setting::Script(modes::write_is_slow),
         Bug::FallbackLooksStrict => Setting::Script(modes::write_falls_back),
-        Bug::DefaultReadIsPlain => Setting::Profile("mixed"),
+        Bug::DefaultReadIsPlain => Setting::Script(modes::reads_meet_a_slow_write),
         Bug::PipelineOvertakesTransaction | Bug::AnyTransactionSplits => {
             Setting::Profile("pipelines")
         }

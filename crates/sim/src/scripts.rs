@@ -290,6 +290,7 @@ mod tests {
         modes::locked_value_expires,
         modes::read_meets_an_expired_value,
         modes::round_overtakes_a_blocking_repair,
+        modes::reads_meet_a_slow_write,
         modes::sibling_replaces_a_lock,
         modes::transaction_follows_an_unseen_write,
         modes::write_falls_back,

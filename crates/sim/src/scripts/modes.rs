@@ -27,6 +27,24 @@ pub(crate) fn write_is_slow(cluster: &mut Scripted) {
     check_ends_with(cluster, "later");
 }
 
+/// A default read finds a write that has reached only one owner. The next read uses the other two.
+pub(crate) fn reads_meet_a_slow_write(cluster: &mut Scripted) {
+    begin(cluster, 3);
+    hold(cluster, |from, _, it| from == 0 && matches!(it, PeerRequest::Put { .. }));
+    let slow = cluster.world.submit(0, Command::Write(write("slow")));
+    cluster.wait_until("one owner has it", |it| it.record(0, &key()).is_some());
+    let first = cluster.execute(0, Command::Read(ReadCommand::new(key())));
+    cluster.part(&[0], &[1, 2]);
+    if matches!(first, Some(Reply::Read(it)) if it.receipt.found.is_some() && !it.receipt.sloppy)
+        && read(cluster).is_none()
+    {
+        cluster.world.breaks("[linearizable] a value that was read is absent again".to_owned());
+    }
+    cluster.world.holds_back = None;
+    cluster.world.join_all();
+    cluster.reply_to(slow);
+}
+
 /// The first phase of a default write gets no responses, but all owners store the plain write that follows.
 pub(crate) fn write_falls_back(cluster: &mut Scripted) {
     begin(cluster, 4);

@@ -23,7 +23,7 @@ pub(crate) fn one_token_floods_a_node(cluster: &mut Scripted) {
     });
     cluster.begin(3, 0);
     let key = |name: String| Key::new(name).expect("a short key");
-    let (mut flood, mut light) = (Vec::new(), Vec::new());
+    let (mut flood, mut light) = (Vec::new(), None);
     for round in 0..60 {
         for peer in [1, 2] {
             cluster.world.clog(0, peer, Duration::from_millis(ROUND_TRIP_MS / 2));
@@ -32,18 +32,20 @@ pub(crate) fn one_token_floods_a_node(cluster: &mut Scripted) {
             let read = ReadCommand::new(key(format!("flood{round}-{number}")));
             flood.push(submit(cluster, "flood", 8, Command::Read(read)));
         }
-        cluster.wait_ms(ROUND_TRIP_MS / 4);
+        cluster.world.run_for(Duration::from_millis(ROUND_TRIP_MS / 4));
         if round % 3 == 0 {
             let write = WriteCommand::new(key(format!("light{round}")), Some("value".into()));
-            light.push(submit(cluster, "light", 2, Command::Write(write)));
+            light = Some(submit(cluster, "light", 2, Command::Write(write)));
+        } else if let Some(request) = light.take_if(|_| round % 3 == 2) {
+            // One round trip has passed.
+            let reply = cluster.world.take_result(request).map(|it| it.reply);
+            if !matches!(reply, Some(Ok(Reply::Written(_)))) {
+                cluster.world.breaks(format!(
+                    "[available] another token's load causes {reply:?} in round {round}"
+                ));
+            }
         }
-        cluster.wait_ms(ROUND_TRIP_MS / 4);
-    }
-    for request in light {
-        let reply = cluster.reply_to(request);
-        if !matches!(reply, Some(Reply::Written(_))) {
-            cluster.world.breaks(format!("[available] another token's load causes {reply:?}"));
-        }
+        cluster.world.run_for(Duration::from_millis(ROUND_TRIP_MS / 4));
     }
     let sent = flood.len();
     flood.retain(|it| cluster.reply_to(*it) == Some(Refusal::Overloaded.into()));
