@@ -14,7 +14,9 @@ use serde_json::json;
 const MAX_IN_FLIGHT: usize = 64;
 /// With their pipelines and batches, these clients ask for more than ten times [`MAX_IN_FLIGHT`] at once.
 const CLIENTS: usize = 60;
-const ITEMS: usize = 48;
+const BATCH_ITEMS: usize = 48;
+/// A pipeline is slowed down instead of rejected, so a long one could outlast the patience of its client.
+const PIPELINE_ITEMS: usize = 8;
 const SCRIPT: &str = "redis.call('INCR',KEYS[1])return(redis.call('INCR',KEYS[2]))";
 
 #[derive(Clone, Copy, Debug)]
@@ -98,9 +100,10 @@ fn p8_an_overload_by_one_token_fails_no_request_of_another_and_no_part_of_a_batc
     thread::scope(|scope| {
         for (number, kind) in (0..CLIENTS).zip(KINDS.into_iter().cycle()) {
             let mut heavy = Client::new(node, "heavy", number);
+            let items = if matches!(kind, Kind::Batch) { BATCH_ITEMS } else { PIPELINE_ITEMS };
             scope.spawn(move || {
                 while !is_done.load(Relaxed) {
-                    rejections.fetch_add(heavy.send(kind, ITEMS).is_err().into(), Relaxed);
+                    rejections.fetch_add(heavy.send(kind, items).is_err().into(), Relaxed);
                 }
             });
         }

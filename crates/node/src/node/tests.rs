@@ -237,8 +237,10 @@ fn a_poll_ends_when_the_value_expires() {
 
 #[test]
 fn a_read_only_transaction_frees_its_memory_when_its_client_leaves() {
-    let mut case =
-        Case::starting(3, |it| it.levels = Some(Levels::new(Level::NEWEST, Level::NEWEST)));
+    let mut case = Case::starting(3, |it| {
+        it.levels = Some(Levels::new(Level::NEWEST, Level::NEWEST));
+        it.supports_stored_results = true;
+    });
     case.node.startup = Startup::default();
     case.connect(3);
     let items =
