@@ -45,6 +45,8 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 
 const MIN_FAULT_DURATION: Duration = Duration::from_secs(8);
+/// The faults end after this time for each required operation. On a slow machine, they could prevent all progress.
+const FAULTS_PER_OPERATION: Duration = Duration::from_millis(300);
 const LAYOUT_TIMEOUT: Duration = Duration::from_secs(120);
 
 const DELETE_IF: &str =
@@ -117,14 +119,16 @@ impl RedisHistory {
                 scope.spawn(move || groups.run_client(&workload.stop, random));
             }
             let change = scope.spawn(move || workload.remove_node(epoch, operations / 2));
-            while !workload.has_succeeded(operations)
-                || !groups.has_enough_replies()
-                || now() < workload.start + MIN_FAULT_DURATION
+            let has_enough = || workload.has_succeeded(operations) && groups.has_enough_replies();
+            let max_duration = MIN_FAULT_DURATION + FAULTS_PER_OPERATION.mul_f64(operations as f64);
+            while now()
+                < workload.start + if has_enough() { MIN_FAULT_DURATION } else { max_duration }
             {
                 nemesis.act();
                 thread::sleep(TICK);
             }
             nemesis.end_all_faults();
+            eventually("enough requests succeed", LAYOUT_TIMEOUT, has_enough);
             eventually("the layout change completes", LAYOUT_TIMEOUT, || change.is_finished());
         });
         groups.audit_all(NODES - 1);

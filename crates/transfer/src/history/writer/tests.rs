@@ -430,7 +430,8 @@ fn packing_keeps_every_second_for_a_reader_that_has_opened_the_archive_before() 
     let intact = fs::read(&path).unwrap();
     for place in [intact.len() / 2, intact.len() - 30, intact.len() - 3] {
         let mut bytes = intact.clone();
-        bytes[place..place + 3].iter_mut().for_each(|it| *it ^= 0x10);
+        // More than a gzip header, of which some fields mean nothing.
+        bytes[place..].iter_mut().take(12).for_each(|it| *it ^= 0x10);
         fs::write(&path, bytes).unwrap();
         let mut archive = fixture.open();
         archive.verify(&mut drop).unwrap();
