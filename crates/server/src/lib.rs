@@ -13,8 +13,6 @@ mod serve_config;
 pub use quorate_admin::{JoinError, JoinInfo, log};
 #[doc(inline)]
 pub use quorate_config::{LiveAccess, NeedsRestart, RequiredAuth, fingerprint, size};
-#[doc(inline)]
-pub use quorate_http as http;
 pub use quorate_local as local;
 #[cfg(feature = "test-clock")]
 pub use quorate_runtime::set_clock_offset_ms;
@@ -24,6 +22,12 @@ pub use compat::serve_options::*;
 pub use embed::{EmbeddedHandle, EmbeddedNode};
 pub use run::{Ended, ServeError, run};
 pub use serve_config::ServeConfig;
+
+/// The HTTP API of a node: its settings, limits and listeners.
+pub mod http {
+    #[doc(inline)]
+    pub use quorate_http::*;
+}
 
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
