@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use quorate_planted::planted;
 use quorate_redis::internal::TokenId;
 
-/// The usual reserve is one of this many parts.
+/// The usual reserve is the capacity divided by this number.
 const RESERVE_PARTS: usize = 8;
 
 /// A capacity, and the part of it that one holder leaves to the others.

@@ -31,7 +31,7 @@ const MAX_BATCH_JOBS: usize = 64;
 /// The result of a longer job may also keep the event loop busy for milliseconds.
 const LONG_JOB: Duration = Duration::from_millis(4);
 
-/// A job's stored values, its decoded ones and its results each get one of this many parts of the memory for requests.
+/// A job's stored values, its decoded ones and its results are each limited to the memory for requests divided by this number.
 const JOB_PARTS: usize = 3;
 
 pub(crate) struct Workers {

@@ -126,7 +126,7 @@ struct State {
     /// The last bulk write, until small writes have used the usual look-ahead after it.
     bulk: Option<BulkWrite>,
     working: bool,
-    /// The file to which the running job writes zeros, and their first offset.
+    /// The file that is being filled with zeros, and the offset at which they start.
     filling: Option<(Arc<dyn File>, u64)>,
     closed: bool,
     /// A device error from background preallocation that the writer has not seen yet.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::{Ledger, Share};
 use crate::Usage;
 
-/// The shares leave one of this many parts of the pool free, because each may be exceeded.
+/// The pool divided by this number is kept free, because each share may exceed its size.
 const MARGIN_PARTS: usize = 4;
 /// The interval at which unread replies age.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
