@@ -187,14 +187,14 @@ impl Trees {
             Event::PageOut(keys) => keys.into_iter().for_each(|key| self.flushes.page_out(key, cx)),
             Event::RootRead(read) => self.reads.start(read, &mut self.io, cx),
             Event::ReadEvaluated(result) => self.reads.evaluated(result, &mut self.io, cx),
-            Event::StepEnded { id, outcome } => self.io.step_ended(id, outcome),
+            Event::StepEnded { id, outcome } => self.io.step_ended(id, outcome, cx),
         }
         self.run(cx);
     }
 
     /// Handles the reply to a [`Request::Key`] or a [`Request::List`].
     pub(crate) fn replied(&mut self, request: u64, reply: Reply, cx: &mut Context<'_>) {
-        self.io.replied(request, reply);
+        self.io.replied(request, reply, cx);
         self.run(cx);
     }
 

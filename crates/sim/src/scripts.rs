@@ -378,6 +378,7 @@ mod tests {
         trees::pages_are_swept_during_requests,
         trees::power_failure_undoes_a_delete,
         trees::power_failure_undoes_a_flush,
+        trees::publication_is_lost,
         trees::rename_overtakes_a_survey,
         trees::restore_leaves_a_root_under_two_keys,
         trees::survey_meets_an_open_flush,

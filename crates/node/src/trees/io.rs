@@ -5,7 +5,7 @@ mod barrier;
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
-use quorate_quorum::Condition;
+use quorate_quorum::{Condition, GetError, PutError};
 use quorate_record::{Key, NodeId, Record, Version};
 use quorate_tree::internal::NeededPage;
 
@@ -30,8 +30,11 @@ use crate::{
     },
 };
 
-/// No client waits for most of these requests, so they get this multiple of the default timeout.
-const TIMEOUT_SCALE: u32 = 4;
+/// No client waits for most of these requests, so they get the default timeout this many times.
+///
+/// Steps and reads get it as separate attempts, because they share the rounds of clients' keys. A round that has lost its messages
+/// keeps all later operations waiting until its deadline.
+const TIMEOUTS: u32 = 4;
 /// The first listing of a store reads its whole log.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -87,25 +90,46 @@ pub(super) enum Completion {
 #[derive(Debug, Default)]
 pub(super) struct Io {
     /// By the id of the request or the call.
-    open: IdMap<(Job, Option<Key>)>,
+    open: IdMap<(Attempt, Option<Key>)>,
     loads: IdMap<Job>,
     barriers: IdMap<(Job, Barrier)>,
-    steps: Steps<Job>,
+    steps: Steps<Attempt>,
     requests: VecDeque<Request>,
     completions: VecDeque<(Job, Completion)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    job: Job,
+    /// The number of attempts that may follow if this one runs out of time.
+    retries: u32,
+}
+
+impl Attempt {
+    const fn first(job: Job) -> Self {
+        Self { job, retries: TIMEOUTS - 1 }
+    }
+
+    const fn only(job: Job) -> Self {
+        Self { job, retries: 0 }
+    }
+
+    fn next(self) -> Option<Self> {
+        Some(Self { retries: self.retries.checked_sub(1)?, ..self })
+    }
 }
 
 /// Requests.
 impl Io {
     /// Reads a key like a client's atomic read, which waits for a lock and deletes an expired value.
     pub(super) fn read(&mut self, job: Job, key: Key, cx: &mut Context<'_>) {
-        self.send(job, request(key, Action::Read, Mode::Atomic, cx), cx);
+        self.send(Attempt::first(job), read_request(key, cx), cx);
     }
 
     /// Reads the copy that one node has.
     pub(super) fn read_copy(&mut self, job: Job, key: Key, from: NodeId, cx: &mut Context<'_>) {
         let id = cx.fresh_id();
-        self.open.insert(id, (job, Some(key.clone())));
+        self.open.insert(id, (Attempt::only(job), Some(key.clone())));
         let within = cx.requests.timeout / 8;
         cx.call_within(
             within,
@@ -117,11 +141,7 @@ impl Io {
 
     /// Writes or deletes a key that never gets another value. That needs no round, only a majority without fallbacks.
     pub(super) fn write(&mut self, job: Job, key: Key, value: Option<Bytes>, cx: &mut Context<'_>) {
-        self.send(
-            job,
-            request(key, value.map_or(Action::Delete, Action::Put), Mode::Plain, cx),
-            cx,
-        );
+        self.send(Attempt::only(job), write_request(key, value, Mode::Plain, cx), cx);
     }
 
     /// Writes or deletes a key if it has the `expected` version, or no value.
@@ -133,13 +153,13 @@ impl Io {
         cx: &mut Context<'_>,
     ) {
         let condition = Some(expected.map_or(Condition::Absent, |it| Condition::AnyOf(vec![it])));
-        let body = request(key, value.map_or(Action::Delete, Action::Put), Mode::Atomic, cx);
+        let body = write_request(key, value, Mode::Atomic, cx);
         let extras = WriteExtras { condition, ..WriteExtras::default() }.boxed();
-        self.send(job, KeyRequest { extras, ..body }, cx);
+        self.send(Attempt::only(job), KeyRequest { extras, ..body }, cx);
     }
 
     pub(super) fn step(&mut self, job: Job, key: Key, step: Step, cx: &mut Context<'_>) {
-        self.steps.send_within(TIMEOUT_SCALE * cx.requests.timeout, key, step, job, cx);
+        self.send_step(Attempt::first(job), key, step, cx);
     }
 
     /// Lists a page of keys, which may be incomplete.
@@ -152,14 +172,14 @@ impl Io {
     ) {
         let list =
             ListRequest { after, ..ListRequest::new(prefix, majorities(cx).r(), LIST_TIMEOUT) };
-        let id = self.open_request(job, None, cx);
+        let id = self.open_request(Attempt::only(job), None, cx);
         self.requests.push_back(Request::List(id, list));
     }
 
     /// Waits until majorities have these records or later ones on their disks, whatever their sync policy is.
     pub(super) fn sync(&mut self, job: Job, records: Vec<(Key, Version)>, cx: &mut Context<'_>) {
         let id = cx.fresh_id();
-        let barrier = Barrier::start(id, records, TIMEOUT_SCALE * cx.requests.timeout, cx);
+        let barrier = Barrier::start(id, records, TIMEOUTS * cx.requests.timeout, cx);
         self.barriers.insert(id, (job, barrier));
         self.settle_barrier(id, cx);
     }
@@ -180,15 +200,20 @@ impl Io {
         self.requests.push_back(Request::ReadAgain { request, body, reply_bytes });
     }
 
-    fn send(&mut self, job: Job, body: KeyRequest, cx: &mut Context<'_>) {
-        let id = self.open_request(job, Some(body.key.clone()), cx);
+    fn send_step(&mut self, attempt: Attempt, key: Key, step: Step, cx: &mut Context<'_>) {
+        let timeout = TimeoutScale::for_bytes(cx.expected_bytes(&key)).timeout(cx.requests.timeout);
+        self.steps.send_within(timeout, key, step, attempt, cx);
+    }
+
+    fn send(&mut self, attempt: Attempt, body: KeyRequest, cx: &mut Context<'_>) {
+        let id = self.open_request(attempt, Some(body.key.clone()), cx);
         self.requests.push_back(Request::Key(id, body));
     }
 
-    fn open_request(&mut self, job: Job, key: Option<Key>, cx: &mut Context<'_>) -> u64 {
+    fn open_request(&mut self, attempt: Attempt, key: Option<Key>, cx: &mut Context<'_>) -> u64 {
         let id = Sender::NODE.id(cx.fresh_id());
         cx.capture_replies(id, StepWaiter::Tree);
-        self.open.insert(id, (job, key));
+        self.open.insert(id, (attempt, key));
         id
     }
 
@@ -203,8 +228,13 @@ impl Io {
         self.completions.pop_front()
     }
 
-    pub(super) fn replied(&mut self, request: u64, reply: Reply) {
-        let (job, key) = self.open.remove(&request).expect("a request has one reply");
+    pub(super) fn replied(&mut self, request: u64, reply: Reply, cx: &mut Context<'_>) {
+        let (attempt, key) = self.open.remove(&request).expect("a request has one reply");
+        if let (Reply::ReadFailed(failure), Some(key), Some(next)) = (&reply, &key, attempt.next())
+            && (matches!(failure.error, GetError::TimedOut { .. }) || failure.is_contended())
+        {
+            return self.send(next, read_request(key.clone(), cx), cx);
+        }
         let completion = match (reply, key) {
             (Reply::Read(read), Some(key)) => Completion::Read(key, read.receipt.found),
             (Reply::Written(write), Some(key)) => Completion::Written(key, write.receipt.version),
@@ -212,15 +242,21 @@ impl Io {
             (Reply::Listed(page), _) => Completion::Listed(page),
             _ => Completion::Failed,
         };
-        self.completions.push_back((job, completion));
+        self.completions.push_back((attempt.job, completion));
     }
 
-    pub(super) fn step_ended(&mut self, id: u64, outcome: StepOutcome) {
-        let job = self.steps.end(id).expect("a step ends once").purpose;
-        self.completions.push_back(match outcome {
-            Ok(StepReply::Applied(result)) => (job, Completion::Applied(result)),
-            _ => (job, Completion::Failed),
-        });
+    pub(super) fn step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
+        let open = self.steps.end(id).expect("a step ends once");
+        let completion = match (outcome, open.purpose.next()) {
+            (Ok(StepReply::Applied(result)), _) => Completion::Applied(result),
+            (Err(failure), Some(next))
+                if matches!(failure.error, PutError::TimedOut { .. }) || failure.is_contended() =>
+            {
+                return self.send_step(next, open.key, open.step, cx);
+            }
+            _ => Completion::Failed,
+        };
+        self.completions.push_back((open.purpose.job, completion));
     }
 
     pub(super) fn loaded(&mut self, id: u64) {
@@ -238,7 +274,7 @@ impl Io {
             barrier.responded(from, response);
             return self.settle_barrier(id, cx);
         }
-        let Some((job, Some(key))) = self.open.remove(&id) else { return };
+        let Some((Attempt { job, .. }, Some(key))) = self.open.remove(&id) else { return };
         self.completions.push_back(match response.as_ref().map(PeerResponse::counted) {
             Some(PeerResponse::Found(record)) => (job, Completion::Read(key, record.clone())),
             _ => (job, Completion::Failed),
@@ -262,9 +298,16 @@ impl Job {
     }
 }
 
-/// A request that needs a majority.
-pub(super) fn request(key: Key, action: Action, mode: Mode, cx: &Context<'_>) -> KeyRequest {
-    let timeout = TIMEOUT_SCALE * cx.requests.timeout;
+/// An atomic read with the timeout of a client's.
+pub(super) fn read_request(key: Key, cx: &Context<'_>) -> KeyRequest {
+    let timeout = cx.requests.timeout;
+    KeyRequest::new(key, Action::Read, majorities(cx), Mode::Atomic, timeout, TimeoutScale::DEFAULT)
+}
+
+/// A write or a delete that needs a majority.
+fn write_request(key: Key, value: Option<Bytes>, mode: Mode, cx: &Context<'_>) -> KeyRequest {
+    let (action, timeout) =
+        (value.map_or(Action::Delete, Action::Put), TIMEOUTS * cx.requests.timeout);
     KeyRequest::new(key, action, majorities(cx), mode, timeout, TimeoutScale::FIXED)
 }
 

@@ -10,7 +10,7 @@ use quorate_record::Key;
 use quorate_redis::{Environment, Value, internal::Workload};
 use quorate_tree::internal::PageAddress;
 
-use super::io::{Io, Job, request};
+use super::io::{Io, Job, read_request};
 use crate::{
     EvaluationJob, LargeCollection, ReadReply, RedisReply, Refusal, Rejection, Reply,
     api::roots::RootRead,
@@ -22,9 +22,8 @@ use crate::{
         pages::{PageAccess, PageFault, PageUsage, PageUser, Validity},
     },
     request::{
-        Action, TimeoutScale,
+        TimeoutScale,
         evaluation::redis_environment,
-        header::Mode,
         redis::{MAX_INLINE_BYTES, check_time},
     },
 };
@@ -225,9 +224,7 @@ impl Reads {
             return cx.finish_root_read(read.request, read.timeout());
         }
         cx.note_deleted_pages(read.request, read.deleted);
-        let mut body = request(read.key, Action::Read, Mode::Atomic, cx);
-        (body.timeout, body.scale) = (cx.requests.timeout, TimeoutScale::DEFAULT);
-        io.read_again(read.request, body, reply_bytes);
+        io.read_again(read.request, read_request(read.key, cx), reply_bytes);
     }
 
     fn end(&mut self, id: u64, cx: &mut Context<'_>) -> Read {

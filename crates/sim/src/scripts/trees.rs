@@ -76,6 +76,23 @@ pub(crate) fn flush_is_replaced(cluster: &mut Scripted) {
     }
 }
 
+/// The round that publishes a flush loses its messages. The next write of the key must not wait for it.
+pub(crate) fn publication_is_lost(cluster: &mut Scripted) {
+    begin(cluster, 3, NEVER, SyncPolicy::Always);
+    let [key] = keys(&cluster.world, |it| it[0] == 0);
+    fill(cluster, &key);
+    hold(cluster, |_, _, request| is_sync_of(request, is_page));
+    apply(cluster, 0, update(&key, "RPUSH", &elements(100..110)));
+    cluster.wait_ms(50);
+    (1..3).for_each(|node| cluster.world.cut(0, node));
+    cluster.world.holds_back = None;
+    cluster.wait_ms(50);
+    cluster.world.join_all();
+    cluster.run_for(cluster.world.config.requests.timeout);
+    apply(cluster, 0, update(&key, "RPUSH", "x"));
+    finish(cluster);
+}
+
 /// A survey lists the pages of a flush that waits for their sync.
 pub(crate) fn survey_meets_an_open_flush(cluster: &mut Scripted) {
     begin(cluster, 3, OFTEN, SyncPolicy::Always);
