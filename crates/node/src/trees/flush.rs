@@ -11,6 +11,7 @@ use std::{
     time::Instant,
 };
 
+use bytes::Bytes;
 use quorate_record::Key;
 use quorate_tree::internal::{PageId, Root, TreeId};
 
@@ -25,7 +26,10 @@ use super::{
 };
 use crate::{
     Capacity,
-    api::step::{Step, StepResult},
+    api::{
+        step::{Step, StepResult},
+        tree_keys::TreeKey,
+    },
     context::{Context, ids::IdMap},
 };
 
@@ -42,7 +46,8 @@ pub(super) struct Flushes {
     running: usize,
     root_bytes: usize,
     salt: u64,
-    /// Whether this process has made sure that [`TreeKey::Marker`](crate::internal::TreeKey::Marker) exists.
+    /// Whether this process has made sure that [`TreeKey::Marker`] exists. No seal precedes that, or a rename could write a home
+    /// that no survey finds.
     has_marker: bool,
 }
 
@@ -161,18 +166,31 @@ impl Flushes {
         {
             let (id, key) = (cx.fresh_id(), self.ready.pop_front().expect("there is one"));
             let wanted = self.keys.get_mut(&key).expect("it is wanted");
-            let RootState { open_flush: replaces, bytes: root_bytes, .. } = wanted.root;
+            let root_bytes = wanted.root.bytes;
             // Writes that still wait report that again.
             (wanted.place, wanted.root.needs_flush, wanted.root.is_awaited) =
                 (Place::Running, false, false);
             wanted.patience.note_started(cx.now.instant);
             (self.running, self.root_bytes) = (self.running + 1, self.root_bytes + root_bytes);
-            let salt = self.salt ^ quorate_ring::token(key.as_bytes());
-            let page_out_bytes = cx.page_out_bytes().filter(|_| cx.pages.paging_out.contains(&key));
-            let seal = Step::Seal { replaces, salt, era: cx.pages.era, page_out_bytes };
-            io.step(Job::Flush(id), key.clone(), seal, cx);
+            match self.has_marker {
+                true => self.seal(id, &key, io, cx),
+                false => io.replace(
+                    Job::Flush(id),
+                    (TreeKey::Marker.key(), None),
+                    Some(Bytes::new()),
+                    cx,
+                ),
+            }
             self.jobs.insert(id, (key, Some(Running { root_bytes, build: None })));
         }
+    }
+
+    fn seal(&self, id: u64, key: &Key, io: &mut Io, cx: &mut Context<'_>) {
+        let replaces = self.keys[key].root.open_flush;
+        let salt = self.salt ^ quorate_ring::token(key.as_bytes());
+        let page_out_bytes = cx.page_out_bytes().filter(|_| cx.pages.paging_out.contains(key));
+        let seal = Step::Seal { replaces, salt, era: cx.pages.era, page_out_bytes };
+        io.step(Job::Flush(id), key.clone(), seal, cx);
     }
 
     pub(super) fn complete(
@@ -192,17 +210,26 @@ impl Flushes {
             (_, Completion::Applied(StepResult::OtherFlush(open))) => {
                 Some(Ending::Unpublished(open))
             }
+            (
+                None,
+                Completion::Written(marker, version) | Completion::Kept(marker, Some(version)),
+            ) => {
+                io.sync(Job::Flush(id), vec![(marker, version)], cx);
+                None
+            }
+            (None, Completion::Synced { .. }) => {
+                self.has_marker = true;
+                self.seal(id, &key, io, cx);
+                None
+            }
             (None, Completion::Applied(StepResult::Sealed(root))) => {
-                let build = |root| Build::new(id, key.clone(), &root, self.has_marker, cx);
+                let build = |root| Build::new(id, key.clone(), &root, cx);
                 running.build = Root::decode(root).ok().and_then(build);
                 let started = running.build.as_mut().map(|it| it.resume(io, cx));
                 started.unwrap_or(Some(Ending::Unpublished(None)))
             }
             (None, _) => return self.end(id, key, running, None, io, cx),
-            (Some(build), completion) => {
-                self.has_marker |= build.pages_written > 0;
-                build.complete(completion, io, cx)
-            }
+            (Some(build), completion) => build.complete(completion, io, cx),
         };
         if ending.is_some() {
             return self.end(id, key, running, ending, io, cx);

@@ -126,6 +126,20 @@ pub(crate) fn rename_overtakes_a_survey(cluster: &mut Scripted) {
     finish(cluster);
 }
 
+/// The cluster's first flush is slow. Its root is renamed and deleted, and then its node crashes.
+pub(crate) fn rename_overtakes_the_first_flush(cluster: &mut Scripted) {
+    begin(cluster, 3, OFTEN, SyncPolicy::Always);
+    let [old, new] = keys(&cluster.world, |it| it[0] == 0);
+    hold(cluster, |from, _, it| from == 0 && keys_of_request(it).contains(&&TreeKey::Marker.key()));
+    fill(cluster, &old);
+    rename(cluster, &old, &new);
+    apply(cluster, 0, update(&new, "DEL", ""));
+    cluster.world.end(0, Loss::Process);
+    cluster.world.start_all([0]);
+    finish(cluster);
+    assert_eq!(cluster.world.unused_tree_key(), None);
+}
+
 /// The backups are from before and after a rename, so two keys get the same root. One of them is then trimmed and deleted.
 pub(crate) fn restore_leaves_a_root_under_two_keys(cluster: &mut Scripted) {
     begin(cluster, MACHINES, OFTEN, SyncPolicy::Always);

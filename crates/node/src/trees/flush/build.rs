@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_record::{Key, Timestamp, Version};
 use quorate_tree::internal::{
@@ -41,8 +40,8 @@ pub(super) struct Build {
     is_only_root: Option<bool>,
     /// Whether it waits for a request other than the write of a page.
     is_waiting: bool,
-    /// The keys to create before the first page, last first.
-    claims: Vec<TreeKey>,
+    /// Whether it must create the home before its first page, because a sweep must find the home of every page.
+    needs_home: bool,
     /// The size of each page that is being written.
     open_writes: BTreeMap<Key, usize>,
     unsynced: Vec<(Key, Version)>,
@@ -64,16 +63,8 @@ pub(super) enum Ending {
 
 impl Build {
     /// Returns `None` if the root has no open flush.
-    pub(super) fn new(
-        job: u64,
-        key: Key,
-        root: &Root,
-        has_marker: bool,
-        cx: &Context<'_>,
-    ) -> Option<Box<Self>> {
+    pub(super) fn new(job: u64, key: Key, root: &Root, cx: &Context<'_>) -> Option<Box<Self>> {
         let (tree, id) = root.tree().zip(root.open_flush())?;
-        // A sweep must find the home of every page.
-        let home = root.top().is_none().then_some(TreeKey::Home(tree));
         Some(Box::new(Self {
             job,
             key,
@@ -83,7 +74,7 @@ impl Build {
             era: cx.pages.era,
             is_only_root: (Home::absent(tree).era == cx.pages.era).then_some(true),
             is_waiting: false,
-            claims: home.into_iter().chain((!has_marker).then_some(TreeKey::Marker)).collect(),
+            needs_home: root.top().is_none(),
             open_writes: BTreeMap::new(),
             unsynced: Vec::new(),
             is_sync_relaxed: true,
@@ -179,11 +170,10 @@ impl Build {
                 break;
             }
             self.is_waiting = true;
-            if let Some(claim) = self.claims.pop() {
+            if std::mem::take(&mut self.needs_home) {
                 let home = Home { keys: vec![self.key.clone()], ..Home::absent(self.tree) };
-                let value = if claim == TreeKey::Marker { Bytes::new() } else { home.encode() };
                 // A rename may have written the home already.
-                io.replace(job, (claim.key(), None), Some(value), cx);
+                io.replace(job, (TreeKey::Home(self.tree).key(), None), Some(home.encode()), cx);
             } else if self.is_only_root.is_none() {
                 io.read(job, TreeKey::Home(self.tree).key(), cx);
             } else if must_sync && !self.unsynced.is_empty() {
