@@ -375,6 +375,7 @@ mod tests {
         transactions::script_outlasts_its_request,
         transactions::yield_is_late,
         trees::flush_is_replaced,
+        trees::full_root_has_lost_a_page,
         trees::pages_are_swept_during_requests,
         trees::power_failure_undoes_a_delete,
         trees::power_failure_undoes_a_flush,

@@ -23,7 +23,7 @@ pub fn serves_trees(key: &Key) -> bool {
 /// A key that belongs to the trees of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TreeKey {
-    /// It exists once the cluster has had a page.
+    /// It is created before the cluster's first flush, and enables surveys.
     Marker,
     /// The [`Home`] of a tree.
     Home(TreeId),

@@ -14,7 +14,7 @@ use std::{
 
 use quorate_record::Key;
 use quorate_redis::internal::{MAX_COLLECTION_BYTES, Threshold};
-use quorate_tree::internal::{NeededPage, Page, PageAddress};
+use quorate_tree::internal::{NeededPage, Page, PageAddress, PageId, TreeId};
 
 pub(crate) use self::access::{Absence, PageAccess, PageFault, PageUsage, Validity};
 use self::{access::Source, cache::PageCache};
@@ -47,9 +47,17 @@ pub(crate) struct Pages {
     pub(crate) is_new_cluster: bool,
     /// See [`Home::era`](crate::internal::Home::era).
     pub(crate) era: u32,
-    /// The latest pages whose loss has failed a request or a flush, one per tree.
-    pub(crate) lost: Vec<(PageAddress, Instant)>,
+    /// The trees whose lost pages have failed a request or a flush, newest first.
+    pub(crate) damaged: Vec<DamagedTree>,
     pub(crate) counters: TreeCounters,
+}
+
+#[derive(Debug)]
+pub(crate) struct DamagedTree {
+    pub(crate) tree: TreeId,
+    pub(crate) failed_at: Instant,
+    /// The top page of a root that cannot be flushed.
+    broken_top: Option<PageId>,
 }
 
 /// The part that continues once its load is complete.
@@ -77,6 +85,13 @@ struct Load {
 impl Pages {
     pub(crate) fn has_load(&self, id: u64) -> bool {
         self.loads.contains_key(&id)
+    }
+
+    fn note_damage(&mut self, tree: TreeId, top: Option<PageId>, now: Instant) {
+        let earlier = self.damaged.iter().find(|it| it.tree == tree).and_then(|it| it.broken_top);
+        self.damaged.retain(|it| it.tree != tree);
+        self.damaged.truncate(MAX_DAMAGED - 1);
+        self.damaged.insert(0, DamagedTree { tree, failed_at: now, broken_top: top.or(earlier) });
     }
 }
 
@@ -115,6 +130,7 @@ impl Context<'_> {
                 .request_page_bytes
                 .min(self.memory.pool_bytes() / (2 * DECODED_COPIES)),
             threshold,
+            broken_tops: self.pages.damaged.iter().filter_map(|it| it.broken_top).collect(),
             full_root_bytes: self.requests.trees.full_root_bytes,
         }
     }
@@ -261,11 +277,14 @@ impl Context<'_> {
 
     /// Notes the page for which an evaluation has failed, if any. Its root must have been current after the page was found missing.
     pub(crate) fn note_lost_page(&mut self, usage: &PageUsage) {
-        let Some(page) = usage.lost else { return };
-        let lost = &mut self.pages.lost;
-        lost.retain(|(other, _)| other.tree != page.tree);
-        lost.truncate(MAX_DAMAGED - 1);
-        lost.insert(0, (page, self.now.instant));
+        if let Some(page) = usage.lost {
+            self.pages.note_damage(page.tree, None, self.now.instant);
+        }
+    }
+
+    /// Notes that a lost page keeps the root with this top page from being flushed.
+    pub(crate) fn note_broken_root(&mut self, tree: TreeId, top: PageId) {
+        self.pages.note_damage(tree, Some(top), self.now.instant);
     }
 
     /// Reports an event to the trees, after the current step.

@@ -24,11 +24,11 @@ impl Node {
         TreeCounters { cache_bytes: pages.cache.bytes() as u64, ..pages.counters }
     }
 
-    /// The trees for whose lost pages requests have recently failed on this node, newest first.
+    /// The trees for whose lost pages requests or flushes have recently failed on this node, newest first.
     #[doc(hidden)]
     pub fn damaged_trees(&self, now: Now) -> impl Iterator<Item = TreeId> {
-        let lost = self.environment.pages.lost.iter();
-        lost.filter(move |(_, at)| now.instant < *at + LOSS_REPORT).map(|(page, _)| page.tree)
+        let damaged = self.environment.pages.damaged.iter();
+        damaged.filter(move |it| now.instant < it.failed_at + LOSS_REPORT).map(|it| it.tree)
     }
 
     /// Sets [`ReadCommand::of_root`](crate::ReadCommand::of_root) for a read that will be part of an [`Input::Reads`](crate::Input::Reads).

@@ -18,7 +18,7 @@ use crate::{
         roots::{RootRead, has_full_root, must_wait_for_flush},
     },
     context::{
-        pages::{PageAccess, PageUsage, Validity},
+        pages::{PageAccess, PageFault, PageUsage, Validity},
         recent_rounds::HOLD,
     },
     request::MAX_TTL_MS,
@@ -335,15 +335,16 @@ pub(crate) fn apply_with_pages(
     let mut new = record.clone();
     let (result, validity) =
         pages.run(environment, usage, |it| apply(operation, &mut new, versions, it));
-    let must_wait = |old| {
+    let must_wait = |old: &Record| {
         new.iter().any(|new| must_wait_for_flush(old, new, pages.full_root_bytes))
             || (result.0.exceeds_root() && has_full_root(old, pages.full_root_bytes))
     };
-    match validity {
-        Err(fault) => Some((fault.completion(Some(operation.key())), false)),
-        Ok(Validity::LacksPages) => Some((result.0, false)),
-        Ok(_) if record.as_ref().is_some_and(must_wait) => None,
-        Ok(Validity::Valid) => {
+    let failure = |fault: PageFault| (fault.completion(Some(operation.key())), false);
+    match (validity, record.as_ref().filter(|it| must_wait(it))) {
+        (Err(fault), _) => Some(failure(fault)),
+        (Ok(Validity::LacksPages), _) => Some((result.0, false)),
+        (Ok(Validity::Valid), Some(full)) => pages.check_flush(full).err().map(failure),
+        (Ok(Validity::Valid), None) => {
             *record = new;
             Some(result)
         }

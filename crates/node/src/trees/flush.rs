@@ -57,6 +57,8 @@ struct Wanted {
     root: RootState,
     patience: Patience,
     place: Place,
+    /// The top page of the root whose last flush has missed a page.
+    broken_top: Option<PageId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +115,8 @@ impl Flushes {
             }
             None if root.needs_flush && !cx.is_full(Capacity::WantedFlushes, len) => {
                 let patience = Patience::new(cx.now.instant);
-                self.keys.insert(key.clone(), Wanted { root, patience, place: Place::Ready });
+                let wanted = Wanted { root, patience, place: Place::Ready, broken_top: None };
+                self.keys.insert(key.clone(), wanted);
                 self.schedule(key, false, cx);
             }
             None => {}
@@ -225,6 +228,13 @@ impl Flushes {
             (None, Completion::Applied(StepResult::Sealed(root))) => {
                 let build = |root| Build::new(id, key.clone(), &root, cx);
                 running.build = Root::decode(root).ok().and_then(build);
+                // If the top page is still the same, the missing page is lost, and not replaced.
+                if let Some(build) = &running.build
+                    && let Some(top) =
+                        self.keys[&key].broken_top.filter(|it| build.top == Some(*it))
+                {
+                    cx.note_broken_root(build.tree, top);
+                }
                 let started = running.build.as_mut().map(|it| it.resume(io, cx));
                 started.unwrap_or(Some(Ending::Unpublished(None)))
             }
@@ -251,6 +261,7 @@ impl Flushes {
         io.release(id, cx);
         (self.running, self.root_bytes) = (self.running - 1, self.root_bytes - running.root_bytes);
         let wanted = self.keys.get_mut(&key).expect("it is wanted");
+        wanted.broken_top = running.build.as_ref().filter(|it| it.lacks_page).and_then(|it| it.top);
         let (own, root) = (running.build.as_ref().map(|it| it.id), &mut wanted.root);
         let is_closed = matches!(ending, Some(Ending::Unpublished(open)) if open != own);
         let unpublished = running.build.filter(|it| is_closed && it.pages_written > 0).map(|it| {

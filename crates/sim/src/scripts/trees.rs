@@ -77,7 +77,8 @@ pub(crate) fn flush_is_replaced(cluster: &mut Scripted) {
 }
 
 /// The round that publishes a flush loses its messages. The next write of the key must not wait for it.
-pub(crate) fn publication_is_lost(cluster: &mut Scripted) {
+#[cfg(test)]
+pub(super) fn publication_is_lost(cluster: &mut Scripted) {
     begin(cluster, 3, NEVER, SyncPolicy::Always);
     let [key] = keys(&cluster.world, |it| it[0] == 0);
     fill(cluster, &key);
@@ -127,7 +128,8 @@ pub(crate) fn rename_overtakes_a_survey(cluster: &mut Scripted) {
 }
 
 /// The cluster's first flush is slow. Its root is renamed and deleted, and then its node crashes.
-pub(crate) fn rename_overtakes_the_first_flush(cluster: &mut Scripted) {
+#[cfg(test)]
+pub(super) fn rename_overtakes_the_first_flush(cluster: &mut Scripted) {
     begin(cluster, 3, OFTEN, SyncPolicy::Always);
     let [old, new] = keys(&cluster.world, |it| it[0] == 0);
     hold(cluster, |from, _, it| from == 0 && keys_of_request(it).contains(&&TreeKey::Marker.key()));
@@ -166,6 +168,40 @@ pub(crate) fn restore_leaves_a_root_under_two_keys(cluster: &mut Scripted) {
         cluster.wait_ms(1_000);
     }
     finish(cluster);
+}
+
+/// A restore loses the top page of a list, so no flush can make room in its root. Pushes must name that cause, and not time out.
+#[cfg(test)]
+pub(super) fn full_root_has_lost_a_page(cluster: &mut Scripted) {
+    use quorate_tree::internal::PageAddress;
+
+    begin(cluster, MACHINES, NEVER, SyncPolicy::Always);
+    let [key] = keys(&cluster.world, |it| it[0] == 0);
+    let owners = cluster.world.owners_of(&key);
+    let has_top_elsewhere = |_| {
+        fill(cluster, &key);
+        let root = cluster.world.record(0, &key).and_then(|it| root_value(&it)?.root());
+        let top = root.and_then(|it| Some(PageAddress { tree: it.tree()?, id: it.top()? }));
+        let top = TreeKey::Page(top.expect("it was flushed")).key();
+        cluster.world.owners_of(&top).iter().any(|it| !owners.contains(it))
+    };
+    assert!((0..20).any(has_top_elsewhere));
+    // The root's backups are from before the next flush, and the others have the tombstone of its top page.
+    let mut backups = back_up_all(cluster);
+    fill(cluster, &key);
+    for node in (0..MACHINES).filter(|it| !owners.contains(it)) {
+        backups[node] = cluster.world.back_up(node).expect("the disk works");
+    }
+    cluster.world.restore_all(&backups, |_| false);
+    cluster.world.config.requests.trees.full_root_bytes = 400;
+    cluster.world.start_all(0..MACHINES);
+    cluster.wait_ms(5_000);
+    fill(cluster, &key);
+    for push in [update(&key, "RPUSH", "x"), transaction(&key, "RPUSH", "x")] {
+        let reply = format!("{:?}", cluster.execute(0, push));
+        assert!(reply.contains("is lost or damaged"), "{reply}");
+    }
+    apply(cluster, 0, update(&key, "DEL", ""));
 }
 
 /// A power failure undoes the publication of a flush just before its sync.
@@ -260,13 +296,15 @@ fn update(key: &Key, name: &str, args: &str) -> Command {
     call.update(RequestOptions::default())
 }
 
-fn rename(cluster: &mut Scripted, old: &Key, new: &Key) {
+fn transaction(key: &Key, name: &str, args: &str) -> Command {
     let database = Database::all().next().expect("there are several");
     let scope = (database, Rights { prefix: Bytes::new(), may_write: true });
-    let commands = redis_command("RENAME", old, &new.to_string());
-    let operation = MultiOperation::new(scope, commands, Vec::new()).into();
-    let options = RequestOptions::default();
-    apply(cluster, 0, Command::RedisTransaction(RedisTransaction { operation, options }));
+    let operation = MultiOperation::new(scope, redis_command(name, key, args), Vec::new()).into();
+    Command::RedisTransaction(RedisTransaction { operation, options: RequestOptions::default() })
+}
+
+fn rename(cluster: &mut Scripted, old: &Key, new: &Key) {
+    apply(cluster, 0, transaction(old, "RENAME", &new.to_string()));
 }
 
 /// Runs Redis commands that must succeed, and returns their replies.

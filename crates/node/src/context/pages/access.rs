@@ -8,16 +8,17 @@ use std::{
 
 use quorate_planted::planted;
 use quorate_quorum::GetError;
+use quorate_record::Record;
 use quorate_redis::{
     Completion, Environment, Reply,
     internal::{Paging, Threshold},
 };
 use quorate_tree::internal::{
-    NeededPage, Page, PageAddress, PageError, PageSource, Reader, RunError,
+    NeededPage, Page, PageAddress, PageError, PageId, PageSource, Reader, RunError,
 };
 
 use super::cache::Snapshot;
-use crate::{Refusal, Reply as NodeReply, RequestFailure};
+use crate::{Refusal, Reply as NodeReply, RequestFailure, api::roots::sole_root};
 
 /// Once the operations of a round or a pass need this much, the remaining ones wait for the next.
 const SHARED_BYTES: usize = 16 << 20;
@@ -37,6 +38,8 @@ pub(crate) struct PageAccess {
     pub(super) source: Arc<Source>,
     pub(super) max_bytes: usize,
     pub(super) threshold: Option<Threshold>,
+    /// The top pages of the roots that cannot be flushed.
+    pub(super) broken_tops: Vec<PageId>,
     /// See [`TreeSettings::full_root_bytes`](crate::internal::TreeSettings::full_root_bytes).
     pub(crate) full_root_bytes: usize,
 }
@@ -107,6 +110,12 @@ impl PageAccess {
             Some(Absence::Deleted) => Err(PageFault::Lost),
             Some(Absence::Unavailable(error)) => Err(PageFault::Unavailable(*error)),
         }
+    }
+
+    /// Checks that a flush can make room in a full root, so that a write may wait for it.
+    pub(crate) fn check_flush(&self, full: &Record) -> Result<(), PageFault> {
+        let is_broken = |top: &PageId| sole_root(full).and_then(|it| it.top()) == Some(*top);
+        if self.broken_tops.iter().any(is_broken) { Err(PageFault::Lost) } else { Ok(()) }
     }
 
     /// Adds pages that were found to be deleted before the roots were read.

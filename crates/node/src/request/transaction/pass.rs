@@ -186,7 +186,12 @@ impl Pass {
                 self.pages.run(&environment, &mut run.pages, |it| {
                     self.run_one(*request, program, &values, it)
                 });
-            match (validity, self.full_root(program, &effect, &values)) {
+            let full = self.full_root(program, &effect, &values);
+            let validity = match (validity, full.as_ref().and_then(|key| values.get(key))) {
+                (Ok(Validity::Valid), Some(root)) => self.pages.check_flush(root).and(validity),
+                _ => validity,
+            };
+            match (validity, full) {
                 (Ok(Validity::Valid), None) => {}
                 (Ok(_), full) => {
                     run.full_roots.extend(full.map(|key| (*request, key)));

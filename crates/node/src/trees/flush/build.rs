@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use quorate_planted::planted;
 use quorate_record::{Key, Timestamp, Version};
 use quorate_tree::internal::{
-    Flush, FlushAction, FlushId, Page, PageAddress, PageError, Publication, Root, TreeId,
+    Flush, FlushAction, FlushId, Page, PageAddress, PageError, PageId, Publication, Root, TreeId,
 };
 
 use crate::{
@@ -35,6 +35,10 @@ pub(super) struct Build {
     pub(super) tree: TreeId,
     pub(super) id: FlushId,
     flush: Flush,
+    /// The top page of the root that it has sealed.
+    pub(super) top: Option<PageId>,
+    /// Whether a page below that is gone. Another flush may have replaced it.
+    pub(super) lacks_page: bool,
     era: u32,
     /// Whether no other key has a root of this tree; `None` until the home has been read. Only a restore leaves two.
     is_only_root: Option<bool>,
@@ -71,6 +75,8 @@ impl Build {
             tree,
             id,
             flush: Flush::new(root, cx.requests.trees.sizes)?,
+            top: root.top(),
+            lacks_page: false,
             era: cx.pages.era,
             is_only_root: (Home::absent(tree).era == cx.pages.era).then_some(true),
             is_waiting: false,
@@ -191,7 +197,10 @@ impl Build {
                 match self.build_page(io, cx) {
                     Ok(true) => {}
                     Ok(false) => break,
-                    Err(_) => return Some(Ending::Unpublished(Some(self.id))),
+                    Err(fault) => {
+                        self.lacks_page = fault == PageFault::Lost;
+                        return Some(Ending::Unpublished(Some(self.id)));
+                    }
                 }
             }
         }
