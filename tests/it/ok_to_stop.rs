@@ -207,6 +207,19 @@ fn a_node_whose_log_has_failed_does_not_count() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn an_idle_node_reports_that_its_disk_rejects_writes() {
+    let cluster = Cluster::of(3).start();
+    await_ok(&cluster, "n2");
+    let [link, probe] = ["link", "probe"].map(|name| cluster.node("n3").data_dir().join(name));
+    std::os::unix::fs::symlink("/dev/full", &link).unwrap();
+    fs::rename(link, &probe).unwrap();
+    await_warning(cluster.node("n1"), "disk_failed", "(os error 28)");
+    fs::remove_file(probe).unwrap();
+    await_ok(&cluster, "n2");
+}
+
+#[test]
 fn a_node_acknowledges_no_write_while_its_data_directory_is_gone() {
     let cluster = Cluster::of(3).start();
     let (first, dir) = (cluster.node("n1"), cluster.node("n3").data_dir());

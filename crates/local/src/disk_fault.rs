@@ -2,7 +2,7 @@
 
 use std::{
     error::Error,
-    io::ErrorKind,
+    io::{self, ErrorKind},
     sync::{MutexGuard, PoisonError},
 };
 
@@ -15,7 +15,7 @@ use crate::{
     replaced::{self, Owner},
 };
 
-/// Writes count as rejected once this many checks have found failures, and nothing was stored meanwhile.
+/// Writes count as rejected once this many checks have found failures, or this many probes have failed, and nothing was stored meanwhile.
 const FAILED_CHECKS: u8 = 2;
 /// Inodes are low if fewer than this are free, and less than a tenth of all.
 const LOW_INODES: u64 = 1_000;
@@ -42,6 +42,8 @@ pub(crate) struct FaultWatch {
     failed_checks: u8,
     last_seq: u64,
     rejecting: Option<String>,
+    /// The number of probes in a row that have failed, and the last one's error.
+    failed_probes: Option<(u8, String)>,
     is_deleted: bool,
     /// The file `LOCK` that this process holds. It stays in place if only other files are replaced.
     own_lock: Option<FileId>,
@@ -67,13 +69,26 @@ impl FaultWatch {
         let failure = self.failure.take();
         // A full disk has its own warning, and its node must stay ready for deletes.
         if is_full || (has_stored && failure.is_none()) {
-            (self.failed_checks, self.rejecting) = (0, None);
+            (self.failed_checks, self.rejecting, self.failed_probes) = (0, None, None);
         } else if failure.is_some() {
             self.failed_checks = if has_stored { 1 } else { self.failed_checks.saturating_add(1) };
             if self.failed_checks >= FAILED_CHECKS && self.rejecting.is_none() {
                 self.rejecting = failure;
             }
         }
+    }
+
+    /// A successful probe says nothing about failed writes to the log, which may need new blocks or files.
+    fn probed(&mut self, outcome: &io::Result<()>) {
+        let earlier = self.failed_probes.take().map_or(0, |(count, _)| count);
+        self.failed_probes =
+            outcome.as_ref().err().map(|error| (earlier.saturating_add(1), error.to_string()));
+    }
+
+    /// The error with which the disk rejects writes.
+    fn rejection(&self) -> Option<String> {
+        let of_probes = self.failed_probes.as_ref().filter(|(count, _)| *count >= FAILED_CHECKS);
+        self.rejecting.as_ref().or(of_probes.map(|(_, error)| error)).cloned()
     }
 }
 
@@ -143,6 +158,12 @@ impl DataDir {
         watch.hung_checks = watch.hung_checks.saturating_add_signed(if hangs { 1 } else { -1 });
     }
 
+    /// Notes the outcome of a probe, which a driver makes while nothing else is written.
+    #[doc(hidden)]
+    pub fn note_probe(&self, outcome: &io::Result<()>) {
+        self.fault_watch().probed(outcome);
+    }
+
     /// Rejects an operation that a quorum may rely on if the directory is deleted. The open files would still accept it.
     pub(crate) fn check_directory(&self, op: &StoreOp) -> Result<(), Refusal> {
         // The node may still reserve versions and coordinate: a restart without the directory begins a new incarnation.
@@ -173,7 +194,7 @@ impl DataDir {
             _ if watch.is_deleted => Some(DiskFault::Deleted),
             Some(error) => Some(DiskFault::LogFailed(cause_of(&error))),
             None if hangs || watch.hung_checks > 0 => Some(DiskFault::Hung),
-            None => watch.rejecting.clone().map(DiskFault::Rejecting).or(of_hints),
+            None => watch.rejection().map(DiskFault::Rejecting).or(of_hints),
         }
     }
 
@@ -194,7 +215,7 @@ mod tests {
                 watch.write_failed(&LogError::NoSpace);
             }
             watch.check_writes(last_seq, is_full);
-            watch.rejecting.is_some()
+            watch.rejection().is_some()
         })
     }
 
@@ -208,6 +229,19 @@ mod tests {
     fn single_failures_and_a_full_disk_are_no_fault() {
         assert_eq!(verdicts(false, [(true, 1), (false, 1), (true, 2), (true, 3)]), [false; 4]);
         assert_eq!(verdicts(true, [(true, 1); 4]), [false; 4]);
+    }
+
+    #[test]
+    fn failed_probes_are_a_fault_until_a_probe_or_a_write_succeeds() {
+        let mut watch = FaultWatch::default();
+        let mut is_fault_after = |is_stored: bool, last_seq| {
+            watch.probed(&is_stored.then_some(()).ok_or(ErrorKind::ReadOnlyFilesystem.into()));
+            watch.check_writes(last_seq, false);
+            watch.rejection().is_some()
+        };
+        let probes = [(false, 0), (false, 0), (true, 0), (false, 0), (false, 0), (false, 1)];
+        let verdicts = probes.map(|(is_stored, last_seq)| is_fault_after(is_stored, last_seq));
+        assert_eq!(verdicts, [false, true, false, false, true, false]);
     }
 
     #[test]

@@ -47,14 +47,19 @@ async fn measure_on_request(driver: &Arc<Driver>, requested: &Notify) {
     }
 }
 
-/// The node notices a hung disk only by its own operations.
+/// The node notices a hung or rejecting disk only by its own operations.
 async fn probe_while_idle(driver: &Driver) {
     let mut earlier_seq = None;
     loop {
         let seq = driver.data_dir.store().last_seq();
         if earlier_seq.replace(seq).is_none_or(|earlier| earlier == seq) {
             let dir = driver.data_dir.path().to_owned();
-            run_check(driver, spawn_blocking(move || probe_disk(&dir))).await;
+            let probe = async {
+                if let Ok(outcome) = spawn_blocking(move || probe_disk(&dir)).await {
+                    driver.data_dir.note_probe(&outcome);
+                }
+            };
+            run_check(driver, probe).await;
         }
         sleep(PROBE_EVERY).await;
     }
