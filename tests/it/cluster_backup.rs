@@ -47,6 +47,29 @@ fn files_are_private_and_a_failure_leaves_the_previous_one() {
 }
 
 #[test]
+fn a_changed_value_in_a_kept_backup_is_neither_verified_nor_imported() {
+    let cluster = Cluster::of(1).brief_write_grace().start();
+    cluster.node("n1").put("cat", "meow").expect_status(204);
+    let run = |args: &[&str]| run_in(cluster.folder(), args, &[]);
+    let name = run(&["backup", "--all", "--keep", "2", "daily"]).stdout.trim().to_owned();
+    quorate(&cluster, &["backup", "--verify", &name]);
+    let path = cluster.folder().join(&name);
+    let original = fs::read_to_string(&path).unwrap();
+
+    fs::write(&path, original.replace("meow", "meov")).unwrap();
+    for args in [&["backup", "--verify", "daily"][..], &["import", "--overwrite", &name]] {
+        let failed = run(args);
+        assert!(failed.code == Some(1) && failed.stderr.contains("checksum"), "{failed:?}");
+    }
+    assert_eq!(cluster.node("n1").get("cat").text(), "meow");
+
+    fs::write(&path, original.replace("meow", "purring")).unwrap();
+    let edited = run(&["import", "--overwrite", &name]);
+    assert!(edited.code == Some(0) && edited.stderr.contains("was written with"), "{edited:?}");
+    assert_eq!(cluster.node("n1").get("cat").text(), "purring");
+}
+
+#[test]
 fn fifos_and_dev_stdout_are_written_in_place() {
     let cluster = cluster_with_a_value();
     let (fifo, log) = (cluster.folder().join("fifo"), cluster.folder().join("appended"));

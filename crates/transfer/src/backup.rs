@@ -4,6 +4,8 @@
 #[cfg(feature = "history")]
 pub(crate) mod destination;
 #[cfg(feature = "history")]
+pub(crate) mod label;
+#[cfg(feature = "history")]
 mod object;
 #[cfg(feature = "history")]
 pub(crate) mod output;

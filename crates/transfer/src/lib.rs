@@ -76,7 +76,13 @@ pub mod internal {
     pub use crate::redis::*;
     #[cfg(feature = "history")]
     pub use crate::{
-        backup::{destination::BackupDestination, output::Output, retention::Retention, writer::*},
+        backup::{
+            destination::{BackupDestination, StoredBackup},
+            label::verify_checksum,
+            output::Output,
+            retention::Retention,
+            writer::*,
+        },
         history::*,
         import::run::*,
         input::*,

@@ -5,7 +5,7 @@ use std::{io, path::Path, process::ExitCode};
 use anyhow::{Context, Result, ensure};
 use quorate_transfer::internal::{
     Entries, Identities, InputFile, Rehearsed, Retention, Span, decrypted, detect_encryption,
-    is_url, rehearse_ends,
+    is_url, rehearse_ends, verify_checksum,
 };
 
 use crate::{
@@ -85,7 +85,10 @@ fn verify_archive(mut open: OpenArchive, path: &Path) -> Result<ExitCode> {
 fn verify_backup(path: &Path, identities: &Identities) -> Result<ExitCode> {
     let (name, input): (_, Box<dyn io::Read>) = match path.to_str() {
         Some("-") => ("stdin".to_owned(), Box::new(io::stdin().lock())),
-        _ => (path.display().to_string(), InputFile::open(path)?.reader()?),
+        _ => {
+            verify_checksum(path)?;
+            (path.display().to_string(), InputFile::open(path)?.reader()?)
+        }
     };
     let cannot_read = || format!("cannot read {name}");
     let (is_encrypted, input) = detect_encryption(input).with_context(cannot_read)?;

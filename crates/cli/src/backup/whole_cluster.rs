@@ -8,7 +8,7 @@ use quorate_transfer::{
     Exported,
     internal::{
         BackedUp, BackupDestination, BackupError, BackupPlan, BackupWriter, Lease, QuietPeriod,
-        Recipients, Retention, UnfinishedTasks, UploadConflict,
+        Recipients, Retention, StoredBackup, UnfinishedTasks, UploadConflict,
     },
 };
 
@@ -36,7 +36,8 @@ fn write_and_prune(args: &BackupArgs, keep: NonZeroUsize, recipients: &Recipient
     let (nodes, _) = Nodes::for_peers(&args.operator, &args.token)?;
     let quiet = block_on(async { Ok(QuietPeriod::begin(&nodes.separate_client()?).await?) })?;
     let check = || block_on(async { Ok(quiet.check(&nodes.separate_client()?).await?) });
-    if !write(args, &retention.path(), recipients, check)? {
+    let stored = write(args, &retention.path(), recipients, check)?;
+    if !stored.is_confirmed {
         tracing::warn!(
             "no old backup was deleted, because the new one could not be read back; --keep needs s3:GetObject, so allow that or expire the backups with a lifecycle rule"
         );
@@ -67,7 +68,7 @@ fn write_and_prune(args: &BackupArgs, keep: NonZeroUsize, recipients: &Recipient
         keep
     };
     match id {
-        Ok(id) => retention.finish(&id, keep)?,
+        Ok(id) => retention.finish(&id, stored.checksum, keep)?,
         Err(error) => tracing::warn!(
             "the backup is complete, but no old one was deleted, because the cluster cannot be identified: {error:#}"
         ),
@@ -76,20 +77,19 @@ fn write_and_prune(args: &BackupArgs, keep: NonZeroUsize, recipients: &Recipient
 }
 
 /// Discards the backup if `check` fails after its last line.
-/// Returns `false` if a bucket does not permit reading the backup back.
 fn write(
     args: &BackupArgs,
     path: &Path,
     recipients: &Recipients,
     check: impl Fn() -> Result<()>,
-) -> Result<bool> {
+) -> Result<StoredBackup> {
     let attempt = || {
         let mut output = BackupDestination::new(path, recipients)?;
         let done = write_lines(args, &mut output)?;
         check()?;
         anyhow::Ok((done, output.is_named, output.finish()?))
     };
-    let (BackedUp { values, at_s, partial, .. }, is_named, is_confirmed) = match attempt() {
+    let (BackedUp { values, at_s, partial, .. }, is_named, stored) = match attempt() {
         Err(error) if UploadConflict::has_caused(&*error) => {
             tracing::warn!("the backup starts again: {error:#}");
             attempt()?
@@ -116,7 +116,7 @@ fn write(
             "the backup is complete, but the cluster has not recorded its time: {error:#}"
         );
     }
-    Ok(is_confirmed)
+    Ok(stored)
 }
 
 fn write_lines(args: &BackupArgs, output: &mut BackupDestination) -> Result<BackedUp> {

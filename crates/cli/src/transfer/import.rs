@@ -16,7 +16,7 @@ use quorate_transfer::{
     ImportOptions, Imported, Reference, TransferError,
     internal::{
         Identities, ImportError, ImportPlan, ImportRun, InputFile, Lease, Restore, check_location,
-        directory_advice, wait_for_transactions,
+        directory_advice, verify_checksum, wait_for_transactions,
     },
 };
 
@@ -346,7 +346,10 @@ impl Sources<'_> {
                 InputFile::Pipe(File::from(io::stdin().as_fd().try_clone_to_owned()?)),
                 "stdin".to_owned(),
             ),
-            false => (InputFile::open(path)?, path.display().to_string()),
+            false => {
+                verify_checksum(path)?;
+                (InputFile::open(path)?, path.display().to_string())
+            }
         };
         if !self.run.add_input(input, &name).await? {
             note(&format!("warning: {name} is empty\n"));

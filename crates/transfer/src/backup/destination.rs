@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use flate2::Crc;
+
 use super::{object::NewObject, output::Output};
 use crate::{
     history::{Encrypting, Recipients, is_url},
@@ -26,6 +28,16 @@ pub struct BackupDestination {
     pub directory: Option<PathBuf>,
     /// The context for a failed write.
     cannot_write: String,
+    /// Covers the bytes so far, unless they are encrypted.
+    crc: Option<Crc>,
+}
+
+/// A backup that is durable.
+pub struct StoredBackup {
+    /// This is `false` if a bucket does not permit reading the backup back.
+    pub is_confirmed: bool,
+    /// Its CRC-32, unless it is encrypted.
+    pub checksum: Option<u32>,
 }
 
 enum Sink {
@@ -57,21 +69,25 @@ impl BackupDestination {
             (Sink::Local(output), is_file, directory, cannot_write)
         };
         let writer = recipients.encrypt(sink).with_context(|| cannot_write.clone())?;
-        Ok(Self { writer, is_named, directory, cannot_write })
+        let crc = recipients.is_empty().then(Crc::new);
+        Ok(Self { writer, is_named, directory, cannot_write, crc })
     }
 
-    /// Makes the backup durable, and gives it its name. Returns `false` if a bucket does not permit reading it back.
-    pub fn finish(self) -> io::Result<bool> {
-        match self.writer.finish().with_context(|| self.cannot_write.clone())? {
+    /// Makes the backup durable, and gives it its name.
+    pub fn finish(self) -> io::Result<StoredBackup> {
+        let is_confirmed = match self.writer.finish().with_context(|| self.cannot_write.clone())? {
             Sink::Local(output) => output.finish().map(|()| true),
             Sink::Object(object) => object.finish().with_context(|| self.cannot_write),
-        }
+        }?;
+        Ok(StoredBackup { is_confirmed, checksum: self.crc.map(|it| it.sum()) })
     }
 }
 
 impl Write for BackupDestination {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.writer.write(bytes).with_context(|| self.cannot_write.clone())
+        let written = self.writer.write(bytes).with_context(|| self.cannot_write.clone())?;
+        self.crc.iter_mut().for_each(|crc| crc.update(&bytes[..written]));
+        Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -18,10 +18,12 @@ use rustix::{
     fs::{FlockOperation, flock},
     io::Errno,
 };
-use serde::{Deserialize, Serialize};
 use time::UtcDateTime;
 
-use super::destination::{ENCRYPTED_SUFFIX, UPLOAD_ABANDONED_AFTER};
+use super::{
+    destination::{ENCRYPTED_SUFFIX, UPLOAD_ABANDONED_AFTER},
+    label::{Label, MAX_LABEL_BYTES, label_name, labeled_name},
+};
 use crate::{
     history::{Store, open_store},
     io_context::IoContext,
@@ -30,22 +32,8 @@ use crate::{
 /// The name of a backup, with a 0 for each digit.
 const PATTERN: &str = "quorate-00000000T000000.000Z.jsonl";
 
-/// The label of the backup `NAME` is the hidden file `.NAME.label`.
-const LABEL_SUFFIX: &str = ".label";
-const MAX_LABEL_BYTES: u64 = 4_096;
-
 /// An unfinished file without a lock was abandoned if it has not been written for this long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
-
-/// The facts about a backup that its format has no place for.
-#[derive(Serialize, Deserialize)]
-struct Label {
-    cluster_id: String,
-    /// Greater than that of all backups of the cluster that were complete when this one began.
-    sequence: u64,
-    /// A file of another size was replaced or damaged, so it neither counts as a backup nor is deleted.
-    bytes: u64,
-}
 
 /// A directory of backups, as it was before a new one began.
 pub struct Retention {
@@ -94,7 +82,9 @@ impl Retention {
                     Some(label) => earlier.push((name.clone(), label)),
                     None => unlabeled += 1,
                 }
-            } else if let Some(backup) = labeled_name(name).filter(|it| !sizes.contains_key(*it)) {
+            } else if let Some(backup) =
+                labeled_name(name).filter(|it| is_backup_name(it) && !sizes.contains_key(*it))
+            {
                 orphans.extend(label_of(backup).map(|label| (backup.to_owned(), label)));
             } else if !store.is_remote()
                 && name.starts_with(".quorate-")
@@ -126,7 +116,12 @@ impl Retention {
     }
 
     /// Labels the new backup, which must be complete, and deletes the oldest ones of its cluster.
-    pub fn finish(self, cluster_id: &str, keep: NonZeroUsize) -> io::Result<()> {
+    pub fn finish(
+        self,
+        cluster_id: &str,
+        checksum: Option<u32>,
+        keep: NonZeroUsize,
+    ) -> io::Result<()> {
         let is_own = |it: &&(String, Label)| it.1.cluster_id == cluster_id;
         let exists = |name| matches!(self.store.size(name), Ok(Some(_)));
         let earlier: Vec<_> =
@@ -147,6 +142,7 @@ impl Retention {
                 .store
                 .size(&self.name)?
                 .ok_or_else(|| io::Error::other(format!("{} has disappeared", path.display())))?,
+            checksum,
         };
         // A bucket retries a draft for longer than a `put`.
         let written = self.store.create(&name).and_then(|mut draft| {
@@ -202,15 +198,6 @@ fn is_encrypted_name(name: &str) -> bool {
     })
 }
 
-fn label_name(backup: &str) -> String {
-    format!(".{backup}{LABEL_SUFFIX}")
-}
-
-/// The name of the backup, if `name` is that of a label.
-fn labeled_name(name: &str) -> Option<&str> {
-    name.strip_prefix('.')?.strip_suffix(LABEL_SUFFIX).filter(|name| is_backup_name(name))
-}
-
 /// Checks the age as well as the lock, because earlier releases and some network file systems have no locks.
 fn remove_if_abandoned(path: &Path, directory: &Path) -> io::Result<()> {
     let file = File::open(path)?;
@@ -242,7 +229,7 @@ mod tests {
 
     fn finish(run: Retention, cluster_id: &str, keep: usize) -> PathBuf {
         let path = run.path();
-        run.finish(cluster_id, keep.try_into().unwrap()).unwrap();
+        run.finish(cluster_id, None, keep.try_into().unwrap()).unwrap();
         path
     }
 
