@@ -55,6 +55,7 @@ mod request;
 mod retry;
 mod script;
 mod script_clock;
+mod script_texts;
 mod session;
 mod split;
 mod table;

@@ -15,6 +15,7 @@ use crate::{
     error::{self, CommandError},
     family::script::{self, ScriptKeys},
     operation::{ReplyLimit, level_of, run_commands},
+    script_texts::ScriptTexts,
     split::Cause,
     workload::{TokenId, Workload},
 };
@@ -205,7 +206,14 @@ impl MultiOperation {
         self.keys.binary_search_by(|it| it.0.cmp(key)).is_ok()
     }
 
-    /// The approximate size in memory.
+    /// The approximate size in memory, where the runs of a script share its text.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let mut texts = ScriptTexts::default();
+        self.commands.iter().map(|it| texts.added_bytes(it)).sum::<usize>()
+            + size_of_val(&self.keys[..])
+    }
+
+    /// The approximate size of a copy.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.commands.iter().map(Command::size_bytes).sum::<usize>() + size_of_val(&self.keys[..])
@@ -259,7 +267,8 @@ impl MultiOperation {
     /// See [`Operation::calls_time`].
     #[must_use]
     pub fn calls_time(&self) -> bool {
-        self.commands.iter().any(script::calls_time)
+        let mut texts = ScriptTexts::default();
+        self.commands.iter().any(|it| !texts.is_repeated(it) && script::calls_time(it))
     }
 
     /// See [`Operation::uses_time`].

@@ -15,6 +15,7 @@ use crate::{
         script::{self, OneKey},
         string,
     },
+    script_texts::ScriptTexts,
     table::LEVEL_4,
     workload::TokenId,
 };
@@ -420,7 +421,11 @@ pub(crate) fn run_commands(
 }
 
 pub(crate) fn level_of(commands: &[Command]) -> u32 {
+    let mut texts = ScriptTexts::default();
     let level = |command: &Command| match command.spec().family() {
+        Family::Script if texts.is_repeated(command) => {
+            script::level_of_words(&command.args()[2..])
+        }
         Family::Script => script::level(command),
         _ => command.spec().level,
     };

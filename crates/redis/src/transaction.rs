@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use quorate_record::Key;
 
-use crate::{Command, Family, Plan, Reply, Watch, error, family::string, multi_operation::Scope};
+use crate::{
+    Command, Family, Plan, Reply, Watch, error, family::string, multi_operation::Scope,
+    script_texts::ScriptTexts,
+};
 
 const ABORTED: Reply = error::fixed("EXECABORT Transaction discarded because of previous errors.");
 const NOT_ATOMIC: Reply = error::fixed(
@@ -14,7 +17,7 @@ const NOT_ATOMIC: Reply = error::fixed(
 const TOO_LARGE: Reply = error::fixed("ERR a transaction can have at most 16 MiB of commands");
 const QUEUED: Reply = Reply::status("QUEUED");
 
-/// The maximum [size](Command::size_bytes) of the queued commands.
+/// The maximum [size](Command::size_bytes) of the queued commands. In a store that has transactions, the text of a script counts once.
 const MAX_BYTES: usize = 16 << 20;
 
 /// The commands that a connection has queued since `MULTI`. Create it with `default`.
@@ -23,6 +26,7 @@ pub struct Transaction {
     /// An `Err` is the reply to a command that was executed when it was queued.
     commands: Vec<Result<Command, Reply>>,
     bytes: usize,
+    texts: ScriptTexts,
     /// The reply to `EXEC`, once the transaction is aborted.
     error: Option<Reply>,
 }
@@ -64,7 +68,10 @@ impl Transaction {
 
     /// Queues a command with keys or a script, for a store that has transactions.
     pub(crate) fn queue_for_any_keys(&mut self, command: Command) -> Reply {
-        self.push(command.size_bytes(), Ok(command))
+        // An aborted transaction keeps no command.
+        let bytes =
+            if self.is_aborted() { command.size_bytes() } else { self.texts.added_bytes(&command) };
+        self.push(bytes, Ok(command))
     }
 
     /// Queues the reply to a command that needs no key, and that the caller has executed already.
@@ -115,6 +122,9 @@ impl Transaction {
         if let Some(error) = self.error {
             return Err(error);
         }
+        if self.is_too_large_to_forward() {
+            return Err(TOO_LARGE);
+        }
         let may_split = split_any || self.commands().all(is_safe_to_split);
         let plan = Plan::transaction(self.commands, watched);
         match plan.operations().len() {
@@ -127,13 +137,17 @@ impl Transaction {
     /// Whether the commands and `watched` use more than one key, or may do so.
     pub(crate) fn spans_keys<'a>(&'a self, watched: impl Iterator<Item = &'a Bytes>) -> bool {
         let mut keys = watched.chain(self.commands().flat_map(Command::keys));
-        self.commands().any(Command::needs_transaction)
-            || keys.next().is_some_and(|first| keys.any(|key| key != first))
+        !self.is_divisible() || keys.next().is_some_and(|first| keys.any(|key| key != first))
     }
 
     /// Whether each command can be divided by key.
     pub(crate) fn is_divisible(&self) -> bool {
-        !self.commands().any(Command::needs_transaction)
+        !self.commands().any(Command::needs_transaction) && !self.is_too_large_to_forward()
+    }
+
+    /// An operation on one key can be sent to another node, with a copy of the text for each run of a script.
+    fn is_too_large_to_forward(&self) -> bool {
+        self.commands().map(Command::size_bytes).sum::<usize>() > MAX_BYTES
     }
 
     /// Like [`plan`](Self::plan), for a store that has transactions. It must not be aborted.

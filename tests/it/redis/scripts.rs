@@ -27,6 +27,24 @@ fn the_time_advances_from_script_to_script() {
     assert!(times.is_sorted_by(|a, b| a < b), "{times:?}");
 }
 
+/// A BullMQ flow adds each of its jobs with a script of 24 KB.
+#[test]
+fn a_transaction_counts_the_text_of_a_script_once() {
+    let cluster = cluster_of(3).start();
+    let mut redis = cluster.node("n1").redis();
+    let script = format!("return redis.call('INCR', KEYS[1]) --{}", "-".repeat(200_000));
+    let digest = redis.call(&["SCRIPT", "LOAD", &script]).to_string();
+    for keys in [&["a", "b"][..], &["c"]] {
+        redis.expect("MULTI", "+OK");
+        for key in keys.iter().cycle().take(100) {
+            redis.expect(&format!("EVALSHA {} 1 {key}", &digest[1..]), "+QUEUED");
+        }
+        let replies = redis.run("EXEC").to_string();
+        assert!(replies.starts_with("*100 :1 "), "{replies}");
+        redis.expect(&format!("GET {}", keys[0]), &format!("${}", 100 / keys.len()));
+    }
+}
+
 #[test]
 fn using_a_script_extends_its_expiry() {
     let cluster = cluster_of(1).start();

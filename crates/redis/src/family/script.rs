@@ -138,8 +138,13 @@ pub(crate) fn level(command: &Command) -> u32 {
     let mut names = command.args()[1].split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
     let names_new_library = names.any(|name| matches!(name, b"struct" | b"cmsgpack"));
     let of_libraries = if names_new_library { LEVEL_7 } else { 0 };
-    let words = command.args().iter().flat_map(|arg| arg.split(|byte| b"'\"[]".contains(byte)));
-    words.filter_map(CommandSpec::find).map(|spec| spec.level).fold(of_libraries, u32::max)
+    level_of_words(command.args()).max(of_libraries)
+}
+
+/// The highest level of the commands that these arguments of a script name.
+pub(crate) fn level_of_words(args: &[Bytes]) -> u32 {
+    let words = args.iter().flat_map(|arg| arg.split(|byte| b"'\"[]".contains(byte)));
+    words.filter_map(CommandSpec::find).map(|spec| spec.level).fold(0, u32::max)
 }
 
 /// Runs a script. Its writes are undone if it accesses a key that it cannot have, or if it stops where Redis would

@@ -58,7 +58,7 @@ impl Progress {
         discards_replies: bool,
     ) -> Self {
         let may_publish = plan.publishes() || operation.has_script();
-        let command_bytes = plan.keyless_bytes() + operation.size_bytes();
+        let command_bytes = plan.keyless_bytes() + operation.memory_bytes();
         let mut progress = Self::with_form(Form::Plan(plan), 1, command_bytes);
         (progress.remaining_writes, progress.may_publish) =
             (usize::from(!operation.is_read_only()), may_publish);
