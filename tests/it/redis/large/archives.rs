@@ -107,6 +107,25 @@ fn an_undo_restores_collections_alone_and_in_groups_and_keeps_later_changes() {
 }
 
 #[test]
+fn an_undo_restores_a_group_of_collections_that_are_too_large_only_together() {
+    let source = cluster(1).brief_write_grace().start();
+    let mut redis = source.node("n1").redis();
+    let follower = Follower::start(&source);
+    let keys = Vec::from_iter((0..12).map(|it| format!("list{it}")));
+    keys.iter().for_each(|key| add(&mut redis, &format!("RPUSH {key}"), 0..750));
+    wait_for_archive(&source, 0);
+    let (original, from) = (content(&mut redis, &keys[0]), next_second());
+    redis.expect(&format!("DEL {}", keys.join(" ")), ":12");
+    let to = next_second();
+    wait_for_archive(&source, to);
+    quorate(&source, &format!("undo --from {from} --to {to} --yes archive"), 0);
+    for key in &keys {
+        assert_eq!(content(&mut redis, key), original, "{key}");
+    }
+    drop(follower);
+}
+
+#[test]
 fn a_lost_page_fails_the_verification_of_an_archive_but_not_its_other_keys() {
     let (mut source, target) = (cluster(1).brief_write_grace().start(), cluster(1).start());
     write_paged_list(&source, "queue");

@@ -7,6 +7,7 @@ use quorate_client::{
     internal::ItemOperation,
 };
 use quorate_history::internal::{Conflict, GroupMember, GroupVerdict, KeyChange, UndoOutcome};
+use quorate_node::MAX_TRANSACTION_BYTES;
 use quorate_record::{Key, Version};
 
 use super::{
@@ -133,11 +134,12 @@ impl Group {
                         return Ok(GroupVerdict::Undo);
                     }
                     Written::Rejected(verdict) => return Ok(verdict),
-                    // The limit does not apply to collections that are stored in pages.
-                    Written::TooLarge(limit @ Some(_))
+                    // Collections that are stored in pages count toward neither the limit on a value nor that on a transaction.
+                    Written::TooLarge(limit)
                         if max_value_bytes.is_none() && Staged::test(client).await.is_ok() =>
                     {
-                        max_value_bytes = limit;
+                        let share = (MAX_TRANSACTION_BYTES / 2 / members.len()) as u64;
+                        max_value_bytes = Some(limit.map_or(share, |it| it.min(share)));
                         continue;
                     }
                     Written::TooLarge(limit) => return Ok(GroupVerdict::too_large(members, limit)),
