@@ -382,6 +382,7 @@ mod tests {
         trees::publication_is_lost,
         trees::rename_overtakes_a_survey,
         trees::rename_overtakes_the_first_flush,
+        trees::renames_overtake_every_search,
         trees::restore_leaves_a_root_under_two_keys,
         trees::survey_meets_an_open_flush,
         trees::surveyor_lacks_the_root,

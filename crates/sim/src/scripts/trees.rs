@@ -170,6 +170,42 @@ pub(crate) fn restore_leaves_a_root_under_two_keys(cluster: &mut Scripted) {
     finish(cluster);
 }
 
+/// After a restore, a root is renamed during every search. Its home must become trusted all the same, or its pages are never freed.
+#[cfg(test)]
+pub(super) fn renames_overtake_every_search(cluster: &mut Scripted) {
+    use quorate_node::internal::{Home, TREE_PREFIX};
+    use quorate_record::RESERVED_PREFIX;
+
+    fn lists(request: &PeerRequest, wanted: &[u8]) -> bool {
+        matches!(request, PeerRequest::ListKeys { prefix, .. } if prefix == wanted)
+    }
+
+    begin(cluster, MACHINES, OFTEN, SyncPolicy::Always);
+    let names = keys::<4>(&cluster.world, |it| it[0] == 0);
+    fill(cluster, &names[0]);
+    let root = cluster.world.record(0, &names[0]).and_then(|it| root_value(&it)?.root());
+    let tree = root.and_then(|it| it.tree()).expect("it was flushed");
+    let backups = back_up_all(cluster);
+    cluster.world.restore_all(&backups, |_| false);
+    // A search lists the internal keys last.
+    hold(cluster, |_, _, request| lists(request, RESERVED_PREFIX));
+    cluster.world.start_all(0..MACHINES);
+    cluster.wait_ms(5_000);
+    for pair in names.windows(2) {
+        hold(cluster, |_, _, request| lists(request, RESERVED_PREFIX));
+        cluster.wait_ms(400);
+        rename(cluster, &pair[0], &pair[1]);
+        // No further search can start before the next rename.
+        hold(cluster, |_, _, request| lists(request, TREE_PREFIX));
+        cluster.wait_ms(300);
+    }
+    let key = TreeKey::Home(tree).key();
+    let home = cluster.world.record(cluster.world.owners_of(&key)[0], &key);
+    let home = Home::of(tree, home.and_then(|it| it.as_written().value).as_deref());
+    assert_ne!(home.era, Home::absent(tree).era);
+    finish(cluster);
+}
+
 /// A restore loses the top page of a list, so no flush can make room in its root. Pushes must name that cause, and not time out.
 #[cfg(test)]
 pub(super) fn full_root_has_lost_a_page(cluster: &mut Scripted) {
