@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 use quorate_planted::planted;
 use quorate_redis::internal::TokenId;
 
+use super::memory::Sender;
+
 /// The usual reserve is the capacity divided by this number.
 const RESERVE_PARTS: usize = 8;
 
@@ -82,6 +84,11 @@ impl Holder {
     #[must_use]
     pub const fn new(token: TokenId, lane: Lane) -> Self {
         Self((lane as u64) << 32 | token as u64)
+    }
+
+    /// The holder for a request's token, under a limit that has only one lane.
+    pub(crate) const fn of_request(request: u64) -> Self {
+        Self::new(Sender::of(request).token(), Lane::Ordinary)
     }
 }
 

@@ -24,10 +24,7 @@ pub(crate) use self::locks::LockedKeys;
 use self::siblings::DisputedKey;
 use crate::{
     Capacity, PeerRequest, PeerResponse, Refusal, Reply, StoreOp,
-    api::{
-        memory::Sender,
-        permits::{self, Holder, Lane, Permits, Quota},
-    },
+    api::permits::{self, Holder, Permits, Quota},
     context::{
         Context,
         ids::IdMap,
@@ -203,7 +200,7 @@ impl Lists {
     pub(crate) fn start(&mut self, request: u64, query: ListRequest, cx: &mut Context<'_>) {
         let deadline = cx.now.instant + query.timeout;
         let pending = PendingList { request, query, deadline, earlier: None };
-        let (holder, queued) = (holder_of(request), self.slots.waiting());
+        let (holder, queued) = (Holder::of_request(request), self.slots.waiting());
         let own = self.slots.waiting_of(holder);
         if !cx.is_full(Capacity::RunningLists, self.open.len()) {
             self.slots.held.add(holder, 1);
@@ -362,7 +359,7 @@ impl Lists {
                 return self.run(PendingList { request, query, deadline, earlier: Some(page) }, cx);
             }
         }
-        self.slots.held.release(holder_of(request), 1);
+        self.slots.held.release(Holder::of_request(request), 1);
         cx.reply(request, Reply::Listed(page));
     }
 
@@ -399,10 +396,6 @@ impl Lists {
         };
         cx.respond(origin, response);
     }
-}
-
-const fn holder_of(request: u64) -> Holder {
-    Holder::new(Sender::of(request).token(), Lane::Ordinary)
 }
 
 /// Rejects a list that has not started, because too many others are running.

@@ -23,7 +23,7 @@ use crate::{
     Capacity, Rejection, Reply,
     api::{
         memory::Sender,
-        permits::{Holder, Holdings, Lane, Quota},
+        permits::{Holder, Holdings, Quota},
     },
     context::{Context, StepWaiter, ids::IdMap, routing::Timer},
 };
@@ -76,7 +76,7 @@ impl Waiters {
         Wait { since, keys, time_left }: Wait,
         cx: &mut Context<'_>,
     ) -> Result<(), Rejection> {
-        let holder = holder_of(request);
+        let holder = Holder::of_request(request);
         let new_lines = keys.iter().filter(|it| !self.lines.contains_key(&it.key));
         let bytes = entry_bytes(&keys) + new_lines.map(|it| line_bytes(&it.key)).sum::<usize>();
         if self.bytes.check(Quota::within(cx.limits.waiter_bytes), holder, bytes).is_err() {
@@ -196,7 +196,7 @@ impl Waiters {
         cx: &mut Context<'_>,
     ) {
         let Waiter { place, keys, .. } = self.waiters.remove(&request).expect("it is open");
-        self.bytes.release(holder_of(request), entry_bytes(&keys));
+        self.bytes.release(Holder::of_request(request), entry_bytes(&keys));
         for WaitedKey { key, .. } in &keys {
             let line = self.line(key);
             line.entries.remove(&place);
@@ -290,10 +290,6 @@ impl Waiters {
         };
         assert_eq!(self.lines.iter().map(of_line).sum::<usize>(), self.bytes.total());
     }
-}
-
-const fn holder_of(request: u64) -> Holder {
-    Holder::new(Sender::of(request).token(), Lane::Ordinary)
 }
 
 fn entry_bytes(keys: &[WaitedKey]) -> usize {

@@ -3,6 +3,7 @@ use quorate_record::{CausalContext, Record, SiblingSet};
 use super::*;
 use crate::{
     Limits,
+    api::memory::Sender,
     testing::{START_MS, Surroundings, id, key, record, version},
 };
 

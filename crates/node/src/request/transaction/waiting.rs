@@ -11,7 +11,7 @@ use crate::{
     MAX_TRANSACTION_BYTES,
     api::{
         memory::Sender,
-        permits::{Holder, Holdings, Lane},
+        permits::{Holder, Holdings},
     },
     context::ids::IdMap,
 };
@@ -91,13 +91,14 @@ impl Waiting {
 
     /// The waiting token that has the fewest transactions in progress, unless its turn is next anyway.
     pub(super) fn overtaking_token(&self, members: &IdMap<Member>) -> Option<u32> {
-        let tokens = || self.requests().map(|it| Sender::of(it).token());
-        let oldest = tokens().next()?;
-        tokens().find(|it| *it != oldest)?;
-        let (holder, mut held) = (|token| Holder::new(token, Lane::Ordinary), Holdings::default());
+        let token = |request| Sender::of(request).token();
+        let oldest = token(self.requests().next()?);
+        self.requests().find(|it| token(*it) != oldest)?;
+        let mut held = Holdings::default();
         let started = members.iter().filter(|(_, it)| !matches!(it.place, Place::Waiting));
-        started.for_each(|(request, _)| held.add(holder(Sender::of(*request).token()), 1));
-        tokens().min_by_key(|it| held.of(holder(*it))).filter(|it| *it != oldest)
+        started.for_each(|(request, _)| held.add(Holder::of_request(*request), 1));
+        let first = self.requests().min_by_key(|it| held.of(Holder::of_request(*it)));
+        first.map(token).filter(|it| *it != oldest)
     }
 
     /// Forgets the keys that have become free, given those of the running attempts that are not [large](is_large).
