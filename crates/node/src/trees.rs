@@ -39,7 +39,7 @@ use self::{
 };
 use crate::{
     PeerResponse, Reply,
-    api::roots::{TreeSettings, root_value},
+    api::roots::{TreeSettings, root_value, tree_of},
     context::{Context, pages::PageUser},
     request::transaction::StepOutcome,
 };
@@ -113,7 +113,7 @@ impl RootChange {
         // A root that has a tree keeps it, unless a transaction moves another one here.
         let is_removed = |old: &Value| {
             (tree.is_none() || new.is_some_and(|it| it.name().is_of_transaction()))
-                && old.root().is_some_and(|it| it.tree().is_some() && it.tree() != tree)
+                && tree_of(old).is_some_and(|it| Some(it) != tree)
         };
         // A key that transactions keep busy is locked after every round. The steps of a flush go before the next lock.
         let flushed = root.zip(value).filter(|_| new.is_some_and(|it| !it.is_sibling_set()));

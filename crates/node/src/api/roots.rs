@@ -104,6 +104,11 @@ pub(crate) fn written_value(record: &Record) -> Option<Value> {
     Some(Value::new(written.value?, media_type, written.expires_ms))
 }
 
+/// The tree of a value, if it is a root that has one.
+pub(crate) fn tree_of(value: &Value) -> Option<TreeId> {
+    value.root()?.tree()
+}
+
 /// The root that a tool has read as the value of a key, if it is one.
 #[must_use]
 pub fn root_of(value: &Sibling) -> Option<Root> {

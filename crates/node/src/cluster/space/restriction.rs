@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use quorate_record::{CausalContext, Record, SiblingSet};
-use quorate_redis::Value;
 
 use super::{
     NoSpace,
@@ -13,7 +12,7 @@ use crate::{
     Update,
     api::{
         peer::value_bytes,
-        roots::{adds_elements, root_value, written_value},
+        roots::{adds_elements, root_value, tree_of, written_value},
     },
     context::Context,
     request::{Action, KeyRequest, evaluation::redis_environment, redis},
@@ -34,8 +33,8 @@ impl Restriction {
     pub(crate) fn allows(&self, old: Option<&Record>, new: &Record) -> bool {
         if let Some(root) = root_value(new) {
             let old = old.and_then(written_value);
-            let tree = |value: &Value| value.root()?.tree();
-            let is_moved = tree(&root).is_some_and(|it| old.as_ref().and_then(tree) != Some(it));
+            let is_moved =
+                tree_of(&root).is_some_and(|it| old.as_ref().and_then(tree_of) != Some(it));
             return is_moved || !adds_elements(old.as_ref(), &root);
         }
         let bytes = |record: &Record| match root_value(record) {

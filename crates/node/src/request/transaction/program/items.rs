@@ -7,7 +7,11 @@ use super::{Effect, KeyUse};
 use crate::{
     Expiry, ItemAction, ItemError, ItemResult, KeyAction, KeyOperation, MAX_TRANSACTION_BYTES,
     OperationResult, Refusal, Reply, TransactionItem, Update,
-    api::{roots::root_value, staging::staged_len, step::LockedWrite},
+    api::{
+        roots::{root_value, tree_of},
+        staging::staged_len,
+        step::LockedWrite,
+    },
     request::transaction::values::{Values, Writes, size_bytes},
 };
 
@@ -51,7 +55,7 @@ pub(super) fn run(
         if let ItemAction::TakeStaged { elements } = item.action {
             staged = Some(take_staged(record.as_ref(), elements).map_err(failed)?);
         }
-        if let Some(tree) = taken.as_ref().and_then(|it: &Value| it.root()?.tree()) {
+        if let Some(tree) = taken.as_ref().and_then(tree_of) {
             let (home, record) = super::moved_home(
                 tree,
                 [(&items[index - 1].key, false), (key, true)].into_iter(),

@@ -10,10 +10,15 @@ use quorate_redis::{
 use super::Effect;
 use crate::{
     Feature, Level, MAX_TRANSACTION_BYTES, RedisReply, Reply,
-    api::{operation::live, step::LockedWrite, transaction::max_transaction_keys},
+    api::{
+        operation::live,
+        roots::{tree_of, written_value},
+        step::LockedWrite,
+        transaction::max_transaction_keys,
+    },
     context::pages::PageFault,
     request::{
-        redis::{check_time, is_unchanged, value},
+        redis::{check_time, is_unchanged},
         transaction::values::{Values, Writes, size_bytes},
     },
 };
@@ -46,11 +51,11 @@ fn moved_homes(
     values: &Values<'_>,
 ) -> Vec<(Key, Record)> {
     planted!(RenameLeavesHome, return Vec::new());
-    let tree = |value: &Value| value.root()?.tree();
-    let new_tree = |change: &Change| if let Change::Put(new) = change { tree(new) } else { None };
+    let new_tree =
+        |change: &Change| if let Change::Put(new) = change { tree_of(new) } else { None };
     let written = || changes.iter().filter(|it| it.1 != Change::Keep);
     let moved = written().filter_map(|(key, change)| {
-        new_tree(change).filter(|it| current(key).as_ref().and_then(tree) != Some(*it))
+        new_tree(change).filter(|it| current(key).as_ref().and_then(tree_of) != Some(*it))
     });
     let with_home = |tree| {
         let written = written().map(|(key, change)| (key, new_tree(change) == Some(tree)));
@@ -93,13 +98,9 @@ pub(super) fn run(
         !is_unchanged(*watch, name, latest.map(Record::name))
     };
     if operation.watches().iter().any(has_changed) {
-        let completion = Completion::WatchFailed;
-        return Effect::none(Reply::Redis(RedisReply { completion, written: None, cause: None }));
+        return Effect::none(RedisReply::unwritten(Completion::WatchFailed));
     }
-    let current = |key: &Key| {
-        let (record, media_type) = values.get(key)?.clone().into_written();
-        value(record, media_type)
-    };
+    let current = |key: &Key| values.get(key).and_then(written_value);
     let (outcome, version) = (operation.apply(&current, environment), values.next_version());
     let mut used = Vec::with_capacity(outcome.keys.len());
     let mut writes = Writes::new();
