@@ -37,7 +37,7 @@ use self::header::{ClientOperation, Header, Mode};
 pub use self::rules::RequestRules;
 pub(crate) use self::{
     polls::{PollStep, Polls},
-    rules::MAX_TTL_MS,
+    rules::{MAX_TTL_MS, SCRIPT_RUNS},
     startup::Startup,
     timeout::TimeoutScale,
 };

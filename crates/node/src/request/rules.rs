@@ -21,7 +21,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A request has time for this many runs of its script at the time limit. A forwarded one is taken back after half of its timeout,
 /// and a transaction runs again if it has lost its locks.
-const SCRIPT_RUNS: u32 = 2;
+pub(crate) const SCRIPT_RUNS: u32 = 2;
 
 /// Ten years.
 pub(crate) const MAX_TTL_MS: u64 = 315_360_000_000;

@@ -22,7 +22,7 @@ use crate::{
         pages::{PageAccess, PageFault, PageUsage, PageUser, Validity},
     },
     request::{
-        TimeoutScale,
+        SCRIPT_RUNS, TimeoutScale,
         evaluation::redis_environment,
         redis::{MAX_INLINE_BYTES, check_time},
     },
@@ -157,7 +157,7 @@ impl Reads {
             return cx.finish_root_read(read.request, rejection.into());
         }
         let has_script = matches!(&read.wanted, RootRead::Redis(call) if call.has_script());
-        let allowance = cx.requests.script_time_limit * 2 * u32::from(has_script);
+        let allowance = cx.requests.script_time_limit * SCRIPT_RUNS * u32::from(has_script);
         let (id, deadline) = (cx.fresh_id(), cx.now.instant + cx.requests.timeout + allowance);
         cx.set_timer(deadline, Job::Read(id).timer());
         self.0.insert(id, OpenRead { read, deadline, scale: TimeoutScale::DEFAULT });
