@@ -17,21 +17,16 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) struct Writer {
     sizes: Sizes,
-    next: PageId,
+    flush: FlushId,
     /// The pages that the caller has yet to take.
     pub(super) pages: VecDeque<(PageId, Page)>,
-    /// The children of each page so far.
+    /// The children of each page so far, by its number.
     pub(super) children: Vec<Vec<PageId>>,
 }
 
 impl Writer {
     pub(super) const fn new(flush: FlushId, sizes: Sizes) -> Self {
-        Self {
-            sizes,
-            next: PageId { flush, number: 0 },
-            pages: VecDeque::new(),
-            children: Vec::new(),
-        }
+        Self { sizes, flush, pages: VecDeque::new(), children: Vec::new() }
     }
 
     /// Writes leaves, of which the first gets `bound`.
@@ -77,10 +72,10 @@ impl Writer {
         edits: &Edits,
     ) -> Result<Branch, DecodeError> {
         let page = Page::build(children, edits)?;
-        let child = Child { id: self.next, bound, summary: page.summary };
-        self.next.number += 1;
+        let id = PageId { flush: self.flush, number: self.children.len() };
         self.children.push(children.iter().map(|it| it.id).collect());
-        self.pages.push_back((child.id, page));
+        let child = Child { id, bound, summary: page.summary };
+        self.pages.push_back((id, page));
         Ok(Branch::unedited(child))
     }
 }
