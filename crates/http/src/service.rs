@@ -19,7 +19,7 @@ use quorate_node::{
     Rejection,
     internal::{Buffer, Denied, Holder, Lane, Quota, ReadyFor, Sender, TokenId},
 };
-use quorate_runtime::{Budget, Principal, SMALL_VALUE_BYTES, Share};
+use quorate_runtime::{Principal, SMALL_VALUE_BYTES};
 use tokio::time::{self, Instant, sleep_until};
 
 use super::{
@@ -42,7 +42,7 @@ pub(crate) struct Service {
     batches: Limit,
     polls: Limit,
     watches: Limit,
-    inspections: Budget,
+    inspections: Limit,
     memory: Memory,
     log: Throttle,
     outage: Mutex<Outage>,
@@ -79,7 +79,7 @@ impl Service {
             batches: batch::slots::limit(settings.max_in_flight),
             polls: Limit::new(Quota::within(max_polls(settings.max_connections))),
             watches: Limit::new(Quota::within(MAX_WATCHES)),
-            inspections: Budget::new(MAX_INSPECTIONS),
+            inspections: Limit::new(Quota::within(MAX_INSPECTIONS)),
             memory: Memory::new(&*node),
             log: Throttle::default(),
             outage: Mutex::default(),
@@ -227,10 +227,10 @@ impl Service {
     }
 
     /// Takes one of the slots for comparing the replicas of a key, or fails with `503`.
-    pub(super) fn inspection_place(&self) -> Result<Share<&Budget>, Problem> {
+    pub(super) fn inspection_place(&self) -> Result<Permit, Problem> {
         self.inspections
-            .take(1)
-            .ok_or_else(|| Problem::overloaded("too many requests for replicas"))
+            .try_take(Holder::SOLE, 1)
+            .map_err(|_| Problem::overloaded("too many requests for replicas"))
     }
 
     pub(super) async fn ignore(&self, upload: &mut Upload) -> Result<(), Problem> {

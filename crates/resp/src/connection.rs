@@ -22,14 +22,13 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use quorate_listener::internal::{MAX_STALL, Placement};
+use quorate_listener::internal::{MAX_STALL, Permit, Placement};
 use quorate_node::RequestRules;
 use quorate_redis::{
     Action, Command, Database, Host, KeyspaceCommand, Pipeline, Reply, RequestLimits, Session,
     Watch,
     internal::{Interruption, Waited},
 };
-use quorate_runtime::Held;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::watch,
@@ -100,7 +99,7 @@ struct Connection<'a> {
     operations: Operations<'a>,
     waiting: Waiting,
     slots: Slots,
-    watch_memory: Held,
+    watch_memory: Permit,
     /// `None` until the client uses pub/sub.
     pubsub: Option<Box<PubSub>>,
     output: Output,
@@ -185,7 +184,7 @@ pub(super) async fn serve(
         waiting: Waiting::default(),
         operations: Operations::new(&service.store),
         slots: service.pipeline_slots.for_pipeline(),
-        watch_memory: service.watch_memory.hold(0).expect("an empty share always fits"),
+        watch_memory: service.watch_memory.empty(),
         output: Output::default(),
         buffers: None,
         is_replying: true,

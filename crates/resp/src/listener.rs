@@ -11,11 +11,11 @@ use std::{
 };
 
 use quorate_listener::internal::{
-    Bound, Handler, Listener, ListenerSettings, Permit, Placement, Protocol, Remote, Stream,
+    Bound, Handler, Limit, Listener, ListenerSettings, Permit, Placement, Protocol, Remote, Stream,
     Threads, log_failure,
 };
+use quorate_node::internal::{Holder, Quota};
 use quorate_redis::Reply;
-use quorate_runtime::{Budget, Held};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     net::TcpStream,
@@ -62,7 +62,7 @@ pub async fn serve(
         max_connections: service.connection_limit.max,
         ..service.limits.clone()
     };
-    let rejections = Arc::new(Budget::new(settings.max_refusals.max(1)));
+    let rejections = Limit::new(Quota::within(settings.max_refusals.max(1)));
     let resp = Resp { service: Arc::clone(&service), rejections, last_id: 0 };
     let listener =
         Listener::new(resp, settings, Some(service.access.clone()), service.threads.clone());
@@ -78,7 +78,7 @@ pub async fn serve(
 struct Resp {
     service: Arc<Service>,
     /// The connections above the limit, until they have their error.
-    rejections: Arc<Budget>,
+    rejections: Limit,
     last_id: i64,
 }
 
@@ -93,7 +93,7 @@ enum Accepted {
         _counted: [Permit; 2],
     },
     Rejected {
-        _counted: Held,
+        _counted: Permit,
     },
 }
 
@@ -109,7 +109,7 @@ impl Protocol for Resp {
         // With TLS, a rejection needs a task for the handshake.
         self.service.limits.tls.is_none()
             || self.service.connection_limit.has_room()
-            || self.rejections.has(1)
+            || !self.rejections.is_full()
     }
 
     fn admit(
@@ -146,7 +146,7 @@ impl Protocol for Resp {
 impl Resp {
     fn reject(&self, socket: &TcpStream) -> Option<Accepted> {
         self.service.status.disconnects.inc();
-        let counted = self.rejections.hold(1);
+        let counted = self.rejections.try_take(Holder::SOLE, 1).ok();
         if counted.is_none() {
             // The send buffer of a new socket is empty, so this does not block.
             let _ = SockRef::from(socket).send(format!("-ERR {TOO_MANY_CLIENTS}\r\n").as_bytes());

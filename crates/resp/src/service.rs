@@ -12,11 +12,12 @@ use quorate_config::{
     internal::{DEFAULT_TIMEOUT, MemoryPlan},
 };
 use quorate_listener::internal::{
-    ClientContext, CommandLabels, Events, ListenerSettings, RedisStatus, Threads, Traffic,
+    ClientContext, CommandLabels, Events, Limit, ListenerSettings, RedisStatus, Threads, Traffic,
 };
+use quorate_node::internal::Quota;
 use quorate_record::NodeId;
 use quorate_redis::{CommandSpec, Family, Reply, internal::ScriptHistory};
-use quorate_runtime::{Budget, Handle, now};
+use quorate_runtime::{Handle, now};
 
 use crate::{
     census::Census, connection_limit::ConnectionLimit, cursors::Cursors, registry::Registry,
@@ -39,7 +40,7 @@ pub struct Service {
     pub(crate) max_memory_wait: Duration,
     pub(crate) pipeline_slots: PipelineLimits,
     /// Clients keep watched keys for as long as they like, so those are outside the ledger, where requests would wait for them.
-    pub(crate) watch_memory: Arc<Budget>,
+    pub(crate) watch_memory: Limit,
     pub(crate) connection_limit: ConnectionLimit,
     pub(crate) memory: MemoryPlan,
     pub(crate) nodes_per_process: NonZeroU16,
@@ -97,7 +98,7 @@ impl Service {
                 config,
                 clients.process.as_ref(),
             ),
-            watch_memory: Arc::new(Budget::new(memory.watched_key_bytes)),
+            watch_memory: Limit::new(Quota::within(memory.watched_key_bytes)),
             memory: memory.clone(),
             nodes_per_process: config.nodes_per_process,
             threads: clients.process.as_ref().map(|it| it.threads::<Self>()),

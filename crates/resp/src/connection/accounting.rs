@@ -8,7 +8,7 @@ use std::{
 use quorate_listener::internal::{FULL_SOCKET_BYTES, MAX_STALL, MIN_PROGRESS_BYTES};
 use quorate_node::{
     Node,
-    internal::{Buffer, Pressure},
+    internal::{Buffer, Holder, Pressure},
 };
 use quorate_redis::{Command, Reply, RequestLimits};
 use quorate_runtime::internal::Lease;
@@ -175,12 +175,13 @@ impl Connection<'_> {
     /// Brings the reservation for the watched keys up to date. Without room, drops them all and returns `false`.
     #[inline]
     pub(super) fn reserve_watches(&mut self) -> bool {
-        let fits = self.watch_memory.resize(self.session.watched_bytes().saturating_sub(OWN_BYTES));
+        let bytes = self.session.watched_bytes().saturating_sub(OWN_BYTES);
+        let fits = self.watch_memory.resize(Holder::SOLE, bytes);
         if !fits {
             self.client
                 .note_limited("rejecting a WATCH, because the memory for watched keys is full");
             self.session.fail_watches();
-            self.watch_memory.resize(0);
+            self.watch_memory.shrink_to(0);
         }
         fits
     }
