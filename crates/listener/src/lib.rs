@@ -32,7 +32,7 @@ pub mod internal {
         limit::{Limit, Permit},
         listener::{Listener, log_panic},
         outage::Outage,
-        process::{MovableSocket, Placement, SharedProcess, Threads},
+        process::{MovableSocket, Placement, SharedProcess, Threads, serve_moved},
         protocol::{Handler, Protocol, Remote, Stream},
         redis_status::{CommandLabels, RedisStatus},
         reports::Report,

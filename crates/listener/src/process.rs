@@ -15,7 +15,11 @@ use quorate_record::NodeId;
 use quorate_runtime::internal::ProcessMember;
 
 use self::threads::Offers;
-pub use self::{placement::Placement, socket::MovableSocket, threads::Threads};
+pub use self::{
+    placement::Placement,
+    socket::MovableSocket,
+    threads::{Threads, serve_moved},
+};
 
 /// One node's connection to the other nodes of its process.
 #[derive(Clone)]

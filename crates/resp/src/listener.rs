@@ -12,7 +12,7 @@ use std::{
 
 use quorate_listener::internal::{
     Bound, Handler, Limit, Listener, ListenerSettings, Permit, Placement, Protocol, Remote, Stream,
-    Threads, log_failure,
+    Threads, log_failure, serve_moved,
 };
 use quorate_node::internal::{Holder, Quota};
 use quorate_redis::Reply;
@@ -53,11 +53,6 @@ pub async fn serve(
     shutdown: impl Future<Output = ()> + Clone,
 ) {
     let service = Arc::new(service);
-    let serve_moved = async {
-        if let Some(threads) = &service.threads {
-            threads.offer(Arc::clone(&service) as _, service.limits.drain, shutdown.clone()).await;
-        }
-    };
     let settings = ListenerSettings {
         max_connections: service.connection_limit.max,
         ..service.limits.clone()
@@ -70,7 +65,7 @@ pub async fn serve(
         || is_ready() || service.threads.as_ref().is_some_and(Threads::has_ready_neighbor);
     let on_listening = || service.status.is_listening.store(true, Ordering::Relaxed);
     tokio::join!(
-        serve_moved,
+        serve_moved(service.threads.as_ref(), &service, service.limits.drain, shutdown.clone()),
         listener.serve_while_ready(bound, is_ready, on_listening, shutdown.clone())
     );
 }

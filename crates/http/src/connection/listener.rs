@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use quorate_listener::internal::{Handler, Listener, Placement, Protocol, Remote, log_panic};
+use quorate_listener::internal::{
+    Handler, Listener, Placement, Protocol, Remote, log_panic, serve_moved,
+};
 use quorate_transport::tune;
 use tokio::{
     io::DuplexStream,
@@ -45,15 +47,8 @@ pub async fn serve_node(
                 .await;
         }
     };
-    let serve_moved = async {
-        if let Some(threads) = service.threads() {
-            threads
-                .offer(Arc::clone(service) as _, service.settings().limits.drain, shutdown.clone())
-                .await;
-        }
-    };
     tokio::join!(
-        serve_moved,
+        serve_moved(service.threads(), service, service.settings().limits.drain, shutdown.clone()),
         serve_on(main, scope),
         serve_on(peers, Scope::Peers),
         serve_on(operators, Scope::Operators),

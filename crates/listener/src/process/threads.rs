@@ -59,9 +59,21 @@ impl Drop for Withdraw<'_> {
     }
 }
 
+/// Lets connections move to and from the current thread until `shutdown` completes. They then have the time `drain` to end.
+/// Without `threads`, this returns at once.
+pub async fn serve_moved<S: Any + Send + Sync>(
+    threads: Option<&Threads>,
+    service: &Arc<S>,
+    drain: Duration,
+    shutdown: impl Future<Output = ()>,
+) {
+    if let Some(threads) = threads {
+        threads.offer(Arc::<S>::clone(service), drain, shutdown).await;
+    }
+}
+
 impl Threads {
-    /// Lets connections move to and from the current thread until `shutdown` completes. They then have the time `drain` to end.
-    pub async fn offer(
+    async fn offer(
         &self,
         service: Arc<dyn Any + Send + Sync>,
         drain: Duration,
