@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::{Command, Reply};
+use crate::Reply;
 
 pub(crate) const RESULT_TOO_LARGE: Reply =
     fixed("OOM the result does not fit in the node's memory; use fewer keys");
@@ -100,9 +100,9 @@ pub(crate) fn quoting_two(texts: [&str; 3], first: &[u8], second: &[u8]) -> Repl
 }
 
 /// The error for invalid options of a subcommand.
-pub(crate) fn subcommand_syntax(command: &Command) -> Reply {
-    let help = format!("'. Try {} HELP.", command.spec().name().to_uppercase());
-    quoting("ERR unknown subcommand or wrong number of arguments for '", &command.args()[1], &help)
+pub(crate) fn subcommand_syntax(command: &str, subcommand: &[u8]) -> Reply {
+    let help = format!("'. Try {} HELP.", command.to_uppercase());
+    quoting("ERR unknown subcommand or wrong number of arguments for '", subcommand, &help)
 }
 
 pub(crate) fn unknown_command(name: &[u8], args: &[Bytes]) -> Reply {

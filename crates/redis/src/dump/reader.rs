@@ -9,7 +9,7 @@ use crate::{
     error::{self, CommandError},
 };
 
-/// Each element takes at least four bytes of a collection.
+/// Bounds the memory for the strings of a payload, before the exact size of its collection is known.
 const MAX_ELEMENTS: usize = MAX_ROOT_BYTES / 8;
 /// Marks a node of a list that is one large element.
 const PLAIN_NODE: usize = 1;

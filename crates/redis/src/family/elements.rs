@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The most that the replies of a transaction can have. Those of an operation are checked later, against their lower limit.
-const MAX_BYTES: usize = 2 * MAX_REPLY_BYTES;
+pub(super) const MAX_BYTES: usize = 2 * MAX_REPLY_BYTES;
 /// The [size](Reply::size_bytes) of a reply with an empty string.
 const ELEMENT_BYTES: usize = 16;
 /// A short string takes several times its size in memory, so a longer reply must fail before it is built.

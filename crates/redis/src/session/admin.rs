@@ -109,11 +109,7 @@ fn unblock_reason(subcommand: &Bytes, options: &[Bytes]) -> Result<Interruption,
         [reason] if keyword(reason) == b"timeout" => Ok(Interruption::Timeout),
         [reason] if keyword(reason) == b"error" => Ok(Interruption::Error),
         [_] => Err(error::fixed("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
-        _ => Err(error::quoting(
-            "ERR unknown subcommand or wrong number of arguments for '",
-            subcommand,
-            "'. Try CLIENT HELP.",
-        )),
+        _ => Err(error::subcommand_syntax("client", subcommand)),
     }
 }
 

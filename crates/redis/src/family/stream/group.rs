@@ -81,7 +81,7 @@ fn change_group(state: &mut KeyState, command: &Command) -> Result<Reply, Comman
             let exists = stream.has_consumer(name, consumer);
             (Reply::count(stream.remove_consumer(name, consumer)), exists)
         }
-        _ => return Err(error::subcommand_syntax(command).into()),
+        _ => return Err(error::subcommand_syntax("xgroup", &command.args()[1]).into()),
     };
     if has_changed {
         state.commit();
@@ -107,7 +107,7 @@ fn parse_options(command: &Command) -> Result<(bool, Option<u64>), Reply> {
                     number => entries_read = u64::try_from(number).ok(),
                 }
             }
-            _ => return Err(error::subcommand_syntax(command)),
+            _ => return Err(error::subcommand_syntax("xgroup", &command.args()[1])),
         }
     }
     Ok((may_create, entries_read))

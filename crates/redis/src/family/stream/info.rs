@@ -57,7 +57,7 @@ pub(crate) fn xinfo(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, C
             0 => full(stream, usize::MAX, room),
             count => full(stream, integer::magnitude(count), room),
         },
-        _ => Err(error::subcommand_syntax(command).into()),
+        _ => Err(error::subcommand_syntax("xinfo", &command.args()[1]).into()),
     }
 }
 

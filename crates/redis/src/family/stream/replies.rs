@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_tree::internal::{Entry, StreamId};
 
 use crate::{
-    MAX_REPLY_BYTES, Reply,
+    Reply,
     error::{self, CommandError},
     family::elements,
 };
@@ -36,7 +36,7 @@ impl Room {
 
     pub(super) fn add(&mut self, reply: Reply) -> Result<Reply, CommandError> {
         self.used_bytes += reply.size_bytes();
-        if self.used_bytes > 2 * MAX_REPLY_BYTES { Err(elements::TOO_LARGE) } else { Ok(reply) }
+        if self.used_bytes > elements::MAX_BYTES { Err(elements::TOO_LARGE) } else { Ok(reply) }
     }
 
     pub(super) fn entry(&mut self, entry: Entry<'_>) -> Result<Reply, CommandError> {
