@@ -7,6 +7,7 @@
 //! | `space` | writes while an owner is short of disk or memory |
 //! | `transactions` | transactions, and the sweeps for what they have left |
 //! | `trees` | the pages of large collections |
+//! | `waiters` | the reads and watches of blocking commands |
 //! | `fast` | reads and writes to the fast path, and its events to the coordinator |
 //! | `serving` | messages of peers, and requests of the node to itself |
 //! | `responses` | responses of peers |

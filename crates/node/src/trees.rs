@@ -115,7 +115,8 @@ impl RootChange {
             (tree.is_none() || new.is_some_and(|it| it.name().is_of_transaction()))
                 && tree_of(old).is_some_and(|it| Some(it) != tree)
         };
-        // A key that transactions keep busy is locked after every round. The steps of a flush go before the next lock.
+        // A locked root counts too, because a key that transactions keep busy is locked after every round. The steps of a flush go
+        // before the next lock.
         let flushed = root.zip(value).filter(|_| new.is_some_and(|it| !it.is_sibling_set()));
         let current =
             flushed.map(|(root, value)| RootState::of(&root, value.bytes.len(), settings));

@@ -103,7 +103,8 @@ impl Node {
 
     /// Whether a message is valid in any epoch, as those about layouts, levels, disk usage, pub/sub, scripts and locks are. So is the request for a
     /// dot, which cannot be repeated in a new epoch and counts toward no quorum, and a forwarded operation, which the
-    /// receiver coordinates in its own epoch.
+    /// receiver coordinates in its own epoch, with its result. The responses to a sync are counted in the sender's current
+    /// layout, and any copy of a page is valid.
     fn is_valid_in_any_epoch(&self, message: &PeerMessage) -> bool {
         match message {
             PeerMessage::Request { body, .. } => matches!(
