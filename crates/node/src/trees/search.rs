@@ -17,7 +17,7 @@ use super::io::{Completion, Io, Job, value_of};
 use crate::{
     KeyList,
     api::{
-        roots::root_value,
+        roots::{root_value, tree_of},
         tree_keys::{Home, TreeKey},
     },
     context::Context,
@@ -79,7 +79,7 @@ impl Search {
                 self.merge(tree, found, home, io, cx)
             }
             (Completion::Read(key, record), None) => {
-                let tree = record.as_ref().and_then(root_value).and_then(|it| it.root()?.tree());
+                let tree = record.as_ref().and_then(root_value).as_ref().and_then(tree_of);
                 if let Some((_, keys)) = tree.and_then(|it| self.wanted.get_mut(&it)) {
                     planted!(SearchKeepsOneKey, keys.clear());
                     keys.extend((!keys.contains(&key)).then_some(key));
