@@ -72,8 +72,12 @@ impl TryFrom<Reply> for ClientReply {
             Reply::Rejected(Rejection::NotAMember) => Self::Refused(Refusal::NotOwner),
             Reply::Rejected(Rejection::NoSpace(_)) => Self::Refused(Refusal::DiskFull),
             Reply::Rejected(
-                Rejection::NoMemory | Rejection::ExceedsMemory { .. } | Rejection::StuckLock,
+                Rejection::NoMemory
+                | Rejection::ExceedsMemory { .. }
+                | Rejection::StuckLock
+                | Rejection::SavingLevel,
             ) => Self::Refused(Refusal::Overloaded),
+            Reply::Rejected(Rejection::LostPage(_)) => Self::Refused(Refusal::Damaged),
             Reply::Rejected(_) => Self::Refused(Refusal::Malformed),
             other => return Err(Box::new(other)),
         })
