@@ -131,25 +131,23 @@ impl Source {
         let has_field_expiry =
             probe.is_some_and(|it| error_code(&it) == Some("NOPERM") || !is_unavailable(&it));
 
+        let list_step = match pace {
+            Pace::InParts => Some(step),
+            Pace::AtOnce if kind == Kind::List && fits_whole => None,
+            Pace::AtOnce => return Err(Failure::Shifted),
+        };
+
         let mut assembler = std::mem::take(&mut self.assembler);
-        let mut read = |source: &mut Self, step| {
-            assembler.discard();
-            let items = ItemSorter::new(kind);
-            let mut reader = Reader { source, key, kind, items, has_field_expiry };
-            match kind {
-                Kind::List => reader.read_list(len, step, &mut assembler)?,
-                Kind::Stream => {
-                    reader.read_stream(step.unwrap_or(MAX_STEP_ITEMS), &mut assembler)?
-                }
-                _ => reader.scan(step, &mut assembler)?,
-            }
-            Ok(reader.items.finish(&mut assembler)?.map(|it| (kind, it)))
+        assembler.discard();
+        let items = ItemSorter::new(kind);
+        let mut reader = Reader { source: self, key, kind, items, has_field_expiry };
+        let read = match kind {
+            Kind::List => reader.read_list(len, list_step, &mut assembler),
+            Kind::Stream => reader.read_stream(step, &mut assembler),
+            _ => reader.scan(step, &mut assembler),
         };
-        let elements = match pace {
-            Pace::InParts => read(self, Some(step)),
-            Pace::AtOnce if kind == Kind::List && fits_whole => read(self, None),
-            Pace::AtOnce => Err(Failure::Shifted),
-        };
+        let items = reader.items;
+        let elements = read.and_then(|()| Ok(items.finish(&mut assembler)?.map(|it| (kind, it))));
         self.assembler = assembler;
         elements
     }
@@ -186,7 +184,7 @@ impl Reader<'_> {
         }
     }
 
-    fn scan(&mut self, step: Option<u64>, assembler: &mut Assembler) -> Step<()> {
+    fn scan(&mut self, step: u64, assembler: &mut Assembler) -> Step<()> {
         let name = match self.kind {
             Kind::Hash => "HSCAN",
             Kind::SortedSet => "ZSCAN",
