@@ -127,10 +127,10 @@ impl Limits {
                 .into();
         let verdict = match Staged::test(&self.client).await {
             Ok(()) => Ok(()),
-            Err(ClientError::BadRequest { status: 404, .. }) => {
-                Err(ClientError::Rejected { detail, acks: None })
-            }
-            Err(error) if needs_upgrade(&error) => {
+            Err(error)
+                if matches!(error, ClientError::BadRequest { status: 404, .. })
+                    || needs_upgrade(&error) =>
+            {
                 Err(ClientError::Rejected { detail, acks: None })
             }
             Err(error) => return Err(failed("import", &entry.key, error)),

@@ -149,7 +149,7 @@ fn succeeded(result: BatchResult) -> Option<BatchResult> {
 }
 
 /// Reads `keys` like a [`batch`], but returns the roots of collections.
-pub(crate) async fn batch_stored(
+async fn batch_stored(
     client: &Client,
     keys: &[Key],
     consistency: Consistency,

@@ -5,7 +5,7 @@ mod hold;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_client::{BatchItem, Client, ClientError, Consistency};
+use quorate_client::{Client, ClientError, Consistency};
 use quorate_node::internal::{TreeKey, root_of};
 use quorate_record::{Key, Sibling};
 use quorate_redis::Value;
@@ -16,7 +16,7 @@ use super::{summarized_items, summary};
 use crate::{
     TransferError,
     error::failed,
-    patience::{at_most, batch, read_stored, read_values},
+    patience::{at_most, batch_read, read_stored, read_values},
 };
 
 /// A smaller tree is first read without a hold, because unused pages stay for some seconds anyway.
@@ -151,8 +151,7 @@ async fn read_batch(
     addresses: Vec<PageAddress>,
 ) -> Result<Vec<(PageAddress, Option<Bytes>)>, TransferError> {
     let keys = Vec::from_iter(addresses.iter().map(|it| TreeKey::Page(*it).key()));
-    let items = keys.iter().map(|key| BatchItem::get(key.as_bytes())).collect();
-    let (reads, mut pages) = (batch(&client, items, Consistency::Quorum).await, Vec::new());
+    let (reads, mut pages) = (batch_read(&client, &keys).await, Vec::new());
     for ((address, key), read) in addresses.into_iter().zip(keys).zip(reads) {
         let values = read_values(&client, &key, read, Consistency::Quorum).await?;
         pages.push((address, values.into_iter().next().map(|it| it.value)));

@@ -17,7 +17,6 @@ use crate::{
 };
 
 /// The facts about a key whose lines have been written.
-#[derive(Default)]
 pub(super) struct KeyOutcome {
     pub(super) has_value: bool,
     /// Whether it has a collection that has lost pages.

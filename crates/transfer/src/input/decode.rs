@@ -74,19 +74,17 @@ pub(super) fn foreign_format(start: &[u8]) -> Option<&'static str> {
 
 /// Explains what to do with a directory that was given as an input file.
 pub fn directory_advice(path: &Path) -> &'static str {
-    let mut files = fs::read_dir(path).into_iter().flatten().flatten();
+    let has_file = |prefix: &[u8]| {
+        let mut files = fs::read_dir(path).into_iter().flatten().flatten();
+        files.any(|it| it.file_name().as_encoded_bytes().starts_with(prefix))
+    };
     if path.join("backup").is_file() {
         "is a node backup directory; use `quorate restore` for it, or import a file from `quorate backup --all`"
     } else if path.join("meta").is_file() {
         "is a node's data directory; start the node, and copy its data with `quorate backup --all`"
-    } else if fs::read_dir(path)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .any(|it| it.file_name().as_encoded_bytes().starts_with(b"changes-"))
-    {
+    } else if has_file(b"changes-") {
         "is an archive; add --as-of with a time, or with latest"
-    } else if files.any(|file| file.file_name().as_encoded_bytes().starts_with(b"kv_")) {
+    } else if has_file(b"kv_") {
         "is a mini-dynamo data directory; add --from-reference"
     } else {
         "is a directory; name the files to import, or use `quorate restore` for a node backup"
