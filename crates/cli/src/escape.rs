@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use base64::{Engine, engine::general_purpose::STANDARD};
+
 /// Returns valid UTF-8 as text, and escapes everything else as `printf %b` reads it: `\\`, `\t`, `\n`, `\r`, and `\xNN`
 /// for each byte of another control character or of invalid UTF-8.
 pub(crate) fn bytes(bytes: &[u8]) -> String {
@@ -54,6 +56,12 @@ pub(crate) fn json(json: &str) -> String {
         }
     }
     text
+}
+
+/// The name and the value of a key's field in JSON.
+pub(crate) fn key_field(key: &[u8]) -> (&'static str, String) {
+    str::from_utf8(key)
+        .map_or_else(|_| ("key_base64", STANDARD.encode(key)), |text| ("key", text.to_owned()))
 }
 
 /// Whether a character is a control character, separates lines, or changes the direction of the text after it.

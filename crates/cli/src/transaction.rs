@@ -55,10 +55,8 @@ pub(crate) fn run(args: &TransactionArgs) -> Result<ExitCode> {
 
 /// The value is in base64, as in `get --json`.
 fn json_line(key: &[u8], operation: &ItemOperation, result: &ItemResult) -> String {
-    let mut line = match str::from_utf8(key) {
-        Ok(key) => json!({ "key": key }),
-        Err(_) => json!({ "key_base64": STANDARD.encode(key) }),
-    };
+    let (field, key) = escape::key_field(key);
+    let mut line = json!({ field: key });
     line["version"] = result.version.map(|it| it.to_string()).into();
     if *operation == ItemOperation::Get {
         line["match"] = result.to_match().to_string().into();

@@ -9,7 +9,6 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use base64::{Engine, engine::general_purpose::STANDARD};
 use quorate_client::{Position, WatchError, WatchEvent};
 use quorate_record::Version;
 use serde_json::Value;
@@ -169,12 +168,9 @@ impl<'a> Change<'a> {
     }
 
     fn json(&self, position: Option<&Position>) -> Vec<u8> {
-        let key = match str::from_utf8(self.key) {
-            Ok(text) => format!("\"key\":{}", Value::from(text)),
-            Err(_) => format!("\"key_base64\":\"{}\"", STANDARD.encode(self.key)),
-        };
+        let (field, key) = escape::key_field(self.key);
         let fields = [
-            Some(key),
+            Some(format!("\"{field}\":{}", Value::from(key))),
             self.version.map(|version| format!("\"version\":\"{version}\"")),
             Some(format!("\"deleted\":{}", self.is_deleted)),
             self.expires_ms.map(|ms| format!("\"expires_ms\":{ms}")),

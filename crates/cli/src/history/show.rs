@@ -7,7 +7,6 @@ use std::{
 };
 
 use anyhow::Result;
-use base64::{Engine, engine::general_purpose::STANDARD};
 use quorate_record::Sibling;
 use quorate_transfer::{
     internal::{KeyVersion, Selection, Span, each_version},
@@ -160,7 +159,7 @@ fn version_text(key: &[u8], version: &KeyVersion, selection: &Selection) -> Stri
             Some((kind, size)) => {
                 format!("({} of {} elements, {} bytes)", kind.name(), size.elements, size.bytes)
             }
-            None => escape::bytes(&it.value).to_string(),
+            None => escape::bytes(&it.value),
         };
         format!("{time}\t{verb}{key}\t{value}{}{commit}\n", expiry.unwrap_or_default())
     };
@@ -182,16 +181,10 @@ fn version_json(key: &[u8], version: &KeyVersion) -> String {
         fields.retain(|name, _| !name.starts_with("value"));
         (line["elements"], line["bytes"]) = (size.elements.into(), size.bytes.into());
     }
-    let (field, key) = key_field(key);
+    let (field, key) = escape::key_field(key);
     line[field] = key.into();
     line["version"] = version.version.to_string().into();
     version.commit.into_iter().for_each(|id| line["transaction"] = id.to_string().into());
     (line["time"], line["unix_ms"]) = (times::show_ms(version.at_ms).into(), version.at_ms.into());
     escape::json(&format!("{line}\n"))
-}
-
-/// The name and the value of a key's field in JSON.
-pub(super) fn key_field(key: &[u8]) -> (&'static str, String) {
-    str::from_utf8(key)
-        .map_or_else(|_| ("key_base64", STANDARD.encode(key)), |text| ("key", text.to_owned()))
 }

@@ -15,7 +15,7 @@ use quorate_transfer::internal::{Conflict, Lease, Undo, UndoOutcome, UndoScope, 
 use serde::Serialize;
 use serde_json::json;
 
-use super::{OpenArchive, read_progress, show::key_field};
+use super::{OpenArchive, read_progress};
 use crate::{
     Usage,
     args::UndoArgs,
@@ -196,12 +196,12 @@ fn line(UndoneKey { key, group, outcome }: &UndoneKey, args: &UndoArgs) -> Optio
     };
     let key = database.name_of(key.as_bytes());
     if args.json {
-        let (field, key) = key_field(key);
+        let (field, key) = escape::key_field(key);
         let mut line = json!({ field: key, "action": action });
         reason.into_iter().for_each(|reason| line["reason"] = reason.into());
         group.iter().for_each(|group| line["group"] = (*group).into());
         if let Some((key, reason)) = cause {
-            let (field, key) = key_field(key);
+            let (field, key) = escape::key_field(key);
             line["blocked_by"] = json!({ field: key, "reason": reason });
         }
         return Some(escape::json(&format!("{line}\n")));
