@@ -199,11 +199,7 @@ fn counters(view: &View<'_>, registry: &mut Registry) {
 }
 
 fn gauges(view: &View<'_>, registry: &mut Registry) {
-    let mut add = |name: &str, help: &str, value: u64| {
-        let gauge: Gauge = Gauge::default();
-        gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
-        registry.register(name, help, gauge);
-    };
+    let mut add = |name: &str, help: &str, value: u64| add_known(registry, name, help, Some(value));
     add(
         "spread_connections",
         "Connections that this process has assigned to this node's thread",
