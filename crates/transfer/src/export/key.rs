@@ -38,6 +38,7 @@ pub(super) async fn write_key(
     mut values: Vec<Sibling>,
     mut sink: impl FnMut(Vec<u8>) -> Result<(), TransferError>,
 ) -> Result<KeyOutcome, TransferError> {
+    values.retain(|it| !is_ledger_data(key, &it.value));
     let (mut parts, mut pages) = (PartLines::new(key.clone()), Vec::new());
     let each = |event| match (form, event) {
         (Form::Elements, Event::Part(part)) => sink(parts.part(part)),
@@ -51,7 +52,6 @@ pub(super) async fn write_key(
     let read = TreeRead { client, key, form, consistency: Consistency::Quorum };
     let lost = read.run(&mut values, each).await?;
 
-    values.retain(|it| !is_ledger_data(key, &it.value));
     let line = match (lost, form) {
         (Some(lost), Form::Elements) => Some(parts.end(values.remove(0), lost)),
         (Some(_), Form::Stored) => Some(TreeLine::Root(key.clone(), values.remove(0)).encode()),

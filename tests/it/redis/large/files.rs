@@ -57,6 +57,15 @@ fn an_export_restores_every_type_and_an_import_keeps_its_usual_conditions() {
 }
 
 #[test]
+fn an_export_omits_a_collection_under_a_key_that_is_reserved_for_imports() {
+    let source = cluster(1).start();
+    let mut request = vec![b"RPUSH".to_vec(), b"quorate-import/\xffquorate/000".to_vec()];
+    request.extend((0..1_500).map(|it| format!("{it:<1000}").into_bytes()));
+    assert_eq!(source.node("n1").redis().call(&request).kind, b':');
+    assert!(quorate(&source, "export", 0).stderr.contains("exported 0 values"));
+}
+
+#[test]
 fn collections_and_siblings_replace_each_other_and_max_value_bytes_limits_no_collection() {
     let (source, target) =
         (cluster(1).start(), cluster(1).field("max_value_bytes", 100_000).start());
