@@ -55,7 +55,7 @@ pub mod internal {
         cut::{KeyState, OpenLocks, merge},
         follower::{Action, BaseBounds, Batch, Follower, FollowerOptions, Notice},
         header::{Base, FileSummary, Header, Jump},
-        pages::{FilePages, PageSearch},
+        pages::{FilePages, PageSearch, page_of},
         undo::{Conflict, GroupMember, GroupVerdict, KeyChange, LaterDeletes, Links, UndoOutcome},
     };
 }

@@ -25,9 +25,15 @@ impl FilePages {
     /// Adds any record. A page never changes, so its version does not matter. Deletes are ignored: one can have a lower version than
     /// the root that has made the page unused.
     pub fn add(&mut self, key: &Key, record: &Record) {
-        let Some(TreeKey::Page(address)) = TreeKey::parse(key) else { return };
-        self.0.extend(record.clone().into_written().0.value.map(|page| (address, page)));
+        self.0.extend(page_of(key, record));
     }
+}
+
+/// The page that a record writes. An atomic read may have stored it again, with attributes before its bytes.
+#[must_use]
+pub fn page_of(key: &Key, record: &Record) -> Option<(PageAddress, Bytes)> {
+    let TreeKey::Page(address) = TreeKey::parse(key)? else { return None };
+    Some((address, record.clone().into_written().0.value?))
 }
 
 impl PageSearch {
@@ -76,5 +82,25 @@ impl PageSearch {
         let children = Vec::from_iter(page.children().map(|id| PageAddress { id, ..address }));
         self.wanted.extend(children.iter().filter(|it| !self.found.contains(it)));
         Some(children)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_record::Attributes;
+    use quorate_tree::internal::{FlushId, PageId, TreeId};
+
+    use super::*;
+    use crate::commit::tests::version;
+
+    #[test]
+    fn a_page_that_was_stored_again_has_the_same_bytes() {
+        let address = PageAddress { tree: TreeId(1), id: PageId { flush: FlushId(2), number: 3 } };
+        let (key, page) = (TreeKey::Page(address).key(), Bytes::from_static(b"page"));
+        let (mut record, mut attributes) = (Record::tombstone(version(2)), Attributes::default());
+        assert_eq!(page_of(&key, &record), None);
+
+        (record.value, attributes.name) = (Some(page.clone()), Some(version(1)));
+        assert_eq!(page_of(&key, &record.with_attributes(&attributes)), Some((address, page)));
     }
 }

@@ -10,8 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_history::internal::{BaseBounds, Follower, FollowerOptions, HistoryRecords, Notice};
-use quorate_node::internal::{TreeKey, root_of, serves_trees};
+use quorate_history::internal::{
+    BaseBounds, Follower, FollowerOptions, HistoryRecords, Notice, page_of,
+};
+use quorate_node::internal::{root_of, serves_trees};
 use quorate_record::{Key, Sibling, Timestamp};
 use quorate_tree::internal::Cursor;
 use tokio::time::timeout;
@@ -236,10 +238,10 @@ impl Snapshot {
 fn store_changes(records: &Bytes, changes: &mut Tape, pages: &mut PageFile) -> io::Result<()> {
     HistoryRecords(records.clone()).try_for_each(|decoded| {
         let (key, record, encoded) = decoded.ok_or(io::ErrorKind::InvalidData)?;
-        match (TreeKey::parse(&key), &record.value) {
-            (Some(TreeKey::Page(address)), Some(page)) => pages.insert(address, page),
-            _ if serves_trees(&key) => Ok(()),
-            _ => changes.push(&encoded),
+        match page_of(&key, &record) {
+            Some((address, page)) => pages.insert(address, &page),
+            None if serves_trees(&key) => Ok(()),
+            None => changes.push(&encoded),
         }
     })
 }
