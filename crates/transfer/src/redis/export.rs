@@ -207,7 +207,10 @@ impl<'a> Target<'a> {
 fn rejection(command: &str, reply: &redis::Value) -> Result<Option<String>> {
     match error_code(reply) {
         None => Ok(None),
-        Some("ERR" | "NOPERM") if !is_unavailable(reply) => Ok(Some(error_text(reply))),
+        // In a Redis Cluster, a large key with `}` but no hash tag is not in the slot of its temporary key.
+        Some("ERR" | "NOPERM" | "CROSSSLOT") if !is_unavailable(reply) => {
+            Ok(Some(error_text(reply)))
+        }
         // Such as `OOM`, `READONLY` and `MISCONF`, which every other key would get too.
         Some(_) => Err(refused(command, reply)),
     }
@@ -222,4 +225,18 @@ async fn count_near_misses(
         count += keys.len() as u64;
     }
     Ok(count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_error_that_every_key_would_get_ends_the_export() {
+        for (error, ends) in [("ERR a", false), ("CROSSSLOT a", false), ("READONLY a", true)] {
+            let reply = redis::parse_redis_value(format!("-{error}\r\n").as_bytes()).unwrap();
+            let is_rejected = rejection("RENAME", &reply).ok().map(|it| it.is_some());
+            assert_eq!(is_rejected, (!ends).then_some(true), "{error}");
+        }
+    }
 }
