@@ -187,5 +187,7 @@ fn parse(text: &str, is_wanted: impl Fn(&str) -> bool) -> Result<Option<Fields>,
     // As in the AWS CLI, every section inherits from this one.
     let inherited = sections.iter().filter(|(title, _)| *title == "DEFAULT");
     let fields = inherited.chain(wanted()).flat_map(|(_, fields)| fields.clone());
-    Ok(wanted().next().map(|_| fields.filter(|(_, value)| !value.is_empty()).collect()))
+    // The last line of a wrapped secret looks like a name with the value `=`, and names are logged.
+    let fields = fields.filter(|(_, value)| !value.trim_matches('=').is_empty());
+    Ok(wanted().next().map(|_| fields.collect()))
 }

@@ -400,6 +400,7 @@ dynamodb =
             "\u{feff}[default]\r\nendpoint_url = http://a:1\r\n",
             "[default]\nendpoint_url: http://a:1",
             "[default]\nendpoint_url =\n  http://a:1",
+            "[default]\naws_session_token = a\nsesame==\nendpoint_url = http://a:1",
             "[default]\n[DEFAULT]\nendpoint_url = http://a:1",
         ] {
             let settings = read(text).unwrap();
