@@ -70,19 +70,31 @@ async fn print_values(nodes: &Nodes, keys: &[ListedKey], format: Format) -> Resu
     let items = keys.iter().map(|listed| BatchItem::get(listed.key.as_bytes()));
     let results = nodes.client.batch(items, &PutOptions { timeout, ..PutOptions::default() }).await;
     let results = nodes.explain(results).await.context("cannot read the values")?;
-    for (ListedKey { key, .. }, result) in keys.iter().zip(results) {
+    for (ListedKey { key, version, .. }, result) in keys.iter().zip(results) {
         let found = match (result.status, result.version.zip(result.value)) {
-            (200, Some(found)) => Some(found),
+            (200, Some((version, value))) => Some((version, Some(value))),
             (404, _) => None,
             // The value did not fit into the response, or the read failed. A single read is retried at other nodes.
             _ => {
                 let options = GetOptions { timeout, ..GetOptions::default() };
-                let found = nodes.explain(nodes.client.get(key.as_bytes(), &options).await).await;
-                found.with_context(|| format!("get {key}"))?.map(|it| (it.version, it.value))
+                match nodes.client.get(key.as_bytes(), &options).await {
+                    Err(error) if error.is_large_collection() => {
+                        let name = escape::bytes(key.as_bytes());
+                        note(&format!(
+                            "{name} is a large Redis collection; its value is omitted\n"
+                        ));
+                        Some((*version, None))
+                    }
+                    found => {
+                        let found = nodes.explain(found).await;
+                        let found = found.with_context(|| format!("get {key}"))?;
+                        found.map(|it| (it.version, Some(it.value)))
+                    }
+                }
             }
         };
         if let Some((version, value)) = found
-            && !write(&format.line(key, &version, Some(&value)))?
+            && !write(&format.line(key, &version, value.as_deref()))?
         {
             return Ok(false);
         }

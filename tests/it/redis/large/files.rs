@@ -57,6 +57,19 @@ fn an_export_restores_every_type_and_an_import_keeps_its_usual_conditions() {
 }
 
 #[test]
+fn a_list_with_values_continues_after_a_large_collection() {
+    let source = cluster(1).start();
+    let mut redis = source.node("n1").redis();
+    let mut request = vec![b"RPUSH".to_vec(), b"a".to_vec()];
+    request.extend((0..1_500).map(|it| format!("{it:<1000}").into_bytes()));
+    assert_eq!(redis.call(&request).kind, b':');
+    redis.expect("SET b small", "+OK");
+    let listed = quorate(&source, "list --values", 0);
+    assert_eq!(listed.stdout, "a\nb\tsmall\n");
+    assert!(listed.stderr.contains("a is a large Redis collection"), "{}", listed.stderr);
+}
+
+#[test]
 fn an_export_omits_a_collection_under_a_key_that_is_reserved_for_imports() {
     let source = cluster(1).start();
     let mut request = vec![b"RPUSH".to_vec(), b"quorate-import/\xffquorate/000".to_vec()];
