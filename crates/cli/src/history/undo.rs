@@ -116,7 +116,8 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
             if undo.archived_ms < at_s * 1_000 && !was_behind {
                 warn_of_missing_changes(&undo);
             }
-            totals.restored -= conflicts.len() as u64;
+            // A step that has failed has not counted its keys.
+            totals.restored = totals.restored.saturating_sub(conflicts.len() as u64);
             totals.conflicts += conflicts.len() as u64;
             print(conflicts.iter().filter_map(|it| line(it, args)).collect::<String>())?;
             anyhow::Ok(())
