@@ -106,8 +106,10 @@ impl Survey {
             }
             (Stage::ReadingMarker, Completion::Read(_, marker)) => {
                 reviews.begin_survey();
-                value_of(marker)
-                    .and(own_share(cx))
+                // A forced recovery may have lost the marker.
+                let may_have_pages = value_of(marker).is_some() || cx.epoch.forced_changes > 0;
+                own_share(cx)
+                    .filter(|_| may_have_pages)
                     .map_or(Stage::Idle, |it| Stage::Listing(Listing::new(it)))
             }
             (Stage::Listing(listing), Completion::Listed(page)) => listing.add(page, reviews, cx),
