@@ -2,11 +2,14 @@
 
 use quorate_node::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS};
 use quorate_record::{Key, Sibling, Version};
+use quorate_redis::Value;
 
 use super::{Conflict, KeyChange, UndoOutcome};
 
 /// Each write counts toward [`MAX_TRANSACTION_BYTES`] with this overhead.
 const WRITE_OVERHEAD_BYTES: usize = 128;
+/// The estimated size of a staged collection in a transaction. The cluster checks the real size.
+const STAGED_ROOT_BYTES: usize = 8 << 10;
 
 /// The current state of a key of a group, without any values.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +27,8 @@ pub struct GroupMember {
     value_bytes: usize,
     /// The size of its write in the transaction.
     write_bytes: usize,
+    /// The part of that which moves into pages if the value is staged.
+    pageable_bytes: usize,
 }
 
 /// What an undo does with a group.
@@ -62,6 +67,13 @@ impl GroupMember {
         let type_bytes =
             restored.and_then(|it| it.media_type.as_ref()).map_or(0, |it| 2 + it.as_str().len());
         let bytes = change.key.as_bytes().len() + value_bytes + type_bytes + WRITE_OVERHEAD_BYTES;
+        let is_collection = |it: &Sibling| {
+            Value::new(it.value.clone(), it.media_type.clone(), None).collection_size().is_some()
+        };
+        let pageable_bytes = match value_bytes.checked_sub(STAGED_ROOT_BYTES) {
+            Some(bytes) if restored.is_some_and(is_collection) => bytes,
+            _ => 0,
+        };
         Self {
             key: change.key.detached(),
             version,
@@ -70,7 +82,14 @@ impl GroupMember {
             differs: change.differs,
             value_bytes,
             write_bytes: if is_unchanged { 0 } else { bytes },
+            pageable_bytes,
         }
+    }
+
+    /// Whether these keys fit into a transaction only if their collections are staged.
+    #[must_use]
+    pub fn need_staging(members: &[Self]) -> bool {
+        members.iter().map(|it| it.write_bytes).sum::<usize>() > MAX_TRANSACTION_BYTES
     }
 
     const fn is_unchanged(&self) -> bool {
@@ -107,7 +126,8 @@ impl GroupVerdict {
         {
             Self::Blocked(key.clone(), conflict)
         } else if members.len() > MAX_TRANSACTION_ITEMS
-            || members.iter().map(|it| it.write_bytes).sum::<usize>() > MAX_TRANSACTION_BYTES
+            || members.iter().map(|it| it.write_bytes - it.pageable_bytes).sum::<usize>()
+                > MAX_TRANSACTION_BYTES
         {
             Self::Conflict(Conflict::GroupTooLarge)
         } else {

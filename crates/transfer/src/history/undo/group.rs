@@ -125,26 +125,29 @@ impl Group {
                 verdict => return Ok(verdict),
             }
             self.stage(client, members, max_value_bytes, staged).await?;
-            let may_have_committed =
-                match send(client, &self.items(members, since, staged)?, members).await? {
-                    Written::Committed(results) => {
-                        if since.is_none() {
-                            self.note_restores(members, &results);
-                        }
-                        return Ok(GroupVerdict::Undo);
+            let written = match max_value_bytes {
+                None if GroupMember::need_staging(members) => Written::TooLarge(None),
+                _ => send(client, &self.items(members, since, staged)?, members).await?,
+            };
+            let may_have_committed = match written {
+                Written::Committed(results) => {
+                    if since.is_none() {
+                        self.note_restores(members, &results);
                     }
-                    Written::Rejected(verdict) => return Ok(verdict),
-                    // Collections that are stored in pages count toward neither the limit on a value nor that on a transaction.
-                    Written::TooLarge(limit)
-                        if max_value_bytes.is_none() && Staged::test(client).await.is_ok() =>
-                    {
-                        let share = (MAX_TRANSACTION_BYTES / 2 / members.len()) as u64;
-                        max_value_bytes = Some(limit.map_or(share, |it| it.min(share)));
-                        continue;
-                    }
-                    Written::TooLarge(limit) => return Ok(GroupVerdict::too_large(members, limit)),
-                    Written::ConditionFailed { may_have_committed } => may_have_committed,
-                };
+                    return Ok(GroupVerdict::Undo);
+                }
+                Written::Rejected(verdict) => return Ok(verdict),
+                // Collections that are stored in pages count toward neither the limit on a value nor that on a transaction.
+                Written::TooLarge(limit)
+                    if max_value_bytes.is_none() && Staged::test(client).await.is_ok() =>
+                {
+                    let share = (MAX_TRANSACTION_BYTES / 2 / members.len()) as u64;
+                    max_value_bytes = Some(limit.map_or(share, |it| it.min(share)));
+                    continue;
+                }
+                Written::TooLarge(limit) => return Ok(GroupVerdict::too_large(members, limit)),
+                Written::ConditionFailed { may_have_committed } => may_have_committed,
+            };
             let now = self.read(client, Consistency::Atomic).await?;
             if may_have_committed
                 && let Some(verdict) = GroupVerdict::after_lost_response(members, &now)
