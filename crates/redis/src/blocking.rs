@@ -37,7 +37,7 @@ impl Blocking {
     pub(crate) fn new(command: Command, database: Database) -> Result<Self, Reply> {
         let (non_blocking, timeout) = parse(&command)?;
         if command.has_more_keys_than(MAX_KEYS) {
-            let limit = format_args!("a command can wait for at most {MAX_KEYS} keys");
+            let limit = format!("a command can wait for at most {MAX_KEYS} keys");
             return Err(Reply::error("ERR", limit));
         }
         Ok(Self { command, database, timeout, non_blocking })
