@@ -65,6 +65,12 @@ pub(super) async fn stage(
 
     // The body counts against the memory for uploads until the reply.
     let received = service.collect(upload, Part::MAX_BYTES, timeout).await?;
+    if received.bytes.is_empty() {
+        return Err(Problem::new(
+            StatusCode::BAD_REQUEST,
+            "the body must be a part of a collection",
+        ));
+    }
     let mut update = UpdateCommand::append(key, Append { offset, part: received.bytes.clone() });
     update.options.timeout = timeout;
     let principal = service.current_rights(parts)?;

@@ -81,6 +81,7 @@ fn a_transaction_moves_only_a_whole_collection_from_a_staging_key() {
         node.request("POST", &format!("/collections/stage?id=7&offset={offset}"), part).status
     };
     assert_eq!([0, 1, 1, 3].map(stage), [204, 204, 204, 412]);
+    assert_eq!(node.request("POST", "/collections/stage?id=7&offset=2", "").status, 400);
 
     let staging = base64::Engine::encode(
         &base64::prelude::BASE64_STANDARD,
