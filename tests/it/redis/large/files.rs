@@ -201,9 +201,15 @@ async fn a_backup_goes_through_an_embedded_node_and_earlier_releases_reject_it()
     assert!(quorate(&source, "backup node-backup", 0).stderr.contains("can lose\nelements"));
     let path = source.folder().join("backup");
     if let Some(earlier) = earlier_release() {
-        let mut import = Command::new(earlier);
-        let output = import.arg("import").arg(&path).current_dir(target.folder()).output().unwrap();
-        assert!(String::from_utf8_lossy(&output.stderr).contains("unknown field `part`"));
+        // The oldest releases cannot read the cluster's `nodes.json`, and the first has no `import`.
+        let (mut import, addr) = (Command::new(earlier), target.node("n1").addr().to_string());
+        let output = import.arg("import").arg(&path).args(["--node", &addr]).output().unwrap();
+        let causes = ["unknown field `part`", "is not there yet"];
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && causes.iter().any(|it| stderr.contains(it)),
+            "{stderr}"
+        );
     }
 
     let config = Config::single().without_client_api();
