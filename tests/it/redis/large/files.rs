@@ -60,9 +60,7 @@ fn an_export_restores_every_type_and_an_import_keeps_its_usual_conditions() {
 fn a_list_with_values_continues_after_a_large_collection() {
     let source = cluster(1).start();
     let mut redis = source.node("n1").redis();
-    let mut request = vec![b"RPUSH".to_vec(), b"a".to_vec()];
-    request.extend((0..1_500).map(|it| format!("{it:<1000}").into_bytes()));
-    assert_eq!(redis.call(&request).kind, b':');
+    add(&mut redis, "RPUSH a", 0..1_500);
     redis.expect("SET b small", "+OK");
     let listed = quorate(&source, "list --values", 0);
     assert_eq!(listed.stdout, "a\nb\tsmall\n");
