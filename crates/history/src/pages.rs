@@ -29,7 +29,9 @@ impl FilePages {
     }
 }
 
-/// The page that a record writes. An atomic read may have stored it again, with attributes before its bytes.
+/// Returns the address and contents of the page in `record`, if it has one.
+///
+/// This strips the attributes that an atomic read adds when it writes the page back.
 #[must_use]
 pub fn page_of(key: &Key, record: &Record) -> Option<(PageAddress, Bytes)> {
     let TreeKey::Page(address) = TreeKey::parse(key)? else { return None };

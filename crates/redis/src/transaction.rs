@@ -17,7 +17,7 @@ const NOT_ATOMIC: Reply = error::fixed(
 const TOO_LARGE: Reply = error::fixed("ERR a transaction can have at most 16 MiB of commands");
 const QUEUED: Reply = Reply::status("QUEUED");
 
-/// The maximum [size](Command::size_bytes) of the queued commands. In a store that has transactions, the text of a script counts once.
+/// The maximum [size](Command::size_bytes) of the queued commands. In a store that has transactions, the text of a cached script counts once.
 const MAX_BYTES: usize = 16 << 20;
 
 /// The commands that a connection has queued since `MULTI`. Create it with `default`.

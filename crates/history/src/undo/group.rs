@@ -27,7 +27,7 @@ pub struct GroupMember {
     value_bytes: usize,
     /// The size of its write in the transaction.
     write_bytes: usize,
-    /// The part of that which moves into pages if the value is staged.
+    /// The part of `write_bytes` that leaves the transaction if the value is staged.
     pageable_bytes: usize,
 }
 
@@ -86,7 +86,7 @@ impl GroupMember {
         }
     }
 
-    /// Whether these keys fit into a transaction only if their collections are staged.
+    /// Whether the writes of `members` exceed the size of a transaction unless their collections are staged.
     #[must_use]
     pub fn need_staging(members: &[Self]) -> bool {
         members.iter().map(|it| it.write_bytes).sum::<usize>() > MAX_TRANSACTION_BYTES

@@ -141,7 +141,7 @@ pub(crate) fn level(command: &Command) -> u32 {
     level_of_words(command.args()).max(of_libraries)
 }
 
-/// The highest level of the commands that these arguments of a script name.
+/// The highest level required by any command whose name appears in `args`.
 pub(crate) fn level_of_words(args: &[Bytes]) -> u32 {
     let words = args.iter().flat_map(|arg| arg.split(|byte| b"'\"[]".contains(byte)));
     words.filter_map(CommandSpec::find).map(|spec| spec.level).fold(0, u32::max)
