@@ -190,6 +190,32 @@ fn a_node_whose_data_directory_is_deleted_does_not_count() {
 }
 
 #[test]
+fn a_node_reports_that_an_earlier_segment_is_deleted_and_gets_its_records_after_a_restart() {
+    let mut cluster = Cluster::of(3).flag("--timeout=30s").start();
+    await_ok(&cluster, "n2");
+    let log = cluster.node("n3").data_dir().join("log");
+    let [first, second] = [1, 2].map(|number| log.join(format!("{number:016x}.qlog")));
+    let put = |key: &str, bytes| {
+        let path = format!("/kv/{key}?w=all");
+        cluster.node("n1").request("PUT", &path, vec![b'x'; bytes]).expect_status(204);
+    };
+    put("cat", 1);
+    let mut keys = 0..100;
+    while !second.exists() {
+        put(&keys.next().unwrap().to_string(), 1 << 20);
+    }
+    fs::remove_file(first).unwrap();
+    await_warning(cluster.node("n1"), "disk_failed", "0000000000000001.qlog");
+    assert_objects(&cluster, "n2", "n3");
+    assert!(cluster.node("n3").is_ready());
+
+    cluster.stop("n3");
+    cluster.start("n3");
+    await_ok(&cluster, "n2");
+    eventually("n3 has the record", PATIENCE, || cluster.node("n3").held_value("cat").is_some());
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 fn a_node_whose_log_has_failed_does_not_count() {
     let mut cluster = Cluster::of(3).lay_out();

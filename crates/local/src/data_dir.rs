@@ -150,6 +150,9 @@ impl DataDir {
     /// unless the operation belongs to [`Lane::Inline`].
     #[must_use]
     pub fn execute(&self, id: u64, op: StoreOp) -> Option<StoreResult> {
+        if let Err(why) = self.check_directory(id, &op) {
+            return Some(StoreResult::Written(Err(why).into()));
+        }
         match op {
             StoreOp::SaveLevels { levels } => {
                 let saved = level_file::save(&*self.fs, &self.path, levels);
@@ -193,7 +196,7 @@ impl DataDir {
                 );
                 rejection(self.store().keep_notes(id, notes.horizon, &bytes))
             }
-            op => match self.check_directory(&op).and_then(|()| self.check_space(&op)) {
+            op => match self.check_space(&op) {
                 Ok(()) => self.local.execute(id, op),
                 Err(why) => Some(StoreResult::Written(Err(why).into())),
             },
@@ -203,7 +206,8 @@ impl DataDir {
     /// The ids and results of the writes that have completed since the last call.
     pub fn completions(&self) -> impl Iterator<Item = (u64, StoreResult)> + use<> {
         let completions = self.local.completions(&|error| self.fault_watch().write_failed(error));
-        completions.map(|(id, outcome)| (id, StoreResult::Written(outcome)))
+        let check = self.completion_check();
+        completions.map(move |(id, outcome)| (id, StoreResult::Written(check(id, outcome))))
     }
 
     fn forget(&self, ranges: &[RangeInclusive<u64>], limit: usize) -> StoreResult {

@@ -1,17 +1,20 @@
 //! Detects that the disk does not store writes, and why (decision 64).
 
 use std::{
+    collections::VecDeque,
     error::Error,
     io::{self, ErrorKind},
+    path::PathBuf,
     sync::{MutexGuard, PoisonError},
 };
 
-use quorate_node::{Fullness, Refusal, StoreOp};
+use quorate_node::{Fullness, PutOutcome, Refusal, StoreOp};
 use quorate_storage::{LogError, RealFs};
 
 use crate::{
     DataDir,
-    pinned_fs::{FileId, NEWEST_FILE, file_id},
+    open::HINTS_DIR,
+    pins::{FileId, NEWEST_FILE, file_id},
     replaced::{self, Owner},
 };
 
@@ -19,6 +22,8 @@ use crate::{
 const FAILED_CHECKS: u8 = 2;
 /// Inodes are low if fewer than this are free, and less than a tenth of all.
 const LOW_INODES: u64 = 1_000;
+/// More than the ceilings and notes that a node writes at once.
+const MAX_PERMITTED: usize = 16;
 
 /// Why a node's disk does not store writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +38,8 @@ pub enum DiskFault {
     Rejecting(String),
     /// The hint log has failed with this error. The node still stores records.
     HintLogFailed(String),
+    /// This earlier segment, or this segment of the hint log, is gone. The node still stores writes, and can read the file while it is open.
+    SegmentDeleted(PathBuf),
 }
 
 #[derive(Debug, Default)]
@@ -44,7 +51,11 @@ pub(crate) struct FaultWatch {
     rejecting: Option<String>,
     /// The number of probes in a row that have failed, and the last one's error.
     failed_probes: Option<(u8, String)>,
+    /// The result of the last [`DataDir::check_replacement`].
     is_deleted: bool,
+    missing_segment: Option<PathBuf>,
+    /// The latest writes that were accepted although the directory was known to be gone.
+    permitted: VecDeque<u64>,
     /// The file `LOCK` that this process holds. It stays in place if only other files are replaced.
     own_lock: Option<FileId>,
     pub(crate) owner: Option<Owner>,
@@ -113,7 +124,9 @@ impl DataDir {
         let (last_seq, is_full) = (self.store().last_seq(), self.is_disk_full());
         self.fault_watch().check_writes(last_seq, is_full);
         let inodes = RealFs::inodes(self.path()).map(|(free, total)| judge_inodes(free, total));
-        self.fault_watch().inodes = inodes.unwrap_or_default();
+        let missing_segment = self.fs.pins.missing_segment();
+        let mut watch = self.fault_watch();
+        (watch.inodes, watch.missing_segment) = (inodes.unwrap_or_default(), missing_segment);
     }
 
     /// How short the disk was of inodes at the last check. This never blocks.
@@ -126,10 +139,9 @@ impl DataDir {
     /// Checks that the directory still has the open log, and marks a copy that has taken its place. This can block.
     #[doc(hidden)]
     pub fn check_replacement(&self) {
-        let log_dir = self.store().stats().log_dir;
-        let Ok(is_deleted) = self.fs.pin(&log_dir).and_then(|()| self.fs.is_replaced()) else {
-            return;
-        };
+        let (log_dir, pins) = (self.store().stats().log_dir, &self.fs.pins);
+        let pinned = pins.pin(&log_dir, &self.path().join(HINTS_DIR));
+        let Ok(is_deleted) = pinned.and_then(|()| pins.check()) else { return };
         let lock = file_id(&self.path().join("LOCK")).ok().flatten();
         let mut watch = self.fault_watch();
         let was_deleted = std::mem::replace(&mut watch.is_deleted, is_deleted);
@@ -165,8 +177,10 @@ impl DataDir {
     }
 
     /// Rejects an operation that a quorum may rely on if the directory is deleted. The open files would still accept it.
-    pub(crate) fn check_directory(&self, op: &StoreOp) -> Result<(), Refusal> {
-        // The node may still reserve versions and coordinate: a restart without the directory begins a new incarnation.
+    pub(crate) fn check_directory(&self, id: u64, op: &StoreOp) -> Result<(), Refusal> {
+        if !self.fs.pins.is_replaced() {
+            return Ok(());
+        }
         match op {
             StoreOp::Write { .. }
             | StoreOp::Merge { .. }
@@ -174,12 +188,24 @@ impl DataDir {
             | StoreOp::Promise { .. }
             | StoreOp::AdoptPromise { .. }
             | StoreOp::PromiseAhead { .. }
-            | StoreOp::PersistHint { .. }
-                if self.fault_watch().is_deleted =>
-            {
-                Err(Refusal::LogFailed)
+            | StoreOp::PersistHint { .. } => return Err(Refusal::LogFailed),
+            // The node may still reserve versions and coordinate: a restart without the directory begins a new incarnation.
+            StoreOp::ReserveClock { .. } | StoreOp::SaveNotes { .. } => {
+                let permitted = &mut self.fault_watch().permitted;
+                permitted.truncate(MAX_PERMITTED - 1);
+                permitted.push_front(id);
             }
-            _ => Ok(()),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns a check for the writes that have completed. It fails those that were in flight when the directory was deleted.
+    pub(crate) fn completion_check(&self) -> impl Fn(u64, PutOutcome) -> PutOutcome + use<> {
+        let permitted = self.fs.pins.is_replaced().then(|| self.fault_watch().permitted.clone());
+        move |id, outcome| match &permitted {
+            Some(ids) if !ids.contains(&id) => PutOutcome::Refused(Refusal::LogFailed),
+            _ => outcome,
         }
     }
 
@@ -191,10 +217,13 @@ impl DataDir {
         let of_hints = self.hints().poisoned().map(|it| DiskFault::HintLogFailed(cause_of(&it)));
         let watch = self.fault_watch();
         match poison {
-            _ if watch.is_deleted => Some(DiskFault::Deleted),
+            _ if self.fs.pins.is_replaced() => Some(DiskFault::Deleted),
             Some(error) => Some(DiskFault::LogFailed(cause_of(&error))),
             None if hangs || watch.hung_checks > 0 => Some(DiskFault::Hung),
-            None => watch.rejection().map(DiskFault::Rejecting).or(of_hints),
+            None => {
+                let of_segments = watch.missing_segment.clone().map(DiskFault::SegmentDeleted);
+                watch.rejection().map(DiskFault::Rejecting).or(of_hints).or(of_segments)
+            }
         }
     }
 

@@ -16,6 +16,7 @@ mod level_file;
 mod log_holds;
 mod open;
 mod pinned_fs;
+mod pins;
 mod purges;
 mod read_batch;
 mod replaced;

@@ -5,105 +5,67 @@
 
 use std::{
     io::{self, ErrorKind},
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    ops::Range,
+    path::Path,
+    sync::Arc,
 };
 
-use quorate_storage::fs::{DiskSpace, File, Fs, RealFs};
+use quorate_storage::fs::{DiskSpace, File, Fs};
 
-/// The file in which a log records its newest segment.
-pub(crate) const NEWEST_FILE: &str = "newest";
-
-/// The device and inode of a file.
-pub(crate) type FileId = (u64, u64);
-
-pub(crate) fn file_id(path: &Path) -> io::Result<Option<FileId>> {
-    match path.metadata() {
-        Ok(file) => Ok(Some((file.dev(), file.ino()))),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
-}
+use crate::pins::Pins;
 
 /// A file system on which a replaced data directory looks like a missing one.
 ///
 /// A replacement can fall between a check and its operation. The directory sync that makes a new file durable then fails.
 pub(crate) struct PinnedFs {
     inner: Arc<dyn Fs>,
-    /// Locked for the whole of a check, so that the log cannot release a segment that the check still expects.
-    log: Mutex<Option<PinnedLog>>,
+    pub(crate) pins: Arc<Pins>,
+}
+
+/// A file that checks the directory after each sync. The sync itself also succeeds in a deleted file.
+struct CheckedFile {
+    inner: Arc<dyn File>,
+    pins: Arc<Pins>,
 }
 
 impl PinnedFs {
     pub(crate) fn new(inner: Arc<dyn Fs>) -> Self {
-        Self { inner, log: Mutex::default() }
-    }
-
-    /// Makes operations fail whenever the open log in `dir` is replaced. Only the first successful call counts.
-    ///
-    /// No real path is accessed before this call, which the simulator never makes.
-    pub(crate) fn pin(&self, dir: &Path) -> io::Result<()> {
-        let mut pinned = self.log();
-        if pinned.is_none() {
-            let mut log = PinnedLog { dir: dir.to_owned(), newest: None, segment: None };
-            // The names are sorted, so the active segment is the last.
-            for name in RealFs.list(dir)? {
-                log.add(&dir.join(name));
-            }
-            *pinned = Some(log);
-        }
-        Ok(())
-    }
-
-    /// Whether the log's directory, or a file that the log writes to, was deleted, moved or replaced.
-    pub(crate) fn is_replaced(&self) -> io::Result<bool> {
-        self.log().as_mut().map_or(Ok(false), PinnedLog::is_replaced)
-    }
-
-    fn log(&self) -> MutexGuard<'_, Option<PinnedLog>> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn after_adding(&self, path: &Path) {
-        if let Some(log) = &mut *self.log() {
-            log.add(path);
-        }
-    }
-
-    fn before_removing(&self, path: &Path) {
-        if let Some(log) = &mut *self.log() {
-            log.segment.take_if(|segment| segment.path == path);
-        }
+        Self { inner, pins: Arc::default() }
     }
 
     fn checked(&self) -> io::Result<&dyn Fs> {
-        if self.is_replaced()? {
+        if self.pins.check()? {
             let cause = "the data directory was deleted, moved or replaced";
             return Err(io::Error::new(ErrorKind::NotFound, cause));
         }
         Ok(&*self.inner)
     }
+
+    fn checked_file(&self, inner: Arc<dyn File>) -> Arc<dyn File> {
+        Arc::new(CheckedFile { inner, pins: Arc::clone(&self.pins) })
+    }
 }
 
 impl Fs for PinnedFs {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        self.checked()?.create(path).inspect(|_| self.after_adding(path))
+        let file = self.checked()?.create(path)?;
+        self.pins.add(path);
+        Ok(self.checked_file(file))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        self.checked()?.open(path)
+        self.checked()?.open(path).map(|file| self.checked_file(file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let fs = self.checked()?;
-        self.before_removing(from);
-        fs.rename(from, to).inspect(|()| self.after_adding(to))
+        self.pins.remove(from);
+        fs.rename(from, to).inspect(|()| self.pins.add(to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let fs = self.checked()?;
-        self.before_removing(path);
+        self.pins.remove(path);
         fs.remove(path)
     }
 
@@ -128,55 +90,54 @@ impl Fs for PinnedFs {
     }
 }
 
-/// The files that tell a log from a copy of it. The log keeps them open, so no other file gets their inodes.
-struct PinnedLog {
-    dir: PathBuf,
-    newest: Option<PinnedFile>,
-    /// The active segment. Recovery detects by itself that an earlier one lacks frames.
-    segment: Option<PinnedFile>,
-}
-
-struct PinnedFile {
-    path: PathBuf,
-    /// Set by the first check. For a new file, that is the directory sync before the log relies on it.
-    id: Option<FileId>,
-}
-
-impl PinnedLog {
-    fn add(&mut self, path: &Path) {
-        let pinned = match path.strip_prefix(&self.dir).ok().and_then(Path::to_str) {
-            Some(NEWEST_FILE) => &mut self.newest,
-            Some(name) if is_segment(name) => &mut self.segment,
-            _ => return,
-        };
-        *pinned = Some(PinnedFile { path: path.to_owned(), id: None });
+impl File for CheckedFile {
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.inner.read_at(buf, offset)
     }
 
-    fn is_replaced(&mut self) -> io::Result<bool> {
-        for file in self.newest.iter_mut().chain(&mut self.segment) {
-            if file_id(&file.path)?.is_none_or(|found| *file.id.get_or_insert(found) != found) {
-                return Ok(true);
-            }
-        }
-        Ok(!self.dir.try_exists()?)
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        self.inner.read_cached_at(buf, offset)
     }
-}
 
-fn is_segment(name: &str) -> bool {
-    name.strip_suffix(".qlog")
-        .is_some_and(|number| number.len() == 16 && u64::from_str_radix(number, 16).is_ok())
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.inner.write_at(bytes, offset)
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        self.inner.allocate(range)
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.inner.set_len(bytes)
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        self.inner.size()
+    }
+
+    // An error would fail the log until a restart, although the directory can be moved back.
+    fn sync_data(&self) -> io::Result<()> {
+        self.inner.sync_data().inspect(|()| self.pins.check_active_segment())
+    }
+
+    fn avoid_copy_on_write(&self) -> bool {
+        self.inner.avoid_copy_on_write()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
 
+    use quorate_storage::RealFs;
+
     use super::*;
 
     fn pinned(log: &Path) -> PinnedFs {
         let pinned = PinnedFs::new(Arc::new(RealFs));
         pinned.create_dir_all(log).unwrap();
-        pinned.pin(log).unwrap();
+        pinned.create_dir_all(&log.with_file_name("hints")).unwrap();
+        pinned.pins.pin(log, &log.with_file_name("hints")).unwrap();
         pinned
     }
 
@@ -186,7 +147,7 @@ mod tests {
         let [log, moved] = ["log", "moved"].map(|name| dir.path().join(name));
         let pinned = pinned(&log);
         let is_replaced_after =
-            |change: io::Result<()>| change.and_then(|()| pinned.is_replaced()).unwrap();
+            |change: io::Result<()>| change.and_then(|()| pinned.pins.check()).unwrap();
         assert!(is_replaced_after(fs::rename(&log, &moved)));
         assert!(!is_replaced_after(fs::rename(&moved, &log)));
         assert!(!is_replaced_after(pinned.create(&log.join("newest")).map(drop)));
@@ -198,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_active_segment_is_pinned() {
+    fn only_the_active_segment_counts_as_replaced_and_others_as_missing() {
         let dir = tempfile::tempdir().unwrap();
         let [log, hints, spare] =
             ["log", "hints", "log/spare-1.qspare"].map(|name| dir.path().join(name));
@@ -211,14 +172,18 @@ mod tests {
         }
         pinned.rename(&first, &spare).unwrap();
         pinned.rename(&spare, &third).unwrap();
-        pinned.create_dir_all(&hints).unwrap();
-        for other in [hints.join(name(4)), spare] {
-            pinned.create(&other).unwrap();
-            fs::remove_file(other).unwrap();
+        for other in [spare, second, hints.join(name(4))] {
+            if !other.exists() {
+                pinned.create(&other).unwrap();
+            }
+            assert_eq!(pinned.pins.missing_segment(), None);
+            fs::rename(&other, dir.path().join("aside")).unwrap();
+            assert!(!pinned.pins.check().unwrap());
+            let is_segment = other.extension().is_some_and(|it| it == "qlog");
+            assert_eq!(pinned.pins.missing_segment(), is_segment.then(|| other.clone()));
+            fs::rename(dir.path().join("aside"), other).unwrap();
         }
-        fs::remove_file(second).unwrap();
-        assert!(!pinned.is_replaced().unwrap());
         fs::remove_file(third).unwrap();
-        assert!(pinned.is_replaced().unwrap());
+        assert!(pinned.pins.check().unwrap());
     }
 }

@@ -327,7 +327,9 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use quorate_layout::LayoutNode;
-    use quorate_node::{Command, Input, Instance, Output, ReadCommand, StoreOp, StoreResult};
+    use quorate_node::{
+        Command, Input, Instance, Output, ReadCommand, Refusal, StoreOp, StoreResult,
+    };
     use quorate_record::{Hint, HintKind, Key, Record, Version};
     use quorate_ring::RingNode;
     use quorate_storage::{
@@ -449,6 +451,41 @@ mod tests {
             data_dir.check_replacement();
             assert_eq!(data_dir.disk_fault(false), Some(DiskFault::Deleted));
             assert!(dir.join("replaced").exists());
+        }
+    }
+
+    #[test]
+    fn no_write_succeeds_once_the_directory_is_deleted_even_before_the_next_check() {
+        for is_hint in [false, true] {
+            let root = tempfile::tempdir().unwrap();
+            let dir = root.path().join("data");
+            let Started { node, data_dir, .. } = start_in(Arc::new(RealFs), &dir).unwrap();
+            let write = |ms| {
+                let timestamp = Timestamp::from_wall_ms(ms);
+                let record = Record::tombstone(Version { timestamp, writer: node.writer() });
+                let (key, target) = (Key::new("cat").unwrap(), NodeId::new("n2").unwrap());
+                let (kind, horizon) = (HintKind::BEST_EFFORT, Timestamp::ZERO);
+                match is_hint {
+                    true => StoreOp::PersistHint {
+                        hint: Hint { target, key, record, kind, added_ms: 1 },
+                    },
+                    false => StoreOp::Merge { key, record, horizon },
+                }
+            };
+            let outcome = |id, op| {
+                assert_eq!(data_dir.execute(id, op), None);
+                data_dir.store().sync().and_then(|()| data_dir.hints().sync()).unwrap();
+                data_dir.completions().find(|it| it.0 == id).unwrap().1
+            };
+            let written = |result: Result<(), Refusal>| StoreResult::Written(result.into());
+            assert_eq!(outcome(1, write(1)), written(Ok(())));
+            data_dir.check_replacement();
+
+            std::fs::remove_dir_all(&dir).unwrap();
+            assert_eq!(outcome(2, write(2)), written(Err(Refusal::LogFailed)));
+            assert_eq!(data_dir.disk_fault(false), Some(DiskFault::Deleted));
+            let ceiling = Timestamp::from_wall_ms(1_800_000_000_000);
+            assert_eq!(outcome(3, StoreOp::ReserveClock { ceiling }), written(Ok(())));
         }
     }
 

@@ -34,6 +34,10 @@ impl View<'_> {
             DiskFault::HintLogFailed(cause) => format!(
                 "The disk of {own} stores no hints or pending writes, because a write to the hint log failed: {cause}. Check or replace the disk, and restart the node."
             ),
+            DiskFault::SegmentDeleted(path) => format!(
+                "The log file {} of {own} has been deleted or moved. Put it back. Or restart the node, which then gets its records from the other replicas. If those have lost files too, run `quorate backup --all` first.",
+                path.display()
+            ),
         };
         Some(warning(kind, own, text))
     }
@@ -56,7 +60,8 @@ impl View<'_> {
     pub(crate) fn disk_readiness(&self) -> Result<(), String> {
         let is_out = match self.disk_fault() {
             // The node judges a hung disk itself, because it knows whether its peers are slow too.
-            None | Some(DiskFault::Hung | DiskFault::HintLogFailed(_)) => false,
+            None | Some(DiskFault::Hung) => false,
+            Some(DiskFault::HintLogFailed(_) | DiskFault::SegmentDeleted(_)) => false,
             Some(DiskFault::LogFailed(_) | DiskFault::Deleted) => true,
             // Only a write ends this fault, so some nodes must stay in service.
             Some(DiskFault::Rejecting(_)) => {
