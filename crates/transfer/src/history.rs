@@ -9,7 +9,7 @@
 //! | `snapshot` | follows a cluster only until one second can be restored, for `backup --all` |
 //! | `store` | directories and buckets |
 //! | `files`, `base`, `pack`, `encryption` | the formats of an archive |
-//! | `archive` | opens and reads it |
+//! | `archive`, `hold` | open and read it, and keep its files meanwhile |
 //! | `sorter`, `replay`, `trees` | apply changes to a base, using temporary files to bound memory |
 //! | `restore`, `rehearsal`, `undo`, `versions` | implement `import --as-of`, `backup --verify`, `undo` and `history` |
 
@@ -20,6 +20,7 @@ mod blocking;
 mod encryption;
 mod files;
 mod follow;
+mod hold;
 mod lock;
 mod pack;
 mod rehearsal;
@@ -42,6 +43,7 @@ pub use self::{
     archive::{Archive, ArchiveError, Damage, ReadProgress},
     encryption::{Encrypting, Identities, Recipients},
     follow::{FollowEvent, follow},
+    hold::FileHold,
     rehearsal::{Rehearsed, rehearse, rehearse_ends},
     replay::Selection,
     restore::Restore,

@@ -15,8 +15,8 @@ use quorate_client::Client;
 use quorate_transfer::{
     ImportOptions, Imported, Reference, TransferError,
     internal::{
-        Identities, ImportError, ImportPlan, ImportRun, InputFile, Lease, Restore, check_location,
-        directory_advice, verify_checksum, wait_for_transactions,
+        FileHold, Identities, ImportError, ImportPlan, ImportRun, InputFile, Lease, Restore,
+        check_location, directory_advice, verify_checksum, wait_for_transactions,
     },
 };
 
@@ -282,6 +282,7 @@ impl Sources<'_> {
         self.run.import.set_restore();
         self.start().await?;
         let (replaces, mut progress) = (self.args.overwrite, read_progress());
+        let hold = (!self.args.dry_run).then(|| FileHold::take(&archive.archive));
         let loaded = Restore::load(
             &mut archive.archive,
             at_s,
@@ -291,7 +292,7 @@ impl Sources<'_> {
             &mut progress,
         )
         .await;
-        drop(progress);
+        drop((progress, hold));
         let mut restore = archive.explain(loaded)?;
         while let Some(entry) = restore.next_entry()? {
             self.run.add(entry).await?;

@@ -4,7 +4,7 @@ use std::{fs::File, path::Path};
 
 use quorate_transfer::{
     Entry, Import, ImportOptions, Imported,
-    internal::{ImportError, ImportPlan, ImportRun, InputError, InputFile, Lease},
+    internal::{ImportError, ImportPlan, ImportRun, InputError, InputFile, Lease, verify_checksum},
 };
 
 use super::{Node, TransferError};
@@ -18,21 +18,24 @@ impl Node {
     /// Keys that the backup lacks are never deleted. It waits for any other import or undo in the cluster.
     ///
     /// # Errors
-    /// [`TransferError`]. Some keys may have been imported, so run it again.
+    /// [`TransferError`]. Some keys may have been imported, so run it again. Until then, `quorate backup --keep` deletes nothing.
     pub async fn import_backup(
         &self,
         path: impl AsRef<Path>,
         options: &ImportOptions,
     ) -> Result<Imported, TransferError> {
         let (path, options) = (path.as_ref().to_owned(), options.clone());
-        let lease = self.lease(&options);
+        let lease = self.lease(&path, &options);
         self.transfer(async move |client| {
+            verify_checksum(&path).map_err(|error| TransferError::file(&path, error))?;
             let file = File::open(&path).map_err(|error| TransferError::file(&path, error))?;
             let plan = ImportPlan { options, needs_backups: true, lease, ..ImportPlan::default() };
             let mut run = ImportRun::new(client, plan, |_| {});
             let failed = |error| import_error(&path, error);
             run.add_input(InputFile::Regular(file, 0), "the backup").await.map_err(failed)?;
-            run.finish().await.map_err(failed)
+            let imported = run.finish().await.map_err(failed)?;
+            run.lease().finish().await;
+            Ok(imported)
         })
         .await
     }
@@ -69,7 +72,7 @@ impl Node {
         options: &ImportOptions,
     ) -> Result<Imported, TransferError> {
         let (dir, options) = (dir.as_ref().to_owned(), options.clone());
-        let mut lease = self.lease(&options);
+        let mut lease = self.lease(&dir, &options);
         self.transfer(async move |client| {
             // Opening would create an empty store at a mistyped path.
             if !is_store(&dir) {
@@ -91,13 +94,22 @@ impl Node {
                     .await
                     .map_err(TransferError::cluster)?;
             }
-            import.finish().await.map_err(TransferError::cluster)
+            let imported = import.finish().await.map_err(TransferError::cluster)?;
+            lease.finish().await;
+            Ok(imported)
         })
         .await
     }
 
-    fn lease(&self, options: &ImportOptions) -> Lease {
-        self.node.client().filter(|_| !options.dry_run).map(Lease::new).unwrap_or_default()
+    /// The task has the name that `quorate import` would give it, so either can finish it.
+    fn lease(&self, source: &Path, options: &ImportOptions) -> Lease {
+        let lease = self.node.client().filter(|_| !options.dry_run).map(Lease::new);
+        let prefix = match &options.prefix[..] {
+            [] => String::new(),
+            prefix => format!(" --prefix {}", String::from_utf8_lossy(prefix)),
+        };
+        let name = source.file_name().unwrap_or(source.as_os_str()).display();
+        lease.unwrap_or_default().with_task(&format!("import{prefix} {name}"))
     }
 }
 

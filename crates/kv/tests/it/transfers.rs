@@ -140,3 +140,18 @@ async fn a_store_is_imported_and_a_second_import_undoes_no_write() {
     assert_eq!(count, 38, "the import's own keys are hidden");
     assert_eq!(Store::open(&path).unwrap().iter().count(), 39);
 }
+
+#[tokio::test]
+async fn an_import_is_listed_as_unfinished_until_a_run_succeeds() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, path) = (single(dir.path(), "node").await, dir.path().join("monday"));
+    for (value, unfinished) in [("x".repeat(2 << 20), "import monday"), ("meow".into(), "")] {
+        let cat = format!("{{\"key\":\"cat\",\"value\":\"{value}\"}}");
+        fs::write(&path, format!("{{\"backup_began_ms\":7}}\n{cat}\n{{\"backup_values\":1}}\n"))
+            .unwrap();
+        let imported = node.import_backup(&path, &ImportOptions::default()).await;
+        assert_eq!(imported.is_ok(), unfinished.is_empty());
+        let tasks = node.get(b"quorate-import/\xffquorate/last-change").await.unwrap();
+        assert_eq!(tasks.unwrap(), unfinished);
+    }
+}

@@ -17,11 +17,12 @@ use crate::history::{
     Archive, ObjectReader, RecoveryCheck, Store,
     base::BaseFile,
     files::{ChangeFile, Name, invalid},
+    hold::is_held,
     pack::{Entry, NewPack, read_index},
     session::now,
 };
 
-/// The pause after a pack could not be written or read, or a base could not be read back.
+/// The pause after a pack could not be written or read, a base could not be read back, or a restore was found in a bucket.
 const PACK_RETRY: Duration = Duration::from_secs(120);
 /// Files that could not be deleted, as under an object lock, are tried again at this interval.
 const DELETE_RETRY: Duration = Duration::from_secs(3_600);
@@ -64,6 +65,8 @@ enum Outcome {
     Packed(Name, u64, Vec<Entry>),
     /// A base could not be read back, so the retired files remain.
     NotConfirmed(u64, io::Error),
+    /// A restore may be reading the retired files.
+    Held,
     /// A pack or a base was read back, so the files that it replaces are garbage.
     Verified(Vec<Name>),
     Deleted(Name),
@@ -110,6 +113,14 @@ impl Upkeep {
         archive.damages().len() > damages
     }
 
+    /// Waits for the running job, and starts no other.
+    #[cfg(test)]
+    pub(super) fn finish_job(&mut self, archive: &mut Archive) {
+        for outcome in self.outcomes.take().expect("a job is running") {
+            assert_eq!(self.apply(outcome, archive), None);
+        }
+    }
+
     /// Returns a warning if the outcome is a failure.
     fn apply(&mut self, outcome: Outcome, archive: &mut Archive) -> Option<String> {
         match outcome {
@@ -125,6 +136,10 @@ impl Upkeep {
                 return Some(format!(
                     "old files are kept until a newer base can be read back: {reason}"
                 ));
+            }
+            // Each listing of a bucket costs money.
+            Outcome::Held => {
+                self.confirm_at = archive.store.is_remote().then(|| now() + PACK_RETRY)
             }
             Outcome::Deleted(name) => {
                 self.garbage.remove(&name);
@@ -242,14 +257,14 @@ impl Job {
     fn run(&self) -> Option<()> {
         self.garbage.iter().try_for_each(|names| self.delete(names))?;
         if let Some((number, file, retired)) = &self.replacement
-            && !(self.is_recovering)()
+            && self.may_prune()?
         {
             let input = ObjectReader::new(&self.store, &file.name(*number).to_string(), file.bytes);
             if let Err(error) = file.check(input) {
                 return self.report(Outcome::NotConfirmed(*number, error));
             }
             // The download can take hours.
-            if !(self.is_recovering)() {
+            if self.may_prune()? {
                 self.report(Outcome::Verified(retired.clone()))?;
                 groups(retired.iter()).iter().try_for_each(|names| self.delete(names))?;
             }
@@ -269,6 +284,17 @@ impl Job {
             }
         }
         Some(())
+    }
+
+    fn may_prune(&self) -> Option<bool> {
+        if (self.is_recovering)() {
+            return Some(false);
+        }
+        // A store that cannot be listed must not fill up. It cannot be opened for a restore either.
+        match is_held(&*self.store).unwrap_or(false) {
+            true => self.report(Outcome::Held).map(|()| false),
+            false => Some(true),
+        }
     }
 
     fn pack(&self, name: Name, files: &[(u64, u64, u32)]) -> Result<(u64, Vec<Entry>), Outcome> {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::history::{archive::Reader, files::ChangeFile, pack::NewPack};
+use crate::history::{FileHold, archive::Reader, files::ChangeFile, pack::NewPack};
 
 /// An archive with two bases, and the name of the second.
 fn with_two_bases() -> (Fixture, Name) {
@@ -119,6 +119,23 @@ fn pruning_waits_for_a_recovery() {
     save(&mut writer, 203..204);
     settle(&mut writer);
     assert_eq!((answers.lock().unwrap().len(), fixture.count("base")), (0, 1));
+}
+
+#[test]
+fn pruning_waits_for_a_restore_into_another_cluster() {
+    let fixture = Fixture::new();
+    let mut writer = fixture.writer(1);
+    save_base(&mut writer, 100);
+    let mut archive = fixture.open();
+    let hold = FileHold::take(&archive);
+    save_base(&mut writer, 200);
+    save(&mut writer, 201..203);
+    writer.continue_upkeep();
+    writer.upkeep.finish_job(&mut writer.archive);
+    assert_eq!((keys(&mut archive, 100), fixture.count("base")), (1, 2));
+    drop(hold);
+    settle(&mut writer);
+    assert_eq!(fixture.count("base"), 1);
 }
 
 #[test]
