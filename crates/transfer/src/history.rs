@@ -38,7 +38,7 @@ mod writer;
 
 pub use quorate_history::internal::{Conflict, NotRestorable, Span, UndoOutcome};
 
-pub(crate) use self::store::Rejection;
+pub(crate) use self::store::{Rejection, UNLISTED_CAUSES};
 pub use self::{
     archive::{Archive, ArchiveError, Damage, ReadProgress},
     encryption::{Encrypting, Identities, Recipients},

@@ -164,6 +164,7 @@ fn an_old_backup_is_deleted_only_after_the_new_one_was_read_back() {
     let has_first = || bucket.lock().unwrap().objects.contains_key(first.trim());
     backup(Fault::CorruptsBackups, &daily, 1, "cannot be read back");
     backup(Fault::ForbidsReads, &daily, 0, "no old backup was deleted");
+    backup(Fault::ListsNothing, &daily, 1, "is not listed, so no old one is deleted");
     backup(Fault::WriteOnly, &["s3://bucket/monday.jsonl"], 0, "could not check");
     assert!(has_first());
     backup(Fault::LimitsBodies, &daily, 0, "values");

@@ -25,7 +25,7 @@ use super::{
     label::{Label, MAX_LABEL_BYTES, label_name, labeled_name},
 };
 use crate::{
-    history::{Store, open_store},
+    history::{Store, UNLISTED_CAUSES, open_store},
     io_context::IoContext,
 };
 
@@ -44,6 +44,7 @@ pub struct Retention {
     earlier: Vec<(String, Label)>,
     /// The labels of backups that were deleted by hand.
     orphans: Vec<(String, Label)>,
+    was_empty: bool,
     /// The number of files that are named like backups, but have no matching label.
     pub unlabeled: usize,
 }
@@ -96,7 +97,7 @@ impl Retention {
         }
         earlier.sort_by_key(|(name, label)| (label.sequence, name.clone()));
         let name = name_at(unix_ms)? + if is_encrypted { ENCRYPTED_SUFFIX } else { "" };
-        Ok(Self { store, name, earlier, orphans, unlabeled })
+        Ok(Self { store, name, earlier, orphans, was_empty: sizes.is_empty(), unlabeled })
     }
 
     /// The backups of `--keep` at `location`, sorted by name. Empty if that is an archive.
@@ -122,6 +123,12 @@ impl Retention {
         checksum: Option<u32>,
         keep: NonZeroUsize,
     ) -> io::Result<()> {
+        // Without the earlier labels, this one would get a sequence number that has it deleted before them.
+        if self.was_empty && self.store.is_remote() && self.store.list()?.is_empty() {
+            return Err(io::Error::other(format!(
+                "the backup is complete, but is not listed, so no old one is deleted; {UNLISTED_CAUSES}"
+            )));
+        }
         let is_own = |it: &&(String, Label)| it.1.cluster_id == cluster_id;
         let exists = |name| matches!(self.store.size(name), Ok(Some(_)));
         let earlier: Vec<_> =

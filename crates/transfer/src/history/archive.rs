@@ -184,7 +184,11 @@ impl Archive {
                     let reason = format!("its files exist, but are not listed; {UNLISTED_CAUSES}");
                     ArchiveError::Io { path, source: io::Error::other(reason) }
                 }
-                _ => ArchiveError::Empty(path),
+                // A directory of backups has no lock.
+                _ => match store.check_name(LOCK_FILE) {
+                    Ok(()) => ArchiveError::Empty(path),
+                    Err(source) => ArchiveError::Io { path, source },
+                },
             });
         }
         Ok(archive)

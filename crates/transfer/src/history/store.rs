@@ -30,7 +30,7 @@ pub use self::{
 };
 
 /// Why a bucket may not list an object that exists.
-pub(super) const UNLISTED_CAUSES: &str = "listings may lag or be cached by a proxy, and on MinIO, any version of an object with the name of the prefix hides it";
+pub(crate) const UNLISTED_CAUSES: &str = "listings may lag or be cached by a proxy, and on MinIO, any version of an object with the name of the prefix hides it";
 
 /// Looks up an environment variable.
 pub type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;

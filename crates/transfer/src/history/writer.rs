@@ -20,7 +20,7 @@ use bytes::Bytes;
 use quorate_history::internal::{Batch, Follower, FollowerOptions, Retention};
 
 use self::{
-    presence::{PresenceCheck, first_missing},
+    presence::{Presence, PresenceCheck, first_missing},
     upkeep::Upkeep,
 };
 use super::{
@@ -31,6 +31,7 @@ use super::{
     lock::{DirectoryLock, LOCK_FILE, wait_for_silence},
     pack::Entry,
     session::now,
+    store::UNLISTED_CAUSES,
 };
 use crate::entry::now_ms;
 
@@ -81,6 +82,8 @@ pub(super) struct Writer {
     /// Whether the upkeep has found damage since the last call of [`continue_upkeep`](Self::continue_upkeep).
     has_lost_base: bool,
     presence: Option<PresenceCheck>,
+    /// Whether the store hides the files from readers. Saving continues, because they are intact once it lists them again.
+    is_unlisted: bool,
     saves: usize,
     /// The Unix times of the last save and of the last check of the files; 0 before the first.
     saved_ms: u64,
@@ -150,6 +153,7 @@ impl Writer {
             has_base: archive.catalog.current_base().is_some(),
             has_lost_base: false,
             presence: None,
+            is_unlisted: false,
             saves: 0,
             saved_ms: 0,
             checked_ms: 0,
@@ -319,8 +323,15 @@ impl Writer {
 
     /// Returns the result of the background check if it has ended, and starts the next one when it is due.
     fn missing_object(&mut self) -> io::Result<Option<Name>> {
-        match self.presence.take_if(|it| it.is_finished()).map(PresenceCheck::missing_file) {
-            Some(Ok(Some(name))) => {
+        let presence = self.presence.take_if(|it| it.is_finished()).map(PresenceCheck::result);
+        if let Some(Ok(presence)) = &presence {
+            self.is_unlisted = matches!(presence, Presence::Unlisted);
+        }
+        match presence {
+            Some(Ok(Presence::Unlisted)) => self.warnings.push(format!(
+                "nothing can be restored while the archive's files are not listed; {UNLISTED_CAUSES}"
+            )),
+            Some(Ok(Presence::Lacks(name))) => {
                 // The file may have been packed or retired during the check.
                 self.advance_upkeep();
                 if self.needed_files(usize::MAX).contains(&name) {
@@ -330,7 +341,7 @@ impl Writer {
             Some(Err(error)) => {
                 self.warnings.push(format!("cannot check for deleted files: {error}"))
             }
-            _ => {}
+            Some(Ok(Presence::Complete)) | None => {}
         }
         if self.presence.is_none() && now_ms().abs_diff(self.checked_ms) >= CHECK_INTERVAL_MS {
             self.presence =
@@ -379,7 +390,7 @@ impl Writer {
 
     /// The last second that the current chain can restore.
     pub(super) fn restorable_s(&self) -> Option<u64> {
-        let last = self.archive.catalog.last().filter(|_| self.has_base)?;
+        let last = self.archive.catalog.last().filter(|_| self.has_base && !self.is_unlisted)?;
         let is_after_base =
             last.chain.complete.wall_ms() / 1_000 > last.base?.end.wall_ms() / 1_000;
         is_after_base.then(|| last.chain.complete_s())

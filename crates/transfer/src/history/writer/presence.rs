@@ -7,19 +7,31 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use crate::history::{Store, files::Name};
+use crate::history::{Store, files::Name, lock::LOCK_FILE};
 
 /// A running search for a missing file.
-pub(super) struct PresenceCheck(JoinHandle<io::Result<Option<Name>>>);
+pub(super) struct PresenceCheck(JoinHandle<io::Result<Presence>>);
+
+pub(super) enum Presence {
+    Complete,
+    Lacks(Name),
+    /// The files exist, but no reader can find them.
+    Unlisted,
+}
 
 impl PresenceCheck {
     pub(super) fn start(store: &Arc<dyn Store>, names: BTreeSet<Name>) -> io::Result<Self> {
         let store = Arc::clone(store);
         let search = move || {
+            let objects = store.list()?;
+            if objects.is_empty() && store.size(LOCK_FILE)?.is_some() {
+                return Ok(Presence::Unlisted);
+            }
             let listed: BTreeSet<_> =
-                store.list()?.iter().filter_map(|it| Name::parse(&it.name)).collect();
+                objects.iter().filter_map(|it| Name::parse(&it.name)).collect();
             // Old files are the ones that the follower itself may have deleted since.
-            first_missing(&*store, names.into_iter().rev().filter(|it| !listed.contains(it)))
+            let unlisted = names.into_iter().rev().filter(|it| !listed.contains(it));
+            Ok(first_missing(&*store, unlisted)?.map_or(Presence::Complete, Presence::Lacks))
         };
         thread::Builder::new().spawn(search).map(Self)
     }
@@ -28,7 +40,7 @@ impl PresenceCheck {
         self.0.is_finished()
     }
 
-    pub(super) fn missing_file(self) -> io::Result<Option<Name>> {
+    pub(super) fn result(self) -> io::Result<Presence> {
         self.0.join().expect("the search does not panic")
     }
 }

@@ -30,6 +30,27 @@ fn a_follower_saves_during_a_listing_and_then_notices_a_missing_file() {
 }
 
 #[test]
+fn a_follower_keeps_saving_but_reports_no_progress_while_its_files_are_hidden() {
+    let (fixture, _) = with_two_bases();
+    let mut writer = fixture.writer(0);
+    writer.lock = None;
+    let mut check_at = |second, unlisted: Vec<String>| {
+        *fixture.store.unlisted.lock().unwrap() = unlisted;
+        writer.checked_ms = 0;
+        writer.missing_object().unwrap();
+        while !writer.presence.as_ref().unwrap().is_finished() {
+            thread::yield_now();
+        }
+        save(&mut writer, second..second + 1);
+        (writer.restorable_s(), writer.warnings.drain(..).any(|it| it.contains("MinIO")))
+    };
+    let all = fixture.store.list().unwrap().into_iter().map(|it| it.name).collect();
+    assert_eq!(check_at(203, all), (None, true));
+    assert_eq!(check_at(204, Vec::new()), (Some(204), false));
+    assert_eq!(spans(&fixture.open()).last().unwrap().1, 204);
+}
+
+#[test]
 fn a_full_store_is_pruned_without_a_write() {
     let (fixture, _) = with_two_bases();
     let mut writer = fixture.writer(1);
