@@ -57,6 +57,7 @@ struct Past {
     setups: BTreeMap<NodeId, SetupReport>,
     tokens: tokens::TokenDifferences,
     growth: purging::Growth,
+    last_pause: purging::LastPause,
     /// `None` while the store has few pages.
     key_count: Option<KeyCount>,
     /// The keys of the collections that have lost pages.
@@ -248,7 +249,9 @@ impl View<'_> {
         let states: BTreeMap<_, _> =
             self.condition().nodes.iter().map(|(id, state)| (*id, state.name())).collect();
         let usage = (!self.purge_stall().is_zero()).then(|| self.own_usage());
+        let is_purging_paused = self.reason_for_no_rounds().is_some();
         let mut past = self.observed.past();
+        past.last_pause.sample(is_purging_paused, self.now.instant);
         past.growth.sample(usage.as_ref(), self.now.instant);
         past.history.sample(&self.observed.times, self.now.wall_ms);
         for (id, state) in &states {

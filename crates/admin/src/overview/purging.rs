@@ -23,6 +23,21 @@ pub(crate) struct PurgeObstacle {
     needs_operator: bool,
 }
 
+/// The last sample at which purge rounds could not start. The stall until then is no fault of the rounds.
+#[derive(Debug, Default)]
+pub(super) struct LastPause(Option<Instant>);
+
+impl LastPause {
+    pub(super) fn sample(&mut self, is_paused: bool, now: Instant) {
+        self.0 = is_paused.then_some(now).or(self.0);
+    }
+
+    /// The part of a stall in which rounds could run.
+    fn stall_of_rounds(&self, stalled_for: Duration, now: Instant) -> Duration {
+        self.0.map_or(stalled_for, |at| stalled_for.min(now.saturating_duration_since(at)))
+    }
+}
+
 /// How this node's memory for keys has grown since purging stopped.
 #[derive(Debug, Default)]
 pub(super) struct Growth {
@@ -82,7 +97,11 @@ impl View<'_> {
         let stalled_for = self.node.purge_stalled_for(self.now);
         let obstacle = match self.reason_for_no_rounds() {
             Some((node, cause)) => stopped(node, &cause, stalled_for > MAX_STALL),
-            None => self.obstacle_of_rounds(stalled_for)?,
+            None => {
+                let now = self.now.instant;
+                let stalled_for = self.observed.past().last_pause.stall_of_rounds(stalled_for, now);
+                self.obstacle_of_rounds(stalled_for)?
+            }
         };
         self.has_purge_backlog().then_some(obstacle)
     }
@@ -92,7 +111,7 @@ impl View<'_> {
         store.tombstones() > 0 || store.has_expired(self.node.unix_ms(self.now))
     }
 
-    fn reason_for_no_rounds(&self) -> Option<(NodeId, String)> {
+    pub(super) fn reason_for_no_rounds(&self) -> Option<(NodeId, String)> {
         let (own, missing) = (self.node.writer().node, self.node.horizon().held_back_by);
         if self.node.is_changing_layout() {
             return Some((own, "until the layout change ends".to_owned()));
@@ -154,6 +173,18 @@ fn stopped(node: NodeId, cause: &str, needs_operator: bool) -> PurgeObstacle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rounds_are_not_blamed_for_the_time_in_which_a_node_was_down() {
+        let (mut pause, start) = (LastPause::default(), quorate_runtime::now().instant);
+        let samples = [(5, false), (300, true), (301, false), (500, false)];
+        let stalls = samples.map(|(seconds, is_paused)| {
+            let stalled_for = Duration::from_secs(seconds);
+            pause.sample(is_paused, start + stalled_for);
+            pause.stall_of_rounds(stalled_for, start + stalled_for).as_secs()
+        });
+        assert_eq!(stalls, [5, 0, 1, 200]);
+    }
 
     #[test]
     fn the_time_left_follows_from_the_growth_since_purging_stopped() {
