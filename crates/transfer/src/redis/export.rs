@@ -24,6 +24,8 @@ use crate::{Entry, TransferError, decision::Outcome};
 const PIPELINE_BYTES: u64 = 256 << 10;
 /// The most memory that Redis takes for a key or an element, besides its bytes.
 const OVERHEAD_BYTES: u64 = 128;
+/// The memory that stays free for the server's own allocations. Redis 7 takes 24 KiB for the statistics of each command that it first runs.
+const RESERVE_BYTES: u64 = 1 << 20;
 const WOULD_EVICT: &str = "Redis would evict keys to make room; raise its maxmemory";
 
 /// A server that is being written.
@@ -151,9 +153,9 @@ impl<'a> Target<'a> {
     fn check_memory(&mut self) -> Result<Option<u64>> {
         let Some(info) = self.server.info(&["memory", "stats"])? else { return Ok(None) };
         match info.number("evicted_keys").saturating_sub(self.evicted_keys) {
-            0 => Ok(info.bytes_until_eviction()),
+            0 => Ok(info.bytes_until_eviction().map(|it| it.saturating_sub(RESERVE_BYTES))),
             count => Err(MigrationError::Refused(format!(
-                "Redis has evicted {count} keys; raise its maxmemory"
+                "Redis has evicted at least {count} keys; raise its maxmemory"
             ))),
         }
     }

@@ -34,6 +34,28 @@ fn an_export_stops_before_the_server_evicts_and_reports_a_full_server_once() {
 }
 
 #[test]
+fn an_export_of_a_large_collection_evicts_nothing_wherever_the_memory_ends() {
+    let Some((redis, cluster)) = pair("--maxmemory-policy allkeys-lru") else { return };
+    let (mut source, mut target) = (cluster.node("n1").redis(), redis.connect());
+    for batch in 0..14 {
+        let members: Vec<_> = (0..10_000).map(|it| format!("{batch}:{it:05}")).collect();
+        let add = ["SADD", "set"].into_iter().chain(members.iter().map(String::as_str));
+        source.call(&add.collect::<Vec<_>>());
+        source.call(&["RPUSH", "list", &"x".repeat(100_000)]);
+    }
+    target.expect("SET theirs 1", "+OK");
+    let used: u64 = redis.info("used_memory").unwrap().parse().unwrap();
+    // The set's table doubles to 2 MiB when the set has about 5 MiB.
+    for (key, free_kib) in [("list", 1_200), ("list", 1_400), ("set", 5_500), ("set", 6_600)] {
+        target.expect(&format!("CONFIG SET maxmemory {}", used + (free_kib << 10)), "+OK");
+        let output = quorate(&cluster, &format!("export {} --prefix {key}", redis.url()), 1);
+        assert_has(&output, &["would evict"]);
+        target.expect("EXISTS theirs", ":1");
+    }
+    assert_eq!(redis.info("evicted_keys").unwrap(), "0");
+}
+
+#[test]
 fn a_comparison_after_an_export_ignores_the_order_of_fields() {
     let Some((redis, cluster)) = pair("--hash-max-ziplist-entries 0") else { return };
     cluster.node("n1").redis().expect("HSET user a 1 b 2 c 3 d 4 e 5 f 6 g 7 h 8", ":8");

@@ -87,6 +87,7 @@ impl Target<'_> {
             Kind::Stream => "XADD",
         };
         let (name, mut header, mut dropped) = (&temporary.name[..], None, 0);
+        let mut length = 0;
         for part in collection.parts() {
             let (_, part) = part.map_err(TransferError::Spool)?;
             let is_first = header.is_none();
@@ -104,8 +105,9 @@ impl Target<'_> {
                 {
                     bytes += 3 * item.data_bytes() as u64 + OVERHEAD_BYTES;
                     add(item, name, &mut commands);
+                    length += 1;
                 }
-                if bytes > free {
+                if bytes + table_bytes(collection.kind, length) > free {
                     return Err(MigrationError::Refused(super::WOULD_EVICT.into()));
                 }
                 commands.push(command("PEXPIRE", &[name, TEMPORARY_TTL_MS]));
@@ -147,6 +149,14 @@ impl Target<'_> {
             }
         }
         Ok(Ok(replies))
+    }
+}
+
+/// The size of the hash table for this many elements. Redis allocates it in one step, beside the previous one, and without looking at `maxmemory`.
+const fn table_bytes(kind: Kind, length: u64) -> u64 {
+    match kind {
+        Kind::Hash | Kind::Set | Kind::SortedSet => 8 * length.next_power_of_two(),
+        Kind::List | Kind::Stream => 0,
     }
 }
 
