@@ -79,7 +79,8 @@ fn the_redis_url_names_the_certificate_of_the_authority() {
     shell.args(["-c", r#". 'a&b/client/profile'; echo "$REDIS_URL""#]).current_dir(files.0.path());
     let url = String::from_utf8(shell.output().unwrap().stdout).unwrap();
     assert!(
-        url.contains("@db1:6379?ssl_ca_certs=%2F") && url.ends_with("a%26b%2Fclient%2Fca.crt\n"),
+        url.contains("@db1:6379?ssl_cert_reqs=required&ssl_ca_certs=%2F")
+            && url.ends_with("a%26b%2Fclient%2Fca.crt\n"),
         "{url}"
     );
 }

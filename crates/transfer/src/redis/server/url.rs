@@ -131,6 +131,8 @@ impl RedisUrl {
                 self.ca_file = Some(percent_decode_str(value).decode_utf8_lossy().as_ref().into());
                 return Ok(());
             }
+            // Certificates are always verified.
+            Some(("ssl_cert_reqs", "required" | "CERT_REQUIRED")) => return Ok(()),
             // The copy is the same in both versions of the protocol.
             Some(("protocol", "2" | "3" | "resp2" | "resp3")) => return Ok(()),
             _ => return Err(UrlError::Malformed("has a parameter other than db, user and pass")),
@@ -209,6 +211,12 @@ mod tests {
         let parse = |scheme| RedisUrl::parse(&format!("{scheme}://a:1?ssl_ca_certs=%2Fca"), None);
         assert_eq!(parse("rediss").unwrap().ca_file, Some("/ca".into()));
         assert!(parse("redis").is_err());
+    }
+
+    #[test]
+    fn a_url_cannot_turn_off_the_verification_of_certificates() {
+        let parse = |value| RedisUrl::parse(&format!("rediss://a:1?ssl_cert_reqs={value}"), None);
+        assert!(parse("required").is_ok() && parse("none").is_err());
     }
 
     #[test]
