@@ -111,6 +111,22 @@ fn correcting_a_mistyped_replacement_takes_out_the_original_host() {
 }
 
 #[test]
+fn the_replacement_of_a_wrong_host_is_undone_by_its_reverse() {
+    let files = Files::new(
+        "10.0.0.1 10.0.0.2 10.0.0.3 --nodes-per-host 2 --proxy 10.0.0.2 --proxy-port 9000 --proxy-redis-port 6378",
+    );
+    let read = || ["nodes.json", "proxy/haproxy.cfg", "client/profile"].map(|it| files.read(it));
+    let before = read();
+    files.init("replace 10.0.0.2 10.0.0.4");
+    let steps = files.init("replace 10.0.0.4 10.0.0.2").stdout;
+    assert!(steps.contains("is undone") && !steps.contains("layout"), "{steps}");
+    assert_eq!(read(), before);
+    files.init("update"); // checks the names in the certificates
+    let steps = files.init("replace 10.0.0.1 10.0.0.4").stdout;
+    assert!(steps.contains("--add n5-1,n5-2 ") && steps.contains("--lost n1-1,n1-2 "), "{steps}");
+}
+
+#[test]
 fn each_unit_takes_its_retention_from_a_variable() {
     let files = Files::new("db1");
     for (unit, name) in [("backup", "QUORATE_BACKUP_KEEP"), ("archive", "ARCHIVE_KEEP")] {

@@ -284,6 +284,11 @@ impl Hosts {
         Ok([removed, self.nodes[first..].to_vec()])
     }
 
+    /// These hosts, which will not use the ids that `later` has issued.
+    pub(super) fn with_ids_of(self, later: &Self) -> Self {
+        Self { issued: later.issued, ..self }
+    }
+
     /// Adds `HOST` or `ID=HOST` with `count` nodes, and returns its id.
     fn add_host(&mut self, text: &str, count: usize, joins: bool) -> Result<String> {
         self.issued += 1;

@@ -11,11 +11,15 @@ use super::{
     directory::Directory,
     hosts::{Hosts, Node, bracketed, parse_host},
     node_options,
+    proxies::Proxies,
     steps::{self, quoted, word},
     warn,
     zones::{TOLERANT_FROM, Zones},
 };
 use crate::{Usage, args::init::InitArgs};
+
+/// `hosts.json` as it was before the last replacement of nodes.
+const FORMER_HOSTS: &str = "hosts.json.before-replace";
 
 pub(super) struct Replacement<'a> {
     directory: &'a Directory,
@@ -67,6 +71,9 @@ impl<'a> Replacement<'a> {
         args: &InitArgs,
     ) -> Result<String> {
         let Self { directory, old, new, .. } = self;
+        if let Some(former) = self.reversed(&hosts, config) {
+            return self.undo(&hosts, former, config, args);
+        }
         let (had_nodes, had_backups) = (hosts.names().contains(old), hosts.backup_host() == old);
         let mut steps = match old == new {
             true => {
@@ -91,6 +98,53 @@ impl<'a> Replacement<'a> {
             );
         }
         Ok(steps.trim_end().to_owned() + "\n")
+    }
+
+    /// The former hosts, if this command is the reverse of the last one, whose nodes have not joined.
+    fn reversed(&self, hosts: &Hosts, config: &ClusterConfig) -> Option<Hosts> {
+        let former = Hosts::read(&self.directory.0.join(FORMER_HOSTS)).ok()?;
+        let split = |hosts: &Hosts, host: &str| -> (Vec<Node>, Vec<Node>) {
+            hosts.nodes.iter().cloned().partition(|it| it.host == host)
+        };
+        let ((added, others), (removed, former_others)) =
+            (split(hosts, &self.old), split(&former, &self.new));
+        let has_joined = added.iter().any(|it| it.entry_in(config).is_some());
+        let is_reverse = !added.is_empty() && !removed.is_empty() && others == former_others;
+        (is_reverse && !has_joined && !self.named.contains('=')).then_some(former)
+    }
+
+    /// Lists the former nodes again. A replacement would instead take them out of the cluster, and discard their data.
+    fn undo(
+        &self,
+        hosts: &Hosts,
+        former: Hosts,
+        config: &ClusterConfig,
+        args: &InitArgs,
+    ) -> Result<String> {
+        let Self { directory, old, new, .. } = self;
+        let mut former = former.with_ids_of(hosts);
+        former.set_proxies(self.moved_proxies(hosts))?;
+        Authority::load(directory)?.issue(&former.nodes, &former, args.days)?;
+        if former.proxies != hosts.proxies {
+            self.rename_proxy(config)?;
+        }
+        directory.distribute(&former)?;
+        directory.remove_former_proxies(&hosts.proxies, &former.proxies)?;
+        directory.remove(FORMER_HOSTS)?;
+        Ok(format!(
+            "The replacement of {new} by {old} is undone, and {new} keeps its nodes. If you have installed its files, run \
+             `quorate init update`, and follow its steps. If {new} has lost its data, run `quorate init replace {new} {new}`.\n"
+        ))
+    }
+
+    fn moved_proxies(&self, hosts: &Hosts) -> Proxies {
+        let mut proxies = hosts.proxies.clone();
+        proxies
+            .hosts
+            .iter_mut()
+            .filter(|it| **it == self.old)
+            .for_each(|it| it.clone_from(&self.new));
+        proxies
     }
 
     /// The steps for a new machine at the old address. Its nodes keep their ids, as after the loss of their disks.
@@ -124,9 +178,7 @@ impl<'a> Replacement<'a> {
             true => hosts.replace_nodes(old, self.named, path, config)?,
             false => Default::default(),
         };
-        let mut proxies = old_proxies.clone();
-        proxies.hosts.iter_mut().filter(|it| *it == old).for_each(|it| it.clone_from(new));
-        hosts.set_proxies(proxies)?;
+        hosts.set_proxies(self.moved_proxies(hosts))?;
         hosts.check_joins(config)?;
         let mut zones = Zones::parse(&args.zone, std::slice::from_ref(new), hosts)?;
         zones.inherit(&removed, new, config);
@@ -143,6 +195,9 @@ impl<'a> Replacement<'a> {
             self.rename_proxy(config)?;
         }
         let mut steps = archive::update(directory, args)?;
+        if !removed.is_empty() {
+            directory.write(FORMER_HOSTS, directory.read_bytes("hosts.json")?)?;
+        }
         directory.distribute(hosts)?;
         directory.remove_former_proxies(&old_proxies, &hosts.proxies)?;
         if let Some((from, to)) =
