@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_client::{Client, ClientError, Consistency, Content, internal::needs_upgrade};
 use quorate_record::{CausalContext, Key, MAX_EXPIRY_MS, MAX_SIBLINGS, MAX_VALUE_BYTES, Version};
+use quorate_redis::ValueType;
 
 use crate::{
     Entry, TransferError,
@@ -70,6 +71,8 @@ impl Limits {
         let mut verdict = self.check_size(entry.value_bytes(), probe).await?;
         if entry.collection.is_some() {
             verdict = self.check_large_collections(entry).await?;
+        } else if verdict.is_ok() && ValueType::of(entry.media_type.as_ref()) == ValueType::Stream {
+            verdict = self.check_large_collections(entry).await?;
         } else if verdict.is_err()
             && entry.older.is_empty()
             && Collection::of_flat(&entry.content()).is_some()
@@ -123,7 +126,7 @@ impl Limits {
             return Ok(verdict.clone());
         }
         let detail =
-            "a collection of more than 1 MiB needs release 0.1.5 and `quorate upgrade finish`"
+            "a collection of more than 1 MiB needs release 0.1.5 and `quorate upgrade finish`, and so does a stream"
                 .into();
         let verdict = match Staged::test(&self.client).await {
             Ok(()) => Ok(()),
