@@ -144,8 +144,12 @@ async fn a_store_is_imported_and_a_second_import_undoes_no_write() {
 #[tokio::test]
 async fn an_import_is_listed_as_unfinished_until_a_run_succeeds() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, path) = (single(dir.path(), "node").await, dir.path().join("monday"));
-    for (value, unfinished) in [("x".repeat(2 << 20), "import monday"), ("meow".into(), "")] {
+    let [path, settings] = ["monday", "nodes.json"].map(|name| dir.path().join(name));
+    let addr = free_addrs().remove(0);
+    let nodes = format!(r#""nodes": [{{"id": "n1", "addr": "{addr}"}}], "n": 1, "r": 1, "w": 1"#);
+    fs::write(&settings, format!(r#"{{{nodes}, "max_value_bytes": 100000}}"#)).unwrap();
+    let node = start(dir.path(), "node", Config::load("n1", settings)).await;
+    for (value, unfinished) in [("x".repeat(100_001), "import monday"), ("meow".into(), "")] {
         let cat = format!("{{\"key\":\"cat\",\"value\":\"{value}\"}}");
         fs::write(&path, format!("{{\"backup_began_ms\":7}}\n{cat}\n{{\"backup_values\":1}}\n"))
             .unwrap();
