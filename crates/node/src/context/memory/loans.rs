@@ -7,6 +7,9 @@ use crate::Usage;
 
 /// The pool divided by this number is kept free, because each share may exceed its size.
 const MARGIN_PARTS: usize = 4;
+/// The shares can be exceeded by this many copies of the largest value: when each of three nodes writes one to a journal and to a key, and
+/// rounds hold it too. On a small node, that is more than the margin.
+const EXCESS_COPIES: usize = 16;
 /// The interval at which unread replies age.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -32,10 +35,17 @@ impl Ledger {
         self.loans.from_keys_bytes = usize::try_from(unused).unwrap_or(usize::MAX);
         if self.loans.next_review.is_none_or(|at| at <= now) {
             self.loans.next_review = Some(now + REVIEW_INTERVAL);
-            let max_bytes = (self.pool_bytes() / 2).min(self.max_bytes);
+            let max_bytes = self.slow_reader_bytes();
             self.accounts[Share::Values as usize].lend_to_slow_readers(max_bytes);
         }
         self.resize_shares();
+    }
+
+    /// The most that slow readers may borrow. Unlike most reservations, this is memory in use, and stays so for long.
+    fn slow_reader_bytes(&self) -> usize {
+        let pool_bytes = self.pool_bytes();
+        let spare_bytes = pool_bytes.saturating_sub(EXCESS_COPIES * self.sizes.largest_bytes());
+        (spare_bytes / 2).max(pool_bytes / 8).min(self.max_bytes)
     }
 
     /// Lends up to half of the free memory to the heap of a script, and returns the amount.
@@ -88,7 +98,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{context::memory::Claim, testing::origin};
+    use crate::{
+        context::memory::{Claim, RecordSizes},
+        testing::origin,
+    };
 
     const OWN_BYTES: usize = 6_400;
     const KEY_BYTES: usize = 64_000;
@@ -135,6 +148,18 @@ mod tests {
             ledger.lent_bytes()
         });
         assert_eq!(lent, [8_000, 0]);
+    }
+
+    #[test]
+    fn slow_readers_leave_room_for_the_copies_of_the_largest_value() {
+        let lent = [0, 2_000, 4_000].map(|largest_bytes| {
+            let ledger = &mut ledger();
+            ledger.sizes.enable(RecordSizes { of_key: Box::new(|_| 0), largest_bytes }, 32_000);
+            (0..40).for_each(|id| ledger.set_buffer((Share::Values, id), 1_000));
+            (0..5).for_each(|second| review(ledger, 0, second));
+            ledger.lent_bytes()
+        });
+        assert_eq!(lent, [32_000, 19_000, 8_000]);
     }
 
     proptest! {

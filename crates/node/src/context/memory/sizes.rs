@@ -36,6 +36,8 @@ pub(crate) struct Sizes {
     max_small_bytes: usize,
     /// Whether any large value has been seen. Until then, no request looks up a size.
     has_large_values: bool,
+    /// The size of the largest value that this node has stored.
+    largest_bytes: usize,
     /// The sizes that the index lacks, by the token of their key. The newer half is first.
     remembered: [BTreeMap<u64, Remembered>; 2],
     latest: Option<Remembered>,
@@ -53,6 +55,7 @@ impl Default for Sizes {
             index: None,
             max_small_bytes: usize::MAX,
             has_large_values: false,
+            largest_bytes: 0,
             remembered: Default::default(),
             latest: None,
         }
@@ -78,8 +81,15 @@ impl Sizes {
         self.has_large_values
     }
 
-    pub(crate) const fn note_stored(&mut self, bytes: usize) {
-        self.has_large_values |= self.is_large(bytes);
+    pub(crate) fn note_stored(&mut self, bytes: usize) {
+        if self.is_large(bytes) {
+            self.has_large_values = true;
+            self.largest_bytes = self.largest_bytes.max(bytes);
+        }
+    }
+
+    pub(super) const fn largest_bytes(&self) -> usize {
+        self.largest_bytes
     }
 
     /// The size of the local record of a key, or 0.
