@@ -11,7 +11,7 @@ use super::{
     Scripted,
     transactions::{found, get, hold, is_for, put, transaction},
 };
-use crate::{Loss, World};
+use crate::{Loss, World, WorldOptions};
 
 /// More than a sweep reads, and than recovery unlocks at once.
 const KEYS: usize = 300;
@@ -97,6 +97,35 @@ fn large_transaction_is_slow(cluster: &mut Scripted) {
     assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
     assert!(cluster.world.now() > began + 5 * TIMEOUT, "its size alone has given it enough time");
     cluster.wait_ms(5_000);
+}
+
+#[test]
+fn large_transactions_of_distant_nodes_on_the_same_keys_all_commit() {
+    assert_eq!(commits_of_competing_transactions(256), 3);
+}
+
+#[test]
+fn a_large_attempt_that_has_lost_a_lock_starts_again_and_gets_more_time() {
+    assert_ne!(commits_of_competing_transactions(32), 0);
+}
+
+/// Each of three nodes runs the same transaction, with this many steps open at once. Returns how many commit.
+fn commits_of_competing_transactions(window_steps: usize) -> usize {
+    let mut world = World::before_start(WorldOptions { nodes: 3, ..WorldOptions::default() });
+    world.config.limits.request_bytes = window_steps * (128 << 10);
+    world.found_in_zones(3, 3, 3, Duration::from_millis(10));
+    world.run_for(Duration::from_secs(10));
+    let items: Vec<_> = keys(1_025).map(|key| put(&key)).collect();
+    for node in 0..3 {
+        world.submit(node, Command::Transaction(TransactionCommand::new(items.clone())));
+    }
+    let mut commits = Vec::new();
+    while commits.len() < 3 {
+        world.run_for(Duration::from_millis(100));
+        let replies = world.take_results().into_iter().map(|it| it.reply);
+        commits.extend(replies.map(|it| matches!(it, Ok(Reply::Committed(_)))));
+    }
+    commits.into_iter().filter(|it| *it).count()
 }
 
 /// The transactions of a lone client time out at each stage, and meet the locks of the previous one.

@@ -150,6 +150,11 @@ impl Proposer {
         self.blocked.get(key).map_or_else(|| self.is_busy(key), |it| it.version == lock)
     }
 
+    /// Whether all operations that wait for a key want its lock.
+    pub(in crate::request) fn only_attempts_wait_for(&self, key: &Key) -> bool {
+        self.queues.waiting_for(key).all(|(_, it)| matches!(Rank::of(it), Rank::Lock(_)))
+    }
+
     /// Resumes a blocked queue once its last operation has left, so that [`start_round`](Self::start_round) removes it.
     pub(super) fn unblock_if_empty(&mut self, key: &Key) {
         if self.blocked.contains_key(key) && self.queues.waiting_for(key).next().is_none() {

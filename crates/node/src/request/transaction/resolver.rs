@@ -41,7 +41,7 @@ const CUT_OFF_FOR: Duration = Duration::from_secs(1);
 const ATTEMPT_ROUND_TRIPS: u32 = 10;
 /// How often the time for which a transaction may hold a lock is quadrupled.
 const MAX_PATIENCE_RISES: usize = 3;
-/// If nothing waits for a lock, its running holder has this many times as long. A large transaction needs several timeouts.
+/// If nothing waits for a lock, or the conflict is wide, its running holder has this many times as long. A large transaction needs several timeouts.
 const IDLE_PATIENCE_FACTOR: u32 = 20;
 /// Sweeps watch this many locks of an attempt at once. It may still be running, or the sweep of its journal may be releasing them.
 const MAX_SWEPT_LOCKS: usize = 32;
@@ -106,6 +106,8 @@ struct Check {
     is_swept: bool,
     /// Whether an operation waits for the lock. Only then is a holder that is slow to respond worth aborting.
     is_awaited: bool,
+    /// Whether only attempts wait, and for many locks of the holder. Large transactions have the time to wait for each other.
+    is_wide_conflict: bool,
     /// Whether to release the lock if the open read finds it.
     is_abandoned: bool,
     /// Whether a step of this check has failed.
@@ -147,6 +149,11 @@ impl Resolver {
             < limit
     }
 
+    /// Whether more locks of an attempt are watched than sweeps account for, so that it is a large one.
+    fn watches_many_locks_of(&self, holder: LockHolder) -> bool {
+        self.by_holder.range((holder, 0)..=(holder, u64::MAX)).nth(MAX_SWEPT_LOCKS).is_some()
+    }
+
     /// Frees the journals that have been read for earlier releases.
     pub(super) fn forget_unused(&mut self, now: Instant) {
         self.decisions.forget_unused(now);
@@ -169,6 +176,7 @@ impl Resolver {
                     older_waits: false,
                     is_swept: false,
                     is_awaited: false,
+                    is_wide_conflict: false,
                     is_abandoned: false,
                     has_failed: false,
                 };
@@ -215,21 +223,23 @@ impl Resolver {
         (is_cut_off && !check.older_waits && cx.now.instant < until).then_some(until)
     }
 
-    /// Whether the holder of a lock responds late because of the size of its transaction. That is the case if the transaction has
-    /// outlasted both an abort and the default timeout, and its node keeps sending.
+    /// Whether the holder of a lock responds late because of the size of its transaction. That is the case if its node keeps sending,
+    /// and the conflict is wide, or the transaction has outlasted both an abort and the default timeout.
     fn is_only_busy(&self, check: &Check, cx: &Context<'_>) -> bool {
         let (now, holder, timeout) = (cx.now.instant, check.lock.holder, cx.requests.timeout);
         let node = holder.journal.node;
         let age_ms = cx.clock().agreed_ms(cx.now).saturating_sub(holder.age.wall_ms());
         let heard = cx.peers.evidence(node, now).and_then(|it| it.last_spoke);
         let mut released = self.released.iter().map(|(_, lock)| lock.holder);
-        Duration::from_millis(age_ms) > timeout
-            && released.clone().any(|it| is_same_transaction(it, holder))
+        let has_outlasted = Duration::from_millis(age_ms) > timeout
+            && released.clone().any(|it| is_same_transaction(it, holder));
+        let patience = self.patience_with(check, cx) * patience_factor(!check.is_wide_conflict);
+        (check.is_wide_conflict || has_outlasted)
             && released.all(|it| it != holder)
             && !is_down(node, cx)
             && (node == cx.id || heard.is_some_and(|at| now < at + timeout / 4))
             && !check.older_waits
-            && now < check.since + self.patience_with(check, cx)
+            && now < check.since + patience
     }
 
     /// How long a running holder may keep a lock. It gets more time whenever the same transaction comes back, because that may have a
@@ -282,11 +292,13 @@ impl Resolver {
             true => self.is_gone(holder, cx) || preference.is_unresponsive(holder),
             false => is_down(holder, cx),
         };
+        let is_wide = is_awaited
+            && (check.is_wide_conflict || self.watches_many_locks_of(check.lock.holder))
+            && proposer.only_attempts_wait_for(&check.key);
         let patience = self.patience_with(check, cx);
-        let is_overdue = now
-            >= check.since + if is_awaited { patience } else { IDLE_PATIENCE_FACTOR * patience };
+        let is_overdue = now >= check.since + patience * patience_factor(is_awaited && !is_wide);
         let check = self.checks.get_mut(&id).expect("it exists");
-        (check.timer, check.is_awaited) = (None, is_awaited);
+        (check.timer, check.is_awaited, check.is_wide_conflict) = (None, is_awaited, is_wide);
         check.ask_at = now + if is_awaited { TAKEOVER_PATIENCE } else { IDLE_RETRY };
         if is_overdue && !self.overdue.contains(&check.lock.holder) {
             self.overdue.truncate(RECENT_RELEASES - 1);
@@ -498,6 +510,10 @@ impl Resolver {
             StuckLock { key, holder: journal.node, journal: journal.key(), age }
         })
     }
+}
+
+const fn patience_factor(is_urgent: bool) -> u32 {
+    if is_urgent { 1 } else { IDLE_PATIENCE_FACTOR }
 }
 
 /// How long a node usually holds a lock, if it waits for no other one.

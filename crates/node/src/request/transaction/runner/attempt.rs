@@ -292,6 +292,19 @@ impl Runner {
             self.note_conflict(id);
         }
         let Some(running) = self.running.get_mut(&id) else { return observation };
+        // The journal is closed, so this attempt cannot commit. A small one soon learns that from its commit. A large one would keep
+        // losing locks before its next pass, because other nodes give more time only to a later attempt.
+        if is_large(running.keys.len())
+            && running
+                .machine
+                .lock(key)
+                .zip(found.as_ref())
+                .is_some_and(|(own, it)| is_released(own, it))
+        {
+            self.counters.aborted += 1;
+            self.requeue(id, |_| {}, cx);
+            return observation;
+        }
         let is_unexpected = cx.learn_size(key, found.as_ref().map_or(0, value_bytes));
         running.keep(key, found);
         if let read_bytes @ ..=MAX_TRANSACTION_READ_BYTES = running.read_bytes {
@@ -461,6 +474,14 @@ impl Running {
 fn has_plain_write(record: &Record) -> bool {
     let name = record.name();
     !(record.is_locked() || name.is_buried() || name.is_atomic())
+}
+
+/// Whether another node has released the lock `own`, rather than an unconditional write erasing it.
+fn is_released(own: Version, found: &Record) -> bool {
+    match found.lock() {
+        Some(lock) => lock.version != own,
+        None => found.name() < own || found.name().is_of_transaction() || found.results().is_some(),
+    }
 }
 
 /// Whether a transaction has locked this record, or has written its value recently.
