@@ -38,7 +38,7 @@ pub enum DiskFault {
     Rejecting(String),
     /// The hint log has failed with this error. The node still stores records.
     HintLogFailed(String),
-    /// This earlier segment, or this segment of the hint log, is gone. The node still stores writes, and can read the file while it is open.
+    /// This earlier segment of a log is gone. The node still stores writes, and can read the file while it is open.
     SegmentDeleted(PathBuf),
 }
 

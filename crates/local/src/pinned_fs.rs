@@ -60,13 +60,16 @@ impl Fs for PinnedFs {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let fs = self.checked()?;
         self.pins.remove(from);
-        fs.rename(from, to).inspect(|()| self.pins.add(to))
+        fs.rename(from, to)?;
+        self.pins.remove(from);
+        self.pins.add(to);
+        Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let fs = self.checked()?;
         self.pins.remove(path);
-        fs.remove(path)
+        fs.remove(path).inspect(|()| self.pins.remove(path))
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
@@ -117,7 +120,7 @@ impl File for CheckedFile {
 
     // An error would fail the log until a restart, although the directory can be moved back.
     fn sync_data(&self) -> io::Result<()> {
-        self.inner.sync_data().inspect(|()| self.pins.check_active_segment())
+        self.inner.sync_data().inspect(|()| self.pins.check_active_segments())
     }
 
     fn avoid_copy_on_write(&self) -> bool {
@@ -159,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_active_segment_counts_as_replaced_and_others_as_missing() {
+    fn only_the_active_segments_count_as_replaced_and_others_as_missing() {
         let dir = tempfile::tempdir().unwrap();
         let [log, hints, spare] =
             ["log", "hints", "log/spare-1.qspare"].map(|name| dir.path().join(name));
@@ -172,10 +175,11 @@ mod tests {
         }
         pinned.rename(&first, &spare).unwrap();
         pinned.rename(&spare, &third).unwrap();
-        for other in [spare, second, hints.join(name(4))] {
-            if !other.exists() {
-                pinned.create(&other).unwrap();
-            }
+        let [earlier_hints, active_hints] = [4, 5].map(|number| hints.join(name(number)));
+        for path in [&spare, &earlier_hints, &active_hints] {
+            pinned.create(path).unwrap();
+        }
+        for other in [spare, second, earlier_hints] {
             assert_eq!(pinned.pins.missing_segment(), None);
             fs::rename(&other, dir.path().join("aside")).unwrap();
             assert!(!pinned.pins.check().unwrap());
@@ -183,7 +187,11 @@ mod tests {
             assert_eq!(pinned.pins.missing_segment(), is_segment.then(|| other.clone()));
             fs::rename(dir.path().join("aside"), other).unwrap();
         }
-        fs::remove_file(third).unwrap();
-        assert!(pinned.pins.check().unwrap());
+        for active in [third, active_hints] {
+            assert!(!pinned.pins.check().unwrap());
+            fs::rename(&active, dir.path().join("aside")).unwrap();
+            assert!(pinned.pins.check().unwrap());
+            fs::rename(dir.path().join("aside"), active).unwrap();
+        }
     }
 }

@@ -38,9 +38,10 @@ pub(crate) struct Pins {
 struct PinnedLogs {
     record_dir: PathBuf,
     hint_dir: PathBuf,
-    /// This and `active` tell the record log from a copy. The log keeps them open, so no other file gets their inodes.
+    /// This and `active` tell the logs from copies. The logs keep them open, so no other file gets their inodes.
     newest: Option<PinnedFile>,
-    active: Option<PinnedFile>,
+    /// The segments that the record log and the hint log write to.
+    active: [Option<PinnedFile>; 2],
     /// The segments of both logs.
     segments: BTreeSet<PathBuf>,
 }
@@ -62,7 +63,7 @@ impl Pins {
                 record_dir: record_dir.to_owned(),
                 hint_dir: hint_dir.to_owned(),
                 newest: None,
-                active: None,
+                active: [None, None],
                 segments: BTreeSet::new(),
             };
             for dir in [record_dir, hint_dir] {
@@ -79,7 +80,7 @@ impl Pins {
         self.is_replaced.load(Ordering::Acquire)
     }
 
-    /// Checks whether the record log's directory, or a file that it writes to, was deleted, moved or replaced.
+    /// Checks whether the record log's directory, or a file that a log writes to, was deleted, moved or replaced.
     pub(crate) fn check(&self) -> io::Result<bool> {
         let mut logs = self.logs();
         let is_replaced = logs.as_mut().map_or(Ok(false), PinnedLogs::is_replaced)?;
@@ -87,11 +88,11 @@ impl Pins {
         Ok(is_replaced)
     }
 
-    /// Like [`check`](Self::check), with one system call. It does not notice that the directory is back.
-    pub(crate) fn check_active_segment(&self) {
+    /// Like [`check`](Self::check), with fewer system calls. It does not notice that the directory is back.
+    pub(crate) fn check_active_segments(&self) {
         let mut logs = self.logs();
-        let active = logs.as_mut().and_then(|it| it.active.as_mut());
-        if active.is_some_and(|it| it.is_replaced().unwrap_or(false)) {
+        let mut active = logs.iter_mut().flat_map(|it| &mut it.active).flatten();
+        if active.any(|it| it.is_replaced().unwrap_or(false)) {
             self.is_replaced.store(true, Ordering::Release);
         }
     }
@@ -114,10 +115,12 @@ impl Pins {
         }
     }
 
-    /// Call this before the node removes a file.
+    /// Call this before the node removes a file, and again afterward, because [`pin`](Self::pin) may have listed it in between.
     pub(crate) fn remove(&self, path: &Path) {
         if let Some(logs) = &mut *self.logs() {
-            logs.active.take_if(|active| active.path == path);
+            for active in &mut logs.active {
+                active.take_if(|it| it.path == path);
+            }
             logs.segments.remove(path);
         }
     }
@@ -134,16 +137,17 @@ impl PinnedLogs {
         if of_records.or(of_hints).is_some_and(is_segment) {
             self.segments.insert(path.to_owned());
         }
-        let pinned = match of_records {
-            Some(NEWEST_FILE) => &mut self.newest,
-            Some(name) if is_segment(name) => &mut self.active,
+        let pinned = match (of_records, of_hints) {
+            (Some(NEWEST_FILE), _) => &mut self.newest,
+            (Some(name), _) if is_segment(name) => &mut self.active[0],
+            (_, Some(name)) if is_segment(name) => &mut self.active[1],
             _ => return,
         };
         *pinned = Some(PinnedFile { path: path.to_owned(), id: None });
     }
 
     fn is_replaced(&mut self) -> io::Result<bool> {
-        for file in self.newest.iter_mut().chain(&mut self.active) {
+        for file in self.newest.iter_mut().chain(self.active.iter_mut().flatten()) {
             if file.is_replaced()? {
                 return Ok(true);
             }
