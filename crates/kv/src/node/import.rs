@@ -32,7 +32,12 @@ impl Node {
             let plan = ImportPlan { options, needs_backups: true, lease, ..ImportPlan::default() };
             let mut run = ImportRun::new(client, plan, |_| {});
             let failed = |error| import_error(&path, error);
-            run.add_input(InputFile::Regular(file, 0), "the backup").await.map_err(failed)?;
+            if let Err(error) = run.add_input(InputFile::Regular(file, 0), "the backup").await {
+                if matches!(error, ImportError::Input(_)) && run.import.done().written == 0 {
+                    run.lease().withdraw().await;
+                }
+                return Err(failed(error));
+            }
             let imported = run.finish().await.map_err(failed)?;
             run.lease().finish().await;
             Ok(imported)

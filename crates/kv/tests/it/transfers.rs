@@ -12,6 +12,8 @@ use crate::{
     node::free_addrs,
 };
 
+const UNFINISHED_TASKS: &[u8] = b"quorate-import/\xffquorate/last-change";
+
 async fn single(dir: &Path, name: &str) -> Node {
     start(dir, name, Config::single().without_client_api()).await
 }
@@ -101,6 +103,7 @@ async fn nothing_is_imported_from_an_incomplete_backup() {
         );
     }
     assert_eq!(node.get("cat").await.unwrap(), None);
+    assert_eq!(node.get(UNFINISHED_TASKS).await.unwrap().unwrap_or_default(), "");
 }
 
 #[tokio::test]
@@ -155,7 +158,7 @@ async fn an_import_is_listed_as_unfinished_until_a_run_succeeds() {
             .unwrap();
         let imported = node.import_backup(&path, &ImportOptions::default()).await;
         assert_eq!(imported.is_ok(), unfinished.is_empty());
-        let tasks = node.get(b"quorate-import/\xffquorate/last-change").await.unwrap();
+        let tasks = node.get(UNFINISHED_TASKS).await.unwrap();
         assert_eq!(tasks.unwrap(), unfinished);
     }
 }

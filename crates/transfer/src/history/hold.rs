@@ -3,6 +3,7 @@
 //! A restore keeps an empty object in the archive. Objects never change, so it replaces that object to show that it is still running.
 
 use std::{
+    collections::VecDeque,
     hash::{BuildHasher, RandomState},
     io,
     sync::{
@@ -41,20 +42,22 @@ impl FileHold {
 
     fn renewed_at(store: &Arc<dyn Store>, interval: Duration) -> io::Result<Self> {
         let (store, id) = (Arc::clone(store), RandomState::new().hash_one(0));
-        // A listing is sorted by name, so one that misses the old object has the new one.
         let name = move |number: u64| format!("{PREFIX}{id:016x}-{number:010}");
         store.put(&name(0), &Bytes::new())?;
         let (sender, stopped) = mpsc::channel();
         let renew = move || {
-            let mut number = 0;
+            // The follower deletes what remains.
+            let delete = |number| drop(store.delete(&name(number)));
+            // The previous object stays for one more interval, because a listing can miss one that is just being added.
+            let mut numbers = VecDeque::from([0]);
             while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                if store.put(&name(number + 1), &Bytes::new()).is_ok() {
-                    drop(store.delete(&name(number)));
-                    number += 1;
+                let next = numbers[numbers.len() - 1] + 1;
+                if store.put(&name(next), &Bytes::new()).is_ok() {
+                    numbers.push_back(next);
+                    numbers.drain(..numbers.len() - 2).for_each(delete);
                 }
             }
-            // The follower deletes what remains.
-            drop(store.delete(&name(number)));
+            numbers.into_iter().for_each(delete);
         };
         Ok(Self(Some((sender, thread::Builder::new().spawn(renew)?))))
     }
