@@ -117,13 +117,24 @@ fn the_replacement_of_a_wrong_host_is_undone_by_its_reverse() {
     );
     let read = || ["nodes.json", "proxy/haproxy.cfg", "client/profile"].map(|it| files.read(it));
     let before = read();
-    files.init("replace 10.0.0.2 10.0.0.4");
+    files.init("replace 10.0.0.2 10.0.0.9");
+    files.init("replace 10.0.0.9 10.0.0.4");
     let steps = files.init("replace 10.0.0.4 10.0.0.2").stdout;
-    assert!(steps.contains("is undone") && !steps.contains("layout"), "{steps}");
+    assert!(steps.contains("is undone") && !steps.contains("--lost"), "{steps}");
     assert_eq!(read(), before);
     files.init("update"); // checks the names in the certificates
     let steps = files.init("replace 10.0.0.1 10.0.0.4").stdout;
-    assert!(steps.contains("--add n5-1,n5-2 ") && steps.contains("--lost n1-1,n1-2 "), "{steps}");
+    assert!(steps.contains("--add n6-1,n6-2 ") && steps.contains("--lost n1-1,n1-2 "), "{steps}");
+}
+
+#[test]
+fn undoing_a_replacement_leaves_the_proxy_that_the_new_host_had_before() {
+    let files =
+        Files::new("db1 db2 db3 --proxy 10.0.0.4 --proxy-port 9000 --proxy-redis-port 6378");
+    let before = files.read("client/profile");
+    files.init("replace db1 10.0.0.4");
+    files.init("replace 10.0.0.4 db1");
+    assert_eq!(files.read("client/profile"), before);
 }
 
 #[test]

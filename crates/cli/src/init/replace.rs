@@ -123,7 +123,12 @@ impl<'a> Replacement<'a> {
     ) -> Result<String> {
         let Self { directory, old, new, .. } = self;
         let mut former = former.with_ids_of(hosts);
-        former.set_proxies(self.moved_proxies(hosts))?;
+        let had_proxy = former.proxies.hosts.contains(new);
+        former.set_proxies(if had_proxy {
+            self.moved_proxies(hosts)
+        } else {
+            hosts.proxies.clone()
+        })?;
         Authority::load(directory)?.issue(&former.nodes, &former, args.days)?;
         if former.proxies != hosts.proxies {
             self.rename_proxy(config)?;
@@ -132,8 +137,9 @@ impl<'a> Replacement<'a> {
         directory.remove_former_proxies(&hosts.proxies, &former.proxies)?;
         directory.remove(FORMER_HOSTS)?;
         Ok(format!(
-            "The replacement of {new} by {old} is undone, and {new} keeps its nodes. If you have installed its files, run \
-             `quorate init update`, and follow its steps. If {new} has lost its data, run `quorate init replace {new} {new}`.\n"
+            "The replacement of {new} by {old} is undone, and {new} keeps its nodes. This is right only if you have not run its \
+             `quorate layout change`.\nIf you have installed its files, run `quorate init update`, and follow its steps. If {new} has \
+             lost its data, run `quorate init replace {new} {new}`.\n"
         ))
     }
 
@@ -195,7 +201,8 @@ impl<'a> Replacement<'a> {
             self.rename_proxy(config)?;
         }
         let mut steps = archive::update(directory, args)?;
-        if !removed.is_empty() {
+        // The correction of a mistyped address keeps the way back to the original host.
+        if removed.iter().any(|it| it.entry_in(config).is_some()) {
             directory.write(FORMER_HOSTS, directory.read_bytes("hosts.json")?)?;
         }
         directory.distribute(hosts)?;
