@@ -32,12 +32,7 @@ impl Node {
             let plan = ImportPlan { options, needs_backups: true, lease, ..ImportPlan::default() };
             let mut run = ImportRun::new(client, plan, |_| {});
             let failed = |error| import_error(&path, error);
-            if let Err(error) = run.add_input(InputFile::Regular(file, 0), "the backup").await {
-                if matches!(error, ImportError::Input(_)) && run.import.done().written == 0 {
-                    run.lease().withdraw().await;
-                }
-                return Err(failed(error));
-            }
+            run.add_input(InputFile::Regular(file, 0), "the backup").await.map_err(failed)?;
             let imported = run.finish().await.map_err(failed)?;
             run.lease().finish().await;
             Ok(imported)
