@@ -69,9 +69,8 @@ impl Limits {
         probe: Probe,
     ) -> Result<Verdict, TransferError> {
         let mut verdict = self.check_size(entry.value_bytes(), probe).await?;
-        if entry.collection.is_some() {
-            verdict = self.check_large_collections(entry).await?;
-        } else if verdict.is_ok() && ValueType::of(entry.media_type.as_ref()) == ValueType::Stream {
+        let is_stream = ValueType::of(entry.media_type.as_ref()) == ValueType::Stream;
+        if entry.collection.is_some() || (is_stream && verdict.is_ok()) {
             verdict = self.check_large_collections(entry).await?;
         } else if verdict.is_err()
             && entry.older.is_empty()
