@@ -128,6 +128,34 @@ fn commits_of_competing_transactions(window_steps: usize) -> usize {
     commits.into_iter().filter(|it| *it).count()
 }
 
+#[test]
+fn small_transactions_pile_up_and_commit_while_large_ones_use_up_the_memory_of_attempts() {
+    assert_eq!(super::run(large_attempts_use_up_their_share, 0), [""; 0]);
+}
+
+/// The share has 8 MiB, so an attempt is small up to 8 keys.
+fn large_attempts_use_up_their_share(cluster: &mut Scripted) {
+    cluster.world.config.limits.request_bytes = 64 << 20;
+    cluster.begin(3, 0);
+    cluster.execute(0, transaction([put(&other_key())]));
+    hold(cluster, |_, _, request| is_for(request, b"slow"));
+    for name in ["slow", "slower"] {
+        let keys = (0..1_025).map(|it| Key::new(format!("{name}{it}")).expect("a short key"));
+        cluster.world.submit(0, transaction(Vec::from_iter(keys.map(|key| put(&key)))));
+        cluster.wait_ms(20);
+    }
+    let submit = |key| {
+        let command = within(Duration::from_millis(200), vec![put(&other_key()), put(&key)]);
+        cluster.world.submit(0, command)
+    };
+    for request in keys(20).map(submit).collect::<Vec<_>>() {
+        let reply = cluster.reply_to(request);
+        assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+    }
+    cluster.world.holds_back = None;
+    cluster.wait_ms(5_000);
+}
+
 /// The transactions of a lone client time out at each stage, and meet the locks of the previous one.
 pub(super) fn lone_client_times_out(cluster: &mut Scripted) {
     cluster.begin(3, 0);

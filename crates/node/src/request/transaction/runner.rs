@@ -32,7 +32,7 @@ use super::{
     program::Program,
     resolver::Resolver,
     steps::{OpenStep, StepOutcome, Steps, without_majority},
-    waiting::{Waiting, counted_bytes, is_large, is_wide, room_beside},
+    waiting::{Room, Waiting, counted_bytes, is_large, is_wide, room_beside},
     written_keys::WrittenKeys,
 };
 use crate::{
@@ -199,7 +199,9 @@ impl Runner {
             running.iter().any(|keys| keys.contains_key(key))
                 || committing.iter().any(|it| it.busy_keys().contains_key(key))
         };
-        let room_bytes = room_beside(self.open_bytes());
+        let max_keys = memory::max_keys_in_reserve(cx);
+        let room =
+            Room { bytes: room_beside(self.open_bytes()), keys: max_keys.unwrap_or(usize::MAX) };
         let may_start_script = |token| {
             let tokens = self.locking.values().map(|id| self.running[id].script_token);
             tokens.filter(|it| *it == Some(token)).count() < MAX_SCRIPT_ATTEMPTS
@@ -215,7 +217,7 @@ impl Runner {
         };
         let requests = self.waiting.next_attempt(
             from,
-            room_bytes,
+            room,
             &self.members,
             is_in_large_attempt,
             may_start_script,
@@ -223,7 +225,7 @@ impl Runner {
         );
         if requests.is_empty()
             || self.locking.len() + self.awaited().count() >= MAX_ATTEMPTS
-            || !self.has_memory_for(&requests, cx)
+            || (max_keys.is_none() && !self.has_memory_for(&requests, cx))
         {
             return;
         }

@@ -46,6 +46,15 @@ pub(super) const fn counted_bytes(write_bytes: usize) -> usize {
     if write_bytes > SMALL_BYTES { write_bytes } else { 0 }
 }
 
+/// The size that the next attempt may have.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Room {
+    /// What is left of the [write budget](room_beside).
+    pub(super) bytes: usize,
+    /// The number of keys for which the ledger has memory.
+    pub(super) keys: usize,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     /// The ids of the requests, by age.
@@ -115,7 +124,7 @@ impl Waiting {
     pub(super) fn next_attempt(
         &mut self,
         from: Timestamp,
-        room_bytes: usize,
+        room: Room,
         members: &IdMap<Member>,
         is_in_large_attempt: impl Fn(&Key) -> bool,
         may_start_script: impl Fn(u32) -> bool,
@@ -144,11 +153,11 @@ impl Waiting {
             let is_large = is_large(member.keys.len());
             let runs_alone = member.runs_alone || is_large;
             let new_keys = || member.keys.keys().filter(|key| !keys.contains(key)).count();
-            let fits = chosen.is_empty()
+            let fits = (chosen.is_empty() && member.keys.len() <= room.keys)
                 || (!is_full
                     && !runs_alone
                     && write_bytes + bytes <= MAX_TRANSACTION_BYTES
-                    && keys.len() + new_keys() <= MAX_SHARED_KEYS);
+                    && keys.len() + new_keys() <= MAX_SHARED_KEYS.min(room.keys));
             // Keys that the attempt has already cost no further steps.
             let used_keys = || if is_wide(new_keys()) { keys.len() } else { 0 };
             let has_turn = || {
@@ -164,7 +173,7 @@ impl Waiting {
             // Attempts unlock their keys in order, so the last ones are the most likely to be busy.
             let is_ready = fits && has_turn() && !member.keys.keys().rev().any(is_busy);
             let has_room =
-                write_bytes + bytes <= if self.lacks_room { SMALL_BYTES } else { room_bytes };
+                write_bytes + bytes <= if self.lacks_room { SMALL_BYTES } else { room.bytes };
             self.lacks_room |= is_ready && !has_room;
             if is_large {
                 self.large.push(request);
@@ -229,7 +238,7 @@ mod tests {
         waiting.first_token = waiting.overtaking_token(&members);
         let chosen = waiting.next_attempt(
             Timestamp::ZERO,
-            SMALL_BYTES,
+            Room { bytes: SMALL_BYTES, keys: usize::MAX },
             &members,
             |_| false,
             |_| may_start_script,

@@ -119,6 +119,13 @@ pub(super) fn reservation_bytes(keys: usize, cx: &Context<'_>) -> usize {
     (keys * key_bytes(cx)).min(max_open_steps(cx) * key_bytes(cx) + MAX_TRANSACTION_READ_BYTES)
 }
 
+/// The most keys of the next attempt, if only the share's reserve for small ones has room. A larger one would wait for memory, and hold
+/// up the small transactions in it and behind it.
+pub(super) fn max_keys_in_reserve(cx: &Context<'_>) -> Option<usize> {
+    let has_room = |keys: &usize| cx.memory.has_room(Share::Attempts, reservation_bytes(*keys, cx));
+    if has_room(&MAX_OPEN_STEPS) { None } else { (1..MAX_OPEN_STEPS).take_while(has_room).last() }
+}
+
 impl Runner {
     /// Starts a transaction that needs no locks yet, or lets it wait for memory.
     pub(super) fn start_reader(&mut self, request: u64, cx: &mut Context<'_>) {
