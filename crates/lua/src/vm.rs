@@ -1,6 +1,6 @@
 //! A virtual machine that runs one script after another.
 
-use std::{collections::HashMap, rc::Rc};
+use std::{collections::BTreeMap, rc::Rc};
 
 use bytes::Bytes;
 use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value, Variadic, chunk::ChunkMode};
@@ -48,8 +48,8 @@ pub(crate) struct Vm {
     sandbox: Sandbox,
     budget: Rc<Budget>,
     field_names: FieldNames,
-    /// Compiled scripts by their source text.
-    cache: HashMap<Vec<u8>, Function>,
+    /// Compiled scripts by their source text. Comparing a long text is much faster than hashing it.
+    cache: BTreeMap<Vec<u8>, Function>,
     cached_source_bytes: usize,
     /// The size of the heap after the last full collection.
     live_bytes: usize,
@@ -69,7 +69,7 @@ impl Vm {
             sandbox,
             budget,
             field_names,
-            cache: HashMap::new(),
+            cache: BTreeMap::new(),
             cached_source_bytes: 0,
             live_bytes,
             lua,
