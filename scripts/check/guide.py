@@ -398,7 +398,7 @@ def follow_replacement() -> None:
     for start in range(0, len(keys), 100):
         part = keys[start : start + 100]
         expect(client.redis(f"EXISTS {' '.join(part)}", host=new), f":{len(part)}")
-    eventually("the new follower has caught up", lambda: archive_complete_s(new) > stopped_s)
+    wait_for_archive(new, stopped_s)
     page.run("quorate-backup")
     (backup,) = Path(f"hosts/{new}/var/backups/quorate").glob("*.jsonl")
     values = {it.get("key"): it.get("value") for it in map(json.loads, backup.read_text().splitlines())}
@@ -421,10 +421,15 @@ def follow_other_replacements() -> None:
         follow_steps(f"quorate init replace {old} {new} {options}")
         wait_for_proxy(client, new)
         expect(client.redis("EXISTS cat", host=new), ":1")
-        eventually("the new archive has a base", lambda: archive_complete_s(new) > 1)
+        wait_for_archive(new, time.time())
         expect(shell(f"ssh root@{new} 'systemctl start quorate-verify && quorate status --check'"), 0)
         expect((services(NODES[0]), [it is not None for it in instances()]), ([], [True] * 6))
     sys.stdout.write("guide: replaced a running host, and a host at its old address\n")
+
+
+def wait_for_archive(host: str, since_s: float) -> None:
+    """Wait until a follower has archived what was written before `since_s`, which no earlier one reports."""
+    eventually("the new follower has caught up", lambda: archive_complete_s(host) > since_s)
 
 
 def wait_for_proxy(client: Client, host: str) -> None:
