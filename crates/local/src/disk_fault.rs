@@ -22,7 +22,7 @@ use crate::{
 const FAILED_CHECKS: u8 = 2;
 /// Inodes are low if fewer than this are free, and less than a tenth of all.
 const LOW_INODES: u64 = 1_000;
-/// More than the ceilings and notes that a node writes at once.
+/// The number of permitted writes to remember. A node has fewer clock reservations and notes in flight.
 const MAX_PERMITTED: usize = 16;
 
 /// Why a node's disk does not store writes.
@@ -189,7 +189,7 @@ impl DataDir {
             | StoreOp::AdoptPromise { .. }
             | StoreOp::PromiseAhead { .. }
             | StoreOp::PersistHint { .. } => return Err(Refusal::LogFailed),
-            // The node may still reserve versions and coordinate: a restart without the directory begins a new incarnation.
+            // These let the node keep coordinating. Losing them is safe, because it then restarts as a new incarnation.
             StoreOp::ReserveClock { .. } | StoreOp::SaveNotes { .. } => {
                 let permitted = &mut self.fault_watch().permitted;
                 permitted.truncate(MAX_PERMITTED - 1);

@@ -48,7 +48,7 @@ struct PinnedLogs {
 
 struct PinnedFile {
     path: PathBuf,
-    /// Set by the first check. For a new file, that is the directory sync before the log relies on it.
+    /// Recorded by the first check. A new file is first checked when its directory is synced, before the log uses it.
     id: Option<FileId>,
 }
 
