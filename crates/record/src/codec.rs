@@ -16,6 +16,7 @@ use bytes::Bytes;
 use self::counted::Counted;
 use crate::attributes::{MAX_ATTRIBUTE_BYTES, max_value_bytes};
 use crate::results::MAX_RESULTS_BYTES;
+use crate::sharing::share_or_copy;
 use crate::{
     Hint, HintKind, Key, MAX_KEY_BYTES, MAX_VALUE_BYTES, NodeId, Record, RecordView, Timestamp,
     Version, Writer,
@@ -190,9 +191,9 @@ impl<'a> RecordForm<'a> {
     /// Converts to an owned key and record. `bytes` must be the buffer that `self` borrows from.
     fn into_record(self, bytes: &Bytes) -> Result<(Key, Record), DecodeError> {
         let RecordView { key, version, expires_ms, value } = self.into_view()?;
-        let key = Key::new(bytes.slice_ref(key))
+        let key = Key::new(share_or_copy(bytes, key))
             .map_err(|error| DecodeError::BadField(error.to_string()))?;
-        let value = value.map(|value| bytes.slice_ref(value));
+        let value = value.map(|value| share_or_copy(bytes, value));
         Ok((key, Record { version, expires_ms, value }))
     }
 }

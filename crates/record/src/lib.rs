@@ -63,6 +63,7 @@ mod media_type;
 mod node_id;
 mod record;
 mod results;
+mod sharing;
 mod siblings;
 mod sketch;
 mod stripped;
@@ -102,6 +103,7 @@ pub mod internal {
         delta::{Delta, MAX_PIECES, Piece},
         lock::{JournalId, Lock, LockHolder},
         results::MAX_RESULTS_BYTES,
+        sharing::share_or_copy,
         stripped::STRIPPED_EXPIRY_MS,
     };
 }

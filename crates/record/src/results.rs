@@ -8,6 +8,7 @@ use crate::{
     Attributes, MAX_ATTRIBUTE_BYTES, Record,
     attributes::TIME_BITS,
     lock::{LOCKED, Lock, is_locked},
+    sharing::share_or_copy,
 };
 
 /// The maximum size of the results in a record, in bytes.
@@ -80,7 +81,7 @@ impl Record {
     pub fn results(&self) -> Option<Bytes> {
         let bytes = self.value.as_ref().filter(|_| has_results(self.expires_ms))?;
         let (results, _) = split(&bytes[Attributes::decode(bytes)?.1..], self.expires_ms)?;
-        Some(bytes.slice_ref(results))
+        Some(share_or_copy(bytes, results))
     }
 }
 

@@ -1,6 +1,7 @@
 //! A sequential reader for frame bodies, shared by the base format, the tagged format and facts.
 
 use bytes::Bytes;
+use quorate_record::internal::share_or_copy;
 
 /// The unread part of a frame. Each method returns `None` if too few bytes are left.
 pub(crate) struct Cursor<'a> {
@@ -52,8 +53,8 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Converts a slice of the frame to `Bytes` without copying.
+    /// Converts a slice of the frame to `Bytes`. Only a small part of a large frame is copied.
     pub(crate) fn share(&self, part: &'a [u8]) -> Bytes {
-        self.whole.slice_ref(part)
+        share_or_copy(self.whole, part)
     }
 }

@@ -7,7 +7,7 @@ use quorate_quorum::internal::Journal;
 use quorate_record::{
     Key, Record, Timestamp, Version, decode_record, decode_version, encode_record,
     encode_version_with_length,
-    internal::{Lock, LockHolder},
+    internal::{Lock, LockHolder, share_or_copy},
 };
 use quorate_tree::internal::{FlushId, Publication};
 
@@ -307,10 +307,13 @@ pub fn encode_journal(journal: &JournalState, out: &mut Vec<u8>) {
     }
 }
 
-/// Decodes the output of [`encode_journal`]. The writes share memory with `input`.
+/// Decodes the output of [`encode_journal`]. Large writes share memory with `input`.
 #[must_use]
 pub fn decode_journal(mut input: Bytes) -> Option<JournalState> {
-    let take = |input: &mut Bytes, length| (length <= input.len()).then(|| input.split_to(length));
+    let whole = input.clone();
+    let take = |input: &mut Bytes, length| {
+        (length <= input.len()).then(|| share_or_copy(&whole, &input.split_to(length)))
+    };
     let (closed, committed) = (input.try_get_u64_le().ok()?, input.try_get_u64_le().ok()?);
     let greatest = Timestamp::from_bits(input.try_get_u64_le().ok()?);
     let mut writes = Vec::new();

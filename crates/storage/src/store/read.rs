@@ -4,7 +4,10 @@ use std::{cell::RefCell, io::ErrorKind, ops::RangeInclusive};
 
 use bytes::Bytes;
 use quorate_planted::planted;
-use quorate_record::{Digest, Key, Record, RecordView, Sketch, Stamp, Version, decode_record_view};
+use quorate_record::{
+    Digest, Key, Record, RecordView, Sketch, Stamp, Version, decode_record_view,
+    internal::share_or_copy,
+};
 
 use super::{Core, KIND_RECORD};
 use crate::{
@@ -406,7 +409,7 @@ impl Core {
             let mut buf = Vec::new();
             let (kind, payload) = self.log.read_with(mode, place, bytes, &mut buf)?;
             let frame = Bytes::from(buf).slice(payload);
-            return self.record_of(entry, key, kind, &frame, |part| frame.slice_ref(part));
+            return self.record_of(entry, key, kind, &frame, |part| share_or_copy(&frame, part));
         }
         BUFFER.with(|buf| {
             let buf = &mut *buf.borrow_mut();
