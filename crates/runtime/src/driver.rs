@@ -73,6 +73,7 @@ pub(crate) struct Driver {
 pub(crate) struct Settings {
     pub(crate) cluster_name: Option<String>,
     pub(crate) scripts: Option<Arc<dyn ScriptEngine>>,
+    pub(crate) max_disk_reads: usize,
     pub(crate) max_scripts: usize,
     pub(crate) heap_bytes: RangeInclusive<usize>,
 }
@@ -122,7 +123,7 @@ impl Driver {
         Started { mut node, data_dir, fingerprint, .. }: Started,
         lock: DirLock,
         scrub: Scrub,
-        Settings { cluster_name, scripts, max_scripts, heap_bytes }: Settings,
+        Settings { cluster_name, scripts, max_scripts, heap_bytes, max_disk_reads }: Settings,
         addresses: AddressBook,
         stored: Arc<Notify>,
         tasks: &mut JoinSet<()>,
@@ -138,7 +139,7 @@ impl Driver {
             wake_at: None,
             batch: Batch::default(),
             grants: IdMap::default(),
-            disk_reads: DiskReads::default(),
+            disk_reads: DiskReads::new(max_disk_reads),
             handover: None,
             is_shut_down: false,
         };

@@ -58,6 +58,9 @@ pub struct RuntimeConfig {
     /// The heap that a script always gets, and the one up to which it borrows from the ledger.
     #[doc(hidden)]
     pub script_heap_bytes: RangeInclusive<usize>,
+    /// Lowers the number of threads that read from the disk.
+    #[doc(hidden)]
+    pub max_disk_reads: usize,
     /// The capacities from a memory plan that [`StartConfig`] does not have.
     #[doc(hidden)]
     pub memory: NodeMemory,
@@ -113,6 +116,7 @@ impl RuntimeConfig {
             scrub_interval: None,
             scripts: None,
             max_scripts: usize::MAX,
+            max_disk_reads: usize::MAX,
             script_heap_bytes: usize::MAX..=usize::MAX,
             memory: NodeMemory::FULL,
             max_read_bytes: default_read_bytes(),
@@ -163,6 +167,7 @@ impl Runtime {
             cluster_name,
             scripts: config.scripts,
             max_scripts: config.max_scripts,
+            max_disk_reads: config.max_disk_reads,
             heap_bytes: config.script_heap_bytes,
         };
         let driver = Driver::start(started, lock, scrub, kept, book, stored, &mut tasks);

@@ -208,6 +208,7 @@ async fn serve(
     runtime.process = options.process.as_ref().map(|it| it.member.clone());
     runtime.scrub_interval = config.scrub_interval;
     (runtime.memory, runtime.max_scripts) = (memory.node, memory.scripts);
+    runtime.max_disk_reads = memory.disk_reads;
     runtime.script_heap_bytes = memory.script_heap_bytes.clone();
     #[cfg(feature = "scripting")]
     if config.redis_allow_scripts {

@@ -24,6 +24,8 @@ const LIMIT_BYTES_PER_CONNECTION: usize = 384 << 10;
 const MIN_CONNECTIONS: usize = 256;
 /// A planned command of a Redis pipeline, however short it is.
 const COMMAND_BYTES: usize = 700;
+/// The freed memory that the allocator keeps for a thread. It is part of the reserve.
+const THREAD_BYTES: usize = MIB;
 const MAX_HEAP_BYTES: usize = 64 * MIB;
 
 /// The facts about a node that its [`MemoryPlan`] depends on.
@@ -66,6 +68,8 @@ pub struct MemoryPlan {
     pub pipeline_commands: usize,
     /// The running operations that they share. Those start only while the ledger has room for replies.
     pub pipeline_operations: usize,
+    /// The number of threads that read from the disk.
+    pub disk_reads: usize,
     /// For the store's cache of small records (decision 8).
     pub cache_bytes: usize,
     /// The most that the cache of the pages of collections borrows from the ledger.
@@ -128,6 +132,7 @@ impl MemoryPlan {
             watched_key_bytes: part(32, 4 * MIB, 128 * MIB),
             pipeline_commands: part(64 * COMMAND_BYTES, 1_024, 65_536),
             pipeline_operations: part(128 << 10, 1_024, 4_096),
+            disk_reads: part(16 * THREAD_BYTES, 8, 32),
             cache_bytes: part(32, 0, 64 * MIB),
             page_cache_bytes: (limit / 16).min(1 << 30),
             delta_base_bytes: part(128, 0, limits.delta_base_bytes),
@@ -248,6 +253,12 @@ mod tests {
             [1, 2].map(counts),
             [[256, 528, 1_365, 2_730, 4_096], [256, 264, 1_365, 2_730, 4_096]]
         );
+    }
+
+    #[test]
+    fn a_small_node_has_as_many_disk_threads_as_its_reserve_covers() {
+        let threads = [96, 256, 512, 1_024, 8_192].map(|mib| plan(mib << 20, 2, 2).disk_reads);
+        assert_eq!(threads, [8, 8, 16, 32, 32]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::{Driver, State, blocking::joined};
 
-/// The number of reads that run at a time, which is the queue depth that the device sees.
+/// The most reads that run at a time, which is the queue depth that the device sees.
 const MAX_RUNNING: usize = 32;
 
 /// No further read starts while the results of the running ones add up to this size.
@@ -22,7 +22,6 @@ const MAX_RUNNING_BYTES: usize = 16 << 20;
 const MAX_PENDING: usize = 2_048;
 
 /// The reads that wait for the disk. Each is identified by the id of the first store operation that needed it.
-#[derive(Default)]
 pub(super) struct DiskReads {
     /// The reads that have not started, oldest first.
     waiting: VecDeque<(u64, DiskRead)>,
@@ -34,10 +33,17 @@ pub(super) struct DiskReads {
     /// The number of ids in `receivers`.
     pending: usize,
     running: usize,
+    max_running: usize,
     running_bytes: usize,
 }
 
 impl DiskReads {
+    pub(super) fn new(max_threads: usize) -> Self {
+        let (waiting, receivers, by_record, pending, running, running_bytes) = Default::default();
+        let max_running = max_threads.clamp(1, MAX_RUNNING);
+        Self { waiting, receivers, by_record, pending, running, max_running, running_bytes }
+    }
+
     /// Queues a read for the store operation `id`. Returns the operation's result if there is no room.
     fn queue(&mut self, id: u64, read: DiskRead) -> Option<StoreResult> {
         if self.pending >= MAX_PENDING {
@@ -54,7 +60,7 @@ impl DiskReads {
 
     /// Returns the oldest waiting read, if it may start.
     fn start_next(&mut self) -> Option<(u64, DiskRead)> {
-        if self.running >= MAX_RUNNING || self.running_bytes >= MAX_RUNNING_BYTES {
+        if self.running >= self.max_running || self.running_bytes >= MAX_RUNNING_BYTES {
             return None;
         }
         let (id, read) = self.waiting.pop_front()?;

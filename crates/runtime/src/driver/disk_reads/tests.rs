@@ -51,8 +51,8 @@ fn start_all(reads: &mut DiskReads) -> Vec<u64> {
 
 #[test]
 fn reads_wait_for_a_thread_in_order_and_a_full_queue_rejects() {
-    let (mut reads, read) = (DiskReads::default(), fetch(&data_dir(), 1));
-    let (threads, limit) = (MAX_RUNNING as u64, MAX_PENDING as u64);
+    let (mut reads, read) = (DiskReads::new(8), fetch(&data_dir(), 1));
+    let (threads, limit) = (8, MAX_PENDING as u64);
     assert!((0..limit).all(|id| reads.queue(id, read.clone()).is_none()));
     assert_eq!(start_all(&mut reads), Vec::from_iter(0..threads));
     let overloaded = StoreResult::Read(PeerResponse::Refused(Refusal::Overloaded));
@@ -65,7 +65,8 @@ fn reads_wait_for_a_thread_in_order_and_a_full_queue_rejects() {
 
 #[test]
 fn large_reads_run_a_few_at_a_time() {
-    let (mut reads, read) = (DiskReads::default(), fetch(&data_dir(), MAX_RUNNING_BYTES / 2));
+    let (mut reads, read) =
+        (DiskReads::new(MAX_RUNNING), fetch(&data_dir(), MAX_RUNNING_BYTES / 2));
     assert!((0..4).all(|id| reads.queue(id, read.clone()).is_none()));
     assert_eq!(start_all(&mut reads), [0, 1]);
     reads.end(1, &read);
@@ -74,7 +75,7 @@ fn large_reads_run_a_few_at_a_time() {
 
 #[test]
 fn reads_of_a_key_share_a_result_unless_it_was_written_between_them() {
-    let (mut reads, data_dir) = (DiskReads::default(), data_dir());
+    let (mut reads, data_dir) = (DiskReads::new(MAX_RUNNING), data_dir());
     put(&data_dir, 1);
     let first = get(&data_dir);
     reads.queue(1, first.clone());
