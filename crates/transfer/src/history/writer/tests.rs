@@ -36,6 +36,7 @@ struct Faulty {
     /// Reading these objects fails in this way.
     failing: Mutex<BTreeMap<String, ErrorKind>>,
     refuses_deletes: AtomicBool,
+    refuses_listings: AtomicBool,
     /// Drafts cannot be renamed, like an upload in parts.
     fixes_names: AtomicBool,
     /// The next write takes effect, and then fails.
@@ -58,6 +59,9 @@ impl Store for Faulty {
     }
 
     fn list(&self) -> io::Result<Vec<Object>> {
+        if self.refuses_listings.load(Ordering::Relaxed) {
+            return Err(ErrorKind::TimedOut.into());
+        }
         let mut objects = self.inner.list()?;
         objects.retain(|it| !self.unlisted.lock().unwrap().contains(&it.name));
         Ok(objects)
@@ -154,6 +158,7 @@ impl Fixture {
                 cold: Mutex::default(),
                 failing: Mutex::default(),
                 refuses_deletes,
+                refuses_listings: AtomicBool::new(false),
                 fixes_names,
                 loses_outcome,
                 unlisted,

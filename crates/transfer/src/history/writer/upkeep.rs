@@ -22,7 +22,7 @@ use crate::history::{
     session::now,
 };
 
-/// The pause after a pack could not be written or read, a base could not be read back, or a restore was found in a bucket.
+/// The pause after a pack could not be written or read, a base could not be read back, a listing failed, or a restore was found in a bucket.
 const PACK_RETRY: Duration = Duration::from_secs(120);
 /// Files that could not be deleted, as under an object lock, are tried again at this interval.
 const DELETE_RETRY: Duration = Duration::from_secs(3_600);
@@ -67,6 +67,8 @@ enum Outcome {
     NotConfirmed(u64, io::Error),
     /// A restore may be reading the retired files.
     Held,
+    /// It is unknown whether a restore is reading them.
+    NotListed(io::Error),
     /// A pack or a base was read back, so the files that it replaces are garbage.
     Verified(Vec<Name>),
     Deleted(Name),
@@ -140,6 +142,12 @@ impl Upkeep {
             // Each listing of a bucket costs money.
             Outcome::Held => {
                 self.confirm_at = archive.store.is_remote().then(|| now() + PACK_RETRY)
+            }
+            Outcome::NotListed(error) => {
+                self.confirm_at = Some(now() + PACK_RETRY);
+                return Some(format!(
+                    "old files are kept until the archive can be listed: {error}"
+                ));
             }
             Outcome::Deleted(name) => {
                 self.garbage.remove(&name);
@@ -290,10 +298,10 @@ impl Job {
         if (self.is_recovering)() {
             return Some(false);
         }
-        // A store that cannot be listed must not fill up. It cannot be opened for a restore either.
-        match is_held(&*self.store).unwrap_or(false) {
-            true => self.report(Outcome::Held).map(|()| false),
-            false => Some(true),
+        match is_held(&*self.store) {
+            Ok(false) => Some(true),
+            Ok(true) => self.report(Outcome::Held).map(|()| false),
+            Err(error) => self.report(Outcome::NotListed(error)).map(|()| false),
         }
     }
 

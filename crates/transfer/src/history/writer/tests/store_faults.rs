@@ -160,6 +160,17 @@ fn pruning_waits_for_a_restore_into_another_cluster() {
 }
 
 #[test]
+fn nothing_is_pruned_while_a_restore_cannot_be_ruled_out() {
+    let (fixture, _) = with_two_bases();
+    let mut writer = fixture.writer(1);
+    fixture.store.refuses_listings.store(true, Ordering::Relaxed);
+    save(&mut writer, 203..204);
+    settle(&mut writer);
+    assert_eq!(fixture.count("base"), 2);
+    assert!(writer.warnings.iter().any(|it| it.contains("until the archive can be listed")));
+}
+
+#[test]
 fn files_that_are_pruned_during_a_check_are_not_damage() {
     let fixture = Fixture::new();
     let mut writer = fixture.writer(1);
