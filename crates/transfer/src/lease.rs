@@ -2,6 +2,7 @@
 
 use std::{
     error::Error,
+    path::Path,
     sync::{Arc, mpsc},
     time::Duration,
 };
@@ -56,6 +57,27 @@ pub struct BulkChangeError;
 /// A period without imports and undos. It only reads the lease, so a backup never delays a recovery.
 pub struct QuietPeriod {
     last_change: Option<Version>,
+}
+
+/// The name under which the cluster lists an unfinished import or undo. `None` stands for a Redis server as a source.
+///
+/// It omits directories and times, which another run may spell differently, and the URLs of servers, which can have passwords.
+pub fn task_name<'a>(
+    command: &str,
+    sources: impl IntoIterator<Item = Option<&'a Path>>,
+    database: Option<u8>,
+    prefix: &[u8],
+) -> String {
+    let mut words = vec![command.to_owned()];
+    words.extend(database.map(|it| format!("--db {it}")));
+    words.extend(
+        (!prefix.is_empty()).then(|| format!("--prefix {}", String::from_utf8_lossy(prefix))),
+    );
+    words.extend(sources.into_iter().map(|source| match source {
+        Some(path) => path.file_name().unwrap_or(path.as_os_str()).display().to_string(),
+        None => "from Redis".to_owned(),
+    }));
+    words.join(" ")
 }
 
 impl Lease {

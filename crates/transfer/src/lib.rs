@@ -86,7 +86,7 @@ pub mod internal {
         history::*,
         import::run::*,
         input::*,
-        lease::{BulkChangeError, Lease, QuietPeriod, UnfinishedTasks},
+        lease::{BulkChangeError, Lease, QuietPeriod, UnfinishedTasks, task_name},
         unfinished::wait_for_transactions,
     };
     pub use crate::{

@@ -2,23 +2,21 @@
 
 use std::{ffi::OsStr, path::PathBuf};
 
+use super::redis_url;
 use crate::database::Database;
 
-/// It omits directories and times, which another run may spell differently, and the URLs of servers, which can have passwords.
 pub(crate) fn task_name(
     command: &str,
     sources: &[PathBuf],
     db: Option<Database>,
     prefix: &OsStr,
 ) -> String {
-    let mut words = vec![command.to_owned()];
-    words.extend(db.map(|it| format!("--db {}", it.0)));
-    words.extend((!prefix.is_empty()).then(|| format!("--prefix {}", prefix.display())));
-    words.extend(sources.iter().filter(|it| it.as_os_str() != "-").map(
-        |it| match super::redis_url(it) {
-            Ok(None) => it.file_name().unwrap_or(it.as_os_str()).display().to_string(),
-            _ => "from Redis".to_owned(),
-        },
-    ));
-    words.join(" ")
+    let named = sources.iter().filter(|it| it.as_os_str() != "-");
+    let files = named.map(|it| matches!(redis_url(it), Ok(None)).then_some(it.as_path()));
+    quorate_transfer::internal::task_name(
+        command,
+        files,
+        db.map(|it| it.0),
+        prefix.as_encoded_bytes(),
+    )
 }

@@ -4,7 +4,10 @@ use std::{fs::File, path::Path};
 
 use quorate_transfer::{
     Entry, Import, ImportOptions, Imported,
-    internal::{ImportError, ImportPlan, ImportRun, InputError, InputFile, Lease, verify_checksum},
+    internal::{
+        ImportError, ImportPlan, ImportRun, InputError, InputFile, Lease, task_name,
+        verify_checksum,
+    },
 };
 
 use super::{Node, TransferError};
@@ -104,12 +107,8 @@ impl Node {
     /// The task has the name that `quorate import` would give it, so either can finish it.
     fn lease(&self, source: &Path, options: &ImportOptions) -> Lease {
         let lease = self.node.client().filter(|_| !options.dry_run).map(Lease::new);
-        let prefix = match &options.prefix[..] {
-            [] => String::new(),
-            prefix => format!(" --prefix {}", String::from_utf8_lossy(prefix)),
-        };
-        let name = source.file_name().unwrap_or(source.as_os_str()).display();
-        lease.unwrap_or_default().with_task(&format!("import{prefix} {name}"))
+        let task = task_name("import", [Some(source)], None, &options.prefix);
+        lease.unwrap_or_default().with_task(&task)
     }
 }
 
