@@ -13,6 +13,7 @@ use quorate_redis::internal::MAX_SCRIPT_KEYS;
 
 use super::{
     program::{KeyUse, Program, placeholder_key},
+    runner::reservation_bytes,
     steps::StepFailure,
 };
 use crate::{
@@ -240,8 +241,9 @@ impl Member {
             matches!(self.place, Place::Waiting | Place::Running { .. } | Place::Delegated { .. })
                 && self.failure.as_ref().is_none_or(RequestFailure::is_contended)
                 && self.keys.keys().all(|key| sees_majority(key, cx));
+        // A small transaction has a reserve, so it waits for the keys of a large one, and not for its memory.
         let lacks_memory =
-            cx.memory.used_bytes(Share::Attempts) >= cx.memory.capacity_bytes(Share::Attempts);
+            !cx.memory.has_room(Share::Attempts, reservation_bytes(self.keys.len(), cx));
         let mut outcome = match self.place {
             Place::Committed(reply) => return reply,
             Place::Queued => return Rejection::NoMemory.into(),

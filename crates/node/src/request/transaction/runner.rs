@@ -20,10 +20,10 @@ use quorate_quorum::Outcome;
 use quorate_record::{Key, NodeId, Timestamp, internal::Lock};
 use quorate_redis::Completion;
 
-pub(super) use self::snapshot::never_written;
 use self::{
     attempt::Running, commit::Finishing, delegation::Delegated, remote::Remote, snapshot::Snapshot,
 };
+pub(super) use self::{memory::reservation_bytes, snapshot::never_written};
 use super::{
     StepReads,
     contended_keys::ContendedKeys,

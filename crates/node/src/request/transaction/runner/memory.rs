@@ -115,7 +115,7 @@ pub(super) fn max_wide_keys(cx: &Context<'_>) -> usize {
 }
 
 /// The most that the values of this many keys take: those of the open steps, and those that are kept.
-pub(super) fn reservation_bytes(keys: usize, cx: &Context<'_>) -> usize {
+pub(crate) fn reservation_bytes(keys: usize, cx: &Context<'_>) -> usize {
     (keys * key_bytes(cx)).min(max_open_steps(cx) * key_bytes(cx) + MAX_TRANSACTION_READ_BYTES)
 }
 
@@ -354,6 +354,24 @@ mod tests {
             member.place = Place::Running { attempt: request };
         }
         runner
+    }
+
+    #[test]
+    fn a_waiting_transaction_blames_memory_only_if_it_would_not_fit() {
+        let mut node = Surroundings::new(3);
+        let cx = &mut node.context();
+        let mut runner = two_running_scripts(cx);
+        let capacity_bytes = cx.memory.capacity_bytes(Share::Attempts);
+        let mut blames_memory = |request, cx: &mut Context<'_>| {
+            let mut member = runner.remove(request, cx).unwrap();
+            member.place = Place::Waiting;
+            member.into_late_reply(false, cx) == Rejection::NoMemory.into()
+        };
+        cx.memory.set((Share::Attempts, 100), capacity_bytes);
+        assert!(!blames_memory(1, cx));
+        // These use up the reserve for small attempts.
+        (0..32).for_each(|id| cx.memory.set((Share::Attempts, id), capacity_bytes / 64));
+        assert!(blames_memory(2, cx));
     }
 
     #[test]
