@@ -13,7 +13,7 @@ use quorate_node::{Fullness, Refusal, Shortage, StoreOp, Usage, internal::is_par
 use quorate_record::{HintKind, Key, Record};
 use quorate_storage::{
     fs::{DiskSpace, Fs},
-    internal::DiskPressure,
+    internal::{DiskPressure, Footprint},
 };
 
 use crate::{DataDir, LocalOptions, disk_id::disk_id_of};
@@ -202,23 +202,24 @@ impl DataDir {
     #[doc(hidden)]
     pub fn measure_unlocked(&self) {
         let measurements = self.space().measurements;
-        let preallocated_bytes = self.store().footprint().preallocated_bytes;
+        let earlier = self.store().footprint();
         let disk = self.fs.space(self.path());
         let mut space = self.space();
         // A later measurement wins.
         if space.measurements == measurements {
-            self.judge(&mut space, disk, preallocated_bytes);
+            self.judge(&mut space, disk, earlier);
         }
     }
 
     fn measure(&self, space: &mut Space) {
-        let preallocated_bytes = self.store().footprint().preallocated_bytes;
+        let earlier = self.store().footprint();
         space.written_bytes = 0;
-        self.judge(space, self.fs.space(self.path()), preallocated_bytes);
+        self.judge(space, self.fs.space(self.path()), earlier);
     }
 
-    /// `preallocated_bytes` must be read before `disk`, or space that is allocated in between counts twice.
-    fn judge(&self, space: &mut Space, disk: Option<DiskSpace>, preallocated_bytes: u64) {
+    /// `earlier` must be read before `disk`. Otherwise, space that is allocated in between would count twice, and a segment that
+    /// compaction frees in between would count neither as free nor as dead.
+    fn judge(&self, space: &mut Space, disk: Option<DiskSpace>, earlier: Footprint) {
         let (store, usage) = (self.store().footprint(), &mut space.usage);
         space.measurements += 1;
         space.total_bytes = disk.as_ref().map(|it| it.total_bytes);
@@ -228,12 +229,13 @@ impl DataDir {
             let reserve = (4 * store.segment_bytes + 3 * store.snapshot_bytes)
                 .max(MIN_RESERVE_BYTES)
                 .min(disk.total_bytes / 3);
-            let free = disk.free_bytes.saturating_add(preallocated_bytes);
+            let free = disk.free_bytes.saturating_add(earlier.preallocated_bytes);
             // The workers of a queue mostly replace records, and must not be stopped by space that compaction is about to free.
             // The node always keeps the room that compaction itself needs.
             let compaction_bytes = store.segment_bytes * 5 / 4 + store.snapshot_bytes;
+            let log_bytes = store.log_bytes.max(earlier.log_bytes);
             let dead_bytes = match free < reserve {
-                true => store.log_bytes.saturating_sub(self.store().stats().live_bytes),
+                true => log_bytes.saturating_sub(self.store().stats().live_bytes),
                 false => 0,
             };
             let usable = free + dead_bytes.min((reserve * 5 / 8).saturating_sub(compaction_bytes));

@@ -20,7 +20,7 @@ pub(crate) mod writer;
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, PoisonError},
+    sync::{Arc, PoisonError, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -66,6 +66,8 @@ pub struct Log {
     pub(crate) segments: Arc<Segments>,
     /// Locked while segments are being released.
     pub(crate) release: Mutex<Release>,
+    /// The size of the segments that have left the log, while their files are being removed.
+    pub(crate) leaving_bytes: AtomicU64,
     /// Locked by whichever thread is currently writing a batch.
     writer: Arc<Mutex<Writer>>,
     /// Whether writes are acknowledged before they are synced.
@@ -252,6 +254,7 @@ impl Log {
             space,
             segments,
             release: Mutex::new(release),
+            leaving_bytes: AtomicU64::new(0),
             writer: Arc::new(Mutex::new(writer)),
             is_unsynced: options.sync != SyncPolicy::Always,
             clock: None,

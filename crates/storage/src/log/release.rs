@@ -7,7 +7,7 @@ use std::{
     collections::VecDeque,
     io,
     path::Path,
-    sync::{Arc, PoisonError},
+    sync::{Arc, PoisonError, atomic::Ordering},
 };
 
 use crate::{
@@ -125,11 +125,12 @@ impl Log {
         let mut guard = self.release.lock().unwrap_or_else(PoisonError::into_inner);
         let release = &mut *guard;
         // No other thread can remove a segment while the lock is held.
-        let (mut released, mut found) = (release.released.clone(), Vec::new());
+        let (mut released, mut found, mut bytes) = (release.released.clone(), Vec::new(), 0);
         self.segments.with(|slots| {
             for slot in slots.iter().filter(|slot| numbers.contains(&slot.number)) {
                 released.add(slot.number, slot.first_seq, slot.end_seq);
                 found.push(slot.number);
+                bytes += slot.used_bytes;
             }
             if let Some(oldest) = slots.iter().find(|slot| !numbers.contains(&slot.number)) {
                 released.set_oldest(oldest.number, oldest.first_seq);
@@ -138,12 +139,15 @@ impl Log {
         if !found.is_empty() {
             release.record(&**self.fs(), self.dir(), released)?;
         }
+        self.leaving_bytes.store(bytes, Ordering::SeqCst);
         for number in found {
             let slot = self.segments.remove(number);
             let allocated_bytes = slot.as_ref().map_or(0, Slot::allocated_bytes);
             let file = slot.and_then(|slot| slot.file);
             release.leaving.push_back(Leaving { number, file, allocated_bytes });
         }
-        release.finish(&**self.fs(), self.dir(), &self.space)
+        let finished = release.finish(&**self.fs(), self.dir(), &self.space);
+        self.leaving_bytes.store(0, Ordering::SeqCst);
+        finished
     }
 }

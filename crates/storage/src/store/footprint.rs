@@ -20,7 +20,7 @@ pub struct Footprint {
     pub index_bytes: u64,
     /// The size that a new snapshot would have.
     pub snapshot_bytes: u64,
-    /// The used part of the log.
+    /// The used part of the log, including the segments whose files are just being removed.
     pub log_bytes: u64,
     /// Space that the file system counts as used, and that new frames can still take.
     pub preallocated_bytes: u64,
@@ -44,7 +44,7 @@ impl Store {
                 + times * EXPIRY_MEMORY_BYTES
                 + cells * SKETCH_CELL_BYTES,
             snapshot_bytes: keys * ENTRY_BYTES as u64 + expiring * EXPIRY_BYTES as u64,
-            log_bytes: core.log.stats().bytes,
+            log_bytes: core.log.stats().bytes + core.log.leaving_bytes.load(Ordering::SeqCst),
             preallocated_bytes: core.log.space.unused_bytes(),
             segment_bytes: core.options.log.segment_bytes,
         }
