@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 
-/// Any part may share a buffer of this size.
+/// Buffers up to this size are always shared.
 const MAX_ALWAYS_SHARED_BYTES: usize = 64 << 10;
-/// A part shares a larger buffer if that has at most this many times its size.
+/// A larger buffer is shared only if it is at most this many times the size of the part.
 const MAX_FACTOR: usize = 16;
 
 /// Returns `part`, which must lie within `buffer`. It is copied if it is a small part of a large buffer.
 ///
-/// Tables are limited by their entries or by the lengths of those. A key that kept the megabytes of its value alive would escape both limits.
+/// A slice keeps its whole buffer alive. Without the copy, a cached key could retain megabytes that no memory limit counts.
 #[inline]
 #[must_use]
 pub fn share_or_copy(buffer: &Bytes, part: &[u8]) -> Bytes {

@@ -66,7 +66,7 @@ pub struct Log {
     pub(crate) segments: Arc<Segments>,
     /// Locked while segments are being released.
     pub(crate) release: Mutex<Release>,
-    /// The size of the segments that have left the log, while their files are being removed.
+    /// The total size of the released segments whose files are still being removed.
     pub(crate) leaving_bytes: AtomicU64,
     /// Locked by whichever thread is currently writing a batch.
     writer: Arc<Mutex<Writer>>,

@@ -59,9 +59,9 @@ pub struct QuietPeriod {
     last_change: Option<Version>,
 }
 
-/// The name under which the cluster lists an unfinished import or undo. `None` stands for a Redis server as a source.
+/// The name under which the cluster lists an unfinished import or undo. A source of `None` is a Redis server.
 ///
-/// It omits directories and times, which another run may spell differently, and the URLs of servers, which can have passwords.
+/// The name omits directories and times, so that it matches when the command is retried. It omits URLs, which can contain passwords.
 pub fn task_name<'a>(
     command: &str,
     sources: impl IntoIterator<Item = Option<&'a Path>>,

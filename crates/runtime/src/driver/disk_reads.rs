@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::{Driver, State, blocking::joined};
 
-/// The most reads that run at a time, which is the queue depth that the device sees.
+/// The maximum number of concurrent reads, which is the device's queue depth.
 const MAX_RUNNING: usize = 32;
 
 /// No further read starts while the results of the running ones add up to this size.

@@ -20,7 +20,7 @@ pub struct Footprint {
     pub index_bytes: u64,
     /// The size that a new snapshot would have.
     pub snapshot_bytes: u64,
-    /// The used part of the log, including the segments whose files are just being removed.
+    /// The used part of the log, including released segments whose files are still being removed.
     pub log_bytes: u64,
     /// Space that the file system counts as used, and that new frames can still take.
     pub preallocated_bytes: u64,

@@ -22,7 +22,7 @@ use crate::history::{
     session::now,
 };
 
-/// The pause after a pack could not be written or read, a base could not be read back, a listing failed, or a restore was found in a bucket.
+/// The delay before packing or pruning is retried after a failure, or while a restore is reading from the bucket.
 const PACK_RETRY: Duration = Duration::from_secs(120);
 /// Files that could not be deleted, as under an object lock, are tried again at this interval.
 const DELETE_RETRY: Duration = Duration::from_secs(3_600);
