@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 DIRECTORY = Path(__file__).parent / "queues"
 APPS = {
     "Streams": [sys.executable, str(DIRECTORY / "streams_app.py")],
+    "Sidekiq": ["ruby", str(DIRECTORY / "sidekiq_app.rb")],
     "Celery": [sys.executable, str(DIRECTORY / "celery_app.py")],
     "BullMQ": ["node", str(DIRECTORY / "bullmq_app.mjs")],
 }
@@ -49,11 +50,13 @@ class Queue:
                 if process.returncode is None:  # otherwise its pid may belong to another process
                     os.killpg(process.pid, signal.SIGKILL)
 
-    def send(self, address: str, count: int) -> None:
-        """Add the jobs with the numbers below `count`."""
-        with self.running(address, "send", str(count)) as process:
-            if process.wait():
-                raise SystemExit(f"{self.app} has failed to send its jobs")
+    def send(self, address: str, count: int, concurrency: int = 1) -> float:
+        """Add the jobs with the numbers below `count`. Return the seconds that it took, without the process's start."""
+        with self.running(address, "send", str(count), concurrency=concurrency, output=subprocess.PIPE) as process:
+            seconds, _ = process.communicate()
+        if process.returncode:
+            raise SystemExit(f"{self.app} has failed to send its jobs")
+        return float(seconds)
 
     @contextmanager
     def workers(self, addresses: Sequence[str], concurrency: int) -> Iterator[Workers]:
@@ -79,6 +82,19 @@ class Workers:
         if any(os.waitid(os.P_PID, it.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) for it in self.processes):
             raise SystemExit("a worker has exited")
         return Counter(map(int, self.output.read_bytes().split(b"\n")[:-1]))
+
+    def last_finished(self) -> float:
+        """Return the Unix time at which the latest job ran."""
+        return self.output.stat().st_mtime
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Stop the workers' processes for a while."""
+        for process in self.processes:
+            os.killpg(process.pid, signal.SIGSTOP)
+        yield
+        for process in self.processes:
+            os.killpg(process.pid, signal.SIGCONT)
 
     def wait_for(self, count: int) -> None:
         """Wait until this many jobs have run."""

@@ -8,8 +8,9 @@ from collections import Counter
 
 from local_nodes import local_cluster
 from measurement import default_binary, size
-from queue_apps import APPS, Queue
+from queue_apps import Queue
 
+APPS = ["Streams", "Celery", "BullMQ"]
 JOBS = size(1_500, 150)
 
 

@@ -17,6 +17,12 @@ if (process.argv[2] === 'work') {
   });
 } else {
   const queue = new Queue(QUEUE, { connection, defaultJobOptions: { removeOnComplete: true } });
-  for (let number = 0; number < Number(process.argv[3]); number++) await queue.add('job', { number, text: 'x'.repeat(100) });
-  process.exit(0);
+  await queue.waitUntilReady();
+  let next = 0;
+  const send = async () => {
+    while (next < Number(process.argv[3])) await queue.add('job', { number: next++, text: 'x'.repeat(100) });
+  };
+  const start = performance.now();
+  await Promise.all(Array.from({ length: Number(CONCURRENCY) }, send));
+  process.stdout.write(`${(performance.now() - start) / 1000}\n`, () => process.exit(0));
 }

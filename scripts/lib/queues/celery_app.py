@@ -1,9 +1,16 @@
-"""Celery, unmodified. `send COUNT` adds jobs to the queue `QUEUE` at `REDIS_URL`, and `work` prints their numbers."""
+"""Celery, unmodified, on the queue `QUEUE` at `REDIS_URL`, with `CONCURRENCY` senders or workers.
+
+`send COUNT` adds jobs, and prints how many seconds that took. `work` prints the number of each job.
+"""
 
 import os
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 from celery import Celery
+
+CONCURRENCY = int(os.environ["CONCURRENCY"])
 
 app = Celery("jobs", broker=os.environ["REDIS_URL"])
 app.conf.update(task_default_queue=os.environ["QUEUE"], task_acks_late=True)
@@ -16,10 +23,12 @@ def job(number: int, _text: str) -> None:
 
 
 if sys.argv[1] == "work":
-    threads = ["--pool=prefork", f"--concurrency={os.environ['CONCURRENCY']}"]
+    threads = ["--pool=prefork", f"--concurrency={CONCURRENCY}"]
     app.worker_main(
         ["--quiet", "worker", "--without-mingle", "--without-gossip", *threads, f"--hostname={os.getpid()}"]
     )
 else:
-    for index in range(int(sys.argv[2])):
-        job.delay(index, "x" * 100)
+    app.finalize()  # otherwise the threads race to set up the task
+    start = time.monotonic()
+    list(ThreadPoolExecutor(CONCURRENCY).map(lambda it: job.delay(it, "x" * 100), range(int(sys.argv[2]))))
+    sys.stdout.write(f"{time.monotonic() - start}\n")

@@ -2,11 +2,18 @@
 
 import os
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from redis import Redis
 
+CONCURRENCY = int(os.environ["CONCURRENCY"])
+
 store, stream = Redis.from_url(os.environ["REDIS_URL"]), os.environ["QUEUE"]
+
+
+def send(number: int) -> None:
+    store.xadd(stream, {"number": number, "text": "x" * 100})
 
 
 def consume(name: str) -> None:
@@ -19,10 +26,11 @@ def consume(name: str) -> None:
 
 
 if sys.argv[1] == "work":
-    names = [f"{os.getpid()}-{index}" for index in range(int(os.environ["CONCURRENCY"]))]
+    names = [f"{os.getpid()}-{index}" for index in range(CONCURRENCY)]
     list(ThreadPoolExecutor(len(names)).map(consume, names))
 else:
     if not store.exists(stream):
         store.xgroup_create(stream, "workers", mkstream=True)
-    for index in range(int(sys.argv[2])):
-        store.xadd(stream, {"number": index, "text": "x" * 100})
+    start = time.monotonic()
+    list(ThreadPoolExecutor(CONCURRENCY).map(send, range(int(sys.argv[2]))))
+    sys.stdout.write(f"{time.monotonic() - start}\n")
