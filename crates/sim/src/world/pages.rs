@@ -21,8 +21,8 @@ pub(super) struct Pages {
     is_checked: bool,
     /// Every page that a replica has stored.
     contents: BTreeMap<PageAddress, Arc<Page>>,
-    /// The records of pages that were given to a store, and that the invariant has not read back yet.
-    submitted: BTreeMap<Key, Record>,
+    /// The records that were given to a store, and that the invariant has not read back yet, by node and id of the operation.
+    submitted: BTreeMap<(usize, u64), Record>,
     /// The pages whose tombstone a replica has stored, with the versions of those deletes.
     deleted: BTreeMap<PageAddress, BTreeSet<Version>>,
     /// The deletes from before a disaster. They were right for roots that may be lost.
@@ -70,11 +70,10 @@ impl World {
         self.pages.is_checked = true;
     }
 
-    /// Keeps the record of a page, because a disk can fail between storing it and reading it back.
-    pub(super) fn note_submitted(&mut self, key: &Key, record: &Record) {
-        let is_page = || matches!(TreeKey::parse(key), Some(TreeKey::Page(_)));
-        if self.pages.is_checked && !record.is_absent() && is_page() {
-            self.pages.submitted.insert(key.clone(), record.clone());
+    /// Keeps the record of a root or a page, because a disk can fail between storing it and reading it back.
+    pub(super) fn note_submitted(&mut self, node: usize, id: u64, key: &Key, record: &Record) {
+        if self.pages.is_checked && collections::is_key(key) {
+            self.pages.submitted.insert((node, id), record.clone());
         }
     }
 
@@ -82,7 +81,7 @@ impl World {
     pub(super) fn note_stored(&mut self, node: usize, id: u64) {
         let written = self.machines[node].applying.get(&id).filter(|_| self.pages.is_checked);
         let Some(key) = written.map(|it| it.0.clone()).filter(collections::is_key) else { return };
-        let submitted = self.pages.submitted.remove(&key);
+        let submitted = self.pages.submitted.remove(&(node, id));
         let unreadable = submitted.filter(|it| self.version(node, &key) == Some(it.version));
         if let Some(record) = self.record(node, &key).or(unreadable) {
             self.note_record_of_tree(&key, &record);

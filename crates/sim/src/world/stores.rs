@@ -151,7 +151,7 @@ impl World {
         self.check_floor(node, process, (key, record), floor);
         self.check_attempt(key, record);
         self.excuse_purged(node, process, key);
-        self.note_submitted(key, record);
+        self.note_submitted(node, id, key, record);
         let machine = &mut self.machines[node];
         // The repair of an unreadable record stores the same version again.
         let is_new = |_: &Version| process.store().version(key) != Some(record.version);
