@@ -20,7 +20,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use quorate_tests::{Cluster, Finished, eventually, program, run_in, signal};
+use quorate_tests::{Cluster, Finished, captured_output, eventually, program, run_in, signal};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -38,14 +38,14 @@ impl Follower {
     }
 
     /// Starts one with another place, further options and variables.
-    fn with(cluster: &Cluster, args: &[&str], env: &[(&str, &str)]) -> Self {
+    pub(crate) fn with(cluster: &Cluster, args: &[&str], env: &[(&str, &str)]) -> Self {
         let mut command = Command::new(program());
         command
             .args(["backup", "--follow"])
             .args(args)
             .envs(env.iter().copied())
             .current_dir(cluster.folder());
-        Self(command.stdin(Stdio::null()).spawn().unwrap())
+        Self(command.stdin(Stdio::null()).stderr(captured_output()).spawn().unwrap())
     }
 
     pub(crate) fn stop(mut self) {

@@ -1,29 +1,20 @@
 //! What a cluster shows about its archive.
 
-use std::{
-    fs,
-    process::{Child, Command, Stdio},
-};
+use std::fs;
 
-use quorate_tests::{Cluster, Finished, Node, PATIENCE, eventually, program, run, run_in};
+use quorate_tests::{Cluster, Finished, Node, PATIENCE, eventually, run, run_in};
 use serde_json::{Value, json};
 
 use crate::{
-    archive::now_s,
+    archive::{Follower, now_s},
     warnings::{await_no_warning, await_warning},
 };
 
 /// Around 2020-09-13.
 pub(crate) const LONG_AGO_S: u64 = 1_599_994_800;
 
-/// A follower, which is killed at the end of the test.
-struct Follower(Child);
-
-impl Drop for Follower {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+fn follow_at(cluster: &Cluster, node: &Node) -> Follower {
+    Follower::with(cluster, &["archive", "--node", &node.addr().to_string()], &[])
 }
 
 fn run_at(node: &Node, args: &[&str]) -> Finished {
@@ -102,10 +93,7 @@ fn a_saved_time_in_the_future_causes_a_warning_until_a_follower_reports() {
     await_warning(node, "archive_stalled", "The archive has stalled");
     assert_eq!(metric(node, "last_backup"), 0.0);
 
-    let mut command = Command::new(program());
-    command.args(["backup", "--follow", "archive", "--node", &node.addr().to_string()]);
-    let _follower =
-        Follower(command.current_dir(cluster.folder()).stdin(Stdio::null()).spawn().unwrap());
+    let _follower = follow_at(&cluster, node);
     await_no_warning(node, "archive_stalled");
     let first_s = metric(node, "archive_complete");
     assert!(first_s < future_s as f64);
@@ -118,18 +106,13 @@ fn a_follower_without_a_base_causes_a_warning_at_once() {
     // With this timeout, the base waits for more than a minute.
     let cluster = Cluster::of(1).field("timeout_ms", 40_000).start();
     let node = cluster.node("n1");
-    let mut command = Command::new(program());
-    command.args(["backup", "--follow", "archive", "--node", &node.addr().to_string()]);
-    let start = |command: &mut Command| {
-        Follower(command.current_dir(cluster.folder()).stdin(Stdio::null()).spawn().unwrap())
-    };
-    let follower = start(&mut command);
+    let follower = follow_at(&cluster, node);
     await_warning(node, "archive_stalled", "has not completed its first base");
     assert_eq!(run_at(node, &["status", "--check"]).code, Some(0));
     drop(follower);
 
     assert_eq!(report(node, LONG_AGO_S), 200);
-    let _follower = start(&mut command);
+    let _follower = follow_at(&cluster, node);
     await_warning(node, "archive_stalled", "The archive has a gap");
     assert_eq!(run_at(node, &["status", "--check"]).code, Some(1));
     assert_eq!(archive(node)["complete_s"], LONG_AGO_S);

@@ -6,7 +6,9 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use quorate_tests::{Cluster, PATIENCE, eventually, free_ports, program, root, run, run_in};
+use quorate_tests::{
+    Cluster, PATIENCE, captured_output, eventually, free_ports, program, root, run, run_in,
+};
 use serde_json::{Value, json};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
@@ -31,6 +33,7 @@ impl Running {
                 .current_dir(root())
                 .stdin(Stdio::null())
                 .stdout(Stdio::piped())
+                .stderr(captured_output())
                 .spawn()
                 .unwrap(),
         )

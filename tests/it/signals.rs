@@ -7,8 +7,8 @@ use std::{
 };
 
 use quorate_tests::{
-    Cluster, PATIENCE, can_mount, copy_folder, eventually, eventually_some, exchange, make_fifo,
-    program, signal,
+    Cluster, PATIENCE, can_mount, captured_output, copy_folder, eventually, eventually_some,
+    exchange, make_fifo, program, signal,
 };
 use rustix::process::Signal;
 
@@ -144,8 +144,12 @@ fn long_commands_stop_on_sigterm_as_process_one() {
     {
         let mut command = Command::new("unshare");
         command.args(["--pid", "--kill-child"]).arg(program()).args(line.split(' '));
-        let mut parent =
-            command.current_dir(cluster.folder()).stdin(Stdio::piped()).spawn().unwrap();
+        let mut parent = command
+            .current_dir(cluster.folder())
+            .stdin(Stdio::piped())
+            .stderr(captured_output())
+            .spawn()
+            .unwrap();
         // The kernel discards a signal that arrives before the handler is installed.
         let status = eventually_some(line, PATIENCE, || {
             let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", parent.id()));

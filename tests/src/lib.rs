@@ -37,7 +37,7 @@ pub use cores::ReservedCore;
 pub use fifo::make_fifo;
 pub use folder::{copy_folder, remove_folder};
 pub use http::{Reply, exchange, request, request_with, talk};
-pub use log::show_last_lines;
+pub use log::{captured_output, show_last_lines};
 pub use minio::Minio;
 pub use node::Node;
 pub use ports::free_ports;

@@ -26,13 +26,19 @@ struct Instance {
 
 impl Instance {
     fn start(dir: &Path, id: &str, nodes: &str) -> Self {
-        let process = Command::new(env!("CARGO_BIN_EXE_shortener"))
+        let mut process = Command::new(env!("CARGO_BIN_EXE_shortener"))
             .envs([("NODE_ID", id), ("NODES", nodes)])
             .envs([("LISTEN", "127.0.0.1:0"), ("ADMIN_LISTEN", "127.0.0.1:0")])
             .envs([("DATA_DIR", &*dir.join(id)), ("CREDENTIALS_DIR", dir)])
             .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
             .spawn()
             .unwrap();
+        // The test harness captures what this thread prints, and shows it only if the test fails.
+        let log = BufReader::new(process.stderr.take().unwrap());
+        std::thread::spawn(|| {
+            log.lines().map_while(Result::ok).for_each(|line| eprintln!("{line}"))
+        });
         let mut instance = Self { process, links: String::new(), admin: String::new() };
         for line in BufReader::new(instance.process.stdout.as_mut().unwrap()).lines().take(2) {
             match line.unwrap().split_once(": http://").unwrap() {

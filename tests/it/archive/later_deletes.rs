@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorate_client::{Client, ClientOptions};
-use quorate_tests::{Cluster, eventually, program, request_with};
+use quorate_tests::{Cluster, captured_output, eventually, program, request_with};
 use serde_json::{Value, json};
 
 use super::{ARCHIVED_WITHIN, Follower, next_second, run, wait_for_archive};
@@ -221,6 +221,7 @@ fn delete_during_undo(trouble: Trouble) {
         .args(["undo", "--json", "--yes", "--from", &from, "--to", &to, "archive"])
         .current_dir(cluster.folder())
         .stdout(Stdio::piped())
+        .stderr(captured_output())
         .spawn()
         .unwrap();
     // The command now blocks after its first step.

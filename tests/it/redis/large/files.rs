@@ -7,7 +7,9 @@ use std::{
 };
 
 use quorate_kv::{BackupOptions, Config, ImportOptions, NodeError};
-use quorate_tests::{PATIENCE, earlier_release, eventually, program, request_with};
+use quorate_tests::{
+    PATIENCE, captured_output, earlier_release, eventually, program, request_with,
+};
 use serde_json::json;
 
 use super::{
@@ -125,7 +127,7 @@ fn a_slow_export_with_a_read_only_token_saves_a_list_that_is_deleted_meanwhile()
 
     let mut command = Command::new(program());
     command.args(["export", "--token", "reader"]).current_dir(source.folder());
-    let mut export = command.stdout(Stdio::piped()).spawn().unwrap();
+    let mut export = command.stdout(Stdio::piped()).stderr(captured_output()).spawn().unwrap();
     let (mut output, mut lines) = (BufReader::new(export.stdout.take().unwrap()), String::new());
     output.read_line(&mut lines).unwrap();
     // A sweep deletes the pages of a later list. Without the hold, it would have deleted those of the first.
