@@ -20,7 +20,7 @@ pub(crate) mod writer;
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, PoisonError, atomic::AtomicU64},
+    sync::{Arc, PoisonError},
     time::Duration,
 };
 
@@ -43,6 +43,7 @@ use crate::{
     },
     sync::{
         Mutex, MutexGuard,
+        atomic::AtomicU64,
         thread::{self, JoinHandle},
     },
 };
