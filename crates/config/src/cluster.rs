@@ -274,7 +274,7 @@ impl ClusterConfig {
             redis_script_time_limit: Duration::from_secs(1),
             redis_collection_record_bytes: None,
             max_transaction_bytes: None,
-            idempotency_ttl: Duration::from_secs(10 * 60),
+            idempotency_ttl: quorate_node::internal::DEFAULT_IDEMPOTENCY_TTL,
             warnings: Vec::new(),
             default_addrs: [None, None],
             default_redis_addr: None,

@@ -92,8 +92,8 @@ pub mod internal {
                 RecordsRequest, put_history_record,
             },
             idempotency::{
-                IDEMPOTENCY_OPTION, IDEMPOTENCY_TTLS, IdempotencyKey, IdempotentCommand,
-                MARKER_PREFIX, is_marker,
+                DEFAULT_IDEMPOTENCY_TTL, IDEMPOTENCY_OPTION, IDEMPOTENCY_TTLS, IdempotencyKey,
+                IdempotentCommand, MARKER_PREFIX, is_marker,
             },
             memory::{Buffer, BufferChange, NodeMemory, Pressure, Sender, token_id},
             operation::{AttemptResult, KeepResult},

@@ -142,7 +142,7 @@ impl RequestSettings {
             script_time_limit: Duration::ZERO,
             collection_record_bytes: None,
             max_transaction_bytes: MAX_VALUE_BYTES,
-            idempotency_ttl: Duration::from_secs(10 * 60),
+            idempotency_ttl: super::idempotency::DEFAULT_IDEMPOTENCY_TTL,
             trees: super::roots::TreeSettings::DEFAULT,
             is_plain_by_default: false,
             is_atomic_by_default: false,

@@ -16,6 +16,9 @@ const MAX_IDEMPOTENCY_KEY_BYTES: usize = 255;
 pub const IDEMPOTENCY_TTLS: RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(30 * 24 * 3600);
 
+/// The default of that setting.
+pub const DEFAULT_IDEMPOTENCY_TTL: Duration = Duration::from_secs(10 * 60);
+
 /// The name of the option in a [`Rejection::Invalid`], which is that of the HTTP header.
 pub const IDEMPOTENCY_OPTION: &str = "quorate-idempotency-key";
 
