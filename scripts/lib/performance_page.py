@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+from measurement import markdown_table
+
 TABLE = r"(?:^\|.*\n)+"
 
 
@@ -13,16 +15,27 @@ def _find(page: str, name: str) -> re.Match[str]:
     return found
 
 
+def _cells(table: str) -> list[list[str]]:
+    """Return the header and the rows of a table."""
+    header, _, *rows = ([cell.strip() for cell in line.split("|")[1:-1]] for line in table.splitlines())
+    return [header, *rows]
+
+
+def _rows(table: str) -> list[dict[str, str]]:
+    columns, *rows = _cells(table)
+    return [dict(zip(columns, row, strict=True)) for row in rows]
+
+
 def with_table(page: str, name: str, output: str) -> str:
-    """Replace the table of a measurement with the one in its output."""
+    """Replace the rows of a measurement's table with those in its output. The page's header selects the columns."""
     if not (new := re.search(TABLE, output, re.MULTILINE)):
         raise ValueError(f"{name} has printed no table")
     old = _find(page, name)
-    return page[: old.start(1)] + new[0] + page[old.end(1) :]
+    columns = _cells(old[1])[0]
+    table = markdown_table(columns, ([row[column] for column in columns] for row in _rows(new[0])))
+    return page[: old.start(1)] + table + page[old.end(1) :]
 
 
 def rows_of(page: str, name: str) -> list[dict[str, str]]:
     """Return the cells of a measurement's table, by column."""
-    lines = _find(page, name)[1].splitlines()
-    columns, _, *rows = ([cell.strip() for cell in line.split("|")[1:-1]] for line in lines)
-    return [dict(zip(columns, row, strict=True)) for row in rows]
+    return _rows(_find(page, name)[1])

@@ -27,13 +27,13 @@ STORES = {"Redis": "redis-server", "Valkey": "valkey-server", "etcd": "etcd"}
 # The arguments of each measurement, and those that only a full run adds.
 MEASUREMENTS: dict[str, tuple[list[str], list[str]]] = {
     "request-costs": (["redis-server", "valkey-server"], ["--turns", "3"]),
-    "reads": ([], []),
     "several-keys": ([], []),
     "transfers": ([], []),
     "latency": ([], ["--turns", "6"]),
-    "growth": ([], []),
+    "growth": (["--clients", "any", "routing"], []),
     "host-growth": ([], []),
-    "failover": ([], []),
+    "failover": (["--systems", "quorate-incr", "etcd", "valkey"], []),
+    "collections": ([], []),
 }
 
 
