@@ -10,7 +10,7 @@ use quorate_node::{
 };
 use quorate_record::{Key, MAX_VALUE_BYTES};
 
-use crate::{FastPath, World, WorldOptions};
+use crate::{FastPath, World, WorldOptions, actors::transactions};
 
 /// The checked-in result of [`cost_table`].
 pub const RECORDED_COSTS: &str = include_str!("../costs.txt");
@@ -61,6 +61,9 @@ const KINDS: &[Kind] = &[
     ("transaction, 2 gets", &[put_both], |key| transaction(key, &ItemAction::Get)),
     ("transaction, 2 puts", &[get], put_both),
     ("the same, repeated", &[put_both, put_both], put_both),
+    ("MSET, 3 new keys", &[put_both], |_| mset(["a", "b", "c"])),
+    ("MSET, 2 used, 1 new", &[put_both, put_both], |_| mset([KEY, "other", "third"])),
+    ("script finds new key", &[put_both, put_both], |_| script_with_undeclared_key()),
 ];
 
 /// Kinds of requests for a contended key, each with the number that one node receives at once.
@@ -238,6 +241,21 @@ fn transaction(key: Key, action: &ItemAction) -> Command {
     Command::Transaction(TransactionCommand::new(
         keys.map(|it| TransactionItem::new(it, action.clone())).into(),
     ))
+}
+
+fn mset(keys: [&'static str; 3]) -> Command {
+    let pairs = keys.into_iter().flat_map(|key| [key.into(), value()]);
+    redis_transaction(["MSET".into()].into_iter().chain(pairs).collect())
+}
+
+/// A script that writes the keys of [`put_both`], and a third one that it does not declare.
+fn script_with_undeclared_key() -> Command {
+    let words = ["EVAL", "lines", "2", KEY, "other", "SET key 1", "SET other 1", "SET third 1"];
+    redis_transaction(words.map(Bytes::from).into())
+}
+
+fn redis_transaction(words: Vec<Bytes>) -> Command {
+    transactions::redis::transaction(vec![words], Vec::new(), RequestOptions::default())
 }
 
 fn create(key: Key) -> Command {
