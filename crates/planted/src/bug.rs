@@ -458,6 +458,8 @@ bugs! {
         "A write whose condition fails stores no marker, so a delayed copy can take effect.";
     VersionIgnoresReads, "version-ignores-reads",
         "The version of a transaction is not above those that it has read.";
+    LateLockOutbidsUnlocks, "late-lock-outbids-unlocks",
+        "A later lock of a transaction gets a new version, so the unlocks of its other keys must prepare again.";
     UnlockBelowVersion, "unlock-below-version",
         "An unlock may get a lower version than the transaction whose write it stores.";
     CommitNotRepeated, "commit-not-repeated",

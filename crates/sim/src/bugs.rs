@@ -336,7 +336,7 @@ fn setting(bug: Bug) -> Setting {
         | Bug::CutDatesWritesSingly
         | Bug::CommitBelowReads
         | Bug::RoundBeforeItsSecond => Setting::Profile("history-failover"),
-        Bug::KnownValueFetched => Setting::Costs,
+        Bug::KnownValueFetched | Bug::LateLockOutbidsUnlocks => Setting::Costs,
         Bug::FastReadIgnoresExpiry => Setting::FastPath("updates"),
         Bug::NoPendingWrite | Bug::DeliveryComparesBallot => {
             Setting::Script(modes::lock_hides_a_write)

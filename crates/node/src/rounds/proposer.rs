@@ -39,6 +39,7 @@ mod replies_ahead;
 mod responses;
 mod results;
 mod round;
+mod spare_versions;
 mod steps;
 mod swap;
 
@@ -49,7 +50,7 @@ use quorate_record::{Key, NodeId, Timestamp, internal::Lock};
 
 use self::{
     busy_locks::BusyLocks, deltas::Misses, erasure::Erasures, held_promises::HeldPromises,
-    large_roots::LargeRoots, queue::KeyQueues, swap::RunningSwap,
+    large_roots::LargeRoots, queue::KeyQueues, spare_versions::SpareVersions, swap::RunningSwap,
 };
 pub(crate) use self::{erasure::ERASURES_PER_TIMER, leave::may_leave_rounds};
 use super::pending::{Obstacle, PendingOperation, Sender};
@@ -80,6 +81,7 @@ pub(crate) struct Proposer {
     /// The runs of CASPaxos, by id.
     swaps: IdMap<Box<RunningSwap>>,
     held_promises: HeldPromises,
+    spare_versions: SpareVersions,
     erasures: Erasures,
     delta_misses: Misses,
     /// Whether the timer for [`check_rounds`](Self::check_rounds) is set.

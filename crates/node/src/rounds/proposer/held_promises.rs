@@ -10,7 +10,7 @@ use std::{
 use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, internal::Lock};
 
-use super::{Proposer, deltas::is_costly_to_fetch};
+use super::{Proposer, deltas::is_costly_to_fetch, spare_versions::SpareVersions};
 use crate::{
     MAX_ITEMS, PeerRequest,
     api::peer::value_bytes,
@@ -173,6 +173,7 @@ impl Proposer {
     pub(crate) fn forget_held_promises(&mut self) {
         self.held_promises.held.values_mut().for_each(|hold| hold.record = None);
         self.held_promises.record_bytes = 0;
+        self.spare_versions = SpareVersions::default();
     }
 
     /// Whether the promise that is held for the key's next round is lower than `version`.
@@ -189,6 +190,7 @@ impl Proposer {
 
     /// Releases the promises that were not used in time. The owners would otherwise have to settle them with a round.
     pub(crate) fn release_unused_promises(&mut self, cx: &mut Context<'_>) {
+        self.spare_versions.remove_expired(cx.now.instant);
         let HeldPromises { held, record_bytes, has_timer } = &mut self.held_promises;
         let mut by_owner: BTreeMap<NodeId, Vec<(Key, Version)>> = BTreeMap::new();
         held.retain(|key, hold| {

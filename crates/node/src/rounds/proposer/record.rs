@@ -12,6 +12,7 @@ use quorate_record::{
 use super::{
     Proposer,
     round::Round,
+    spare_versions::VERSIONS_PER_LOCK,
     swap::{Purpose, RunningSwap, reserve_versions},
 };
 use crate::{
@@ -32,9 +33,6 @@ use crate::{
 
 /// Below level 5, a value lists the version that it replaced, and earlier versions up to this age.
 const REPLACED_WITHIN_MS: u64 = 10_000;
-
-/// Enough for the transactions of an attempt, and for the locks of its other keys that were granted in the same millisecond.
-const VERSIONS_PER_LOCK: usize = 1_024;
 
 /// The write of one attempt.
 #[derive(Debug)]
@@ -84,11 +82,15 @@ impl Proposer {
             // The versions of the transactions that hold a lock must fit below those of the round that releases it.
             let room = if record.is_locked() { VERSIONS_PER_LOCK } else { 0 };
             let count = cx.limits.round_operations + room;
-            let reserved = asks_ahead.then(|| reserve_versions(count, cx).ok()?);
+            let reserved = asks_ahead.then(|| reserve_versions(count, cx).ok()?).flatten();
+            if let Some((first, _)) = reserved
+                && let Some(lock) = record.lock()
+            {
+                self.spare_versions.insert(lock.holder, first, cx);
+            }
             // The owners take the writer of the promise from the record.
-            let next = reserved
-                .flatten()
-                .map(|(_, last)| Version { timestamp: last.timestamp, ..record.version });
+            let next =
+                reserved.map(|(_, last)| Version { timestamp: last.timestamp, ..record.version });
             SentRecord {
                 phase,
                 record,

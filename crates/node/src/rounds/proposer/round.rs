@@ -20,6 +20,8 @@ pub(super) struct Round {
     pub(super) members: Vec<u64>,
     /// The number of versions that each attempt reserves, which limits the number of members.
     pub(super) capacity: usize,
+    /// The [spare version](super::spare_versions) for its first attempt, if its only member is a lock.
+    pub(super) spare_version: Option<Version>,
     /// The [`shared_condition`] of the members that the round began with. A replica on which it fails makes no promise.
     pub(super) condition: Option<Condition<Version>>,
     /// The number of the latest attempt whose evaluation has begun.
@@ -57,6 +59,7 @@ impl Round {
         Self {
             members,
             capacity,
+            spare_version: None,
             condition,
             attempt: None,
             evaluations: Vec::new(),

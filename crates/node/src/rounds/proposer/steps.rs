@@ -93,14 +93,32 @@ impl Proposer {
             && self.held_promises.is_from_first_round(&key);
         let from = open.map(PendingOperation::valid_from).next().unwrap_or_default();
         let from = from.max(last_above.map_or(Timestamp::ZERO, Timestamp::from_bits));
-        let held = self.held_promises.take(&key, from.max(arrival.unwrap_or_default()), cx);
-        let capacity = if expects_more || held.is_some() { limit } else { members.len() };
+        let from = from.max(arrival.unwrap_or_default());
+        let held = self.held_promises.take(&key, from, cx);
+        let spare = if held.is_none() { self.spare_version(&members, from, cx) } else { None };
+        let has_room = held.is_some() || (expects_more && spare.is_none());
+        let capacity = if has_room { limit } else { members.len() };
         let mut round = Round::new(members, capacity, condition);
+        round.spare_version = spare;
         round.on_conflict = if gives_way { OnConflict::GiveWay } else { OnConflict::Compete };
         round.is_key_reused = expects_more
             && !ends_first_use
             && cx.recent_rounds.active_promise(&key, cx.now.instant).is_some();
         self.begin_swap(id, key, Purpose::Round(round), held, deadline, cx);
+    }
+
+    /// Takes a [spare version](super::spare_versions) for a round whose only member is a lock.
+    fn spare_version(
+        &mut self,
+        members: &[u64],
+        from: Timestamp,
+        cx: &Context<'_>,
+    ) -> Option<Version> {
+        planted!(LateLockOutbidsUnlocks, return None);
+        let &[member] = members else { return None };
+        let pending = self.queues.get(member)?;
+        let Rank::Lock(holder) = Rank::of(pending) else { return None };
+        self.spare_versions.take(holder, &pending.key, from, cx)
     }
 
     /// How many operations at the front of a key's queue may get a version with this timestamp, up to `limit`.

@@ -391,13 +391,24 @@ impl RunningSwap {
         }
         let is_too_far = is_too_far_ahead(&self.key, majorities(cx), cx)
             || cx.observe_version(self.exceed).is_err();
-        let count = self.round().map_or(1, |round| round.capacity);
-        match (!is_too_far).then(|| reserve_versions(count, cx)) {
+        match (!is_too_far).then(|| self.next_versions(cx)) {
             Some(Ok(Some((first, last)))) => self.handle(SwapEvent::Reserved { first, last }, cx),
             Some(Ok(None)) => return Some(Event::NeedsVersions { swap: id }),
             Some(Err(_)) | None => self.deny_versions(Refusal::ClockAhead, cx),
         }
         None
+    }
+
+    /// The first and the last version of the next attempt; `None` if the clock is not ready.
+    fn next_versions(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Result<Option<(Version, Version)>, ClockError> {
+        let Purpose::Round(round) = &mut self.purpose else { return reserve_versions(1, cx) };
+        match round.spare_version.take() {
+            Some(spare) => Ok(Some((spare, spare))),
+            None => reserve_versions(round.capacity, cx),
+        }
     }
 
     /// Whether another coordinator has outbid several of its attempts.
