@@ -1,5 +1,8 @@
 //! The invariant `bounded`: under steady traffic of keys that expire or are deleted, the keys, bytes, hints and promises of each
 //! node level off, no record is left behind, and anti-entropy copies next to nothing.
+//!
+//! Leveling off means that they are no higher in the last 30 s than in the 30 s before, apart from noise. No record may get older
+//! than 30 s, and anti-entropy may copy at most 2 % of the keys per node.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Searches for planted bugs, to prove that the checkers find them.
+//!
+//! A search makes plain requests the default outside the `mixed` profiles. For a bug in the fast path or in long polls, it
+//! enables the fast path on all nodes. A test also requires the profiles `suspensions` and `local` to find five bugs of their
+//! features that have scripts.
 
 use std::{
     collections::BTreeSet,

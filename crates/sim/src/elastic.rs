@@ -1,4 +1,15 @@
 //! Runs the profiles whose layout changes, choosing the profile by the seed.
+//!
+//! Faults are a quarter as long as usual, so that changes complete. `scripts/sim layouts` runs the `layout-*` profiles in
+//! turn, a fifth of the seeds with small limits. Each acknowledged write must always be on one of its key's replicas or in a
+//! hint. After the last fault, atomic reads and conditional writes must succeed.
+//!
+//! Suspensions and local quorums have further invariants:
+//!
+//! - `any_quorum`: once a suspension is sealed, no write relies on the suspended member.
+//! - `fence`: no member is fenced while some node has been connected to all members since 2 s before the vote.
+//! - `returned`: a resumed member has no purged value, and votes only once it has the writes from before its return.
+//! - `local_quorum`: fewer than half of a zone's owners vote without a write that a local quorum has acknowledged.
 
 use crate::{ElasticMix, Fault, Profile, Random, Scenario, Settings, World, run::Run};
 

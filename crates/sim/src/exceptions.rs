@@ -1,7 +1,7 @@
 //! Everything that the invariant `available` lets pass although the nodes were healthy.
 //!
 //! A run counts each case in its coverage instead of failing, and [`Tally`] limits the sums. "Why a request can fail" in docs/reference/http.md
-//! states the same cases for users, and docs/simulator-exceptions.md says why the design needs each. Do not widen one to silence a seed.
+//! states the same cases for users, and each [`Exception`] says why the design needs it. Do not widen one to silence a seed.
 
 mod tally;
 #[cfg(test)]
@@ -48,46 +48,83 @@ impl Skip {
 pub(crate) enum Exception {
     // Races and failures.
     /// Below level 5, an atomic request races on a key with rounds, or depends on a faulty owner.
+    ///
+    /// Earlier releases store no results.
     BelowLevel5,
     /// A node fails during an operation, while an atomic write overwrites a key that has had no recent update (P13).
+    ///
+    /// An unconditional write of an idle key takes no promise, which saves a sync on every `SET`. It can therefore overwrite the result
+    /// that a retry looks for.
     FailureBesideWrite,
     /// A coordinator fails with an operation whose node has versions too far ahead for it, and so could give it no lower bound (P13).
+    ///
+    /// A retry needs a lower bound for the first attempt's version. A preferred coordinator whose clock is far behind cannot accept one.
     FailureBehindClock,
     /// An atomic write is retried during a failure or a layout change, and overwritten before it learns its version (P13).
+    ///
+    /// An unconditional write stores no result, so its version is gone once it is overwritten.
     OverwrittenWrite,
     /// An atomic request races with a plain write (P13).
+    ///
+    /// A plain write reads nothing, and so cannot carry the results of others along.
     PlainWrite,
     /// A conditional or atomic request outbids a write with a context, which only its issuer could give another version.
+    ///
+    /// The first dot may be stored. A second one would add the value twice, so the client decides whether to retry.
     OutbidContext,
     /// An owner responds after a write with a context has arrived, gets that write, and then has a fault (P12).
+    ///
+    /// The first dot may be stored. A second one would add the value twice, so the client decides whether to retry.
     IssuerFailsAfterResponse,
     /// A peer that has not reached a restarted node yet still reports its previous process, so the node is disputed
     /// (`docs/design/membership.md`).
+    ///
+    /// Across a cut link, a restart looks like a duplicate process unless the peer reports when the previous one last responded.
     DisputedAfterRestart,
     /// A node is saving an epoch that changes its role.
+    ///
+    /// A node that knows that it is leaving must not attract requests while it saves that.
     ChangingRole,
     /// A node waits for the first call of a faulty peer.
+    ///
+    /// A rolling restart must not continue while a peer still dials an old address.
     NotReachedByFaultyPeer,
 
     // Stated limits, which many runs set far below those of a server.
     /// Versions are more than `max_clock_skew_ms` ahead of the client's node, or of a node that the quorum needs (P4).
+    ///
+    /// Such a version would hide later writes until the clocks reach it.
     VersionAhead,
     /// A node cannot judge an expiry: it reaches no majority whose clocks agree, or its own clock has just been set (P3).
+    ///
+    /// One wrong clock must not expire a lock.
     UnknownTime,
     /// A node that reaches no majority of the cluster cannot judge an expiry while it waits for the clock of a peer (P3).
+    ///
+    /// One wrong clock must not expire a lock.
     NoPeerClock,
     /// The quorum needs a new owner that cannot get the promises of the earlier ones (`docs/design/membership.md`).
+    ///
+    /// A new owner would break promises that it does not know.
     NewOwnerCutOff,
     /// A write floor has overtaken a version of the key, because the grace period is shorter than a server would derive it.
+    ///
+    /// Purging needs a bound on late writes. Most runs set it far below that of a server, to provoke these races.
     WriteFloor,
     /// A purge horizon has overtaken an attempt whose outcome was unknown: for the same reason, or because a crowded promise table has
     /// raised the floors (P13).
+    ///
+    /// Purging needs a bound on late writes. Most runs set it far below that of a server, to provoke these races.
     PurgedResult,
     /// Scripts of the request's key have run for more than half of its timeout.
+    ///
+    /// The scripts of a key run in sequence. A wait that an injection site has caused does not count.
     SlowScript,
     /// An owner has reached `max_promises`.
     FullPromiseTable,
     /// An owner that is cut off from the others rejects promises at half of `max_promises` (`docs/design/rounds.md`).
+    ///
+    /// Promises that cannot be freed must leave room for keys that have a majority.
     CrowdedPromiseTable,
     /// A fallback that the quorum needs has no room for hints (P9).
     NoHintRoom,

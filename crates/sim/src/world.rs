@@ -1,4 +1,17 @@
 //! A cluster of real nodes in one thread, with virtual time.
+//!
+//! These invariants are checked at every event:
+//!
+//! - Each command gets one reply, within its timeout.
+//! - Each open request is in one part of its node's `Coordinator`, whose tickets, queues and byte counts match.
+//! - The memory ledger adds up, no reservation outlasts its work, and nothing waits while there is room.
+//! - A replica keeps every version that it has acknowledged, or a newer one, across any restart.
+//! - Acknowledged hints are kept until they are delivered, and hints stay within their size limit.
+//! - No replica stores a version from the far future, or shows clients a version above that of its record.
+//! - No two attempts of transactions have the same journal and number.
+//! - A node reports corruption if and only if its files are corrupt.
+//! - The upgrade level of a data directory never decreases.
+//! - A node is connected to only one process of each peer, and to no node of another cluster.
 
 mod acknowledged;
 mod agenda;

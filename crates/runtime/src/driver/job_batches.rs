@@ -1,6 +1,8 @@
 //! Batches the jobs that run the same script, so that they need only one task on a worker thread.
 //!
 //! A short script costs less than waking a thread. Results that return together also share their packets and their sync.
+//!
+//! Rounds that run the same script share a thread for up to 2 ms.
 
 use std::{collections::BTreeMap, time::Duration};
 

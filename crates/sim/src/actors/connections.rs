@@ -4,6 +4,9 @@
 //! All clients append the ids of their requests to a few shared *logs*, so the final values show which requests have taken effect, and
 //! in which order. Each connection also overwrites *registers* of its own, with requests that may run key by key. A key with siblings
 //! aborts the transactions that use it. A push to the *queue* announces all earlier writes of its pipeline.
+//!
+//! The invariant `pipelines` checks the order of each key's commands, that a push starts only after the earlier writes have succeeded,
+//! that errors tell the truth about their effect, and that a request is atomic unless it is counted as split.
 
 mod check;
 

@@ -5,6 +5,10 @@
 //! - A poll returns an unchanged key only after its wait time has elapsed.
 //! - If no fault can lose or delay a message, a poll returns promptly after an acknowledged change, and after an expiry. It
 //!   must not depend on its periodic read, which comes every 10 s.
+//!
+//! Promptly means within two timeouts plus 0.7 s. That is checked in runs with strict quorums whose only faults are short
+//! delays, reordering, connection resets, kills and small clock errors. A poll must also end within its timeout after it is
+//! cancelled, or after its node is told to stop.
 
 use std::{collections::BTreeMap, time::Duration};
 

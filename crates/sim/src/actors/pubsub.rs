@@ -1,5 +1,8 @@
 //! Publishers and subscribers, and the invariant `delivered`: a subscriber gets each later message once and in order, or is
 //! disconnected for one of the [reasons](crate::exceptions::streams) that the manual states.
+//!
+//! A message may be missing if the process that published it has ended or left the cluster. A subscriber may be
+//! disconnected only if its node has left, or within 8 s of a fault between that node and a publisher.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

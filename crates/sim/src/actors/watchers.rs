@@ -2,6 +2,8 @@
 //!
 //! Watchers disconnect, pause and resume on other nodes. One that is told that its position is gone starts again, and is then
 //! owed only later changes. That needs one of the [reasons](crate::exceptions::streams) that the guarantee states.
+//!
+//! `told` is checked after the replicas have converged.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

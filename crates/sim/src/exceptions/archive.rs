@@ -9,12 +9,18 @@ pub(crate) enum ArchiveException {
     /// An unacknowledged write from before the chain has taken effect after its first base.
     FailedWriteBeforeChain,
     /// A newer hint has replaced a sloppy write, or that precedes the chain, whose base does not read hints.
+    ///
+    /// A fallback keeps only the newest hint of a key, and a base does not read hints.
     UnarchivedHint,
     /// A cut has an outbid attempt of an update, and the reply shows only what the last attempt has read.
     OutbidUpdate,
     /// Logs that were unread at a follower's start have gaps, and a node saves its first hold only with the second pass.
+    ///
+    /// Nodes keep their logs only once they know of the follower.
     NoFirstBase,
     /// A torn write looks like a corrupt one, so a power failure can start a new incarnation (`docs/design/hints-and-repair.md`).
+    ///
+    /// The node must assume that it has lost data.
     TornWrites,
 }
 

@@ -3,6 +3,8 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StoreException {
     /// A new owner accepts records below its horizon, so an older tombstone can follow one that it has purged.
+    ///
+    /// It must accept them to receive its data.
     OlderTombstone,
     /// A key's only owner has a wrong clock, and no peer to correct it (P3).
     LoneClock,

@@ -8,14 +8,24 @@ const IN_FLIGHT: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamException {
     /// The subscriber's node has left the cluster.
+    ///
+    /// Only members get messages.
     NodeLeft,
     /// A subscription was confirmed during a fault, so a peer may have published without knowing of it (`docs/design/redis.md`).
+    ///
+    /// `SUBSCRIBE` does not wait for an unreachable peer, which may then filter a message out.
     UnannouncedSubscription,
     /// A fault has outlasted the time for which a peer keeps messages.
+    ///
+    /// Messages for an unreachable peer are kept in limited memory.
     DroppedQueue,
     /// All owners of some key have lost a part of their logs.
+    ///
+    /// No node has the changes any more.
     LostLogs,
     /// The purge horizon has passed the position, and no node had to hold it back.
+    ///
+    /// Tombstones are kept for a limited time.
     PurgedPosition,
 }
 

@@ -1,4 +1,8 @@
 //! Simulates losing a whole cluster, and restoring it from node backups of different ages.
+//!
+//! Nodes are backed up at random times during layout changes, and restored in a random order. No node may count toward quorums
+//! before the last member has started, and no quorum may miss a write that preceded the backups. The restored cluster must then
+//! complete another layout change while faults are injected.
 
 use std::time::Duration;
 

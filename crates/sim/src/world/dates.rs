@@ -2,6 +2,9 @@
 //!
 //! Several checkers take the greater version for the later write. This one ties versions to true time, so that those cannot agree
 //! with a write that is dated wrongly.
+//!
+//! The lead of a restarted node's versions counts as a clock error. The invariant is not checked once clocks differ by half of the allowed
+//! skew.
 
 use std::ops::Range;
 

@@ -2,6 +2,13 @@
 //!
 //! It uses only the records that stores hold. The newest record that any replica has had counts as current: it is the key's value,
 //! or a later round may adopt it.
+//!
+//! By `held_pages`, the pages of a root that was read under a hold stay until the hold expires. By `garbage`, no page or home
+//! remains that no root needs, both before and after all collections are deleted.
+//!
+//! A restore from node backups or a forced recovery may lose pages, but no later sweep may delete one that is in use. With a
+//! relaxed `sync`, a power failure may lose a renamed collection, and histories are not checked. After each of these events,
+//! attempts may repeat their numbers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

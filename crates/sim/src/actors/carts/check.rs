@@ -4,6 +4,8 @@
 //! first clock has reached its expiry. It is gone for good once a write that has read it, or a plain write that began after it,
 //! is acknowledged, and no read returns it once all clocks have passed its expiry. The checker knows nothing of dots or
 //! contexts: only which client had read which values.
+//!
+//! Writes without a strict majority are checked only in the final records, and only in runs that lose no data.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
