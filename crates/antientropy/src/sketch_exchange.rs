@@ -1,5 +1,13 @@
 //! An anti-entropy exchange with one peer that compares sketches. Its cost is proportional to the
 //! number of differences.
+//!
+//! The 2-byte digests of the buckets are salted, so the next pass reveals a difference that a collision has hidden. The sketches
+//! of several differing buckets are added up, aiming at 26 differences per sum, which can be decoded 99% of the time. A sum that
+//! cannot be decoded is split, and if even single buckets fail, their records are listed. A decoded entry has a token and a
+//! timestamp, which shows the newer side without a round trip.
+//!
+//! Streaming a sketch in pieces, as Yang, Gilad and Alizadeh do, would save a fifth of the bytes, but add a round trip per
+//! piece.
 
 use std::collections::{BTreeSet, VecDeque};
 

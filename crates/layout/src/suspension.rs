@@ -2,6 +2,9 @@
 //!
 //! It takes three epochs. The first *fences* the member, and is a layout change to the same layout, in which all others exchange
 //! their data. The second *seals* that. The member itself proposes the third when it returns, and is then rebuilt from empty.
+//!
+//! The absent members of a failure domain are suspended in one epoch, because each would otherwise wait for the others' hints.
+//! They are also resumed together, because many epochs in quick succession would leave a gap in the archive.
 
 use quorate_record::NodeId;
 

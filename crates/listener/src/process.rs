@@ -1,4 +1,7 @@
 //! Several nodes in one process (`docs/design/hosts.md`). The runtime hands commands over between them, and this module moves connections.
+//!
+//! A connection moves if it keeps using the keys of other nodes. Peers, probes and clients that route to owners stay. Status pages and
+//! `max_connections` remain those of the node whose port was addressed.
 
 mod loads;
 mod placement;

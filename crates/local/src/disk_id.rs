@@ -1,4 +1,6 @@
 //! Identifies the free space that a directory shares with others (`docs/design/hosts.md`).
+//!
+//! A disk is identified by the kernel's boot id and the device, because addresses do not show which nodes share one.
 
 use std::{
     fs::{self, File},

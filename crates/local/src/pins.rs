@@ -1,4 +1,8 @@
 //! The files by which a running node notices that its data was deleted or replaced (`docs/design/log.md`).
+//!
+//! A sync succeeds even in a deleted file, so the node checks after each sync, and before each use of a path, that its open
+//! files are still in place. A periodic check would miss a short replacement. All that the node has acknowledged is thus in the
+//! original directory, which can be moved back.
 
 use std::{
     collections::BTreeSet,

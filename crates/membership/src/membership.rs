@@ -1,4 +1,11 @@
 //! The failure detector.
+//!
+//! Only responses to pings train the detector. Other responses show that a peer is alive, but they can arrive
+//! microseconds apart, which would make a 20 ms pause look like a failure.
+//!
+//! Pinging every peer every 500 ms would overload a large cluster. With more than 16 peers, a node pings
+//! healthy ones only every 7 s. A late response to a request triggers a ping, so failures that affect clients
+//! are still detected quickly.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;

@@ -1,6 +1,10 @@
 //! A record, expressed as its differences from an earlier record of its key (`docs/design/rounds.md`).
 //!
 //! A delta compares stored bytes. It knows nothing of attributes, results or collections, so it covers any change to them.
+//!
+//! Sending operations instead would make every owner run scripts, with the same time, random numbers and release as the
+//! coordinator. Deltas in the log would save disk writes, but reads, compaction and recovery would have to follow chains of
+//! frames.
 
 mod matcher;
 #[cfg(test)]

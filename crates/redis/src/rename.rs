@@ -4,6 +4,9 @@
 //! Each write requires that its key is unchanged since the read. The delete decides the outcome:
 //! only one client can delete a version, and by then the copy is durable. If the delete fails, the
 //! attempt restores the destination.
+//!
+//! This is used where `RENAME` cannot be a transaction. A crash can leave the value under both keys, but
+//! deleting before copying could lose it.
 
 use std::time::Duration;
 

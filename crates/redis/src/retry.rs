@@ -1,4 +1,14 @@
 //! The deadline of a command, and the attempts that it gets until then (`docs/design/redis.md`).
+//!
+//! With the timeout *t*, a node that refuses new connections closes the open ones *t* + 3 s after it has stopped listening. HAProxy
+//! cuts them over 2*t* + 3 s after the first failed check, which is 5 s by default.
+//!
+//! The deadline counts from the command's arrival, or from the previous reply if that is later, so a long pipeline does not use it up.
+//! A script's runs and a commit that has begun get more than a timeout, but only from what is left.
+//!
+//! The node extends the attempts of a large request beyond the deadline. A command that fails over a second late therefore gets one
+//! more deadline: its client evidently has a longer timeout. No attempt is repeated once the client has left or the node drains. After
+//! a command has failed at its deadline, the connection's failures are final until it has had none for 3 s.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,8 @@
 //! Divides the ring into equal partitions, and assigns them to replica groups in proportion to their capacities.
 //!
 //! All arithmetic is on integers, so that every machine gets the same result.
+//!
+//! Groups save packets: without them, a `SET` takes 0.5 peer packets on three nodes, and 4.5 on twelve.
 
 use std::cmp::Reverse;
 

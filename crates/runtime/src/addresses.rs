@@ -3,6 +3,8 @@
 //! Addresses are not part of the vote on a layout. Each node announces its own to its peers, which pass them on and save
 //! them. An announcement has a version that its node raises when it moves. Until a node has moved, its peers use only the
 //! address in their configuration, which may be that of a proxy or a tunnel.
+//!
+//! Connecting back to a peer's source address instead would be wrong behind NAT.
 
 mod text;
 

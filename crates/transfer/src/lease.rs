@@ -1,4 +1,7 @@
 //! The lease that keeps imports, undos and the pruning of backups apart (`docs/design/archives.md`).
+//!
+//! Nothing may delay a recovery, so a command that cannot store the lease warns and continues. `import --follow` takes none, because
+//! it runs for days.
 
 use std::{
     error::Error,

@@ -1,4 +1,11 @@
 //! The capacities that follow from a memory limit (`docs/design/memory.md`).
+//!
+//! `max_transaction_bytes` has no part of its own. With three replicas, the ledger demands 12 times the writes of a transaction, so
+//! the default of 1/32 of the limit fits in what it can borrow. A higher setting raises the heap that a script may borrow. Queues
+//! keep their sizes, and take one larger record.
+//!
+//! Connections cannot wait for their basic buffers, so the plan bounds their number. It includes socket buffers, which count against
+//! a cgroup.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,6 @@
 //! Throttles background work to protect the latency of clients.
+//!
+//! The pause is at most 30 ms, because a stale replica is a risk too. Rebuilds may use half of the time even under load.
 
 use std::time::{Duration, Instant};
 

@@ -2,6 +2,10 @@
 //!
 //! A rejection costs about as much as a small read, and the client then retries. So a request that can still finish in time is
 //! queued, and only one that would wait in vain is rejected.
+//!
+//! With immediate rejections, a node reaches only 40 to 60% of its peak write throughput, and with a queue about 80%. A
+//! request is rejected on arrival if its expected wait reaches five eighths of its timeout, and later if it is still queued
+//! after three quarters. A timeout above the default does not lengthen that wait.
 
 use std::time::Instant;
 

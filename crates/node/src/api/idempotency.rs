@@ -1,4 +1,9 @@
 //! Writes that take effect once, however often and on whichever nodes they are sent (`docs/design/transactions.md`).
+//!
+//! Such a write commits a *marker* with its result, whose TTL a majority of the clocks judges. If a key cannot even
+//! be locked, as with siblings, the transaction starts again with only its marker. A rejection stores nothing. The
+//! stored version is the real one, because a run chooses the version of its writes before the commit. The marker of
+//! deletes may use the reserve of a full node, like their tombstones.
 
 use std::{ops::RangeInclusive, time::Duration};
 

@@ -10,6 +10,10 @@
 //! - A restored node proposes a new id with the *lineage* of the id in its backup. It rejects confirmed and restored ids of another
 //!   lineage (`docs/design/archives.md`). If its backup is of a restored cluster, it also rejects the original one.
 //!   So the backup of a rehearsal is never merged into production.
+//!
+//! The handshake also compares a fingerprint of the initial layout. After a layout change, `nodes.json` may be out of date. A node
+//! then reads the fingerprint from its directory, or requests it from a peer if that is empty, and uses the listed nodes only for
+//! their addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,6 +10,8 @@
 //! Peers report the processes that they have accepted in their [`Facts`]. While two of them have accepted different processes of
 //! a node, it is *disputed*, and its responses do not count toward quorums. A node ignores reports of a process that has not
 //! responded since the node accepted its own, as after a power loss. The reporting peer still sees the dispute, so only one of the two counts.
+//!
+//! A copy that starts while the original is down looks like a restart. Peers detect its outdated files by the length of its log.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

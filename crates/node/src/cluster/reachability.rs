@@ -5,6 +5,8 @@
 //!
 //! A peer whose first request is from a later epoch counts only once the node has adopted that epoch. The node may have been
 //! suspended or removed while it was down.
+//!
+//! The node is ready when every peer that is up has connected to it, or after 60 s when one has.
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,13 @@
 //! Whether this node and its peers do their work, which responding to pings does not show (`docs/design/hints-and-repair.md`).
 //!
 //! Health only decides which nodes are preferred, and whether this one is ready. Safety never depends on it.
+//!
+//! A disk is *stalled* once an operation has taken 0.5 s, and requests then prefer other nodes. After 5 s it is *hung*: the node
+//! warns, and reports that it is not ready, provided that its peers can take over. A failed log, a deleted directory and repeated
+//! write errors are reported as faults too. A full disk is not, because its node must stay available for deletes.
+//!
+//! A report also lists the peers that its sender cannot reach. If that disagrees with the receiver's view for 1.2 s, the receiver
+//! declares a faulty link. Both ends of the link do so, and all nodes then prefer the same third owner.
 
 mod disk;
 #[cfg(test)]

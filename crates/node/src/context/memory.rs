@@ -2,6 +2,10 @@
 //!
 //! Each stage of a request has a [`Share`]. Work waits only for a later share than those that it holds, so the shares cannot
 //! deadlock. [`account`] has the rules within one, and [`loans`] those for their total size.
+//!
+//! In sixteenths of the ledger, request bodies get 3, large values 4, and writes on their way to the logs 1. The small values of
+//! transactions without locks, those with locks, the copies of rounds, and the backlogs of subscribers get 2 each. The pages that
+//! commands hold get 1 more, from the margin.
 
 mod account;
 mod loans;

@@ -1,6 +1,11 @@
 //! The recent promises and atomic writes of each key, by which rounds and atomic writes keep out of each other's way.
 //!
 //! Safety does not depend on this table. A missing entry can make a racing operation indeterminate, and a wrong one costs time.
+//!
+//! Once a key has had no update, failed round or other coordinator within the retention of results, its coordinator tells the
+//! owners to accept the announcements of atomic writes again. From then on, a forwarded operation's `from` is the current time
+//! instead of the last promise, which such writes may have passed. A node that does not own the key assumes this after any round
+//! that could have been the last.
 
 use std::{
     mem,

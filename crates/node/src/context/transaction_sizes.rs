@@ -2,6 +2,16 @@
 //!
 //! The limit applies only to new writes. Recovering, unlocking and flushing what is stored must never depend on it, because it can
 //! fall at any time.
+//!
+//! Operations wait for the lock of a busy node until the attempt ends, the large root reaches this replica, or the lock is
+//! resolved as usual. They wait for the flush of a large root until the local record shrinks, a peer goes down, or one timeout per
+//! 8 MiB has passed. A round then follows, which replaces a lost flush, or lets the operations pass if the flush lacks a page.
+//! Reads, deletes and the steps of the flush never wait. The node that flushes a large root coordinates the seal itself, because
+//! the seal returns the root.
+//!
+//! A write that waits for a flush reserves memory only for the root that will remain. It gets ten timeouts, and so does a
+//! transaction that reaches its deadline while its node sees that one of its keys has a large root, or a lock that a busy node has
+//! kept for half a timeout. Other transactions keep their timeouts.
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,9 @@
 //! Writes and rounds that wait for a version, until the clock ceiling is persisted or enough peers have reported their clocks.
 //!
 //! If the disk is late with the ceiling, atomic ones continue at peers, and the others take spare versions (`docs/design/deletes.md`).
+//!
+//! Reserving seconds of versions instead would not help a node that was idle when its disk hung, and would delay restarts. Getting a
+//! version from a peer would cost a round trip.
 
 use std::{collections::VecDeque, mem, time::Instant};
 

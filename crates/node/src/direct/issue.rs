@@ -3,6 +3,9 @@
 //! The set that it returns is then written like any other record. The next owner is tried only after a certain rejection,
 //! because a second dot would store the value twice. An owner that hangs would therefore fail the write, so a peer gets the
 //! write only after it has responded to a ping.
+//!
+//! An issuer becomes a new writer after every start, change of membership and repair of a damaged set. It also raises the
+//! set's base to its purge horizon, below which tombstones are gone, so that a late copy of a deleted value cannot return.
 
 use std::{collections::VecDeque, time::Duration};
 

@@ -1,4 +1,8 @@
 //! Coordinates reads.
+//!
+//! An atomic read joins the key's queue of rounds if it finds a lock or an expired value, or if its write-back is blocked. A promise
+//! blocks any write-back. A newer record also blocks the write-back of a round's record, because an operation may have joined that round
+//! after the newer write was acknowledged.
 
 mod memory;
 #[cfg(test)]

@@ -1,4 +1,9 @@
 //! Coordinates unconditional writes.
+//!
+//! A coordinator never advances its clock by more than `max_clock_skew_ms`. If the second phase of a plain write would need that,
+//! it keeps waiting for the first, and succeeds if W replicas store that version. This is safe, because one of them has each
+//! earlier acknowledged write, and stores only higher versions. Failing at once would let one replica with a record from the far
+//! future block all writes of its key.
 
 mod announce;
 mod pending_write;

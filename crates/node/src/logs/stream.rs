@@ -5,6 +5,10 @@
 //!
 //! The copies that compaction makes are reported again, with their old versions. Filtering them by `since` would also drop a write from a
 //! node whose clock is far behind.
+//!
+//! A position has a cursor per log, and a timestamp, `since`, below which all changes have been reported. A log without a usable cursor,
+//! such as that of a new or rebuilt node, is read from there. `since` stays well behind the clock, and below the oldest hint. A position
+//! is lost if the layout has changed and the purge horizon has passed `since`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,8 @@
 //! Holds messages back while one of their subscribers, here or at a peer, is behind.
+//!
+//! While a subscriber is 4 MiB behind, its messages wait at the publishers' nodes, whose connections stop reading. Delaying
+//! only the replies would let many publishers overrun it, and withholding acknowledgements would stop all channels. Nobody
+//! waits for a subscriber that has made no progress for a second.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 

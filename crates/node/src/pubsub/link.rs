@@ -1,4 +1,8 @@
 //! The two streams between this node and one peer.
+//!
+//! A message can be missed if its sender drops the queue of an unresponsive peer, or if a subscription was confirmed without the sender.
+//! The sender later reports the age of the newest such message, and all older subscribers at that peer are disconnected. Ages need no
+//! common clock, and a delay can only cause a needless disconnect.
 
 use std::{
     collections::VecDeque,

@@ -2,6 +2,12 @@
 //!
 //! Anti-entropy would restore them too, because digests leave out damaged records. But it runs only periodically, and in limited
 //! batches.
+//!
+//! A replica with a damaged sibling set waits for the sets of all other owners, because the newest one may lack some values.
+//!
+//! The key may be unreadable, so the replica requests the record by its token. It asks all other owners that are up, because any
+//! of them may be the only one with the lost version. The store keeps reporting a corrupt record until it is replaced, so repair
+//! needs no persistent state.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

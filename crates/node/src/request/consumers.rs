@@ -2,6 +2,11 @@
 //!
 //! A worker adds data before it frees any: it moves a job to another list, or notes it in a hash. If that were rejected, the backlog that
 //! has filled the node could never shrink.
+//!
+//! A transaction gets the first quarter of the reserve. The small single writes with which Celery and RQ start a worker get half of that
+//! quarter, because other applications send the same commands. The reserves of a majority are enough, since the smallest disk has usually
+//! lost its own by then. Replaced records do not count while compaction can free them. Replicas accept roots and pages beyond their own
+//! limit, because a pop frees space only after a flush.
 
 use quorate_record::Record;
 use quorate_redis::{ValueType, internal::element_count};

@@ -1,5 +1,8 @@
 //! Executes the operations of Redis clients: a read as an atomic read, a plain `SET` as an atomic write, and anything else as an
 //! update (`docs/design/redis.md`).
+//!
+//! `TIME` is the clock by which values expire, and strictly increases on each node. A key's new coordinator first waits out the
+//! difference from the previous one's clock, up to 50 ms. Versions would need no wait, but they jump ahead after a restart.
 
 use std::{sync::Arc, time::Duration};
 

@@ -12,6 +12,10 @@
 //!
 //! Most of these events lose nothing, but no node can tell which do. A needless era costs one search. A node that disagrees with the
 //! others about the era only frees fewer pages.
+//!
+//! Flushes and rounds free pages only if the home is of the current era. A flush also requires that its key is the home's only one.
+//! A tree's id contains the era in which it began, so a flush need not read the home during that era. Pages that were found unused
+//! in an earlier era are not deleted.
 
 use quorate_planted::planted;
 

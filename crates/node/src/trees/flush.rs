@@ -2,6 +2,12 @@
 //!
 //! The node whose round leaves a root with many edits flushes it. A flush needs no lock. Any node may replace one that takes too long,
 //! and the publication of the replaced one then has no effect.
+//!
+//! A flush is replaced after `timeout_ms`, or sooner while writes wait. The next one gets twice the time, so that a slow flush
+//! eventually finishes. A seal names the flush that it replaces, so simultaneous seals and late copies do not cancel a running one.
+//!
+//! With 16 commands per round, a push of 500 bytes writes under 3 KB and a tenth of a page per replica, whether the list has ten
+//! elements or a million.
 
 mod build;
 mod patience;

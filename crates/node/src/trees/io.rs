@@ -1,4 +1,7 @@
 //! Runs the requests of the jobs, and turns their replies into completions.
+//!
+//! The requests of flushes, fetches and surveys skip admission, even after a wait for memory, because the admitted requests may be
+//! waiting for them.
 
 mod barrier;
 

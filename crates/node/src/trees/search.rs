@@ -8,6 +8,9 @@
 //!
 //! Space returns only after a complete search, and a loaded cluster rejects many requests. So a search keeps its progress, and repeats
 //! each failed request until it succeeds or the era ends.
+//!
+//! That rename keeps the home's era and its other keys. A search needs a majority of the owners of every key, and reads only the
+//! values that replicas mark as possible roots in their listings.
 
 use std::collections::{BTreeMap, BTreeSet};
 

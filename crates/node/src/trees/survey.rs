@@ -8,6 +8,13 @@
 //! 3. The second pass lists the suspects again, corrects their homes, and frees their unused pages.
 //!
 //! The nodes that are up divide the trees by their ids. It does no harm if they disagree about that, or if a pass misses pages.
+//!
+//! Surveys run more often while space is short. They start once a marker key exists, which is synced before the cluster's first
+//! seal, or after a forced recovery, which may have lost the marker. One follows within 10 s of a new era, and is repeated until it
+//! is complete.
+//!
+//! A busy queue always has pages that are about to be deleted, so a tree with a root and a current home causes a search only if a
+//! page stays unused for two surveys.
 
 use std::{
     collections::BTreeSet,

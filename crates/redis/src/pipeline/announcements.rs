@@ -1,6 +1,13 @@
 //! Keeps a command that announces data, such as the push of a job's id, from overtaking the write of that data (`docs/design/redis.md`).
 //!
 //! Only the announcement's own key waits. A write of data is just marked in its slot, and announcements search for those marks.
+//!
+//! An announcement that is next for its key searches for the oldest incomplete mark, from where the last search ended, and waits outside
+//! the ready queue.
+//!
+//! If the store fails a write of data, or its outcome is unknown, the later announcements fail. The protocol does not mark the end of a
+//! pipeline, so the failure is remembered until its reply has been taken and no input is left. A shared connection may never get there,
+//! so it also ends after 1,024 commands, and a transaction that fails in this way does not renew it.
 
 use std::{collections::BTreeMap, mem};
 

@@ -1,4 +1,7 @@
 //! Reports the buffers of a connection to the node's ledger, and pauses the connection while they may not grow (`docs/design/memory.md`).
+//!
+//! A pipeline has one request in the ledger's queue at a time, so connections take turns. Its timeout starts again whenever an earlier
+//! request ends, so it cannot time out behind itself. A client that sends more than fits before it reads gets `OOM` for the rest.
 
 use std::{
     task::{Context, Poll},

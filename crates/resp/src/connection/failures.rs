@@ -1,5 +1,7 @@
 //! Gives failed commands their deadline, and closes the connection instead of sending the errors of a node that cannot serve. Workers
 //! reconnect after a close, but exit after an error (`docs/design/redis.md`).
+//!
+//! A client that has closed its side can resend nothing, so it gets its replies.
 
 use quorate_redis::{Family, internal::Attempt};
 use tokio::time::Instant;

@@ -1,6 +1,10 @@
 //! The scripts that are stored as keys.
 //!
 //! Some applications generate a new script for each call, so stored scripts expire when unused, and each token has a quota.
+//!
+//! Those of `SCRIPT LOAD` do not expire. A token that exceeds its quota gets further scripts only in memory, since eviction
+//! could remove one that another node uses. A node that cannot store a script sends it to the memory of its peers, because
+//! redis-py reloads a script only once.
 
 use std::{collections::BTreeMap, sync::Mutex};
 

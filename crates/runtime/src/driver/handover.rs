@@ -1,4 +1,6 @@
 //! Hands commands over to the nodes of this process that own their keys, and runs theirs (`docs/design/hosts.md`).
+//!
+//! Long polls stay with their connection, which must be able to cancel them. So do reads and updates of large values.
 
 #[cfg(test)]
 mod tests;

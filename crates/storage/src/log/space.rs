@@ -10,6 +10,10 @@
 //!
 //! [`Space`] opens its own file handles. Linux reports a failed write-back once per open file description, so a sync
 //! on a shared handle could consume the error for a frame that the writer is about to acknowledge.
+//!
+//! On btrfs, every overwrite allocates new blocks, so the log disables copy-on-write for its segments. That also disables the
+//! checksums of btrfs, but frames have their own. On ZFS, and for blocks that are compressed or shared with a file system snapshot, a
+//! write can fail despite preallocation. The log then continues in a new segment, so that the partial write is never read as valid.
 
 use std::{
     collections::VecDeque,

@@ -1,4 +1,8 @@
 //! A size-limited cache of recently read frames.
+//!
+//! The server caches records of up to 32 KiB, and at most 64 MiB of them, because the page cache holds the same
+//! records more compactly. Scans and compaction bypass the cache, so they still detect corruption. A cache keyed by
+//! log address would need no invalidation, but would not save the index lookup.
 
 use std::{
     collections::{HashMap, VecDeque},

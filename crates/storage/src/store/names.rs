@@ -3,6 +3,10 @@
 //! New names are collected in memory, and written to a sorted file when there are enough of them. Files of similar
 //! size are merged, so there are few files and each name is rewritten only a few times. The files are unlinked as
 //! soon as they are created, so they disappear when the process exits; the log has all keys.
+//!
+//! Writes never wait for these files, and the index decides which keys exist. They are rebuilt after each start: keeping
+//! them would save a scan, but they would have to be recovered along with the log. With more than 1 GiB of records, the
+//! rebuild waits for the first list request, because many clusters never send one.
 
 use std::{
     io,

@@ -1,4 +1,6 @@
 //! A pack: change files, concatenated unchanged, and then an index from which an archive is opened without their headers.
+//!
+//! Files are concatenated byte for byte, so the follower needs no private key for that.
 
 use std::io::{self, ErrorKind, Write};
 

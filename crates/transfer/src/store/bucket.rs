@@ -10,6 +10,9 @@
 //! | `upload` | writes an object in parts |
 //! | `connector`, `http` | send one request |
 //! | `response`, `xml` | read a response |
+//!
+//! The `object_store` crate is not used: it has many more dependencies, and lacks profiles, clock correction and conditional
+//! completion of uploads.
 
 mod call;
 mod client;

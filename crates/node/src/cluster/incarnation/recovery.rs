@@ -6,6 +6,10 @@
 //! A new cluster has no voting owners, and an empty disk may be a lost one, so each node waits for all others. If an operator
 //! declares the cluster new, the replica has lost nothing. It then needs only a quorum of owners, including itself, that were
 //! started with the same declaration.
+//!
+//! That quorum is max(W, N−W+1) owners, which must also have exchanged their data. The declaration may have been forgotten in a
+//! unit file, so a node stops treating the cluster as new when it learns that a peer may have lost data, or meets a voting peer
+//! that does not consider the cluster new.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

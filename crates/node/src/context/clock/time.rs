@@ -10,6 +10,12 @@
 //!   issues no version that the others would reject, neither now nor after the correction.
 //!
 //! Only a majority counts, so no single node can move the time of a node that follows its wall clock.
+//!
+//! Differences of up to half of `max_clock_skew_ms` are ignored, because the counter of the hybrid clock absorbs them. A node
+//! whose wall clock is behind uses the latest of its newest version, its write floor, and the time that a majority has reached.
+//!
+//! A persisted time stands still while its node is down, so nodes whose versions are ahead of the wall clocks could drift apart.
+//! A restarted node therefore catches up with its latest peer, by at most ten minutes, unless a majority disagrees.
 
 use std::{
     collections::BTreeMap,

@@ -8,6 +8,11 @@
 //! lies between the latest time that a majority has reached and the earliest time that a majority
 //! has not passed. If the number of nodes is odd and all clocks are known, both bounds equal the
 //! median.
+//!
+//! A node picks a time in that range, near its own clock. If the range is wider than `max_clock_skew_ms` and no majority confirms
+//! its clock, it has no Unix time. It then rejects writes with a TTL, and reads of values that expire within the range. The last
+//! reading of a peer that is down can confirm a clock but not overrule one, because it may since have been corrected. Without a
+//! reachable majority, the same rules apply to the reachable clocks.
 
 use std::{collections::BTreeMap, time::Instant};
 

@@ -3,6 +3,13 @@
 //! Each read takes its record from one owner, the *source*, which is this node if it owns the key. With R = 2, a second owner,
 //! the *witness*, must hold the same version. All lookups for one node travel in one call, and a read ends as soon as its own
 //! replicas have responded.
+//!
+//! If the replicas agree and `is_final` accepts the record, the read has its reply. A record that is large, damaged or not in
+//! the page cache is read again as a batch of one, because only such a batch may wait for memory or for the disk. The general
+//! path reads the key if the replicas differ or fail, or if the value has expired, has siblings or is locked.
+//!
+//! A late batch hedges once, and then passes its open keys to the general path. Overload does not break up batches, because
+//! single reads would add to it: queued reads start together once enough slots are free.
 
 use std::{
     mem,

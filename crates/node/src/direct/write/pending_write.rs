@@ -2,6 +2,8 @@
 //!
 //! A round that does not see the write can store the previous value again, under a greater version. The pending write outlasts that,
 //! and is [delivered](crate::rounds::delivery) once a majority is up. Usually further owners respond first, and it is dropped.
+//!
+//! A default write gets a second holder in another failure domain, if one is available.
 
 use std::{collections::BTreeSet, time::Instant};
 

@@ -2,6 +2,8 @@
 //!
 //! A lock would make a follower wait long for one that was killed, so the new one takes over instead. A follower writes
 //! only shortly after it has seen that it is still the latest.
+//!
+//! That is within 0.5 s, and its successor waits that long.
 
 use std::time::{Duration, Instant};
 

@@ -2,6 +2,8 @@
 //!
 //! A bucket with versioning keeps each test object, and a follower that fails is restarted every few seconds. So these tests use a small
 //! object, and the large write is a separate one.
+//!
+//! A writer runs these tests when it starts, so that it fails then and not at its first large upload.
 
 use std::{
     io::{self, ErrorKind},
