@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ROOT = Path(__file__).resolve().parents[2]
+# A heading after `#` selects only the text from there to the next heading.
 PAGES_WITH_EXAMPLES = (
     "README.md",
     "docs/getting-started.md",
@@ -39,7 +40,7 @@ PAGES_WITH_EXAMPLES = (
     "docs/siblings.md",
     "docs/transactions.md",
     "docs/retries.md",
-    "docs/operations/undo-drill.md",
+    "docs/operations/backup-and-restore.md#Practice an undo",
 )
 DOCUMENTED_PORTS = range(9001, 9005)
 TIMEOUT_SECONDS = 120
@@ -187,11 +188,22 @@ def check_paths() -> list[str]:
     ]
 
 
-def read_examples(page: Path, base_port: int) -> list[Example]:
+def section_lines(page: str) -> Iterator[tuple[int, str | None, str]]:
+    """Yield the `markdown_lines` that an entry of PAGES_WITH_EXAMPLES selects."""
+    path, _, section = page.partition("#")
+    heading = None
+    for number, language, text in markdown_lines(ROOT / path):
+        if language is None and text.startswith("#"):
+            heading = text.lstrip("# ")
+        if section in {"", heading}:
+            yield number, language, text
+
+
+def read_examples(page: str, base_port: int) -> list[Example]:
     """Extract the commands of a page, with the documented ports replaced by those from `base_port` on."""
     ports = {str(port): str(base_port + offset) for offset, port in enumerate(DOCUMENTED_PORTS)}
     examples: list[Example] = []
-    for number, language, original in markdown_lines(page):
+    for number, language, original in section_lines(page):
         text = re.sub(r"(?<=127\.0\.0\.1:)\d+", lambda port: ports[port[0]], original.strip())
         if language == "sh" and text:
             examples.append(Example(number, text))
@@ -306,7 +318,7 @@ def prepare(home: Path, binary: Path, base_port: int) -> dict[str, str]:
     }
 
 
-def run_examples(page: Path, binary: Path) -> int:
+def run_examples(page: str, binary: Path) -> int:
     """Run the examples of a page as a reader would, and return how many there are."""
     base_port = free_base_port()
     examples = read_examples(page, base_port)
@@ -347,7 +359,7 @@ def check_examples() -> list[str]:
     problems = []
     for page in PAGES_WITH_EXAMPLES:
         try:
-            sys.stdout.write(f"{page}: ran {run_examples(ROOT / page, binary.resolve())} commands\n")
+            sys.stdout.write(f"{page}: ran {run_examples(page, binary.resolve())} commands\n")
         except ExampleError as error:  # noqa: PERF203
             problems.append(f"{page}: {error}")
     return problems

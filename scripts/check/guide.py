@@ -3,7 +3,7 @@
 
 Usage: QUORATE_BIN=PATH scripts/check/guide.py [deploy | replace-a-host | other-replacements | large-hosts]...
 
-The arguments name the pages to follow. The default is the first two.
+The arguments name the pages to follow. The default is the first two. `deploy` includes the backup guide's setup.
 It needs root, and runs in namespaces of its own. scripts/lib/fake-hosts provides the hosts.
 """
 
@@ -104,10 +104,10 @@ def running(load: Load) -> Iterator[None]:
 class Page:
     """The shell blocks of a page that have not run yet."""
 
-    def __init__(self, path: str) -> None:
-        """Read the page."""
+    def __init__(self, path: str, marker: str = "") -> None:
+        """Read the blocks of the page that contain `marker`."""
         text = (ROOT / path).read_text().split("\n## Containers")[0]
-        self.blocks: list[str] = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
+        self.blocks: list[str] = [it for it in re.findall(r"```sh\n(.*?)```", text, re.DOTALL) if marker in it]
 
     def take(self, part: str) -> str:
         """Return the next block, which must contain `part`."""
@@ -166,6 +166,7 @@ def follow_guide() -> None:
         page.run("client/profile")
         change_setting(update=page.take("init update"), restart=page.take("systemctl restart"))
         operate(page.run, load)
+        follow_backups(load)
     expect(page.blocks, [])
     stall_all_hosts(load.client)
 
@@ -223,22 +224,27 @@ def operate(run: Callable[[str], None], load: Load) -> None:
     run("init revoke")
     eventually("the old token fails", lambda: all(old.put(it) == HTTPStatus.UNAUTHORIZED for it in NODES))
 
-    run("quorate-backup")
-    expect((new.redis("FLUSHDB", 1), new.redis("EXISTS a", 1)), ("+OK", ":0"))
-    run("--db 1")
-    expect(new.redis("INCR a", 1), ":2")
-    rounds = load.rounds
-    eventually("the counter in database 0 continues", lambda: load.rounds > rounds + 1)
 
-    run("enable --now quorate-archive")
+def follow_backups(load: Load) -> None:
+    """Run the commands of the backup guide that are for the hosts of `init`."""
+    page = Page("docs/operations/backup-and-restore.md", marker="ssh root@")
+    page.run("enable --now quorate-archive")
     eventually("the follower reports", lambda: archive_complete_s() > 0)
     expect(shell(f"ssh root@{NODES[0]} n1/install"), 0)
     log, restarted_s = Path(f"hosts/{NODES[0]}/home/quorate-archive.log"), time.time()
     eventually("the follower resumes", lambda: archive_complete_s() > restarted_s)
     expect(log.read_text().count("archiving the cluster's changes"), 2)
-    run("quorate-verify")
-    run("--unfollow")
-    expect(archive_complete_s(), 0)
+    page.run("quorate-verify")
+
+    page.run("quorate-backup")
+    expect((load.client.redis("FLUSHDB", 1), load.client.redis("EXISTS a", 1)), ("+OK", ":0"))
+    page.run("--db 1")
+    expect(load.client.redis("INCR a", 1), ":2")
+    rounds = load.rounds
+    eventually("the counter in database 0 continues", lambda: load.rounds > rounds + 1)
+
+    page.run("--unfollow")
+    expect((archive_complete_s(), page.blocks), (0, []))
 
 
 def archive_complete_s(host: str = NODES[0]) -> int:

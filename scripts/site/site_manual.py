@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 SUMMARY = "docs/SUMMARY.md"
 RUST_API = "docs/reference/rust-api.md"
+# Pages that remain only because messages of a release name them. The site redirects them instead of listing them.
+MOVED = {"docs/operations.md": "docs/README.md"}
 
 SUMMARY_TARGET = re.compile(r"(?<=\]\()[^)]+(?=\)$)", re.MULTILINE)
 # Code is matched only so that it is skipped.
@@ -40,7 +42,7 @@ def read_summary() -> str:
 def summary_problems(site_map: SiteMap) -> list[str]:
     """Return one message for each page that the summary lacks, and for each of its entries that is not a page."""
     listed = set(SUMMARY_TARGET.findall(read_summary()))
-    pages = {path for path in site_map.files if path.endswith(".md")} - {SUMMARY}
+    pages = {path for path in site_map.files if path.endswith(".md")} - {SUMMARY, *MOVED}
     unlisted = [f"{path} is not on the site: add it to {SUMMARY}" for path in sorted(pages - listed)]
     return unlisted + [f"{path} is in the summary, but does not exist" for path in sorted(listed - pages)]
 
@@ -67,6 +69,14 @@ def chapter_text(path: str, site_map: SiteMap, crates: list[Crate]) -> str:
     return text
 
 
+def redirects() -> str:
+    """Return mdBook's settings for the moved pages."""
+    urls = {page_url(old): page_url(new) for old, new in MOVED.items()}
+    return "\n[output.html.redirect]\n" + "".join(
+        f'"/{old}" = "{relative_url(new, old)}"\n' for old, new in urls.items()
+    )
+
+
 def build_manual(site_map: SiteMap, crates: list[Crate]) -> None:
     """Add the pages of the summary to the site."""
     summary = read_summary()
@@ -75,6 +85,8 @@ def build_manual(site_map: SiteMap, crates: list[Crate]) -> None:
     with tempfile.TemporaryDirectory() as book:
         for name in ("book.toml", "site.css"):
             shutil.copy(Path(__file__).with_name(name), book)
+        with Path(book, "book.toml").open("a", encoding="utf-8") as settings:
+            settings.write(redirects())
         for name, text in chapters.items():
             chapter = Path(book, "src", name)
             chapter.parent.mkdir(parents=True, exist_ok=True)
