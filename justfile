@@ -154,6 +154,10 @@ api *args:
     cargo doc --quiet --workspace --no-deps
     scripts/check/api.py --update "$@"
 
+# Generate the options in docs/reference/commands.md from the help texts
+commands:
+    UPDATE_REFERENCE=1 scripts/test cli --lib args::reference
+
 # Generate the Kubernetes manifests in deploy/ from the Helm chart
 manifests:
     scripts/check/helm --update

@@ -4,7 +4,7 @@ info:
   version: 0.1.5
   license: {name: MIT OR Apache-2.0, identifier: MIT OR Apache-2.0}
   description: |
-    Every node serves the same API. docs/reference/http.md describes authentication, headers and errors, with examples.
+    Every node serves the same API. docs/reference/http.md describes authentication, headers, errors and the requests of applications.
 
     This document omits `/internal/stream`, the connection between two nodes.
     Every path that supports GET also supports HEAD. Unsupported methods return 405, and malformed requests 408, 411 or 501.
@@ -233,7 +233,7 @@ paths:
         - {$ref: "#/components/parameters/timeout_ms"}
         - {$ref: "#/components/parameters/siblings"}
         - {$ref: "#/components/parameters/text"}
-        - {name: stored, in: query, description: "For exports: return the root of a Redis collection instead of its elements.", schema: {$ref: "#/components/schemas/Flag"}}
+        - {name: stored, in: query, description: "For exports, with a token for all keys: return the root of a Redis collection instead of its elements. The first value may then exceed 8 MiB.", schema: {$ref: "#/components/schemas/Flag"}}
       requestBody:
         required: true
         content:
@@ -384,6 +384,8 @@ paths:
       operationId: holdCollection
       tags: [values]
       summary: Keep the pages of a large Redis collection for 60 s, while an export reads them
+      description: |
+        Requires a token for all keys. A read-only one is enough.
       security: [{clientToken: []}]
       parameters:
         - {name: tree, in: query, required: true, description: The id of the collection's tree., schema: {type: string, pattern: "^[0-9a-f]{32}$"}}
@@ -408,6 +410,9 @@ paths:
       operationId: stageCollection
       tags: [values]
       summary: Append a part of a large Redis collection to the staging key of an import
+      description: |
+        Requires a token for all keys. A transaction with the items `take_staged` and `put_staged` then moves the collection to the key of the second
+        item.
       security: [{clientToken: []}]
       parameters:
         - {name: id, in: query, required: true, description: The id of the staging key., schema: {type: string, pattern: "^[0-9a-f]{1,32}$"}}
@@ -438,8 +443,8 @@ paths:
       security: [{clientToken: []}]
       parameters:
         - {$ref: "#/components/parameters/queryKey"}
-        - {name: ring, in: query, description: Include the owners of each range of the ring., schema: {anyOf: [{$ref: "#/components/schemas/Flag"}, {enum: [all]}]}}
-        - {name: replicas, in: query, description: Include the version of `key` on each owner., schema: {$ref: "#/components/schemas/Flag"}}
+        - {name: ring, in: query, description: "Include up to 1,024 `arcs`, or 16,385 with `all`.", schema: {anyOf: [{$ref: "#/components/schemas/Flag"}, {enum: [all]}]}}
+        - {name: replicas, in: query, description: "Include what each owner stores for `key`, without read repair. The token must allow reading the key. A node serves 8 such requests at a time, and returns 503 for more.", schema: {$ref: "#/components/schemas/Flag"}}
         - {name: unfinished, in: query, description: Include `unfinished_records`., schema: {$ref: "#/components/schemas/Flag"}}
       responses:
         "200":
@@ -510,7 +515,7 @@ paths:
       summary: Get a script or the style sheet of the web console
       security: []
       parameters:
-        - {name: file, in: path, required: true, description: The file name., schema: {type: string}, example: app.js}
+        - {name: file, in: path, required: true, description: The file name. It can change between releases., schema: {type: string}, example: app.js}
       responses:
         "200":
           description: The file.
@@ -604,6 +609,9 @@ paths:
       operationId: getOverview
       tags: [monitoring]
       summary: Get cluster statistics
+      description: |
+        The node requests them from its peers on demand, at most once per second. Request statistics cover requests for keys, including batch items,
+        transactions and Redis commands, in an interval of two seconds.
       responses:
         "200":
           description: The statistics of all nodes, and this node's requests in the last ten minutes.
@@ -640,6 +648,12 @@ paths:
       operationId: getTop
       tags: [monitoring]
       summary: Get the keys and clients that cause load
+      description: |
+        The `amount` of a row is in requests per second in `hot_keys`, `clients` and `tokens`, in lock waits per second in `contended_keys`, in bytes
+        in `large_keys`, and in microseconds in `slow_requests`.
+
+        A row also has an escaped `key` or `null`, a `db`, a `command`, and a `client` with `addr`, `name` and `token`. Contended keys have no command
+        or client. `missing_nodes` lists the members that have not contributed.
       responses:
         "200":
           description: The lists of `quorate top`. Keys are null for a monitoring token.
@@ -658,6 +672,11 @@ paths:
       operationId: noteClusterBackup
       tags: [operators]
       summary: Note that a cluster backup has just been completed, or how far the archive is complete
+      description: |
+        Without parameters, this notes a cluster backup. The node saves the note for the warnings, and its peers learn it from there.
+
+        The time of an archive counts as a backup for the warning `backup_old`. `complete_s=1` means that the follower has no base, which causes a
+        warning unless the cluster knows a time of an archive. `complete_s=none` without `archive` retires all archives.
       parameters:
         - name: complete_s
           in: query
@@ -665,15 +684,15 @@ paths:
           schema: {type: string, pattern: "^(0*[1-9][0-9]*|none)$"}
         - name: base
           in: query
-          description: The state of the follower's base. It requires `complete_s`.
+          description: The state of the follower's base, by default `ok`. The others cause a warning. It requires `complete_s`.
           schema: {type: string, enum: [ok, missing, failing]}
         - name: archive
           in: query
-          description: The name of the archive, without control characters. It requires `complete_s`.
+          description: The name of the archive, without control characters. The cluster watches up to 32 separately. It requires `complete_s`.
           schema: {type: string, minLength: 1, maxLength: 512}
         - name: follower
           in: query
-          description: Identifies the follower. It requires `complete_s`.
+          description: Identifies a follower that sends no `archive`. It requires `complete_s`.
           schema: {type: integer, minimum: 0}
       responses:
         "200":
@@ -694,7 +713,12 @@ paths:
       operationId: readLog
       tags: [operators]
       summary: Read a member's log, for `quorate backup --follow`
-      description: The request and the response have the binary format of docs/format.md. Requires access to all keys.
+      description: |
+        The request and the response have the binary format of docs/format.md. Logs contain values, so an operator token alone gets 403 if clients
+        need a token.
+
+        Once the cluster has had a large collection, a request for records also gets 403 without the header `Quorate-Archive-Format`. That names the
+        latest format of archives that the follower can write. Below 4, a request that reaches a record above 8 MiB gets 403 too.
       parameters:
         - {name: request, in: query, required: true, description: "The follower's request, in base64url without padding.", schema: {type: string, pattern: "^[A-Za-z0-9_-]+$"}}
         - {name: node, in: query, description: "The member whose log is read. Default: this node.", schema: {$ref: "#/components/schemas/NodeId"}}
@@ -723,6 +747,12 @@ paths:
       operationId: getConvergence
       tags: [operators]
       summary: Check whether this node and its peers have the same data
+      description: |
+        This is one node's view. It has no results if anti-entropy is disabled.
+
+        For each of the `peers`, `equal` says whether the two were equal in their last exchange, and `differing` is the number of keys that differed,
+        which is a lower bound unless `complete` is true. `as_of_unix_ms` is the time of that result, and `since_unix_ms` the time at which `equal`
+        last changed. `ranges` has this node's token ranges, and the peers that share each one.
       responses:
         "200":
           description: The result of the latest comparison with each peer.
@@ -844,14 +874,14 @@ paths:
       summary: Finish an upgrade and enable the new features
       responses:
         "200":
-          description: All nodes have reached this level.
+          description: All nodes have reached this `level`.
           content:
             application/json: {schema: {$ref: "#/components/schemas/Page"}}
         "400": {$ref: "#/components/responses/BadRequest"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "409":
-          description: A node is down, or runs an earlier version.
+          description: The `reason` is `upgrade_rejected` if a node is down or runs an earlier version, and `upgrade_unconfirmed` if the request may still take effect.
           content:
             application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}
         "413": {$ref: "#/components/responses/TooLarge"}
@@ -865,6 +895,14 @@ paths:
       operationId: getLayout
       tags: [operators]
       summary: Get the members and the progress of any layout change
+      description: |
+        The response has the members with their `addresses` and any replica `group`, the `suspended` ones, and as `join` what `serve --join` needs.
+        `summary` and `summary_brief` give the state in words, with and without transfer estimates.
+
+        On a removed node, `may_stop` says whether it can be stopped, and `unconfirmed` lists the members that have not confirmed the new layout.
+
+        With replica groups or a shared process, `group_vnodes` has the number of vnodes. `vnodes` is then a sentence, so that older tools fail
+        instead of misjudging the layout.
       responses:
         "200":
           description: The current layout.
@@ -898,7 +936,7 @@ paths:
         - {name: plan, in: query, description: Only report which data would move., schema: {$ref: "#/components/schemas/Flag"}}
       responses:
         "200":
-          description: The plan for moving data.
+          description: The plan's `warnings`, and its `moves` with each receiver's `peak_bytes` and `peak_key_memory_bytes`.
           content:
             application/json: {schema: {$ref: "#/components/schemas/Page"}}
         "400": {$ref: "#/components/responses/BadRequest"}
@@ -967,7 +1005,7 @@ paths:
       summary: Get stored hints and why they have not been delivered
       responses:
         "200":
-          description: The stored hints by target node.
+          description: The stored hints by target node, and `pending_writes`.
           content:
             application/json: {schema: {$ref: "#/components/schemas/Page"}}
         "400": {$ref: "#/components/responses/BadRequest"}
@@ -999,6 +1037,13 @@ paths:
       operationId: getPersist
       tags: [operators]
       summary: Get log, snapshot and corruption statistics
+      description: |
+        `corrupt_frames` counts the corrupt log entries that were found at startup, and `damaged_segments` the segments that contained them.
+        `refilled_segments` is 0 until anti-entropy has run with every node that shares keys with this one, and then counts all of them.
+
+        `scrub` has `running`, `progress` (0 to 1), `last_began_unix_ms`, and totals since startup. `truncated_bytes` were removed from the end of the
+        log: an unacknowledged write after a crash, or corruption after a clean shutdown. `unfinished_records` counts the locks and pending commits of
+        transactions.
       responses:
         "200":
           description: The storage statistics.
@@ -1037,7 +1082,7 @@ paths:
         - {$ref: "#/components/parameters/queryKey"}
       responses:
         "200":
-          description: Each node's share, and the preference list of `key` if requested.
+          description: Each node's share, and the preference list of `key` if requested, owners first.
           content:
             application/json: {schema: {$ref: "#/components/schemas/Page"}}
         "400": {$ref: "#/components/responses/BadRequest"}
@@ -1144,6 +1189,7 @@ paths:
       operationId: getNode
       tags: [records]
       summary: Describe this node to a node that looks for its cluster
+      description: This is also served at `admin_addr`.
       security: []
       parameters:
         - name: caller
@@ -1420,7 +1466,7 @@ components:
               id: {$ref: "#/components/schemas/NodeId"}
               addr: {type: string}
               state: {type: string}
-              membership: {enum: [member, joining, leaving]}
+              membership: {enum: [member, joining, leaving], description: Whether a layout change adds or removes the node.}
               zone: {type: [string, "null"]}
               group: {type: string, description: Only in a cluster with replica groups.}
               weight: {type: [number, "null"], description: "`null` for nodes that own no keys yet."}
@@ -1435,7 +1481,24 @@ components:
         unfinished_records: {type: integer, description: The locks and pending commits that this node stores.}
         fingerprint: {type: string, description: Rings with the same fingerprint place all keys identically.}
         epoch: {type: integer, description: Increases whenever the layout changes.}
-        changing: {type: boolean}
+        changing: {type: boolean, description: Whether a layout change is in progress.}
+        place: {description: "The position of `key` on the ring, and its `owners` as indexes into `nodes`."}
+        arcs: {description: "The start of each range of the ring, from 0 to 1, and its owners."}
+        summary:
+          type: object
+          properties:
+            level: {description: "`ok`, `degraded` or `failing`."}
+            text: {description: The cluster's health in words.}
+            health: {description: "The first part of that text, as `text` and as `brief`, without hint counts and estimates."}
+            change: {description: "Its second part, in the same form, or `null`."}
+            outage: {description: "A sentence about requests that cannot be served, or `null`."}
+            warnings: {description: "Conditions that need an operator, each with a `kind`, a `text` and a `node`, which is empty if the whole cluster is the cause."}
+            archive: {description: "The archive that is furthest behind, or `null` until one has its first full export. `complete_s` is the Unix second up to which it is complete, `behind_s` the age of that second, and `is_stalled` whether that causes a warning."}
+            archives: {description: "The same for each archive, by its name. Omitted if there is none."}
+            is_archive_starting: {description: Present if `archive_stalled` only means that a first full export is in progress.}
+            groups: {description: "Only with replica groups: each group's `name`, `nodes` and `share` of the keys."}
+            zones: {description: "If there are several: each zone's `name`, `nodes` and `rtt_ms` from this node. `is_essential` means that some keys would have no quorum without it."}
+            zone_loss: {description: A sentence about the essential zones.}
         replicas:
           type: array
           items:
@@ -1443,15 +1506,16 @@ components:
             required: [node, state]
             properties:
               node: {$ref: "#/components/schemas/NodeId"}
-              state: {enum: [current, stale, unreachable]}
+              state: {enum: [current, stale, unreachable], description: "`stale` if another owner has a write that this one lacks, and `unreachable` if it did not respond within a second."}
               version: {type: string, description: Absent if the owner has no record.}
               deleted: {type: boolean}
-              sibling_count: {type: integer}
+              sibling_count: {type: integer, description: "The number of values if the record has several, and otherwise 0."}
     Overview:
       type: object
       required: [nodes]
       properties:
         nodes:
+          description: One entry per node, starting with the one that responds.
           type: array
           items:
             type: object
@@ -1462,33 +1526,40 @@ components:
               admin_addr: {type: [string, "null"]}
               version: {type: [string, "null"]}
               uptime_ms: {type: [integer, "null"]}
-              keys: {type: [integer, "null"], description: Includes tombstones.}
+              keys: {type: [integer, "null"], description: Includes tombstones and the journals of transactions.}
               tombstones: {type: [integer, "null"]}
-              bytes: {type: [integer, "null"]}
+              bytes: {type: [integer, "null"], description: The size of its records.}
               disk_free_bytes: {type: [integer, "null"]}
-              memory_bytes: {type: [integer, "null"], description: The resident memory of the process.}
+              memory_bytes: {type: [integer, "null"], description: "The resident memory of the process. For other nodes, this and its limit are renewed after one second per member, and are `null` while the node is down."}
               max_memory_bytes: {type: [integer, "null"]}
               key_memory_bytes: {type: [integer, "null"], description: The memory of the keys and hints.}
               max_key_memory_bytes: {type: [integer, "null"]}
-              requests_per_s: {type: [number, "null"]}
+              requests_per_s: {type: [number, "null"], description: The requests that it coordinates. Their latencies are 0 if there are none.}
               failed_per_s: {type: [number, "null"]}
               p50_us: {type: [integer, "null"]}
               p99_us: {type: [integer, "null"]}
               hints: {type: [integer, "null"], description: The hints that this node holds.}
               hints_for: {type: integer, description: The hints that the responding node holds for this node.}
               next_share: {type: [number, "null"], description: The share of the ring after the current layout change.}
-              age_ms: {type: [integer, "null"], description: The age of these figures.}
-        totals: {type: object, description: The totals of the nodes that responded.}
-        change: {type: [object, "null"], description: The progress of the current layout change.}
-        ready_to_join: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
-        latest: {type: [object, "null"]}
-        history: {type: object}
+              age_ms: {type: [integer, "null"], description: The age of these figures. A node that is down keeps the last ones.}
+        totals: {type: object, description: "The sums of `bytes`, `disk_free_bytes`, `hints`, `requests_per_s` and `failed_per_s` over the `nodes` that responded, their highest `p99_us`, and `distinct_keys`, an estimate of the number of keys in the cluster. A shared disk counts once."}
+        change: {type: [object, "null"], description: "The `transfers` of the current layout change: for each `node` that receives data, `received_bytes`, and estimates of `total_bytes`, `left_bytes`, `bytes_per_s` and `left_ms`."}
+        ready_to_join: {type: array, description: The nodes that wait to be added., items: {$ref: "#/components/schemas/NodeId"}}
+        latest: {type: [object, "null"], description: The request statistics of this node in the latest interval.}
+        history: {type: object, description: Those of the last ten minutes. Each of its `marks` has the `node` whose `state` changed at `unix_ms`.}
     Status:
       type: object
       required: [node, keys, peers]
       properties:
         node: {$ref: "#/components/schemas/NodeId"}
         keys: {type: integer}
+        cluster_id: {description: The cluster's random id.}
+        cluster_id_confirmed: {description: Whether that id is checked yet.}
+        instance: {description: The random id of this process.}
+        insecure: {description: Whether `--insecure` is in effect.}
+        atomic_by_default: {description: Whether the node's `consistency` is `atomic`.}
+        plain_by_default: {description: Whether the node's `consistency` is `plain`.}
+        redis_collection_record_bytes: {description: "That setting, if the node has it."}
         required_auth:
           description: Whether the node requires credentials from clients, and from operators and monitoring.
           type: object
@@ -1497,7 +1568,7 @@ components:
     Copy:
       type: object
       required: [path, bytes]
-      properties: {path: {type: string}, bytes: {type: integer}, has_pages: {type: boolean}}
+      properties: {path: {type: string}, bytes: {type: integer}, has_pages: {type: boolean, description: In a backup of a cluster that has had large collections.}, files: {type: integer, description: The number of files in a backup.}}
     Record:
       description: Requires `key` or `key_base64`, and `version` or `ts` with `writer_id`.
       type: object
@@ -1521,7 +1592,7 @@ components:
     PutRecordAnswer:
       type: object
       required: [ok, stored]
-      properties: {ok: {const: true}, stored: {type: boolean}, superseded_by: {type: string}, below: {type: string}}
+      properties: {ok: {const: true}, stored: {type: boolean}, superseded_by: {type: string, description: The newer version that the node already has.}, below: {type: string, description: The timestamp below which the node rejects all writes.}}
     GetRecord:
       type: object
       additionalProperties: false
@@ -1544,5 +1615,5 @@ components:
       properties:
         keys: {type: object, additionalProperties: {$ref: "#/components/schemas/Record"}}
         keys_base64: {type: array, items: {$ref: "#/components/schemas/Record"}}
-        next: {type: string}
+        next: {type: string, description: Present if there may be more keys.}
         next_base64: {type: string}

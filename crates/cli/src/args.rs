@@ -10,6 +10,9 @@ mod history;
 pub(crate) mod init;
 mod key_syntax;
 mod membership;
+#[cfg(test)]
+#[cfg(all(feature = "encryption", feature = "redis", feature = "s3"))]
+mod reference;
 mod restore;
 mod retries;
 pub(crate) mod serve;
@@ -62,15 +65,15 @@ pub(crate) enum Command {
     /// Atomically add a number to a counter, and print its new value.
     ///
     /// A key without a value counts as 0. If the value is not an integer or the sum would overflow, nothing changes and
-    /// the command exits with 1. An add with an unknown outcome is not retried.
+    /// the command exits with 1. Without --safe-retries, an add with an unknown outcome is not retried.
     Add(AddArgs),
     /// Change or remove the expiry time of a value. If the key has no value, exit with 1.
     Expire(ExpireArgs),
     /// Read and write several keys atomically, as in: transaction add alice -10 add bob 10
     ///
-    /// The items run in order. If one fails, nothing is written and the command exits with 1. A transaction with an unknown
-    /// outcome is not retried. Each get and add prints a line with its key, a tab and the value, or only the key if it is
-    /// absent.
+    /// The items run in order. If one fails, nothing is written and the command exits with 1. Without --safe-retries, a
+    /// transaction with an unknown outcome is not retried. Each get and add prints a line with its key, a tab and the value,
+    /// or only the key if it is absent.
     Transaction(TransactionArgs),
     /// List the keys with a prefix, in byte order.
     ///
@@ -125,8 +128,7 @@ pub(crate) enum Command {
     Export(ExportArgs),
     /// Import JSON lines from `quorate export`, one second of an archive, a Redis server, or mini-dynamo data directories.
     ///
-    /// Repeating an import is safe: it does not undo writes or deletes that clients have made since. To undo them, add
-    /// --overwrite.
+    /// Repeating an import keeps the writes, and most deletes, that clients have made since. To undo them, add --overwrite.
     Import(ImportArgs),
     /// Check every file of a stopped node, explain any problems, and optionally salvage the readable data.
     ///
@@ -135,11 +137,11 @@ pub(crate) enum Command {
     /// Benchmark a cluster, and report throughput, latency and failures.
     ///
     /// Writes keys that start with --key-prefix, and does not delete them. Ctrl-C ends the run early. Exits with 1 if
-    /// no node is reachable, no operation succeeded, or the sum of --mix add is wrong or cannot be read.
+    /// no node is reachable, no operation succeeded, or the sum of `--mix add` is wrong or cannot be read.
     Bench(Box<BenchArgs>),
     /// Print a shell completion script.
     ///
-    /// For bash: quorate completions bash > ~/.local/share/bash-completion/completions/quorate
+    /// For bash: `quorate completions bash > ~/.local/share/bash-completion/completions/quorate`
     Completions(CompletionsArgs),
     /// Write the man pages to a directory.
     #[command(hide = true)]
@@ -159,7 +161,7 @@ pub(crate) struct ManArgs {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::{fmt, path::Path, time::Duration};
+    use std::{fmt, time::Duration};
 
     use clap::{Arg, CommandFactory};
     use quorate_client::{Consistency, Replicas};
@@ -303,31 +305,6 @@ pub(crate) mod tests {
             };
             let declared = option.arg.get_env().and_then(|name| name.to_str());
             assert_eq!(declared, expected.as_deref(), "{option}");
-        }
-    }
-
-    #[test]
-    fn the_reference_names_every_option_with_its_variable() {
-        let read = |name| {
-            let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference");
-            std::fs::read_to_string(folder.join(name)).unwrap()
-        };
-        let reference = [read("commands.md"), read("configuration.md")].join("\n");
-        for option in options() {
-            let (command, long) = (option.command(), &option.long);
-            let sections = reference.split("\n## ").filter(|section| {
-                let title = section.lines().next().unwrap_or_default();
-                title == "Connecting to a cluster"
-                    || title.contains(command)
-                    || (title == "Options" && command == "serve")
-            });
-            let names = [format!("`--{long}`"), format!("`--{long} ")];
-            let variable = option.arg.get_env().map(|name| format!("`{}`", name.display()));
-            let variable = variable.unwrap_or_default();
-            let is_named = sections
-                .flat_map(str::lines)
-                .any(|row| names.iter().any(|name| row.contains(name)) && row.contains(&variable));
-            assert!(is_named, "{option} {variable}");
         }
     }
 

@@ -1,7 +1,5 @@
 //! How the program answers to what it cannot do. What it can do is tested with whole clusters.
 
-mod reference;
-
 use std::process::{Command, Output};
 
 fn quorate(args: &[&str]) -> Output {

@@ -14,17 +14,25 @@ use super::{
 
 #[derive(Debug, Args)]
 pub(crate) struct BenchArgs {
-    /// A YCSB workload (a, b, c, d or f), or a single operation (get, put, insert, delete or add). With add, each
-    /// operation adds 1 to a counter, and the sum is checked after the run.
+    /// A YCSB workload (a, b, c, d or f), or a single operation (get, put, insert, delete or add).
+    ///
+    /// With add, each operation adds 1 to a counter, and the sum is checked after the run. With add, --load,
+    /// --value-bytes and --conditions do not apply. Let nothing else write the counters: their sum must grow by the
+    /// acknowledged adds, including the warm-up, plus at most those with an unknown outcome. In JSON, `sum` has
+    /// `acknowledged`, `indeterminate`, `increase`, `error` and `is_correct`.
     #[arg(long, env = "QUORATE_MIX", default_value = "a", value_parser = mix)]
     pub(crate) mix: BenchMix,
     /// Use conditional writes for inserts and read-modify-writes, so that they fail if the value has changed.
+    ///
+    /// Failed conditions are reported as refused.
     #[arg(long, env = "QUORATE_CONDITIONS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) conditions: bool,
     /// The key distribution: uniform, zipfian or latest. Default: as in YCSB for its workloads, otherwise uniform.
     #[arg(long, env = "QUORATE_DISTRIBUTION", value_name = "NAME")]
     pub(crate) distribution: Option<Distribution>,
-    /// The number of keys. With --mix add, the default is 1.
+    /// The number of keys.
+    ///
+    /// With --mix add, the default is 1.
     #[arg(
         long,
         env = "QUORATE_KEYS",
@@ -33,7 +41,9 @@ pub(crate) struct BenchArgs {
         value_name = "COUNT"
     )]
     pub(crate) keys: u64,
-    /// The prefix of all keys. A number follows it. With --mix add, the default is bench-counter-.
+    /// The prefix of all keys.
+    ///
+    /// A number follows it. With --mix add, the default is bench-counter-.
     #[arg(
         long,
         env = "QUORATE_KEY_PREFIX",
@@ -45,24 +55,31 @@ pub(crate) struct BenchArgs {
     /// The value size in bytes, or a range such as 100-1000.
     #[arg(long, env = "QUORATE_VALUE_BYTES", default_value = "100", value_parser = lengths, value_name = "BYTES")]
     pub(crate) value_bytes: RangeInclusive<usize>,
-    /// The random seed. The same seed generates the same operations.
+    /// The random seed.
+    ///
+    /// The same seed generates the same operations.
     #[arg(long, env = "QUORATE_SEED", default_value_t = 1)]
     pub(crate) seed: u64,
     /// Write all keys before the run.
     #[arg(long, env = "QUORATE_LOAD", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) load: bool,
-    /// The number of connections, spread over the nodes. Each runs one operation at a time.
+    /// The number of connections, spread over the nodes.
+    ///
+    /// Each runs one operation at a time.
     #[arg(long, env = "QUORATE_CONNECTIONS", default_value_t = 64, value_name = "COUNT")]
     pub(crate) connections: usize,
-    /// Run an open loop: start this many operations per second, however long they take, and measure latency from each
-    /// one's scheduled start. By default, each connection starts an operation when its previous one completes.
+    /// Run an open loop: start this many operations per second, however long they take.
+    ///
+    /// Latency is then measured from each one's scheduled start. By default, each connection starts an operation when
+    /// its previous one completes.
     #[arg(long, env = "QUORATE_RATE", value_name = "OPS")]
     pub(crate) rate: Option<f64>,
     /// The spacing of open-loop operations: constant or poisson.
     #[arg(long, env = "QUORATE_ARRIVALS", default_value_t = Arrivals::Constant, value_name = "NAME")]
     pub(crate) arrivals: Arrivals,
-    /// The maximum number of open-loop operations that are waiting or running. Further ones are dropped and reported
-    /// as shed.
+    /// The maximum number of open-loop operations that are waiting or running.
+    ///
+    /// Further ones are dropped and reported as shed.
     #[arg(long, env = "QUORATE_MAX_OUTSTANDING", default_value_t = 65_536, value_name = "COUNT")]
     pub(crate) max_outstanding: usize,
     /// The duration of the measurement.
@@ -72,6 +89,8 @@ pub(crate) struct BenchArgs {
     #[arg(long, env = "QUORATE_WARM_UP", default_value = "2", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) warm_up: Duration,
     /// Node addresses, separated by commas. Default: the nodes in the configuration.
+    ///
+    /// --node is an alias, but QUORATE_NODE does not apply.
     #[arg(
         long,
         visible_alias = "node",
@@ -80,8 +99,9 @@ pub(crate) struct BenchArgs {
         value_name = "ADDRS"
     )]
     pub(crate) nodes: Vec<String>,
-    /// The cluster's nodes.json. Default: ./nodes.json, then data/nodes.json. Without either, the nodes are
-    /// 127.0.0.1:9001 to 9003.
+    /// The cluster's nodes.json.
+    ///
+    /// Default: ./nodes.json, then data/nodes.json. Without either, the nodes are 127.0.0.1:9001 to 9003.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
@@ -95,11 +115,12 @@ pub(crate) struct BenchArgs {
     /// The consistency mode: eventual, local, plain, quorum or atomic.
     #[arg(long, env = "QUORATE_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
     pub(crate) consistency: Option<Quorums>,
-    /// Send each plain request to an owner of its key, like a client that knows the ring.
+    /// Send each read and unconditional write to an owner of its key, like a client that knows the ring.
     #[arg(long, env = "QUORATE_BENCH_ROUTE_TO_OWNERS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) route_to_owners: bool,
-    /// The request deadline, such as 800ms. By default, the nodes use their configured deadline and the client waits
-    /// 2s.
+    /// The request deadline, such as 800ms.
+    ///
+    /// By default, the nodes use their configured deadline and the client waits 2s.
     #[arg(long, env = "QUORATE_TIMEOUT", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
     #[command(flatten)]

@@ -12,7 +12,7 @@ use super::{OperatorArgs, TrustArgs};
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
     pub(crate) command: Option<ClusterCommand>,
-    /// The number of nodes. Default: 3, or the nodes in --config.
+    /// The number of nodes. Default: 3, or the nodes in --config. Six or more form replica groups.
     #[arg(long, env = "QUORATE_NODES", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub(crate) nodes: Option<u16>,
     /// The parent of the nodes' data directories.
@@ -21,16 +21,21 @@ pub(crate) struct ClusterArgs {
     /// The first node's port; the others use the following ports. Default: 9001, or the ports in --config.
     #[arg(long, env = "QUORATE_BASE_PORT", value_parser = clap::value_parser!(u16).range(1..), value_name = "PORT")]
     pub(crate) base_port: Option<u16>,
-    /// Also serve the Redis protocol: the first node on this port (6379 if it is omitted), and the others on the
-    /// following ports.
+    /// Also serve the Redis protocol, on consecutive ports from this one. Without a port, they begin at 6379.
+    ///
+    /// This overrides redis_addr in the configuration. Pass it at each start.
     #[arg(long, env = "QUORATE_CLUSTER_REDIS", num_args = 0..=1, default_missing_value = "6379",
           value_parser = clap::value_parser!(u16).range(1..), value_name = "PORT")]
     pub(crate) redis: Option<u16>,
-    /// The cluster's nodes.json. By default, ./nodes.json or the one in the data directory is used if it matches the
-    /// other options. Otherwise a new one is written to the data directory.
+    /// The cluster's nodes.json.
+    ///
+    /// By default, ./nodes.json or the one in the data directory is used if it matches the other options. Otherwise a
+    /// new one is written to the data directory.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE", conflicts_with_all = ["nodes", "base_port"])]
     pub(crate) config: Option<PathBuf>,
-    /// Print the nodes' logs instead of writing them to their data directories.
+    /// Print the nodes' logs instead of writing them to quorate.log in their data directories.
+    ///
+    /// At 8 MiB, that file becomes quorate.log.old.
     #[arg(long, env = "QUORATE_SHOW_LOGS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) show_logs: bool,
     #[command(flatten)]

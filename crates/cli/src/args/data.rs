@@ -15,6 +15,8 @@ pub(crate) struct PutArgs {
     /// The key: any 1 to 1024 bytes.
     pub(crate) key: OsString,
     /// The value. If it is omitted or -, it is read from stdin.
+    ///
+    /// Put -v before the key or after the value, because `quorate put KEY -v` stores the text -v.
     #[arg(allow_hyphen_values = true)]
     pub(crate) value: Option<OsString>,
     /// Write only if the key has no value. Otherwise print the current version and exit with 1.
@@ -24,18 +26,22 @@ pub(crate) struct PutArgs {
     /// Otherwise exit with 1.
     #[arg(long, env = "QUORATE_IF_MATCH", value_parser = matching, value_name = "VERSION", conflicts_with = "wait_owners")]
     pub(crate) if_match: Option<Match>,
-    /// Replace only the values that this context from `get --siblings` has seen, and keep all others as siblings. The
-    /// context `none` has seen nothing.
+    /// Replace only the values that this context from `get --siblings` has seen, and keep all others as siblings.
+    ///
+    /// The context `none` has seen nothing.
     #[arg(long, env = "QUORATE_PUT_CONTEXT", value_parser = context, allow_hyphen_values = true, conflicts_with_all = ["if_absent", "if_match", "ttl"])]
     pub(crate) context: Option<CausalContext>,
     /// Expire the value after this duration, such as 60s.
     #[arg(long, env = "QUORATE_TTL", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) ttl: Option<Duration>,
-    /// The value's media type, such as text/plain. Readers receive it as Content-Type.
+    /// The value's media type, such as text/plain.
+    ///
+    /// Readers receive it as Content-Type.
     #[arg(long = "type", env = "QUORATE_TYPE", value_name = "TYPE")]
     pub(crate) media_type: Option<String>,
-    /// Wait until all owners of the key have this value or a newer one. On timeout, list the missing owners and exit
-    /// with 1, although the value is stored.
+    /// Wait until all owners of the key have this value or a newer one.
+    ///
+    /// On timeout, list the missing owners and exit with 1, although the value is stored.
     #[arg(long, env = "QUORATE_WAIT_OWNERS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) wait_owners: bool,
     /// The consistency level: eventual, local, plain, quorum or atomic. Default: the cluster's setting.
@@ -50,10 +56,10 @@ pub(crate) struct PutArgs {
     /// The request deadline, such as 10s. Default: 2s.
     #[arg(long, env = "QUORATE_TIMEOUT", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
-    /// Print the value's version and the quorum receipt to stderr.
+    /// Print the version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
-    /// Decode escapes such as \xff in the key, as `quorate list` prints them.
+    /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_PUT_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
     /// Use this Redis database, from 0 to 15.
@@ -71,6 +77,9 @@ pub(crate) struct DeleteArgs {
     #[arg(required_unless_present = "prefix")]
     pub(crate) key: Option<OsString>,
     /// Delete all keys with this prefix, after counting them and asking for confirmation.
+    ///
+    /// Nothing is deleted if too few nodes respond for a complete list. The command prefers a ready node, except with
+    /// --consistency local.
     #[arg(long, env = "QUORATE_DELETE_PREFIX", value_name = "TEXT", conflicts_with_all = ["key", "if_match", "idempotency_key"])]
     pub(crate) prefix: Option<OsString>,
     /// Do not ask for confirmation with --prefix.
@@ -85,10 +94,10 @@ pub(crate) struct DeleteArgs {
     /// The write quorum: a number of replicas, one, quorum or all.
     #[arg(long, env = "QUORATE_DELETE_W", value_parser = replicas, value_name = "COUNT")]
     pub(crate) w: Option<Replicas>,
-    /// Print the value's version and the quorum receipt to stderr.
+    /// Print the version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
-    /// Decode escapes such as \xff in the key or prefix, as `quorate list` prints them.
+    /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_DELETE_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
     /// Use this Redis database, from 0 to 15.
@@ -113,14 +122,17 @@ pub(crate) struct ListArgs {
     /// Add a tab and the version after each key.
     #[arg(long, env = "QUORATE_VERSIONS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) versions: bool,
-    /// Add a tab and the value at the end of each line. Backslashes, control characters and invalid UTF-8 in keys and
-    /// values are escaped, unless -0 is given and stdout is not a terminal.
+    /// Add a tab and the value at the end of each line.
+    ///
+    /// Backslashes, control characters and invalid UTF-8 in keys and values are escaped, unless -0 is given and stdout
+    /// is not a terminal. Each key is read after it was listed, so this prints the value and version that it has then,
+    /// and omits keys that are gone. A Redis collection above 1 MiB is listed without its value, and with a warning.
     #[arg(long, env = "QUORATE_LIST_VALUES", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) values: bool,
     /// End each entry with a zero byte instead of a newline, for keys that contain newlines.
     #[arg(short = '0', long, env = "QUORATE_NULL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) null: bool,
-    /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
+    /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_LIST_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
     /// Use this Redis database, from 0 to 15.
@@ -134,13 +146,21 @@ pub(crate) struct ListArgs {
 pub(crate) struct WatchArgs {
     /// Watch only keys with this prefix. Default: all keys.
     pub(crate) prefix: Option<OsString>,
-    /// First print the existing keys as puts. If the position is lost later, list again and print the differences.
+    /// First print the existing keys as puts.
+    ///
+    /// If the position is lost later, list again and print the differences. The deletes among those differences have -
+    /// as their version.
     #[arg(long, env = "QUORATE_WATCH_LIST", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) list: bool,
-    /// Resume from a position that an earlier watch of the same prefix has printed. Exit with 1 if it is too old.
+    /// Resume from a position that an earlier watch of the same prefix has printed.
+    ///
+    /// Exit with 1 if it is too old. This cannot be combined with --list.
     #[arg(long, env = "QUORATE_WATCH_AFTER", value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) after: Option<Position>,
     /// Print each change as one line of JSON, with its version, expiry time and position.
+    ///
+    /// The fields are `key` or `key_base64`, `version`, `deleted`, `expires_ms` and `position`. Keys from --list lack
+    /// the last two. --versions and -0 have no effect.
     #[arg(long, env = "QUORATE_WATCH_JSON", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) json: bool,
     /// Add a tab and the version after each key.
@@ -149,7 +169,7 @@ pub(crate) struct WatchArgs {
     /// End each entry with a zero byte instead of a newline, for keys that contain newlines.
     #[arg(short = '0', long, env = "QUORATE_NULL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) null: bool,
-    /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
+    /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_WATCH_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
     /// Use this Redis database, from 0 to 15.
@@ -173,8 +193,10 @@ pub(crate) struct KeyArgs {
     /// export`.
     #[arg(long, env = "QUORATE_GET_JSON", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) json: bool,
-    /// Print all values of the key, and the context for `put --context`, as one line of JSON. A key without a value is
-    /// not an error.
+    /// Print all values of the key, and the context for `put --context`, as one line of JSON.
+    ///
+    /// A key without a value is not an error. The line has a `context` and a `siblings` array, newest first. Without
+    /// this option, `get` prints the newest value, and a note on stderr.
     #[arg(long, env = "QUORATE_GET_SIBLINGS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) siblings: bool,
     /// The consistency level: eventual, local, plain, quorum or atomic. Default: the cluster's setting.
@@ -186,10 +208,10 @@ pub(crate) struct KeyArgs {
     /// The write quorum: a number of replicas, one, quorum or all.
     #[arg(long, env = "QUORATE_GET_W", value_parser = replicas, value_name = "COUNT")]
     pub(crate) w: Option<Replicas>,
-    /// Print the value's version and the quorum receipt to stderr.
+    /// Print the version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
-    /// Decode escapes such as \xff in the key, as `quorate list` prints them.
+    /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_GET_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
     /// Use this Redis database, from 0 to 15.

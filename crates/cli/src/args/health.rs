@@ -13,10 +13,14 @@ pub(crate) struct ProbeArgs {
     /// The check to run.
     #[arg(value_enum, default_value_t = Probe::Ready)]
     pub(crate) probe: Probe,
-    /// Require a quorum for every key, and not only for half of them. Use this after a restore.
+    /// Require a quorum for every key, and not only for half of them.
+    ///
+    /// Use this after a restore.
     #[arg(long, env = "QUORATE_PROBE_STRICT", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) strict: bool,
-    /// The node to check. With several addresses, separated by commas, the check passes if one node passes it.
+    /// The node to check.
+    ///
+    /// With several addresses, separated by commas, the check passes if one node passes it.
     #[arg(
         long,
         env = "QUORATE_NODE",
@@ -45,8 +49,12 @@ pub(crate) struct StatusArgs {
     /// Print the full status as JSON.
     #[arg(long, env = "QUORATE_JSON", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) json: bool,
-    /// Exit with 1 if some keys cannot be read or written, or if a node has been down for more than a minute.
-    /// Between restarts, use `quorate ok-to-stop` instead.
+    /// Exit with 1 if the cluster is unhealthy, with the reason on stderr.
+    ///
+    /// Between restarts, use `quorate ok-to-stop` instead. It is unhealthy if some keys cannot be read or written, no
+    /// node is ready, a node has been down for more than a minute, the nodes have accepted different tokens for 30 s, a
+    /// node is rejected because it belongs to another cluster, or an archive has stalled, has a gap or cannot take its
+    /// full export. A node that only lags is healthy.
     #[arg(long, env = "QUORATE_CHECK", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) check: bool,
     #[command(flatten)]
@@ -62,10 +70,15 @@ pub(crate) struct OkToStopArgs {
     /// Also check all nodes on these hosts, which are written as in the nodes' addresses.
     #[arg(long, env = "QUORATE_OK_TO_STOP_HOST", value_delimiter = ',', value_name = "HOSTS")]
     pub(crate) host: Vec<String>,
-    /// Repeat the check until it passes.
+    /// Repeat the check until it passes, also while no node responds.
     #[arg(long, env = "QUORATE_OK_TO_STOP_WAIT", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) wait: bool,
-    /// For the stop hook of one node: take turns with other hooks, and end --wait if waiting cannot help. ID defaults to $POD_NAME.
+    /// For the stop hook of one node: take turns with other hooks, and end --wait if waiting cannot help. ID defaults
+    /// to $POD_NAME.
+    ///
+    /// Nodes whose hooks ran earlier count as stopped, on a best-effort basis. If clients need a token, the operator
+    /// token must also be a client token. --wait gives up after 5 s if the node is not ready or can never be spared, if
+    /// no node responds, or if all others are down or in their hooks.
     #[arg(long, env = "QUORATE_OK_TO_STOP_PRE_STOP", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) pre_stop: bool,
     /// How long to wait, such as 2h.
@@ -77,7 +90,7 @@ pub(crate) struct OkToStopArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct TopArgs {
-    /// Print the view once, also on a terminal.
+    /// Print the view once, with ten rows per list instead of five.
     #[arg(long, env = "QUORATE_TOP_ONCE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) once: bool,
     /// Print it once as JSON.
@@ -89,8 +102,8 @@ pub(crate) struct TopArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ConvergeArgs {
-    /// Wait until all nodes respond, all hints are delivered, and a comparison that started after this command finds
-    /// no differences.
+    /// Wait until all nodes respond, all hints and pending writes are delivered, and a new comparison finds no
+    /// differences.
     #[arg(long, env = "QUORATE_WAIT", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) wait: bool,
     /// How long to wait, such as 60s.

@@ -19,7 +19,9 @@ pub(crate) struct HistoryArgs {
     /// Print only the versions from this time on.
     #[arg(long, env = "QUORATE_HISTORY_FROM", value_name = "TIME", allow_hyphen_values = true)]
     pub(crate) from: Option<String>,
-    /// Print only the versions before this time. A time with milliseconds includes that millisecond.
+    /// Print only the versions before this time.
+    ///
+    /// A time with milliseconds includes that millisecond.
     #[arg(long, env = "QUORATE_HISTORY_TO", value_name = "TIME", allow_hyphen_values = true)]
     pub(crate) to: Option<String>,
     /// Check the contents of every file, even if the archive is large.
@@ -28,10 +30,13 @@ pub(crate) struct HistoryArgs {
     /// Decrypt with the private keys in this file of `age-keygen`. Can be repeated.
     #[arg(long, env = "QUORATE_HISTORY_IDENTITY", value_name = "FILE")]
     pub(crate) identity: Vec<PathBuf>,
-    /// Print JSON.
+    /// Print lines of JSON.
+    ///
+    /// A version is a line of an export or has `deleted`, with `time`, `unix_ms` and any `transaction`. Without a key,
+    /// the output has `restorable`, with `from` and `to` in Unix seconds, and `damaged`.
     #[arg(long, env = "QUORATE_HISTORY_JSON", value_parser = FalseyValueParser::new())]
     pub(crate) json: bool,
-    /// Decode escapes such as \xff in the key or prefix, as `quorate list` prints them.
+    /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_HISTORY_ESCAPED", value_parser = FalseyValueParser::new())]
     pub(crate) escaped: bool,
     /// Use this Redis database, from 0 to 15.
@@ -71,9 +76,12 @@ pub(crate) struct UndoArgs {
     #[arg(long, env = "QUORATE_UNDO_YES", value_parser = FalseyValueParser::new())]
     pub(crate) yes: bool,
     /// Print a line of JSON for each key, and one with the totals.
+    ///
+    /// A key has `action`, and any `reason` and `group`. For the reason `transaction`, `blocked_by` has the blocking
+    /// `key` and its `reason`. The last line has `totals`.
     #[arg(long, env = "QUORATE_UNDO_JSON", value_parser = FalseyValueParser::new())]
     pub(crate) json: bool,
-    /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
+    /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_UNDO_ESCAPED", value_parser = FalseyValueParser::new())]
     pub(crate) escaped: bool,
     /// Undo only the changes in this Redis database, from 0 to 15.

@@ -20,6 +20,8 @@ pub(crate) struct InitArgs {
     )]
     pub(crate) dir: PathBuf,
     /// Also write a HAProxy configuration for each of these hosts, and add them to the certificates.
+    ///
+    /// The files go to the directory `proxy`, or with several hosts to `proxy/HOST`. `init renew` can change the hosts.
     #[arg(
         long,
         global = true,
@@ -28,7 +30,9 @@ pub(crate) struct InitArgs {
         value_delimiter = ','
     )]
     pub(crate) proxy: Vec<String>,
-    /// A DNS name with the addresses of all proxies, for `REDIS_URL` and the certificates. Redis clients need it to fail over.
+    /// A DNS name with the addresses of all proxies, for `REDIS_URL` and the certificates.
+    ///
+    /// Redis clients need it to fail over.
     #[arg(long, global = true, env = "QUORATE_INIT_PROXY_NAME", value_name = "NAME")]
     pub(crate) proxy_name: Option<String>,
     /// The HTTP port of the proxies. Default: that of the nodes, which a proxy on one of their hosts cannot use.
@@ -40,8 +44,11 @@ pub(crate) struct InitArgs {
     /// How many days new certificates are valid.
     #[arg(long, global = true, env = "QUORATE_INIT_DAYS", default_value_t = 365, value_parser = value_parser!(u16).range(1..=3650))]
     pub(crate) days: u16,
-    /// How many nodes to run on each host, with ids like n1-1 and consecutive ports. On a new host they share a process. `auto`
-    /// assumes that the hosts have the cores and memory of this machine. Default: 1, and for `add` as many as on the other hosts.
+    /// How many nodes to run on each host: 1 to 64, or `auto` if the hosts have the cores and memory of this machine.
+    /// Default: 1, and for `add` the greatest number on a host.
+    ///
+    /// The nodes get ids like n1-1 and consecutive ports. On a new host they share a process. `auto` allows each node
+    /// two cores and 2 GiB.
     #[arg(long, global = true, env = "QUORATE_INIT_NODES_PER_HOST", value_name = "COUNT", value_parser = nodes_per_host)]
     pub(crate) nodes_per_host: Option<NodesPerHost>,
     /// The zones of the hosts, such as db1=a,db2=b,db3=c, or a,b,c in their order. Default: with several nodes per host, each host
@@ -56,6 +63,8 @@ pub(crate) struct InitArgs {
     )]
     pub(crate) zone: Vec<String>,
     /// Keep the archive and the daily backups in a bucket, instead of /var/backups/quorate.
+    ///
+    /// This option and --recipient are stored in archive.conf.
     #[arg(
         long,
         alias = "bucket",
@@ -64,7 +73,9 @@ pub(crate) struct InitArgs {
         value_name = "s3://BUCKET/PREFIX"
     )]
     pub(crate) archive: Option<String>,
-    /// Encrypt the archive and the daily backups for this public key of `age-keygen`. Can be repeated, and replaces the earlier keys.
+    /// Encrypt the archive and the daily backups for this public key of `age-keygen`.
+    ///
+    /// Can be repeated, and replaces the earlier keys.
     #[arg(
         long,
         global = true,
@@ -80,6 +91,8 @@ pub(crate) struct InitArgs {
     #[arg(long, env = "QUORATE_INIT_REDIS_PORT", default_value_t = 6379, value_parser = value_parser!(u16).range(1..))]
     pub(crate) redis_port: u16,
     /// The consistency of requests that name none. With `atomic`, a request that cannot be linearizable fails.
+    ///
+    /// `atomic` also sets `"suspend_after_s": 3600`.
     #[arg(long, env = "QUORATE_INIT_CONSISTENCY", value_name = "LEVEL", value_parser = ["default", "atomic", "plain"])]
     pub(crate) consistency: Option<String>,
     #[command(subcommand)]
@@ -126,7 +139,10 @@ pub(crate) enum InitCommand {
     Rotate { role: Role },
     /// Remove all tokens of a role but the newest.
     Revoke { role: Role },
-    /// Copy nodes.json, the secret, the tokens and archive.conf to the directories of the hosts, after you have edited them.
+    /// Copy nodes.json, the secret, the tokens and archive.conf to the directories of the hosts, after you have edited
+    /// them.
+    ///
+    /// This includes tls/ca.crt. The other subcommands copy these files too.
     Update,
 }
 

@@ -75,7 +75,9 @@ pub(crate) struct ChangeArgs {
     /// New zones, such as n1=a,n4=b.
     #[arg(long, env = "QUORATE_ZONE", value_delimiter = ',', value_name = "ID=ZONE")]
     pub(crate) zone: Vec<String>,
-    /// Spread the replicas of each key evenly over the zones. This matters if there are more replicas than zones.
+    /// Spread the replicas of each key evenly over the zones.
+    ///
+    /// This matters if there are more replicas than zones.
     #[arg(long, env = "QUORATE_LAYOUT_SPREAD_ZONES", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     pub(crate) spread_zones: Option<bool>,
     /// Divide the nodes into replica groups, each of which holds all replicas of its keys.
@@ -100,6 +102,8 @@ pub(crate) struct ChangeArgs {
     #[arg(long, env = "QUORATE_YES", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) yes: bool,
     /// Fail if the cluster is at a different epoch.
+    ///
+    /// Each change advances the epoch by two.
     #[arg(long, env = "QUORATE_ON_EPOCH", value_name = "NUMBER")]
     pub(crate) on_epoch: Option<u64>,
     #[command(flatten)]

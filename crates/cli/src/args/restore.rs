@@ -14,7 +14,10 @@ pub(crate) struct RestoreArgs {
     /// The node that will use the directory. Default: the node that was backed up.
     #[arg(long, env = "QUORATE_ID")]
     pub(crate) id: Option<NodeId>,
-    /// Fail unless the backup is of the cluster with this id. `unknown` accepts any backup, without a question or a warning.
+    /// Fail unless the backup is of the cluster with this id.
+    ///
+    /// `unknown` accepts any backup, without a question or a warning. Without this option, a backup that names no
+    /// cluster causes a warning, and a question on a terminal.
     #[arg(long, env = "QUORATE_RESTORE_CLUSTER", value_name = "ID")]
     pub(crate) cluster: Option<String>,
 }

@@ -14,8 +14,10 @@ use super::SecretArgs;
 /// The options of `quorate serve`.
 #[derive(Debug, Args)]
 pub struct ServeArgs {
-    /// This node's id. Several ids, separated by commas, run in one process with a thread each. The options for a node's own
-    /// addresses then take one value per id.
+    /// This node's id, or several ids separated by commas.
+    ///
+    /// Several ids run in one process with a thread each. The options for a node's own addresses then take one value
+    /// per id.
     #[arg(long, env = "QUORATE_ID", required = true, value_delimiter = ',')]
     pub id: Vec<NodeId>,
     /// The cluster's nodes.json. Default: ./nodes.json, then data/nodes.json.
@@ -28,33 +30,40 @@ pub struct ServeArgs {
     /// the data directory is empty. Remove this option after the first start.
     #[arg(long, env = "QUORATE_NEW_CLUSTER", value_parser = clap::builder::FalseyValueParser::new())]
     pub new_cluster: bool,
-    /// Listen on this address instead of the configured one. Port 0 picks a free port.
+    /// Listen on this address instead of the configured one.
+    ///
+    /// With port 0, the node picks a free port and prints it.
     #[arg(long, env = "QUORATE_LISTEN", value_parser = parse_listen_addr, value_delimiter = ',', value_name = "ADDR")]
     pub listen: Vec<SocketAddr>,
-    /// Join a cluster through the member with this address (its peer_addr or admin_addr, if it has one). The configuration then needs no `nodes`.
+    /// Join a cluster through the member with this address (its peer_addr or admin_addr, if it has one).
+    ///
+    /// The configuration then needs no `nodes`. If that member is down, the configured nodes are tried.
     #[arg(long, env = "QUORATE_JOIN", value_name = "ADDR", conflicts_with = "new_cluster")]
     pub join: Option<String>,
-    /// The address that this node advertises to the cluster that it joins. Default with --join: the value of
-    /// --listen.
+    /// The address that this node advertises to the cluster that it joins. Default with --join: the value of --listen.
+    ///
+    /// Without --join, the node joins the cluster in its configuration. For a node that has data, this overrides addr
+    /// in the configuration.
     #[arg(long, env = "QUORATE_JOIN_AS", value_delimiter = ',', value_name = "ADDR")]
     pub join_as: Vec<Address>,
-    /// Serve peers at this address, such as 10.0.0.4:9101, or :9101 for the node's own host. Overrides peer_addr in the
-    /// configuration.
+    /// Serve peers at this address, such as :9101 for the node's own host. Overrides peer_addr.
     #[arg(long, env = "QUORATE_SERVE_PEER_ADDR", value_delimiter = ',', value_name = "ADDR")]
     pub peer_addr: Vec<String>,
-    /// Serve operators at this address. Overrides admin_addr in the configuration.
+    /// Serve operators at this address. Overrides admin_addr.
     #[arg(long, env = "QUORATE_SERVE_ADMIN_ADDR", value_delimiter = ',', value_name = "ADDR")]
     pub admin_addr: Vec<String>,
-    /// Advertise this address to clients. Overrides client_addr in the configuration.
+    /// Advertise this address to clients. Overrides client_addr.
     #[arg(long, env = "QUORATE_SERVE_CLIENT_ADDR", value_delimiter = ',', value_name = "ADDR")]
     pub client_addr: Vec<String>,
-    /// Serve the Redis protocol at this address, such as :6379. Overrides redis_addr in the configuration.
+    /// Serve the Redis protocol at this address, such as :6379. Overrides redis_addr.
     #[arg(long, env = "QUORATE_SERVE_REDIS_ADDR", value_delimiter = ',', value_name = "ADDR")]
     pub redis_addr: Vec<String>,
     /// The number of threads that serve requests.
     #[arg(long, env = "QUORATE_THREADS", default_value_t = 1, value_parser = threads)]
     pub threads: usize,
-    /// The number of nodes that share this machine's memory. Ignored if the configuration has max_memory_bytes.
+    /// The number of nodes that share this machine's memory.
+    ///
+    /// Ignored if the configuration has max_memory_bytes.
     #[arg(long, env = "QUORATE_SERVE_NODES_PER_HOST", default_value = "1", value_name = "COUNT")]
     pub nodes_per_host: NonZeroU16,
     /// The options that override fields of the configuration.
@@ -73,30 +82,30 @@ pub struct ServeArgs {
 /// unit means seconds.
 #[derive(Clone, Debug, Args)]
 pub struct OverrideArgs {
-    /// The interval between snapshots, such as 30s. 0 disables periodic snapshots.
+    /// The interval between snapshots, or 0 for no periodic ones. Overrides snapshot_interval_s.
     #[arg(long, env = "QUORATE_SNAPSHOT_INTERVAL", value_parser = parse_duration, value_name = "TIME")]
     snapshot_interval: Option<Duration>,
-    /// Enable anti-entropy, which compares and repairs replicas in the background.
+    /// Compare and repair replicas in the background. Overrides anti_entropy.
     #[arg(long, env = "QUORATE_ANTI_ENTROPY", action = ArgAction::Set, num_args = 0..=1,
           default_missing_value = "true", value_name = "BOOL")]
     anti_entropy: Option<bool>,
-    /// The interval between anti-entropy exchanges, such as 1500ms.
+    /// The interval between anti-entropy exchanges. Overrides anti_entropy_interval_ms.
     #[arg(long, env = "QUORATE_ANTI_ENTROPY_INTERVAL", value_parser = parse_duration, value_name = "TIME")]
     anti_entropy_interval: Option<Duration>,
-    /// The maximum number of records that an anti-entropy exchange transfers at a time.
+    /// How many records an exchange transfers at a time. Overrides anti_entropy_max_per_tick.
     #[arg(long, env = "QUORATE_ANTI_ENTROPY_MAX", value_name = "COUNT")]
     anti_entropy_max: Option<usize>,
     /// When to sync writes to disk: always (before acknowledging them), os (when the operating system decides), or at
-    /// an interval such as 50ms.
+    /// an interval such as 50ms. Overrides sync.
     #[arg(long, env = "QUORATE_SYNC")]
     sync: Option<SyncPolicy>,
-    /// How long to keep best-effort hints (those that did not count toward a quorum), such as 3h. 0 disables them.
+    /// How long to keep hints that did not count toward a quorum. 0 disables them. Overrides hint_ttl_s.
     #[arg(long, env = "QUORATE_HINT_TTL", value_parser = parse_duration, value_name = "TIME")]
     hint_ttl: Option<Duration>,
-    /// The default request deadline, such as 800ms.
+    /// The default request deadline, such as 800ms. Overrides timeout_ms.
     #[arg(long, env = "QUORATE_TIMEOUT", value_parser = parse_duration, value_name = "TIME")]
     timeout: Option<Duration>,
-    /// Additional host names to accept in the Host header, separated by commas.
+    /// Host names to accept in the Host header besides allowed_hosts, separated by commas.
     #[arg(long, env = "QUORATE_ALLOWED_HOSTS", value_delimiter = ',', value_name = "HOSTS")]
     allowed_hosts: Vec<String>,
     #[command(flatten)]
@@ -108,7 +117,8 @@ pub struct OverrideArgs {
 pub(crate) struct TrustArgs {
     #[command(flatten)]
     pub(crate) secret: SecretArgs,
-    /// Allow addresses that other machines can reach, even without a cluster secret or TLS.
+    /// Allow addresses that other machines can reach, even without a cluster secret or TLS. Anyone who can reach the
+    /// node can then read and change all data.
     #[arg(long, env = "QUORATE_INSECURE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) insecure: bool,
 }

@@ -23,9 +23,14 @@ pub(crate) struct TransactionArgs {
     #[arg(long, env = "QUORATE_TRANSACTION_TIMEOUT", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
     /// Print a JSON line for each item, with its version.
+    ///
+    /// A line has `key` or `key_base64`, `version`, and any `value` (in base64), `expires_ms` and `content_type`. A get
+    /// also has `match`, which `if-match` accepts.
     #[arg(long, env = "QUORATE_TRANSACTION_JSON", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) json: bool,
     /// Decode escapes such as \xff in keys and values, as this command prints them.
+    ///
+    /// To pass the text -, if-absent or if-match, write its dash as `\x2d`.
     #[arg(long, env = "QUORATE_TRANSACTION_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     escaped: bool,
     /// Use this Redis database, from 0 to 15.

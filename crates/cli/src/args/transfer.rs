@@ -24,9 +24,14 @@ pub(crate) struct BackupArgs {
     #[arg(long, env = "QUORATE_BACKUP_QUICK", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) quick: bool,
     /// Copy every change into an archive, from which any second can be restored. Runs until it is stopped, and resumes.
+    ///
+    /// SIGINT, SIGTERM and SIGHUP save the last changes, and exit with 0.
     #[arg(long, env = "QUORATE_BACKUP_FOLLOW", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) follow: bool,
-    /// End the warning about the archive NAME, after its follower has been stopped for good. Without NAME, about all archives.
+    /// End the warning about the archive NAME, after its follower has been stopped for good.
+    ///
+    /// Without NAME, about all archives. NAME is the archive's location, or its name in `quorate status`. A URL needs
+    /// the follower's endpoint. The archive is not changed.
     #[arg(long)]
     pub(crate) unfollow: bool,
     /// With --all, treat NAME as a directory: add a backup that is named by the time, and then delete all but the newest N of this
@@ -39,7 +44,9 @@ pub(crate) struct BackupArgs {
     /// Encrypt for the public keys in this file, one per line. Can be repeated.
     #[arg(long, env = "QUORATE_BACKUP_RECIPIENTS_FILE", value_name = "FILE")]
     pub(crate) recipients_file: Vec<PathBuf>,
-    /// Check that an archive or a file of --all can be restored, and exit with 1 if not. This reads all of it, and needs no cluster.
+    /// Check that an archive or a file of --all can be restored, and exit with 1 if not.
+    ///
+    /// This reads all of it, and needs no cluster. NAME can also be a directory of --all --keep.
     #[arg(long, env = "QUORATE_BACKUP_VERIFY", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verify: bool,
     /// With --verify, decrypt with the private keys in this file of `age-keygen`. Can be repeated.
@@ -66,15 +73,19 @@ pub(crate) struct ExportArgs {
     )]
     pub(crate) prefix: OsString,
     /// The output file, or - for stdout.
+    ///
+    /// The file is not encrypted, so a name such as `*.age` causes a warning. Only you can read it.
     #[arg(long, env = "QUORATE_OUTPUT", default_value = "-", value_name = "FILE")]
     pub(crate) output: PathBuf,
-    /// Compress the output with gzip.
+    /// Compress the output with gzip. `import` detects this.
     #[arg(long, env = "QUORATE_COMPACT", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) compact: bool,
-    /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
+    /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_EXPORT_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
-    /// Copy only this Redis database, from 0 to 15. If a URL names a database too, that is the one on the other server.
+    /// Copy only this Redis database, from 0 to 15.
+    ///
+    /// If a URL names a database too, that is the one on the other server.
     #[arg(long, env = "QUORATE_EXPORT_DB", value_name = "N")]
     pub(crate) db: Option<Database>,
     #[command(flatten)]
@@ -95,15 +106,17 @@ pub(crate) struct ImportArgs {
     /// Read mini-dynamo data directories (kv_ID.wal, kv_ID.snap.json and hints_ID.wal) instead of JSON lines.
     #[arg(long, env = "QUORATE_FROM_REFERENCE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) from_reference: bool,
-    /// Give every unexpired key in the input the input's value, even if clients have written or deleted it since. The
-    /// whole input is validated before anything is written.
+    /// Give every unexpired key in the input the input's value, even if clients have written or deleted it since.
+    ///
+    /// The whole input is validated before anything is written.
     #[arg(long)]
     pub(crate) overwrite: bool,
     /// Do not ask for confirmation on a terminal before --overwrite deletes keys.
     #[arg(long, env = "QUORATE_IMPORT_YES", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) yes: bool,
-    /// Do nothing if the cluster has already run an import with this name, and fail if that is unfinished. Waits up to 10 minutes
-    /// for the cluster.
+    /// Do nothing if the cluster has already run an import with this name, and fail if that is unfinished.
+    ///
+    /// Waits up to 10 minutes for the cluster.
     #[arg(long, env = "QUORATE_IMPORT_ONCE", value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) once: Option<String>,
     /// Import only keys with this prefix.
@@ -116,6 +129,9 @@ pub(crate) struct ImportArgs {
     )]
     pub(crate) prefix: OsString,
     /// Validate the input and report what the import would do, without importing anything.
+    ///
+    /// This reads all input first, and sorts it in TMPDIR. It writes only `quorate-import/probe`, to find the cluster's
+    /// limits. With a read-only token, it warns that it cannot check them.
     #[arg(long, env = "QUORATE_IMPORT_DRY_RUN", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) dry_run: bool,
     /// Copy a Redis server, and then keep applying its changes. On SIGINT or SIGTERM, catch up and exit.
@@ -125,17 +141,20 @@ pub(crate) struct ImportArgs {
         value_parser = clap::builder::FalseyValueParser::new()
     )]
     pub(crate) follow: bool,
-    /// Compare a Redis server with the cluster, and list the differences, without writing anything.
+    /// Compare a Redis server with the cluster, without writing anything. List the differences, and exit with 1 if
+    /// there are any.
     #[arg(
         long,
         env = "QUORATE_IMPORT_VERIFY",
         value_parser = clap::builder::FalseyValueParser::new()
     )]
     pub(crate) verify: bool,
-    /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
+    /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_IMPORT_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
-    /// Copy only this Redis database, from 0 to 15. If a URL names a database too, that is the one on the other server.
+    /// Copy only this Redis database, from 0 to 15.
+    ///
+    /// If a URL names a database too, that is the one on the other server.
     #[arg(long, env = "QUORATE_IMPORT_DB", value_name = "N")]
     pub(crate) db: Option<Database>,
     /// Decrypt with the private keys in this file of `age-keygen`. Can be repeated.

@@ -32,10 +32,10 @@ pub(crate) struct AddArgs {
     /// The request deadline, such as 10s. Default: 2s.
     #[arg(long, env = "QUORATE_ADD_TIMEOUT", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
-    /// Print the new version and the quorum receipt to stderr.
+    /// Print the version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
-    /// Decode escapes such as \xff in the key, as `quorate list` prints them.
+    /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_ADD_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
     /// Use this Redis database, from 0 to 15.
@@ -60,10 +60,10 @@ pub(crate) struct ExpireArgs {
     /// The request deadline, such as 10s. Default: 2s.
     #[arg(long, env = "QUORATE_EXPIRE_TIMEOUT", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
-    /// Print the new version and the quorum receipt to stderr.
+    /// Print the version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
-    /// Decode escapes such as \xff in the key, as `quorate list` prints them.
+    /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_EXPIRE_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
     /// Use this Redis database, from 0 to 15.
