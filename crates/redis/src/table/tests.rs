@@ -33,7 +33,16 @@ fn the_manual_lists_the_commands_that_are_left_out() {
         let commands = cell(feature.commands.split(' '));
         format!("| {} | {commands} | {} |", feature.name, feature.alternative)
     });
-    assert_eq!(manual_rows("### Left out on purpose"), rows);
+    assert_eq!(manual_rows("## Absent commands")[..rows.len()], rows);
+}
+
+#[test]
+fn the_manual_calls_no_supported_command_absent() {
+    for row in &manual_rows("## Absent commands")[FEATURES.len()..] {
+        for name in row.split(" | ").nth(1).unwrap().split(", ") {
+            assert!(CommandSpec::find(name.as_bytes()).is_none(), "{name} is supported");
+        }
+    }
 }
 
 #[test]

@@ -290,6 +290,24 @@ fn the_command_table_agrees_with_redis() {
 }
 
 #[test]
+fn the_manual_lists_every_command_of_redis_that_is_absent() {
+    let Some(mut server) = Server::start() else { return };
+    let manual = include_str!("../../../../docs/reference/redis.md");
+    let section = manual.split("\n## ").find(|it| it.starts_with("Absent commands")).unwrap();
+    let cells = section.lines().filter_map(|row| row.split(" | ").nth(1));
+    let listed: Vec<_> = cells.flat_map(|cell| cell.split(", ")).collect();
+    let commands = server.run("COMMAND LIST").items;
+    assert!(!commands.is_empty());
+    for command in commands {
+        let name = String::from_utf8_lossy(&command.text).to_uppercase();
+        let is_subcommand = name.contains('|');
+        if !is_subcommand && CommandSpec::find(name.as_bytes()).is_none() {
+            assert!(listed.contains(&name.as_str()), "{name} is absent, but not listed");
+        }
+    }
+}
+
+#[test]
 fn every_command_of_the_crate_has_a_template() {
     use Family::{Connection, Keyspace, PubSub, Script, Transaction};
     for spec in CommandSpec::all() {

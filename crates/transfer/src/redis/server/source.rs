@@ -2,6 +2,15 @@
 //!
 //! Replies count toward `maxmemory` until they are sent, so pipelines are small. No command is queued in a `MULTI`, which a full
 //! server rejects.
+//!
+//! A pipeline takes at most 256 KiB of the server's memory, and less if it is near `maxmemory`. A larger value is read alone, and
+//! is left out if that would make Redis evict keys. So is a stream with too many consumers in one group, whose names are assumed
+//! to have at most 128 bytes.
+//!
+//! Each part of a collection is sized by the reply before it. On a server that evicts, parts also leave room for elements of 1
+//! MiB, but have at least 8 small ones, so a run of large elements after small ones can still evict keys. If the buckets of a
+//! hash may not fit, its values are read one at a time, which needs Redis 7.4 or Valkey 8. Redis 7 also allocates about 25 KiB
+//! for each command on its first use, which can evict a few keys if less than about 1 MiB is free.
 
 mod activity;
 mod background;
