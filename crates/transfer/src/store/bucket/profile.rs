@@ -1,4 +1,11 @@
 //! Reads a profile from `~/.aws/config` and `~/.aws/credentials`.
+//!
+//! A profile's name can be quoted, as in `[profile 'a b']`. Unlike in the AWS CLI, `[NAME]` also names a profile in the config
+//! file. The paths of the two files can begin with `~/`, but variables in them are not expanded. An invalid line is an error, and
+//! an unsupported setting or a missing file causes a warning.
+//!
+//! The endpoint is the `endpoint_url` below `s3 =` in the profile's `services` section or in the profile, or else the profile's
+//! own. `ignore_configured_endpoint_urls` has no effect.
 
 use std::{collections::BTreeMap, fs, io, path::PathBuf};
 
