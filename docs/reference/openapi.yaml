@@ -379,6 +379,60 @@ paths:
         "421": {$ref: "#/components/responses/OtherHost"}
         "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
+  /collections/page:
+    get:
+      operationId: getCollectionPage
+      tags: [values]
+      summary: Read one page of a Redis collection or stream
+      description: Runs read-only Redis commands in one atomic read, and needs no `redis_addr`. Different pages are not one snapshot.
+      security: [{clientToken: []}]
+      parameters:
+        - {name: key, in: query, required: true, description: The key., schema: {type: string, minLength: 1, maxLength: 1024}}
+        - name: view
+          in: query
+          required: true
+          description: The rows of `LRANGE`, `ZRANGE`, `HSCAN`, `SSCAN`, `XRANGE`, `XINFO GROUPS`, `XINFO CONSUMERS` or `XPENDING`.
+          schema: {enum: [list, zset, hash, set, stream, groups, consumers, pending]}
+        - {name: group, in: query, description: 'The consumer group, for `consumers` and `pending`.', schema: {type: string}}
+        - {name: cursor, in: query, description: 'The `next` of the previous page. For `stream` and `pending`, also the id of the first entry.', schema: {type: string}}
+        - {name: limit, in: query, description: 'The maximum number of rows. For `hash` and `set` it is a hint, as in a scan.', schema: {type: integer, minimum: 1, maximum: 100, default: 50}}
+        - {name: reverse, in: query, description: 'Start at the tail of a `list`, the highest score of a `zset`, or the newest entry of a `stream`.', schema: {$ref: "#/components/schemas/Flag"}}
+      responses:
+        "200":
+          description: The page. An absent key is an empty collection, but `groups`, `consumers` and `pending` return 409 for it.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [length, rows, next]
+                properties:
+                  length: {type: integer, description: The number of elements in the collection.}
+                  next: {type: [string, "null"], description: The cursor of the next page.}
+                  rows:
+                    type: array
+                    items: {type: object}
+                    description: |
+                      A string that is binary or exceeds 4 KiB becomes `{base64, bytes}`, with its first 4 KiB and its full size. The fields are:
+                      - `list`: `index`, `element`
+                      - `zset`: `index`, `member`, `score` (a number, `"inf"` or `"-inf"`)
+                      - `hash`: `field`, `value`
+                      - `set`: `member`
+                      - `stream`: `id`, `field_count`, and `fields` with up to 64 `{field, value}` or about 16 KiB of them
+                      - `groups`: `name`, `consumers`, `pending`, `last_delivered_id`, `entries_read`, `lag` (null if unknown)
+                      - `consumers`: `name`, `pending`, `idle` (in milliseconds)
+                      - `pending`: `id`, `consumer`, `idle`, `deliveries`
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "409":
+          description: A command has failed, and `detail` is its error. `reason` is `wrong_type`, `no_group` or `command_failed`. Rows of more than 8 MiB in all need a lower `limit`.
+          content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TooLong"}
+        "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
+        "503": {$ref: "#/components/responses/TooFewReplicas"}
+        "504": {$ref: "#/components/responses/TooLate"}
   /collections/hold:
     post:
       operationId: holdCollection

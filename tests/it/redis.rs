@@ -5,6 +5,7 @@ mod availability;
 mod backup;
 mod blocking;
 mod built_replies;
+mod collection_pages;
 mod collections;
 mod commands;
 mod connections;

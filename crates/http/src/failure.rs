@@ -95,6 +95,18 @@ impl Submitted {
             Err(Stopped) => Err(Problem::unavailable(Stopped.to_string())),
         }
     }
+
+    /// Like [`reply`](Self::reply), for the read of a [`RedisCall`](quorate_node::RedisCall), which then converts the reply.
+    pub(super) async fn redis_reply(&mut self, service: &Service) -> Result<Box<Reply>, Problem> {
+        let reply = self.reply.boxed().await.map_err(|it| Problem::unavailable(it.to_string()))?;
+        if let Some(observed) = &self.observed {
+            observed.end(&reply, service);
+        }
+        match *reply {
+            Reply::Read(_) | Reply::Redis(_) => Ok(reply),
+            failure => Err(self.request.failed(failure, service)),
+        }
+    }
 }
 
 impl Summary {

@@ -7,6 +7,7 @@ mod batch;
 mod body;
 mod body_fields;
 mod cluster;
+mod collection_page;
 mod collections;
 mod compat;
 mod conditions;

@@ -13,7 +13,7 @@ use super::{
     admit::{self, Class},
     batch,
     body::Upload,
-    cluster, collections, conditions,
+    cluster, collection_page, collections, conditions,
     connection::{Activity, Ambiguity, Drain, Pace},
     exposition, history,
     hosts::Hosts,
@@ -55,6 +55,7 @@ enum Route<'a> {
     Transaction,
     KeyList,
     Watch,
+    CollectionPage,
     Hold,
     Stage,
     Health,
@@ -81,7 +82,7 @@ enum Route<'a> {
 }
 
 /// Every path except `/kv/{key}` and `/ui/{file}`.
-static PATHS: [(&str, Route<'static>); 37] = [
+static PATHS: [(&str, Route<'static>); 38] = [
     ("/", Route::Index),
     ("/ui", Route::Ui),
     ("/cluster", Route::Cluster),
@@ -117,6 +118,7 @@ static PATHS: [(&str, Route<'static>); 37] = [
     ("/transaction", Route::Transaction),
     ("/keys", Route::KeyList),
     ("/watch", Route::Watch),
+    ("/collections/page", Route::CollectionPage),
     ("/collections/hold", Route::Hold),
     ("/collections/stage", Route::Stage),
 ];
@@ -190,6 +192,7 @@ impl Service {
             | Route::KeyList
             | Route::Watch
             | Route::Cluster
+            | Route::CollectionPage
             | Route::Hold
             | Route::Stage => {
                 admit::admit_client(parts, &access)?;
@@ -267,6 +270,11 @@ impl Service {
             Route::Watch => {
                 self.check_member()?;
                 watch::call(self, parts).await
+            }
+            Route::CollectionPage => {
+                self.check_member()?;
+                let answer = Box::pin(collection_page::call(self, parts, query)).await?;
+                self.with_room(answer, upload.sender())
             }
             Route::Hold => collections::hold(self, parts, query).await,
             Route::Stage => Box::pin(collections::stage(self, parts, upload, query)).await,
@@ -376,6 +384,7 @@ pub(super) fn is_for_any_node(path: &str) -> bool {
                 | Route::Transaction
                 | Route::KeyList
                 | Route::Watch
+                | Route::CollectionPage
                 | Route::Hold
                 | Route::Stage
         )
@@ -430,6 +439,7 @@ impl<'a> Route<'a> {
             | Self::KeyList
             | Self::Cluster
             | Self::Watch
+            | Self::CollectionPage
             | Self::Hold
             | Self::Stage
             | Self::Planned(_) => Class::Client,
