@@ -3,6 +3,7 @@
 //! Starting Chromium is the most expensive step, so each test covers several related flows.
 
 mod access;
+mod collections;
 mod keys;
 mod overview;
 mod redis;

@@ -76,7 +76,7 @@ fn values_are_shown_in_their_format(console: &mut Console, node: &Node) {
     for (key, media_type, value, shown) in values {
         put_with(node, key, &format!("Content-Type: {media_type}"), value);
         console.open(&format!("/ui#/key/{key}"));
-        console.wait_for(".value", shown);
+        console.wait_for("#value", shown);
     }
     put_with(node, "image", "Content-Type: image/gif", BASE64_STANDARD.decode(IMAGE).unwrap());
     console.open("/ui#/key/image");

@@ -48,7 +48,7 @@ export async function exchange(path, { allow = [], timeoutMs = TIMEOUT_MS, ...op
   return { request: { path, method: 'GET', headers: {}, ...options }, status, headers, data, ms: performance.now() - start };
 }
 
-const parseJson = (data) => JSON.parse(new TextDecoder().decode(data));
+export const parseJson = (data) => JSON.parse(new TextDecoder().decode(data));
 
 export const getJson = async (path, options) => parseJson((await exchange(path, options)).data);
 

@@ -1,13 +1,13 @@
-// Decodes Redis collections. See "Redis collection" in docs/format.md.
+// The types of Redis collections, and a decoder for those that are one value. See "Redis collection" in docs/format.md.
 
 const FORMAT_VERSION = 1;
 
 const KINDS = new Map([
-  ['application/vnd.quorate.hash', { name: 'Redis hash', columns: ['Field', 'Value'], read: (input) => [input.string(), input.string()] }],
-  ['application/vnd.quorate.set', { name: 'Redis set', columns: ['Member'], read: (input) => [input.string()] }],
-  ['application/vnd.quorate.list', { name: 'Redis list', columns: ['Index', 'Element'], read: (input, index) => [index, input.string()] }],
-  ['application/vnd.quorate.zset', { name: 'Redis sorted set', columns: ['Score', 'Member'], read: (input) => [input.f64(), input.string()] }],
-  ['application/vnd.quorate.stream', { name: 'Redis stream', columns: ['ID', 'Fields'], read: streamEntry, hasGroups: true }],
+  ['application/vnd.quorate.hash', { view: 'hash', name: 'Redis hash', columns: ['Field', 'Value'], read: (input) => [input.string(), input.string()] }],
+  ['application/vnd.quorate.set', { view: 'set', name: 'Redis set', columns: ['Member'], read: (input) => [input.string()] }],
+  ['application/vnd.quorate.list', { view: 'list', name: 'Redis list', columns: ['Index', 'Element'], read: (input, index) => [index, input.string()] }],
+  ['application/vnd.quorate.zset', { view: 'zset', name: 'Redis sorted set', columns: ['Score', 'Member'], read: (input) => [input.f64(), input.string()] }],
+  ['application/vnd.quorate.stream', { view: 'stream', name: 'Redis stream', columns: ['ID', 'Fields'], read: streamEntry, hasGroups: true }],
 ]);
 
 /** Reads an entry. Its fields and values are joined with spaces. */
@@ -24,6 +24,9 @@ function streamEntry(input) {
 
 /** The name of the collection with this content type, or `undefined` for any other type. */
 export const collectionName = (type) => KINDS.get(type)?.name;
+
+/** The `view` of `/collections/page` for the elements of a value, or `undefined` if it is not a valid collection. */
+export const viewOf = (value) => (!value.data || decodeCollection(value) ? KINDS.get(value.type)?.view : undefined);
 
 /** Reads little-endian fields, and throws a `RangeError` at the end of the data. */
 function reader(data) {

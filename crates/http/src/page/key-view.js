@@ -2,7 +2,8 @@
 
 import { UNTYPED, explainRead, explainWrite, readKey, versionsOf, writeKey } from './api.js';
 import { showKey } from './bytes.js';
-import { collectionName } from './collection.js';
+import { collectionName, viewOf } from './collection.js';
+import { collectionView } from './collection-view.js';
 import { button, byId, card, facts, fill, h, notice, patch } from './dom.js';
 import { editor } from './editor.js';
 import { dateTime, expiry, plural, size, written } from './format.js';
@@ -30,7 +31,6 @@ const attributes = (value) => facts([
 ]);
 
 const isLarge = (value) => !value.data;
-const tooLarge = () => h('p', { class: 'empty' }, 'This collection is too large to show or edit here. Use a Redis client.');
 
 export function keyView({ key }, signal) {
   const message = h('div', { id: 'message', role: 'status', tabindex: -1 });
@@ -38,6 +38,9 @@ export function keyView({ key }, signal) {
   const conflict = h('div', { id: 'conflict', role: 'alert' });
   const [form, details] = [h('div'), h('div')];
   const content = h('div', { id: 'value', class: 'stack live' }, h('p', { class: 'empty' }, 'Loading…'));
+  const valueTitle = h('h2');
+  const valueBody = h('div', { class: 'body' });
+  const valueCard = h('section', { class: 'card' }, valueTitle, valueBody);
   const receipt = h('div', { id: 'receipt', class: 'body' });
   const editButton = button('Edit', () => edit(current.values[0] ?? EMPTY_VALUE), { id: 'edit', class: 'primary', hidden: true });
   const deleteButton = button('Delete', remove, { id: 'delete', class: 'danger', hidden: true });
@@ -46,16 +49,33 @@ export function keyView({ key }, signal) {
   /** The values on the screen, and those that saving the open editor would replace. Both are results of `readKey`. */
   let current = null;
   let base = null;
+  /** The pages of the key's collection. They outlive it, so that a queue that runs empty and fills again keeps its order. */
+  let collection = null;
   let lastWrite = creation?.key === key ? creation.exchange : null;
   if (lastWrite) fill(message, notice('ok', 'Created.'));
   creation = null;
+
+  function renderValue(value) {
+    const view = viewOf(value);
+    if (view && view !== collection?.view) collection = collectionView(key, view, showPageRequest);
+    if (view) collection.setValue(value);
+    patch(valueTitle, base ? 'Current value' : 'Value');
+    // Attaching the pages again would lose their focus and scroll position at every change of a busy queue.
+    if (view && collection.element.isConnected) return;
+    fill(valueBody, details, view ? collection.element : valueView(key, value, preference));
+    fill(content, valueCard);
+  }
+
+  function showPageRequest(request) {
+    if (!lastWrite) patch(receipt, receiptView(request));
+  }
 
   function render() {
     const { values } = current;
     const actions = base ? null : { edit, keep: (value) => write(current, value, 'Resolved.') };
     if (values.length > 1) fill(content, siblingsView(key, values, actions));
     else if (values.length === 0) fill(content, h('div', { class: 'card' }, h('p', { class: 'empty' }, 'This key has no value.')));
-    else fill(content, card(base ? 'Current value' : 'Value', h('div', { class: 'body' }, details, values[0].data ? valueView(key, values[0], preference) : tooLarge())));
+    else renderValue(values[0]);
     patch(details, values.length === 1 && attributes(values[0]));
     editButton.textContent = values.length ? 'Edit' : 'Create';
     editButton.hidden = base !== null || values.length > 1 || values.some(isLarge);
@@ -71,8 +91,11 @@ export function keyView({ key }, signal) {
       const hasChanged = versionsOf(read) !== versionsOf(current);
       current = read;
       if (hasChanged) render();
-      if (hasChanged || lastWrite) patch(receipt, receiptView(lastWrite ?? read.exchange));
+      const hasPages = collection?.element.isConnected;
+      if (lastWrite || (hasChanged && !hasPages)) patch(receipt, receiptView(lastWrite ?? read.exchange));
       patch(readError);
+      if (hasPages) await collection.update();
+      else collection?.rewind();
     } catch (error) {
       patch(readError, notice('failing', explainRead(error)));
       if (!current) fill(content);
@@ -134,6 +157,7 @@ export function keyView({ key }, signal) {
   subscribe(() => {
     const values = current?.values ?? [];
     if (values.length === 1) patch(details, attributes(values[0]));
+    if (collection?.element.isConnected) collection.tick();
     // A watch does not report expiry.
     if (!readError.firstChild && values.some(({ expiresMs }) => expiresMs && expiresMs < Date.now())) live.schedule();
   }, signal);
