@@ -11,7 +11,7 @@ use crate::extent::Extent;
 
 /// The first byte of a root, a page and a publication. A collection that is stored as one value starts with 1.
 pub(crate) const FORMAT: u8 = 2;
-const NUMBER_BITS: u32 = 49;
+const MAX_NUMBER_BYTES: usize = 7;
 
 /// The error for bytes that are not a valid root, page, publication or name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,12 +20,44 @@ pub struct DecodeError(pub(crate) &'static str);
 
 impl DecodeError {
     pub(crate) const OUT_OF_RANGE: Self = Self("a number is out of range");
+    const TRUNCATED: Self = Self("the data is truncated");
 }
 
 pub(crate) const fn require(holds: bool, problem: &'static str) -> Result<(), DecodeError> {
     if holds { Ok(()) } else { Err(DecodeError(problem)) }
 }
 
+/// Takes a number from the front of `bytes`.
+#[inline(always)]
+pub(crate) fn take_number<T: TryFrom<u64>>(bytes: &mut &[u8]) -> Result<T, DecodeError> {
+    let (number, rest) = match *bytes {
+        [byte @ ..0x80, rest @ ..] => (u64::from(*byte), rest),
+        long => split_number(long)?,
+    };
+    *bytes = rest;
+    T::try_from(number).map_err(|_| DecodeError::OUT_OF_RANGE)
+}
+
+fn split_number(bytes: &[u8]) -> Result<(u64, &[u8]), DecodeError> {
+    let mut number = 0;
+    for index in 0..MAX_NUMBER_BYTES {
+        let byte = *bytes.get(index).ok_or(DecodeError::TRUNCATED)?;
+        number |= u64::from(byte & 0x7f) << (7 * index);
+        if byte < 0x80 {
+            return Ok((number, &bytes[index + 1..]));
+        }
+    }
+    Err(DecodeError::OUT_OF_RANGE)
+}
+
+/// Takes `len` bytes from the front of `bytes`.
+#[inline]
+pub(crate) fn take_bytes<'a>(bytes: &mut &'a [u8], len: usize) -> Result<&'a [u8], DecodeError> {
+    bytes.split_off(..len).ok_or(DecodeError::TRUNCATED)
+}
+
+/// The default one starts without the format.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Encoder(Vec<u8>);
 
 impl Encoder {
@@ -72,6 +104,10 @@ impl Encoder {
         }
     }
 
+    pub(crate) const fn written(&self) -> &[u8] {
+        self.0.as_slice()
+    }
+
     pub(crate) fn finish(self) -> Bytes {
         self.0.into_boxed_slice().into()
     }
@@ -98,9 +134,14 @@ impl<'a> Decoder<'a> {
         self.input
     }
 
+    /// The bytes that are not consumed yet.
+    pub(crate) fn rest(&self) -> &'a [u8] {
+        &self.input[self.position..]
+    }
+
     /// Skips bytes, and returns their place in the input.
     pub(crate) fn skip(&mut self, len: usize) -> Result<Range<usize>, DecodeError> {
-        require(len <= self.input.len() - self.position, "the data is truncated")?;
+        take_bytes(&mut self.rest(), len)?;
         self.position += len;
         Ok(self.position - len..self.position)
     }
@@ -114,16 +155,10 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn number<T: TryFrom<u64>>(&mut self) -> Result<T, DecodeError> {
-        let (mut number, mut shift) = (0, 0);
-        while shift < NUMBER_BITS {
-            let byte = self.byte()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return T::try_from(number).map_err(|_| DecodeError::OUT_OF_RANGE);
-            }
-            shift += 7;
-        }
-        Err(DecodeError::OUT_OF_RANGE)
+        let mut rest = self.rest();
+        let number = take_number(&mut rest)?;
+        self.position = self.input.len() - rest.len();
+        Ok(number)
     }
 
     pub(crate) fn id(&mut self) -> Result<u128, DecodeError> {

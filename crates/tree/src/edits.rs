@@ -3,20 +3,18 @@
 //! Added elements and gaps are two lists. In one list of elements and kept ranges, each insertion would also split a range.
 
 mod arena;
+mod element;
 mod gaps;
+mod pieces;
 mod rope;
 
 use std::ops::Range;
 
-pub use self::arena::Element;
-pub(crate) use self::arena::is_in_order;
-use self::{
-    arena::{Arena, Slot},
-    gaps::Gaps,
-    rope::{Measured, Rope},
-};
+pub use self::element::Element;
+pub(crate) use self::element::{is_below, is_in_order};
+use self::{element::Added, gaps::Gaps, pieces::Pieces};
 use crate::{
-    codec::{DecodeError, Decoder, Encoder, require},
+    codec::{DecodeError, Decoder, Encoder},
     extent::Extent,
     sizes::Sizes,
 };
@@ -39,22 +37,7 @@ const SLACK_BYTES: u64 = 64 << 10;
 pub(crate) struct Edits {
     base: Extent,
     gaps: Gaps,
-    added: Rope<Added>,
-    arena: Arena,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Added {
-    /// The number of elements of the base before this one. Anchors never descend. All those in or next to a gap are equivalent.
-    anchor: usize,
-    slot: Slot,
-}
-
-impl Measured for Added {
-    #[inline]
-    fn extent(&self) -> Extent {
-        self.slot.extent()
-    }
+    added: Pieces,
 }
 
 impl Edits {
@@ -91,7 +74,7 @@ impl Edits {
 
     /// The memory besides the bytes that the edits were decoded from.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.added.memory_bytes() + self.gaps.memory_bytes() + self.arena.appended_bytes()
+        self.added.memory_bytes() + self.gaps.memory_bytes()
     }
 
     /// The approximate size that the removed elements take in the base.
@@ -106,30 +89,35 @@ impl Edits {
     }
 
     pub(crate) fn element(&self, index: usize) -> Option<Element<'_>> {
-        self.added.get(index).map(|it| self.arena.get(it.slot))
+        self.elements(index..index + 1).next()
     }
 
     pub(crate) fn elements(
         &self,
         indexes: Range<usize>,
     ) -> impl DoubleEndedIterator<Item = Element<'_>> {
-        self.added.range(indexes).map(|it| self.arena.get(it.slot))
+        self.added.range(indexes).map(|it| it.element)
     }
 
     /// The added elements before a position.
     pub(crate) fn added_before(&self, position: usize) -> Extent {
-        let is_before = |index, added: &Added| index + self.kept_before(added) < position;
-        self.added.offset(self.added.partition_point(is_before))
+        self.search_position(position).0
     }
 
-    /// The added elements whose keys are below `key`.
-    pub(crate) fn added_below(&self, key: &[u8]) -> Extent {
-        self.added.offset(self.added.partition_point(|_, it| self.arena.get(it.slot).key < key))
+    /// The added elements before a position, and the next one.
+    fn search_position(&self, position: usize) -> (Extent, Option<Added<'_>>) {
+        self.added.search(|index, added| index + self.kept_before(added) < position)
+    }
+
+    /// The added elements whose keys are below `key`, and the one that has this key.
+    pub(crate) fn search_key(&self, key: &[u8]) -> (Extent, Option<Element<'_>>) {
+        let (below, next) = self.added.search(|_, it| is_below(it.element.key, key));
+        (below, next.map(|it| it.element).filter(|element| element.key == key))
     }
 
     /// The number of added elements whose anchors are at most `anchor`.
     pub(crate) fn anchored_up_to(&self, anchor: usize) -> usize {
-        self.added.partition_point(|_, it| it.anchor <= anchor)
+        self.added.search(|_, it| it.anchor <= anchor).0.count
     }
 
     /// For each of these added elements, the number of kept elements before it.
@@ -137,7 +125,7 @@ impl Edits {
         self.added.range(indexes).map(|it| self.kept_before(it))
     }
 
-    fn kept_before(&self, added: &Added) -> usize {
+    fn kept_before(&self, added: Added<'_>) -> usize {
         self.gaps.kept_before(Extent { count: added.anchor, bytes: 0 }).0.count
     }
 
@@ -147,14 +135,14 @@ impl Edits {
     }
 
     fn push_at(&mut self, anchor: usize, element: Element<'_>) {
-        self.added.push(Added { anchor, slot: self.arena.add(element) });
+        self.added.push(Added { anchor, element });
     }
 
     pub(crate) fn insert(&mut self, position: usize, element: Element<'_>) {
-        let index = self.added_before(position).count;
-        let next_anchor = self.added.get(index).map_or(self.base.count, |next| next.anchor);
-        let anchor = self.gaps.base_position(position - index).min(next_anchor);
-        self.added.insert(index, Added { anchor, slot: self.arena.add(element) });
+        let (before, next) = self.search_position(position);
+        let next_anchor = next.map_or(self.base.count, |next| next.anchor);
+        let anchor = self.gaps.base_position(position - before.count).min(next_anchor);
+        self.added.insert(before.count, Added { anchor, element });
     }
 
     /// Removes the elements between two offsets of the result.
@@ -163,7 +151,7 @@ impl Edits {
         self.added.remove(added.start.count..added.end.count);
         self.gaps.remove(start - added.start..end - added.end);
         // A script can replace the same element any number of times.
-        if self.arena.appended_bytes() as u64 > 2 * self.size_bytes() + SLACK_BYTES {
+        if self.added.appended_bytes() as u64 > 2 * self.size_bytes() + SLACK_BYTES {
             *self = self.slice(Extent::ZERO..self.base, 0..self.added.len());
         }
     }
@@ -172,7 +160,7 @@ impl Edits {
     pub(crate) fn apply(&mut self, upper: &Self) {
         upper.gaps.iter().rev().for_each(|gap| self.remove(gap));
         for (index, added) in upper.added.iter().enumerate() {
-            self.insert(index + upper.kept_before(added), upper.arena.get(added.slot));
+            self.insert(index + upper.kept_before(added), added.element);
         }
     }
 
@@ -180,8 +168,8 @@ impl Edits {
     pub(crate) fn slice(&self, window: Range<Extent>, indexes: Range<usize>) -> Self {
         let Range { start, end } = window;
         let mut slice = Self { gaps: self.gaps.within(window), ..Self::over(end - start) };
-        for Added { anchor, slot } in self.added.range(indexes).copied() {
-            slice.push_at(anchor.clamp(start.count, end.count) - start.count, self.arena.get(slot));
+        for Added { anchor, element } in self.added.range(indexes) {
+            slice.push_at(anchor.clamp(start.count, end.count) - start.count, element);
         }
         slice
     }
@@ -192,34 +180,18 @@ impl Edits {
         self.base = shift + next.base;
         next.gaps.iter().for_each(|gap| self.gaps.push(shift + gap.start..shift + gap.end));
         for added in next.added.iter() {
-            self.push_at(shift.count + added.anchor, next.arena.get(added.slot));
+            self.push_at(shift.count + added.anchor, added.element);
         }
     }
 
-    /// Writes the gaps, the number of added elements, and each of them after the distance of its anchor from the previous one.
     pub(crate) fn encode(&self, out: &mut Encoder) {
         self.gaps.encode(out);
-        out.count(self.added.len());
-        let mut anchor = 0;
-        for added in self.added.iter() {
-            out.count(added.anchor - anchor);
-            self.arena.get(added.slot).encode(out);
-            anchor = added.anchor;
-        }
+        self.added.encode(out);
     }
 
     pub(crate) fn decode(input: &mut Decoder<'_>, base: Extent) -> Result<Self, DecodeError> {
-        let (gaps, arena) = (Gaps::decode(input, base)?, Arena::over(input.input().clone()));
-        let (mut added, mut anchor, mut previous_key) = (Rope::default(), 0, &[][..]);
-        for _ in 0..input.number::<usize>()? {
-            anchor += input.number::<usize>()?;
-            require(anchor <= base.count, "an anchor exceeds its base")?;
-            let slot = Slot::decode(input)?;
-            let key = arena.get(slot).key;
-            require(is_in_order(previous_key, key), "the keys do not ascend")?;
-            previous_key = key;
-            added.push(Added { anchor, slot });
-        }
-        Ok(Self { base, gaps, added, arena })
+        let gaps = Gaps::decode(input, base)?;
+        let added = Pieces::decode(input, base.count)?;
+        Ok(Self { base, gaps, added })
     }
 }

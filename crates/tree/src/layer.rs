@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::{
     address::TreeId,
-    edits::{Edits, Element},
+    edits::{Edits, Element, is_below},
     extent::Extent,
     page::Child,
     reader::Reader,
@@ -62,8 +62,7 @@ impl<'a, B: Layer<'a>> Layer<'a> for Edited<'a, B> {
     fn find(&self, key: &[u8]) -> Option<Place<'a>> {
         let below = self.base.find(key)?;
         let (kept, is_kept) = self.edits.gaps().kept_before(below.offset);
-        let added = self.edits.added_below(key);
-        let own = self.edits.element(added.count).filter(|element| element.key == key);
+        let (added, own) = self.edits.search_key(key);
         Some(Place { offset: kept + added, element: own.or(below.element.filter(|_| is_kept)) })
     }
 
@@ -106,7 +105,7 @@ impl<'a> Children<'a> {
 impl<'a> Layer<'a> for Children<'a> {
     fn find(&self, key: &[u8]) -> Option<Place<'a>> {
         let Some(later) = self.children.get(1..) else { return Some(Place::default()) };
-        let index = later.partition_point(|child| *child.bound <= *key);
+        let index = later.partition_point(|child| !is_below(key, &child.bound));
         let place = self.load(&self.children[index])?.find(key)?;
         Some(Place { offset: Child::total(&self.children[..index]) + place.offset, ..place })
     }

@@ -26,7 +26,8 @@ use crate::{
 
 /// The largest collection that a new cluster keeps in one record.
 const DEFAULT_RECORD_BYTES: usize = 32 << 10;
-/// A decoded page of short elements takes about this many times its stored size.
+/// A page is reserved at this many times its stored size, which it reaches in memory if its elements are empty. Most take a tenth more
+/// than their stored size.
 const DECODED_COPIES: usize = 2;
 /// The number of pages that one load fetches at a time, so that a large one does not delay the others.
 const OPEN_FETCHES: usize = 32;

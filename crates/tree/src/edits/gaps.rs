@@ -42,7 +42,7 @@ impl Gaps {
 
     /// The parts of the gaps that lie in a window of the base, relative to its start.
     pub(super) fn within(&self, Range { start, end }: Range<Extent>) -> Self {
-        let first = self.0.partition_point(|_, gap| gap.end.count <= start.count);
+        let first = self.0.prefix_while(|_, gap| gap.end.count <= start.count).len;
         let mut within = Self::default();
         for gap in self.0.range(first..self.len()).take_while(|gap| gap.start.count < end.count) {
             within.push(gap.start.max(start) - start..gap.end.min(end) - start);

@@ -1,6 +1,6 @@
 //! A list with running totals, which is quick to change at any index.
 
-use std::ops::Range;
+use std::{mem, ops::Range};
 
 use crate::extent::Extent;
 
@@ -75,11 +75,6 @@ impl<T: Measured> Rope<T> {
         })
     }
 
-    /// The extent of the items before an index.
-    pub(super) fn offset(&self, index: usize) -> Extent {
-        self.prefix_while(|before, _| before.len < index).extent
-    }
-
     /// The items that meet `is_before`, which must all precede the others. This scans one chunk, so the test should be cheap.
     pub(super) fn prefix_while(&self, is_before: impl Fn(Prefix, &T) -> bool) -> Prefix {
         let Some(chunk) = self.last_chunk_where(&is_before) else { return Prefix::default() };
@@ -93,32 +88,47 @@ impl<T: Measured> Rope<T> {
         prefix
     }
 
-    /// A binary search for the first item that does not meet `is_before`, which also gets the item's index.
-    pub(super) fn partition_point(&self, is_before: impl Fn(usize, &T) -> bool) -> usize {
-        let chunk = self.last_chunk_where(|before, item| is_before(before.len, item));
-        let Some(Chunk { before, items }) = chunk else { return 0 };
-        let (mut low, mut high) = (1, items.len());
-        while low < high {
-            let middle = low.midpoint(high);
-            match is_before(before.len + middle, &items[middle]) {
-                true => low = middle + 1,
-                false => high = middle,
-            }
+    /// A binary search for the last item that meets `is_before`. Returns it with the items before it.
+    pub(super) fn last_where(
+        &self,
+        is_before: impl Fn(Prefix, &T) -> bool,
+    ) -> Option<(Prefix, &T)> {
+        let chunk = self.last_chunk_where(&is_before)?;
+        let mut before = chunk.before;
+        let mut items = &chunk.items[..];
+        while items.len() > 1 {
+            let (lower, upper) = items.split_at(items.len() / 2);
+            let middle = lower.iter().fold(before, Prefix::with);
+            (before, items) =
+                if is_before(middle, &upper[0]) { (middle, upper) } else { (before, lower) };
         }
-        before.len + low
+        Some((before, &items[0]))
     }
 
     pub(super) fn push(&mut self, item: T) {
+        self.push_first_of(self.len().max(CHUNK_LEN / 8), item);
+    }
+
+    /// Adds the first of `expected` items. A new chunk gets room for only that many.
+    pub(super) fn push_first_of(&mut self, expected: usize, item: T) {
         let before = self.total;
         self.total = before.with(&item);
         match self.chunks.last_mut() {
             Some(chunk) if chunk.items.len() < CHUNK_LEN => chunk.items.push(item),
             _ => {
-                let mut items = Vec::with_capacity(before.len.clamp(CHUNK_LEN / 4, CHUNK_LEN));
+                let mut items = Vec::with_capacity(expected.min(CHUNK_LEN));
                 items.push(item);
                 self.chunks.push(Chunk { before, items });
             }
         }
+    }
+
+    pub(super) fn replace(&mut self, index: usize, item: T) {
+        let number = self.chunk_of(index);
+        let Chunk { before, items } = &mut self.chunks[number];
+        let new = item.extent();
+        let old = mem::replace(&mut items[index - before.len], item).extent();
+        self.update_after(number, |it| Prefix { extent: it.extent + new - old, ..it });
     }
 
     pub(super) fn insert(&mut self, index: usize, item: T) {

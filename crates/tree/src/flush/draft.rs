@@ -49,7 +49,7 @@ impl Draft {
                 None => edits.added().count,
                 Some(next) if next.bound.is_empty() => edits.anchored_up_to(window.end.count),
                 // By position, an element between two children fits in either, but a search looks in only one.
-                Some(next) => edits.added_below(&next.bound).count,
+                Some(next) => edits.search_key(&next.bound).0.count,
             };
             added = added.end..end.max(added.end);
             let edits = edits.slice(window, added.clone());

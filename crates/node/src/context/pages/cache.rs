@@ -1,4 +1,4 @@
-//! The cache of decoded pages.
+//! The cache of checked and indexed pages.
 
 use std::{
     collections::{BTreeMap, VecDeque},
