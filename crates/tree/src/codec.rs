@@ -135,6 +135,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// The bytes that are not consumed yet.
+    #[inline]
     pub(crate) fn rest(&self) -> &'a [u8] {
         &self.input[self.position..]
     }

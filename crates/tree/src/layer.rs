@@ -74,6 +74,10 @@ impl<'a, B: Layer<'a>> Layer<'a> for Edited<'a, B> {
 
     fn read(&self, Range { start, end }: Range<usize>, out: &mut Vec<Span<'a>>) {
         let edits = self.edits;
+        // In a leaf, positions are indexes. It is read once between every two edits above it, so the searches would add up.
+        if edits.base().count == 0 {
+            return out.push(Span { edits, indexes: start..end });
+        }
         let mut added = edits.added_before(start).count..edits.added_before(end).count;
         let mut kept = start - added.start..end - added.end;
         let mut stops = edits.kept_before_each(added.clone());

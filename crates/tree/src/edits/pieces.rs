@@ -69,21 +69,20 @@ impl Pieces {
         &self,
         indexes: Range<usize>,
     ) -> impl DoubleEndedIterator<Item = Added<'_>> {
-        let first = self.before(indexes.start);
-        let last = self.before(indexes.end);
+        let (first, last) =
+            if indexes.is_empty() { Default::default() } else { self.ends(&indexes) };
         let numbers = if indexes.is_empty() { 0..0 } else { first.len..last.len + 1 };
-        numbers.filter_map(|number| Some((number, self.pieces.get(number)?))).flat_map(
-            move |(number, piece)| {
-                let mut scan = self.scan(piece);
-                if number == last.len {
-                    scan.len = indexes.end - last.extent.count;
-                }
-                if number == first.len {
-                    scan.pass(indexes.start - first.extent.count);
-                }
-                scan
-            },
-        )
+        let pieces = numbers.filter_map(|number| Some((number, self.pieces.get(number)?)));
+        pieces.flat_map(move |(number, piece)| {
+            let mut scan = self.scan(piece);
+            if number == last.len {
+                scan.len = indexes.end - last.extent.count;
+            }
+            if number == first.len {
+                scan.pass(indexes.start - first.extent.count);
+            }
+            scan
+        })
     }
 
     /// The extent of the elements that meet `is_before`, which must all precede the others, and the next element. The test also
@@ -197,6 +196,15 @@ impl Pieces {
         self.pieces.prefix_while(|before, piece| before.extent.count + piece.extent.count <= index)
     }
 
+    /// The pieces before each end of a range. Most ranges lie in one piece, and need one lookup.
+    fn ends(&self, indexes: &Range<usize>) -> (Prefix, Prefix) {
+        let first = self.before(indexes.start);
+        match self.pieces.get(first.len) {
+            Some(piece) if indexes.end <= first.extent.count + piece.extent.count => (first, first),
+            _ => (first, self.before(indexes.end)),
+        }
+    }
+
     fn new_piece(&mut self, added: Added<'_>) -> Piece {
         Piece {
             place: self.arena.append(|out| added.encode(added.anchor, out)),
@@ -261,7 +269,7 @@ impl<'a> Iterator for Scan<'a> {
 impl DoubleEndedIterator for Scan<'_> {
     /// The encoding can only be read forward, but a piece is short.
     fn next_back(&mut self) -> Option<Self::Item> {
-        let last = self.clone().last()?;
+        let last = self.clone().nth(self.len.checked_sub(1)?)?;
         self.len -= 1;
         Some(last)
     }
