@@ -14,7 +14,7 @@ mod operator;
 pub(crate) mod plain;
 mod polls;
 mod pubsub;
-mod redis_connection;
+pub(crate) mod redis_connection;
 pub(crate) mod retriers;
 pub(crate) mod swaps;
 pub(crate) mod transactions;

@@ -10,7 +10,10 @@ use quorate_node::{
 };
 use quorate_record::{Key, MAX_VALUE_BYTES};
 
-use crate::{FastPath, World, WorldOptions, actors::transactions};
+use crate::{
+    FastPath, World, WorldOptions,
+    actors::{redis_connection::run_alone, transactions},
+};
 
 /// The checked-in result of [`cost_table`].
 pub const RECORDED_COSTS: &str = include_str!("../costs.txt");
@@ -25,6 +28,7 @@ const HEADER: &str = "\
 # Values have 1,000 bytes, apart from counters and large ones of 100,000. Round trips are counted until the reply.
 # The others are sums over all nodes.
 # A contended key has just been updated through all nodes at once. Rows of 8 requests at once count until the last reply.
+# Rows of BRPOP name two keys, of which only one has elements. They and the rows with 1 put follow two equal requests.
 request              sent to      round trips  syncs  messages  bytes
 ";
 
@@ -64,6 +68,7 @@ const KINDS: &[Kind] = &[
     ("MSET, 3 new keys", &[put_both], |_| mset(["a", "b", "c"])),
     ("MSET, 2 used, 1 new", &[put_both, put_both], |_| mset([KEY, "other", "third"])),
     ("script finds new key", &[put_both, put_both], |_| script_with_undeclared_key()),
+    ("2 gets and 1 put", &[get_both_and_put, get_both_and_put], get_both_and_put),
 ];
 
 /// Kinds of requests for a contended key, each with the number that one node receives at once.
@@ -73,6 +78,10 @@ const CONTENDED_KINDS: &[(&str, usize, Request)] = &[
     ("script, contended", 1, script),
     ("8 scripts, contended", 8, script),
 ];
+
+/// Blocking pops, while only [`KEY`] has elements.
+const POPS: &[(&str, &str)] =
+    &[("BRPOP, first key", "BRPOP key other 0"), ("BRPOP, second key", "BRPOP other key 0")];
 
 /// Measures every kind of request at a key's first owner, at its second, and at another node.
 #[must_use]
@@ -101,6 +110,14 @@ pub fn cost_table() -> String {
             }
         });
     }
+    for (kind, line) in POPS {
+        let prepare = |world: &mut World, node| {
+            for line in ["RPUSH key 1 2 3 4", line, line] {
+                execute_line(world, node, line);
+            }
+        };
+        measure(&mut table, kind, &key, prepare, |world, node| execute_line(world, node, line));
+    }
     table
 }
 
@@ -112,6 +129,18 @@ fn add_rows(
     (count, request): (usize, Request),
     prepare: impl Fn(&mut World, usize),
 ) {
+    let run = |world: &mut World, node| execute(world, vec![node; count], &request(key.clone()));
+    measure(table, kind, key, prepare, run);
+}
+
+/// Adds a row for each kind of node. `run` returns the time to its last reply.
+fn measure(
+    table: &mut String,
+    kind: &str,
+    key: &Key,
+    prepare: impl Fn(&mut World, usize),
+    run: impl Fn(&mut World, usize) -> Duration,
+) {
     for (rank, role) in [(0, "first owner"), (1, "other owner"), (3, "not an owner")] {
         let mut world = quiet_world(NODES, false);
         let mut nodes = world.owners_of(key);
@@ -119,7 +148,7 @@ fn add_rows(
         world.meter = Some(Default::default());
         prepare(&mut world, nodes[rank]);
         world.meter = Some(Default::default());
-        let took = execute(&mut world, vec![nodes[rank]; count], &request(key.clone()));
+        let took = run(&mut world, nodes[rank]);
         let trips = took.as_micros() / ROUND_TRIP.as_micros();
         let meter = world.meter.take().unwrap_or_default();
         let (syncs, messages, bytes) = (meter.syncs, meter.messages, meter.bytes);
@@ -205,6 +234,16 @@ fn execute(
     requests.into_iter().map(took).max().unwrap_or_default()
 }
 
+/// Like [`execute`], for a command on a Redis connection.
+fn execute_line(world: &mut World, node: usize, line: &str) -> Duration {
+    let began = world.now();
+    let reply = run_alone(world, node, line);
+    assert!(!matches!(reply, quorate_redis::Reply::Error(_)), "{reply:?}");
+    let took = world.now() - began;
+    world.run_for(20 * ROUND_TRIP - took);
+    took
+}
+
 fn value() -> Bytes {
     vec![b'x'; 1_000].into()
 }
@@ -256,6 +295,17 @@ fn script_with_undeclared_key() -> Command {
 
 fn redis_transaction(words: Vec<Bytes>) -> Command {
     transactions::redis::transaction(vec![words], Vec::new(), RequestOptions::default())
+}
+
+/// Reads a key and a second one, and writes the first.
+fn get_both_and_put(key: Key) -> Command {
+    let items = [
+        (key.clone(), ItemAction::Get),
+        (Key::new("other").expect("a short key"), ItemAction::Get),
+        (key, ItemAction::Put { value: value(), media_type: None }),
+    ];
+    let items = items.map(|(key, action)| TransactionItem::new(key, action));
+    Command::Transaction(TransactionCommand::new(items.into()))
 }
 
 fn create(key: Key) -> Command {

@@ -70,6 +70,23 @@ enum Started {
 /// A server with transactions, for a client that may do anything.
 struct OpenHost;
 
+/// Runs one command on a new connection, while no other client uses the world. Returns its reply.
+pub(crate) fn run_alone(world: &mut World, node: usize, line: &str) -> Reply {
+    let mut connection = Connection::new(0, node, world.config.requests.timeout);
+    connection.send(0, &[line.to_owned()]);
+    connection.advance(world);
+    while !connection.is_idle() {
+        let mut requests = connection.started.keys().copied().chain(connection.wait);
+        let Some(result) = requests.find_map(|it| world.take_result(it)) else {
+            world.step();
+            continue;
+        };
+        connection.complete(&result, world);
+        connection.advance(world);
+    }
+    connection.replies.pop().expect("its node is running").1
+}
+
 impl Connection {
     /// A third of the connections get no retries, so that their clients see more errors.
     pub(super) fn new(number: usize, node: usize, timeout: Duration) -> Self {
