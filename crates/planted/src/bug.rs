@@ -610,6 +610,10 @@ bugs! {
         "Queued requests start in the order of their arrival, however many slots their token holds.";
     TimeoutDropsElement, "timeout-drops-element",
         "A blocking pop times out although its last attempt has taken an element.";
+    PopSkipsFirstKey, "pop-skips-first-key",
+        "A blocking pop that its first key has released takes from its last key.";
+    FirstKeyMissEndsTurn, "first-key-miss-ends-turn",
+        "A blocking pop that finds its first key emptied takes all of its keys for empty.";
     UnknownOutcomeRetried, "unknown-outcome-retried",
         "A Redis command gets another attempt although the previous one may have taken effect.";
     TurnKeepsElements, "turn-keeps-elements",

@@ -357,7 +357,10 @@ fn setting(bug: Bug) -> Setting {
         | Bug::PushFollowsFailedWrite
         | Bug::AnyTransactionSplits => Setting::Profile("pipelines"),
         Bug::LineWatchesLate => Setting::Script(scripts::pops::push_overtakes_a_watch),
-        Bug::TimeoutDropsElement | Bug::TurnKeepsElements => Setting::Profile("blocking"),
+        Bug::TimeoutDropsElement
+        | Bug::TurnKeepsElements
+        | Bug::PopSkipsFirstKey
+        | Bug::FirstKeyMissEndsTurn => Setting::Profile("blocking"),
         Bug::UnknownOutcomeRetried => Setting::Profile("blocking-faults"),
         Bug::TransactionDatedByLocks => Setting::Profile("mixed"),
         Bug::WriteDatedByPromise => Setting::Profile("mixed"),

@@ -232,15 +232,15 @@ impl Waiters {
             let (request, index) = (entry.request, usize::from(entry.index));
             let waiter = self.waiters.get_mut(&request).expect("it is open");
             if waiter.offer(index, &mut supply, version) == Offer::Release {
-                released.push((request, waiter.keys[index].demand.clone()));
+                released.push((request, index, waiter.keys[index].demand.clone()));
             } else if waiter.is_done() {
                 done.push(request);
             }
         }
-        for (request, demand) in released {
+        for (request, index, demand) in released {
             self.line(key).turns.insert(request, demand);
             self.turns.insert(request, key.clone());
-            let waited = self.remove(request, cx).into_reply(true);
+            let waited = self.remove(request, cx).into_reply(Some(index));
             self.line(key).hold_release(request, waited);
         }
         self.send_releases(key, cx);
@@ -278,7 +278,7 @@ impl Waiters {
                 self.lines.get_mut(&waited.key).expect("it is in line").note_timeout(waited);
             }
         }
-        let waited = self.remove(request, cx).into_reply(false);
+        let waited = self.remove(request, cx).into_reply(None);
         cx.reply(request, Reply::Waited(waited));
     }
 
@@ -417,9 +417,11 @@ impl Waiter {
         }
     }
 
-    fn into_reply(self, is_released: bool) -> Waited {
+    /// `turn` is the position of the key that has released it, if any.
+    fn into_reply(self, turn: Option<usize>) -> Waited {
         Waited {
-            is_released,
+            is_released: turn.is_some(),
+            is_at_first_key: turn == Some(0),
             is_awaited: false,
             has_seen_nothing: self.has_seen_nothing,
             keys: self.keys,
