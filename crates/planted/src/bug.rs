@@ -464,6 +464,12 @@ bugs! {
         "An unlock may get a lower version than the transaction whose write it stores.";
     CommitNotRepeated, "commit-not-repeated",
         "A commit whose outcome is unknown counts as aborted.";
+    KeyCommitIgnoresLock, "key-commit-ignores-lock",
+        "The only write of an attempt is stored although its key has lost the lock.";
+    KeyCommitWithoutTicket, "key-commit-without-ticket",
+        "A commit to a key is sent again without a ticket, so it takes its own effect for a lost lock.";
+    UnknownKeyCommitRetried, "unknown-key-commit-retried",
+        "A transaction runs again if its journal is closed, although its commit to a key may have taken effect.";
     JournalReusedEarly, "journal-reused-early",
         "A journal is used again although an unlock with a write has failed.";
     JournalNotClosed, "journal-not-closed",

@@ -305,6 +305,12 @@ fn setting(bug: Bug) -> Setting {
             Setting::Script(transactions::condition_meets_a_committed_write)
         }
         Bug::CommitNotRepeated => Setting::Script(transactions::commit_arrives_after_its_timeout),
+        Bug::KeyCommitIgnoresLock => {
+            Setting::Script(transactions::key_commit_arrives_after_a_release)
+        }
+        Bug::KeyCommitWithoutTicket | Bug::UnknownKeyCommitRetried => {
+            Setting::Script(transactions::holder_is_cut_off_during_key_commits)
+        }
         Bug::SnapshotIgnoresChange => Setting::Script(transactions::keys_change_between_reads),
         Bug::JournalNotClosed => Setting::Script(transactions::commit_arrives_after_a_release),
         Bug::ExpiredLeftByCommit => Setting::Script(transactions::clocks_go_back_after_an_expiry),

@@ -377,6 +377,8 @@ mod tests {
         transactions::holder_restarts_between_unlocks,
         transactions::horizon_passes_a_lock,
         transactions::journal_is_lost_for_a_while,
+        transactions::holder_is_cut_off_during_key_commits,
+        transactions::key_commit_arrives_after_a_release,
         transactions::keys_change_between_reads,
         transactions::list_meets_a_committed_write,
         transactions::pass_finds_a_released_lock,

@@ -7,7 +7,7 @@ use quorate_record::{Key, Record};
 
 use crate::{
     KeyAction, KeyOperation, OperationOutcome, OperationResult, Refusal, RequestFailure,
-    api::step::{Step, StepFailure, StepOutcome, StepReply},
+    api::step::{Step, StepFailure, StepOutcome, StepReply, StepResult},
     context::{Context, ids::IdMap, waiters::TransactionsTimer},
     request::{
         TimeoutScale,
@@ -137,6 +137,11 @@ pub(crate) fn outcome_of_round(
         Ok(OperationOutcome::Decided { result, .. }) => match result {
             OperationResult::Read(record) => Ok(StepReply::Found(record)),
             OperationResult::Step { result, .. } => Ok(StepReply::Applied(*result)),
+            // A commit to a key has the results of a conditional write.
+            OperationResult::Written { .. } | OperationResult::ConditionFailed { .. } => {
+                let was_stored = result.written().is_some();
+                Ok(StepReply::Applied(StepResult::Delivered { was_stored }))
+            }
             _ => Err(refused_step(Refusal::Malformed, cx)),
         },
         Ok(OperationOutcome::Failed { failure, .. }) => Err(failure),

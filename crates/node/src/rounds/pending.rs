@@ -40,7 +40,7 @@ pub(crate) enum Sender {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RetryState {
-    /// `None` for a read, for a step of a transaction, and below level 5.
+    /// `None` for a read, for a step that can be repeated, and below level 5.
     pub(super) ticket: Option<Ticket<Timestamp, Version>>,
     pub(super) route: Route,
     /// The results of its attempts, here or at a peer. The record lists the one that has taken effect, but not always with its result.
@@ -167,10 +167,8 @@ impl PendingOperation {
 
     /// The lowest timestamp of a round that may apply the operation.
     pub(super) fn valid_from(&self) -> Timestamp {
-        match self.operation.step() {
-            Some(step) => step.above(),
-            None => self.retry.ticket.map_or(Timestamp::ZERO, |it| it.from),
-        }
+        let from = self.retry.ticket.map_or(Timestamp::ZERO, |it| it.from);
+        self.operation.step().map_or(from, |step| step.above().max(from))
     }
 
     /// Remembers the result of an attempt that has not reached a majority, if its record has listed the operation.
