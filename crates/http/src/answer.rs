@@ -1,4 +1,4 @@
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{
     Response, StatusCode,
@@ -31,11 +31,11 @@ pub(super) fn json_line(body: &impl Serialize) -> Bytes {
 }
 
 pub(super) fn json_line_with_capacity(body: &impl Serialize, capacity_bytes: usize) -> Bytes {
-    let mut line = BytesMut::with_capacity(capacity_bytes).writer();
+    // The serializer writes a few bytes at a time, which costs more with a `BytesMut`.
+    let mut line = Vec::with_capacity(capacity_bytes);
     serde_json::to_writer(&mut line, body).expect("our response types have string keys");
-    let mut line = line.into_inner();
-    line.put_u8(b'\n');
-    line.freeze()
+    line.push(b'\n');
+    line.into()
 }
 
 pub(super) fn with_body(
