@@ -235,8 +235,11 @@ pub(super) async fn call(
     let mut turn = service.batch_turn(upload.token, received.bytes.len(), timeout).await?;
     let came = Instant::now();
     let form: Form<MAX_ITEMS> = json::parse(&mem::take(&mut received.bytes))?;
-    let items = form.items.into_iter().map(|item| command(item, service, &params));
-    let items: Vec<Command> = items.collect::<Result<_, _>>()?;
+    // Commands are large, and `collect` would move them each time that the vector grows.
+    let mut items = Vec::with_capacity(form.items.len());
+    for item in form.items {
+        items.push(command(item, service, &params)?);
+    }
     turn.shrink_to(items.len());
     let key = |item| match Command::scope(item) {
         Scope::ReadKey(key) | Scope::WriteKey(key) => Some(key),
