@@ -10,6 +10,7 @@ use super::{
     Event, FastContext, FastPath, MAX_DISTANCE, best_owners, nearest_owners,
     read_batch::{Part, Progress, Read, ReadBatch, ReadTerms, results_of},
     slots::{call_id, place_of},
+    steps::step_result,
 };
 use crate::{
     Now, Output, PeerResponse, ReadReply, Reply,
@@ -32,8 +33,8 @@ pub(super) struct CallResults {
     parts: vec::IntoIter<Part>,
     results: vec::IntoIter<LookupResult>,
     horizon: Timestamp,
-    /// The reads of transactions whose replicas agree. They end together.
-    steps: Vec<Read>,
+    /// The ids and the records of the steps whose replicas agree. They end together.
+    steps: Vec<(u64, Option<Record>)>,
 }
 
 /// Starting reads.
@@ -189,7 +190,7 @@ impl FastPath {
             match progress {
                 Progress::Agreed if terms.is_step() => {
                     rest.steps.reserve(1 + rest.parts.len());
-                    rest.steps.push(read);
+                    rest.steps.push(step_result(read, cx));
                 }
                 Progress::Agreed if holds_value(&read, cx) => {
                     self.reply_with_record(read, terms.quorum, took, cx)

@@ -44,21 +44,27 @@ impl FastPath {
         declined.into_iter().for_each(|(step, key)| self.restart_read(step, key, &terms));
     }
 
-    /// Ends steps whose replicas agree. An absent key is a tombstone at their purge horizon.
-    pub(super) fn end_step_reads(&mut self, reads: Vec<Read>, cx: &mut FastContext<'_>) {
-        let (mut results, mut newest) = (Vec::with_capacity(reads.len()), Timestamp::ZERO);
-        for Read { request, key, source, record, mut horizon, .. } in reads {
-            let found = record.flatten().or_else(|| {
-                if source == cx.environment.id {
-                    let token = quorate_ring::token(key.as_bytes());
-                    horizon = horizon.max(cx.incarnations.purge_horizon_at(token, &cx.shared()));
-                }
-                (horizon > Timestamp::ZERO).then(|| Record::tombstone(Version::buried(horizon)))
-            });
-            newest = newest.max(found.as_ref().map_or(newest, |it| it.version.timestamp));
-            results.push((request, found));
-        }
-        cx.observe_newest(Some(newest), None);
+    /// Ends steps with their [results](step_result).
+    pub(super) fn end_step_reads(
+        &mut self,
+        results: Vec<(u64, Option<Record>)>,
+        cx: &mut FastContext<'_>,
+    ) {
+        let found = results.iter().filter_map(|(_, found)| found.as_ref());
+        cx.observe_newest(found.map(|it| it.version.timestamp).max(), None);
         self.events.push(Event::StepsEnded(results));
     }
+}
+
+/// The id and the record of a step whose replicas agree. An absent key is a tombstone at their purge horizon.
+pub(super) fn step_result(read: Read, cx: &mut FastContext<'_>) -> (u64, Option<Record>) {
+    let Read { request, key, source, record, mut horizon, .. } = read;
+    let found = record.flatten().or_else(|| {
+        if source == cx.environment.id {
+            let token = quorate_ring::token(key.as_bytes());
+            horizon = horizon.max(cx.incarnations.purge_horizon_at(token, &cx.shared()));
+        }
+        (horizon > Timestamp::ZERO).then(|| Record::tombstone(Version::buried(horizon)))
+    });
+    (request, found)
 }
