@@ -30,7 +30,7 @@ use std::{
 use quorate_membership::PeerState;
 use quorate_planted::planted;
 use quorate_quorum::Quorum;
-use quorate_record::{Key, NodeId, Timestamp};
+use quorate_record::{NodeId, Timestamp};
 
 pub(crate) use self::{
     context::FastContext,
@@ -42,7 +42,7 @@ pub(crate) use self::{
 use self::{
     events::Events,
     slots::{Compared, FastRequest, MAX_OWNERS, Slots, place_of},
-    write::writable_token,
+    write::are_owners_ready,
 };
 use crate::{
     Capacity, Level, PeerResponse, PutOutcome, Reply, StoreResult,
@@ -87,20 +87,26 @@ impl FastPath {
         let qualifies = self.may_be_fast(&body, cx)
             && !self.is_full(cx)
             && (body.extras.is_none() || resolve_ttl(&mut body, &cx.shared()).is_ok());
-        match (is_read, body.mode.is_atomic()) {
-            _ if !qualifies => Some(body),
-            (true, _) => {
-                let terms = ReadTerms::of(&body, cx.now.instant);
-                self.begin_reads(iter::once((request, body.key)), terms, cx);
-                None
-            }
-            (false, false) => self.begin_write(request, body, None, cx.now.instant, cx),
-            // Rounds would reject its version, so it joins them.
-            _ if cx.coordinator.is_contended(&body.key, &cx.shared()) => Some(body),
-            _ if writable_token(&body, cx.environment).is_none() => Some(body),
-            _ if fallback::lacks_time(&body, &cx.shared()) => Some(body),
-            _ => self.begin_query(request, body, cx),
+        if !qualifies {
+            return Some(body);
         }
+        if is_read {
+            let terms = ReadTerms::of(&body, cx.now.instant);
+            self.begin_reads(iter::once((request, body.key)), terms, cx);
+            return None;
+        }
+        let token = quorate_ring::token(body.key.as_bytes());
+        if !body.mode.is_atomic() {
+            return self.begin_write(request, body, token, None, cx.now.instant, cx);
+        }
+        // Rounds would reject the version for a contended key, so the write joins them.
+        if cx.coordinator.is_contended(&body.key, &cx.shared())
+            || !are_owners_ready(&body, token, cx.environment)
+            || fallback::lacks_time(&body, &cx.shared())
+        {
+            return Some(body);
+        }
+        self.begin_query(request, body, token, cx)
     }
 
     /// Whether a request with this quorum can get a slot now.
@@ -160,9 +166,8 @@ impl FastPath {
                 self.own_version_found(id, own, cx);
             }
             (FastRequest::Query(query), StoreResult::VersionInRounds { version, is_locked }) => {
-                let token = quorate_ring::token(query.write.key.as_bytes());
                 match cx.environment.recent_rounds.may_have_forgotten(
-                    token,
+                    query.token,
                     is_locked,
                     cx.now.instant,
                 ) {
@@ -310,20 +315,20 @@ impl FastPath {
     }
 }
 
-/// Whether this node owns a key, and the two nearest other owners that respond promptly and are not [far](MAX_DISTANCE).
-fn nearest_owners(key: &Key, environment: &Environment) -> (bool, [Option<NodeId>; 2]) {
-    best_owners(key, environment, |owner| environment.peers.prompt_rtt(owner))
+/// Whether this node owns a token, and the two nearest other owners that respond promptly and are not [far](MAX_DISTANCE).
+fn nearest_owners(token: u64, environment: &Environment) -> (bool, [Option<NodeId>; 2]) {
+    best_owners(token, environment, |owner| environment.peers.prompt_rtt(owner))
 }
 
-/// Whether this node owns a key, and the two other owners with the lowest `rank`, unless they are [far](MAX_DISTANCE).
+/// Whether this node owns a token, and the two other owners with the lowest `rank`, unless they are [far](MAX_DISTANCE).
 fn best_owners<R: Copy + Ord>(
-    key: &Key,
+    token: u64,
     environment: &Environment,
     rank: impl Fn(NodeId) -> Option<R>,
 ) -> (bool, [Option<NodeId>; 2]) {
     let Environment { id, ring, distances, health, .. } = environment;
     let (mut is_owner, mut nearest, mut second) = (false, None, None);
-    for owner in ring.owners_of_key(key.as_bytes()) {
+    for owner in ring.owners_of(token) {
         if owner == id {
             is_owner = true;
         } else if let Some(rank) = rank(*owner)

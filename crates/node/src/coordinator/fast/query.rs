@@ -10,12 +10,25 @@ use super::{
 };
 use crate::{Output, PeerRequest, StoreOp, context::Environment, request::KeyRequest};
 
+/// An atomic write after its first phase.
+pub(super) struct Queried {
+    pub(super) request: u64,
+    pub(super) write: KeyRequest,
+    pub(super) token: u64,
+    pub(super) began: Instant,
+    /// The timestamp that the write has announced.
+    pub(super) announced: Option<Timestamp>,
+    /// The newest timestamp that the replicas have reported.
+    pub(super) seen: Option<Timestamp>,
+}
+
 impl FastPath {
     /// Starts the first phase of an atomic write. Returns the request if it does not qualify.
     pub(super) fn begin_query(
         &mut self,
         request: u64,
         write: KeyRequest,
+        token: u64,
         cx: &mut FastContext<'_>,
     ) -> Option<KeyRequest> {
         let hedge_after = cx.environment.hedge.hedge_after(write.timeout);
@@ -24,16 +37,17 @@ impl FastPath {
         if due > cx.now.instant + write.timeout {
             return Some(write);
         }
-        let nearest = match (nearest_owners(&write.key, cx.environment), write.quorum.w()) {
+        let nearest = match (nearest_owners(token, cx.environment), write.quorum.w()) {
             ((true, _), 1) => None,
             ((true, [Some(nearest), _]), 2) => Some(nearest),
             ((false, [Some(nearest), Some(second)]), 2) => {
-                return self.begin_remote_query(request, write, [nearest, second], due, cx);
+                return self.begin_remote_query(request, write, token, [nearest, second], due, cx);
             }
             _ => return Some(write),
         };
         let op = StoreOp::Version { key: write.key.clone() };
-        let query = FastQuery { request, write, began: cx.now.instant, nearest, compared: None };
+        let query =
+            FastQuery { request, write, token, began: cx.now.instant, nearest, compared: None };
         let id = self.slots.insert(FastRequest::Query(query));
         self.slots.expect_read(id, due);
         cx.environment.routing.output(Output::Store { id, op });
@@ -74,27 +88,21 @@ impl FastPath {
     /// Continues an atomic write. `theirs` is the version that the nearest replica has reported.
     pub(super) fn end_query(&mut self, id: u64, theirs: Option<Version>, cx: &mut FastContext<'_>) {
         let Some(FastRequest::Query(query)) = self.slots.remove(id) else { return };
-        let FastQuery { request, write, began, compared, .. } = query;
+        let FastQuery { request, write, token, began, compared, .. } = query;
         let (own, announced) = compared.map_or((None, None), |it| (it.own, it.announced));
         let seen = own.max(theirs).map(|version| version.timestamp);
-        let is_newest = cx.observe_newest(seen, announced);
-        self.continue_write(request, write, is_newest, announced, began, cx);
+        self.continue_write(Queried { request, write, token, began, announced, seen }, cx);
     }
 
     /// Starts the second phase of an atomic write.
-    pub(super) fn continue_write(
-        &mut self,
-        request: u64,
-        write: KeyRequest,
-        is_newest: bool,
-        announced: Option<Timestamp>,
-        began: Instant,
-        cx: &mut FastContext<'_>,
-    ) {
+    #[inline]
+    pub(super) fn continue_write(&mut self, queried: Queried, cx: &mut FastContext<'_>) {
+        let Queried { request, write, token, began, announced, seen } = queried;
+        let is_newest = cx.observe_newest(seen, announced);
         // A round may have begun during the query, and could not tell its outcome after this write.
         let is_alone = !cx.coordinator.is_contended(&write.key, &cx.shared());
         let declined = match is_newest && is_alone && self.may_be_fast(&write, cx) {
-            true => self.begin_write(request, write, announced, began, cx),
+            true => self.begin_write(request, write, token, announced, began, cx),
             false => Some(write),
         };
         if let Some(write) = declined {

@@ -74,10 +74,11 @@ impl FastPath {
         let choose = |owners| choose_replicas(owners, terms.quorum.r(), environment.id);
         let rank = |owner| responsiveness(&environment.peers, owner, now);
         for (request, key) in reads {
-            let mut replicas = choose(nearest_owners(&key, environment));
+            let token = quorate_ring::token(key.as_bytes());
+            let mut replicas = choose(nearest_owners(token, environment));
             // Under overload no peer is prompt, and the coordinator would ask the same ones key by key.
             if replicas.is_none() && is_shared {
-                replicas = choose(best_owners(&key, environment, rank));
+                replicas = choose(best_owners(token, environment, rank));
             }
             match replicas {
                 Some((source, witness)) => batch.push(request, key, source, witness),

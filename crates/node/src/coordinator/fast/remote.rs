@@ -9,6 +9,7 @@ use quorate_record::{NodeId, Version};
 
 use super::{
     FastContext, FastPath,
+    query::Queried,
     slots::{FastRequest, RemoteQuery, call_id, place_of},
 };
 use crate::{
@@ -24,6 +25,7 @@ impl FastPath {
         &mut self,
         request: u64,
         write: KeyRequest,
+        token: u64,
         owners: [NodeId; 2],
         due: Instant,
         cx: &mut FastContext<'_>,
@@ -39,6 +41,7 @@ impl FastPath {
         let query = RemoteQuery {
             request,
             write,
+            token,
             began,
             announced: timestamp,
             owners,
@@ -77,10 +80,10 @@ impl FastPath {
         cx.environment.hedge.answered(query.began, cx.now.instant);
 
         let Some(FastRequest::Remote(query)) = self.slots.remove(id) else { return };
-        let RemoteQuery { request, write, began, announced, .. } = query;
+        let RemoteQuery { request, write, token, began, announced, .. } = query;
         let seen = first.max(second).map(|version| version.timestamp);
-        let is_newest = cx.observe_newest(seen, Some(announced));
-        self.continue_write(request, write, is_newest, Some(announced), began, cx);
+        let announced = Some(announced);
+        self.continue_write(Queried { request, write, token, began, announced, seen }, cx);
     }
 
     /// Like [`keeps_waiting`](Self::keeps_waiting).

@@ -82,6 +82,7 @@ pub(super) enum FastRequest {
 pub(super) struct RemoteQuery {
     pub(super) request: u64,
     pub(super) write: KeyRequest,
+    pub(super) token: u64,
     pub(super) began: Instant,
     /// The timestamp that the write has announced.
     pub(super) announced: Timestamp,
@@ -103,6 +104,7 @@ impl RemoteQuery {
 pub(super) struct FastQuery {
     pub(super) request: u64,
     pub(super) write: KeyRequest,
+    pub(super) token: u64,
     pub(super) began: Instant,
     /// The other replica to query; `None` if W is 1.
     pub(super) nearest: Option<NodeId>,
@@ -265,11 +267,10 @@ impl Slots {
 
     /// The token and the timestamp of each write that has issued its version.
     pub(super) fn issued_writes(&self) -> impl Iterator<Item = (u64, Timestamp)> {
-        let token = |write: &KeyRequest| quorate_ring::token(write.key.as_bytes());
-        self.slots.iter().filter_map(move |slot| match slot.request.as_ref()? {
+        self.slots.iter().filter_map(|slot| match slot.request.as_ref()? {
             FastRequest::Reads(_) => None,
-            FastRequest::Query(it) => Some((token(&it.write), it.compared.as_ref()?.announced?)),
-            FastRequest::Remote(it) => Some((token(&it.write), it.announced)),
+            FastRequest::Query(it) => Some((it.token, it.compared.as_ref()?.announced?)),
+            FastRequest::Remote(it) => Some((it.token, it.announced)),
             FastRequest::Write(it) => Some((it.token, it.record.version.timestamp)),
         })
     }
@@ -355,7 +356,14 @@ mod tests {
             timeout: MS * 800,
         };
         let write = terms.request(key("cat"));
-        FastRequest::Query(FastQuery { request, write, began, nearest: None, compared: None })
+        FastRequest::Query(FastQuery {
+            request,
+            write,
+            token: 0,
+            began,
+            nearest: None,
+            compared: None,
+        })
     }
 
     #[test]

@@ -28,11 +28,14 @@ impl FastPath {
         &mut self,
         request: u64,
         body: KeyRequest,
+        token: u64,
         announced: Option<Timestamp>,
         began: Instant,
         cx: &mut FastContext<'_>,
     ) -> Option<KeyRequest> {
-        let Some(token) = writable_token(&body, cx.environment) else { return Some(body) };
+        if !are_owners_ready(&body, token, cx.environment) {
+            return Some(body);
+        }
         let Environment { clock, routing, .. } = &mut *cx.environment;
         let version = match announced {
             Some(timestamp) => Some(Version { timestamp, writer: clock.writer() }.to_atomic()),
@@ -146,20 +149,18 @@ impl FastPath {
     }
 }
 
-/// The token of a write's key; `None` unless all owners that are not suspended are up and have room.
-pub(super) fn writable_token(write: &KeyRequest, environment: &Environment) -> Option<u64> {
+/// Whether all owners of a write's token that are not suspended are up and have room.
+pub(super) fn are_owners_ready(write: &KeyRequest, token: u64, environment: &Environment) -> bool {
     let bytes = match &write.action {
         Action::Put(value) => value.len(),
         _ => 0,
     };
     let Environment { id, ring, peers, routing, epoch, .. } = environment;
-    let token = quorate_ring::token(write.key.as_bytes());
     let is_ready = |owner: &NodeId| {
         owner == id
             || (peers.state(*owner) == Some(PeerState::Up) && routing.has_room(*owner, bytes))
             || epoch.suspended.contains(owner)
     };
-    (write.quorum.w() + epoch.max_suspended_owners <= ring.owners()
-        && ring.owners_of(token).all(is_ready))
-    .then_some(token)
+    write.quorum.w() + epoch.max_suspended_owners <= ring.owners()
+        && ring.owners_of(token).all(is_ready)
 }
