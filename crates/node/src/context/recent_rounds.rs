@@ -183,17 +183,17 @@ impl RecentRounds {
 
     /// Whether a key has left its rounds within the retention, and has had none since.
     pub(crate) fn has_left(&self, key: &Key, now: Instant) -> bool {
-        self.recent(token(key), now).is_some_and(|it| it.has_left)
+        self.recent_of(key, now).is_some_and(|it| it.has_left)
     }
 
     /// The newest promise of a key, if it is younger than [`HOLD`] and may still be used.
     pub(crate) fn active_promise(&self, key: &Key, now: Instant) -> Option<RecentPromise> {
-        self.recent(token(key), now).filter(|it| now < it.noted + HOLD && !it.has_left)
+        self.recent_of(key, now).filter(|it| now < it.noted + HOLD && !it.has_left)
     }
 
     /// Whether an atomic write could erase results that an operation still needs.
     pub(crate) fn has_recent_promise(&self, key: &Key, now: Instant) -> bool {
-        self.recent(token(key), now).is_some_and(|it| !it.has_left)
+        self.recent_of(key, now).is_some_and(|it| !it.has_left)
     }
 
     /// Whether an atomic write must join the rounds of a key for which the store has a promise or a lock, although this table has
@@ -219,9 +219,7 @@ impl RecentRounds {
     /// Notes a write that replaces the record of a recent round, and that was announced only to other owners. An operation that
     /// this node forwards must be valid after it, or it could not be retried if its coordinator hangs.
     pub(crate) fn note_stored(&mut self, key: &Key, timestamp: Timestamp, now: Instant) {
-        let has_promises = !(self.current.is_empty() && self.previous.is_empty());
-        if has_promises && self.active_promise(key, now).is_some_and(|it| it.timestamp < timestamp)
-        {
+        if self.active_promise(key, now).is_some_and(|it| it.timestamp < timestamp) {
             self.note_write(key, timestamp);
         }
     }
@@ -233,13 +231,20 @@ impl RecentRounds {
         if slot.token == token { slot.latest } else { slot.others }
     }
 
-    /// The newest promise of the key with this token, if it was noted within the retention.
-    fn recent(&self, token: u64, now: Instant) -> Option<RecentPromise> {
-        if now >= self.current_since + 2 * self.retention {
+    /// Like [`recent`](Self::recent). A node that has had no round need not hash the key.
+    fn recent_of(&self, key: &Key, now: Instant) -> Option<RecentPromise> {
+        if self.current.is_empty() && self.previous.is_empty() {
             return None;
         }
-        let known = self.current.get(&token).or_else(|| self.previous.get(&token));
-        known.copied().filter(|it| now < it.noted + self.retention)
+        self.recent(token(key), now)
+    }
+
+    /// The newest promise of the key with this token, if it was noted within the retention.
+    fn recent(&self, token: u64, now: Instant) -> Option<RecentPromise> {
+        let known = self.current.get(&token).or_else(|| self.previous.get(&token))?;
+        let is_recent =
+            now < known.noted + self.retention && now < self.current_since + 2 * self.retention;
+        is_recent.then_some(*known)
     }
 
     fn promise_mut(&mut self, token: u64) -> Option<&mut RecentPromise> {
@@ -256,7 +261,7 @@ fn token(key: &Key) -> u64 {
 }
 
 fn hash(node: NodeId) -> u64 {
-    quorate_ring::token(node.as_str().as_bytes())
+    quorate_ring::token(node.as_ref())
 }
 
 fn write_slot(token: u64) -> usize {
