@@ -13,7 +13,10 @@ use quorate_planted::buggify;
 use quorate_record::{ClockError, HybridClock, NodeId, Timestamp, Version, Writer};
 
 pub(crate) use self::unix::UnixTime;
-use self::{time::NodeTime, unix::UnixClock};
+use self::{
+    time::{NodeTime, Reading},
+    unix::UnixClock,
+};
 use crate::{
     Now, StoreOp,
     context::{
@@ -187,16 +190,15 @@ impl NodeClock {
             routing.set_timer(until, Timer::Coordinator(CoordinatorTimer::Clocks));
             return None;
         }
-        self.issue_at(self.time.now_ms(now), now, routing)
+        self.issue_at(self.time.read(now), routing)
     }
 
     /// Like [`issue`](Self::issue), but also returns `None` if the known clocks suggest that any node may reject the version.
     pub(crate) fn issue_accepted(&mut self, now: Now, routing: &mut Routing) -> Option<Version> {
-        let time_ms = self.time.now_ms(now);
-        let is_accepted = self.versions.last().wall_ms() <= time_ms
-            && self.time.is_accepted_by_all(time_ms, now.instant)
-            && self.time.waits_until(now.instant).is_none();
-        if is_accepted { self.issue_at(time_ms, now, routing) } else { None }
+        let reading = self.time.read(now);
+        let is_accepted =
+            self.is_accepted_at(reading) && self.time.waits_until(now.instant).is_none();
+        if is_accepted { self.issue_at(reading, routing) } else { None }
     }
 
     /// Like [`issue`](Self::issue), but does not wait for a ceiling that is late (`docs/design/deletes.md`).
@@ -210,18 +212,18 @@ impl NodeClock {
         {
             return version;
         }
-        let time_ms = self.time.now_ms(now);
-        let timestamp = self.versions.last().next().max(Timestamp::from_wall_ms(time_ms));
-        self.versions.observe(timestamp, time_ms).ok()?;
-        self.time.reach_at(timestamp, time_ms, now.instant);
+        let reading = self.time.read(now);
+        let timestamp = self.versions.last().next().max(Timestamp::from_wall_ms(reading.time_ms));
+        self.versions.observe(timestamp, reading.time_ms).ok()?;
+        self.time.reach(timestamp, reading);
         let writer = Writer { incarnation: self.spare_incarnation, ..self.writer() };
         Some(Version { timestamp, writer })
     }
 
-    fn issue_at(&mut self, time_ms: u64, now: Now, routing: &mut Routing) -> Option<Version> {
-        self.reserve(time_ms, routing);
-        let version = self.versions.issue(time_ms).ok()?;
-        self.time.reach_at(version.timestamp, time_ms, now.instant);
+    fn issue_at(&mut self, reading: Reading, routing: &mut Routing) -> Option<Version> {
+        self.reserve(reading.time_ms, routing);
+        let version = self.versions.issue(reading.time_ms).ok()?;
+        self.time.reach(version.timestamp, reading);
         Some(version)
     }
 
@@ -248,8 +250,9 @@ impl NodeClock {
         now: Now,
         routing: &mut Routing,
     ) -> Result<(), ClockError> {
-        self.observe(seen, now)?;
-        self.time.reach(seen, now);
+        let reading = self.time.read(now);
+        self.versions.observe(seen, reading.time_ms)?;
+        self.time.reach(seen, reading);
         if seen > self.ceiling {
             // Not up to the current time: a wrong clock must leave no trace unless a version is issued from it.
             self.reserve(seen.wall_ms(), routing);
@@ -353,8 +356,11 @@ impl NodeClock {
 
     /// Whether all nodes would accept the next version, as far as their clocks are known.
     pub(crate) fn is_accepted_by_all(&self, now: Now) -> bool {
-        let version_ms = self.next_version_ms(now);
-        version_ms <= self.time.now_ms(now) && self.time.is_accepted_by_all(version_ms, now.instant)
+        self.is_accepted_at(self.time.read(now))
+    }
+
+    fn is_accepted_at(&self, reading: Reading) -> bool {
+        self.versions.last().wall_ms() <= reading.time_ms && self.time.is_accepted_by_all(reading)
     }
 
     /// Whether `node` would reject the next version, as far as its clock is known.

@@ -67,6 +67,15 @@ pub(crate) struct NodeTime {
     others: Others,
 }
 
+/// The node's time at one instant. Subtracting instants is slow, so a write does that once.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reading {
+    /// In milliseconds since the Unix epoch.
+    pub(super) time_ms: u64,
+    /// Since the start of the process.
+    elapsed_ms: i64,
+}
+
 /// Bounds for a peer's clock, which was read at an unknown moment between a request and its response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerClock {
@@ -146,8 +155,13 @@ impl NodeTime {
 
     /// The node's time, in milliseconds since the Unix epoch.
     pub(crate) fn now_ms(&self, now: Now) -> u64 {
+        self.read(now).time_ms
+    }
+
+    /// The node's time, for several of the questions below.
+    pub(crate) fn read(&self, now: Now) -> Reading {
         let elapsed_ms = self.elapsed_ms(now.instant);
-        at(self.present(now.wall_ms, elapsed_ms), elapsed_ms)
+        Reading { time_ms: at(self.present(now.wall_ms, elapsed_ms), elapsed_ms), elapsed_ms }
     }
 
     /// The time that this node reports to its peers. It includes a wall clock that the node ignores: if most clocks are set
@@ -160,24 +174,19 @@ impl NodeTime {
     /// The time that a majority of nodes, including this one, has reached. Other nodes adopt write floors, so a floor must come
     /// from this time and never from a single wrong clock.
     pub(crate) fn agreed_ms(&self, now: Now) -> u64 {
-        let own_ms = self.now_ms(now);
+        let Reading { time_ms, elapsed_ms } = self.read(now);
         match self.majority {
-            1 => own_ms,
-            _ => own_ms.min(at(self.others.reached_with_own, self.elapsed_ms(now.instant))),
+            1 => time_ms,
+            _ => time_ms.min(at(self.others.reached_with_own, elapsed_ms)),
         }
     }
 
     /// Notes a version that this node has stored or issued.
-    pub(crate) fn reach(&mut self, version: Timestamp, now: Now) {
-        self.reach_at(version, self.now_ms(now), now.instant);
-    }
-
-    /// Like [`reach`](Self::reach), for a caller that already has the node's time.
-    pub(crate) fn reach_at(&mut self, version: Timestamp, now_ms: u64, now: Instant) {
+    pub(crate) fn reach(&mut self, version: Timestamp, now: Reading) {
         planted!(CorrectedClockFollowed, return);
         // A version may be ahead of the time by the allowed skew, and must not move it.
-        let time_ms = version.wall_ms().min(now_ms);
-        self.reached = self.reached.max(epoch(time_ms, self.elapsed_ms(now)));
+        let time_ms = version.wall_ms().min(now.time_ms);
+        self.reached = self.reached.max(epoch(time_ms, now.elapsed_ms));
     }
 
     /// Notes a write floor. All accepted versions are above it, so a restart would find the same time.
@@ -262,9 +271,9 @@ impl NodeTime {
         self.common = self.common.max(common);
     }
 
-    /// Whether all peers accept a version of this time, according to their reported clocks.
-    pub(crate) fn is_accepted_by_all(&self, version_ms: u64, now: Instant) -> bool {
-        epoch(version_ms, self.elapsed_ms(now)) <= self.accepted_by_all
+    /// Whether all peers accept a version of the current time, according to their reported clocks.
+    pub(crate) fn is_accepted_by_all(&self, now: Reading) -> bool {
+        epoch(now.time_ms, now.elapsed_ms) <= self.accepted_by_all
     }
 
     /// Whether a peer rejects a version of this time, according to its reported clock.
@@ -446,7 +455,8 @@ mod tests {
         let mut desk = desk(3, 0);
         let ahead_ms = START_MS + YEAR_MS;
         desk.hear(&[ahead_ms, ahead_ms]);
-        desk.time.reach(Timestamp::from_wall_ms(ahead_ms + 5_000), desk.now(ahead_ms));
+        desk.time
+            .reach(Timestamp::from_wall_ms(ahead_ms + 5_000), desk.time.read(desk.now(ahead_ms)));
         desk.passed = 60_000 * MS;
         assert_eq!(desk.now_ms(START_MS + 60_000), ahead_ms + 60_000);
         assert_eq!(desk.time.reported_ms(desk.now(START_MS)), ahead_ms + 60_000);
@@ -485,7 +495,8 @@ mod tests {
         let mut desk = desk(3, 0);
         for second in 0..1_000 {
             let version_ms = desk.now_ms(START_MS) + MAX_SKEW_MS;
-            desk.time.reach(Timestamp::from_wall_ms(version_ms), desk.now(START_MS));
+            desk.time
+                .reach(Timestamp::from_wall_ms(version_ms), desk.time.read(desk.now(START_MS)));
             desk.hear(&[START_MS + second * 1_000, START_MS]);
         }
         assert_eq!(desk.now_ms(START_MS), START_MS);
