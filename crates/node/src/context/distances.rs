@@ -135,6 +135,9 @@ impl Distances {
 
     /// The part of a request's latency that this many round trips to its replicas do not explain.
     pub(crate) fn delay(&self, took: Duration, round_trips: u32, replicas: &[NodeId]) -> Duration {
+        if self.are_all_near() {
+            return took;
+        }
         took.saturating_sub(round_trips * self.farthest(replicas))
     }
 

@@ -122,7 +122,7 @@ impl Proposer {
             Purpose::Round(_) => (Goal::Update, None),
             Purpose::Settle { promise, .. } => (Goal::Settle, Some(promise)),
         };
-        let jitter = quorate_ring::token(cx.id.as_str().as_bytes()) ^ id;
+        let jitter = quorate_ring::token(cx.id.as_ref()) ^ id;
         let needs_own_record = goal == Goal::Round && cx.owns(cx.id, &key);
         let mut swap =
             Swap::start_in(owners(&key, &purpose, cx), goal, above, jitter, timeout, now).merging(
@@ -264,7 +264,6 @@ impl Proposer {
     fn carry_out_actions(&mut self, id: u64, swapping: &mut RunningSwap, cx: &mut Context<'_>) {
         let mut lacking = Vec::new();
         while let Some(action) = swapping.swap.poll_action() {
-            let time_left = swapping.end.saturating_duration_since(cx.now.instant);
             match action {
                 SwapAction::Issue { above } => {
                     swapping.stop_waiting(id, cx);
@@ -280,6 +279,7 @@ impl Proposer {
                 SwapAction::Ask { to, round: phase, version, is_first } => {
                     let body = swapping.promise_request(version, is_first);
                     let waiter = RoundsCall::Promise { id, phase };
+                    let time_left = swapping.end.saturating_duration_since(cx.now.instant);
                     swapping.calls.push(cx.call(time_left, to, body, waiter));
                 }
                 SwapAction::Evaluate { round: phase, version, found } => {
