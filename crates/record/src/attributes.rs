@@ -6,8 +6,6 @@
 //! stores, sends or compares records can therefore ignore attributes. Only code that returns a
 //! value to a client has to strip them.
 
-use bytes::Bytes;
-
 use crate::{
     MAX_MEDIA_TYPE_BYTES, MAX_NODE_ID_BYTES, MAX_VALUE_BYTES, MediaType, Record, RecordView,
     SiblingSet, Version, codec, lock,
@@ -261,12 +259,13 @@ impl Record {
             return (Self::tombstone(self.name()), None);
         }
         let Some((attributes, value)) = self.split() else { return (self, None) };
+        let value = self.value.as_ref().map(|whole| whole.slice_ref(value));
         let Attributes { name, media_type, .. } = attributes;
         let (version, expires_ms) = (name.unwrap_or(self.version), self.visible_expiry_ms());
-        (Self { version, expires_ms, value: Some(value) }, media_type)
+        (Self { version, expires_ms, value }, media_type)
     }
 
-    fn split(&self) -> Option<(Attributes, Bytes)> {
+    fn split(&self) -> Option<(Attributes, &[u8])> {
         let has_attributes = self.expires_ms? & HAS_ATTRIBUTES != 0;
         let value = self.value.as_ref().filter(|_| has_attributes)?;
         let (attributes, len) = Attributes::decode(value)?;
@@ -274,7 +273,7 @@ impl Record {
         if results::has_results(self.expires_ms) {
             (_, rest) = results::split(rest, self.expires_ms)?;
         }
-        Some((attributes, value.slice_ref(rest)))
+        Some((attributes, rest))
     }
 }
 

@@ -133,7 +133,7 @@ impl Version {
     /// tombstone, as opposed to a version issued by a node.
     #[must_use]
     pub fn is_buried(&self) -> bool {
-        self.writer.incarnation == NO_LIFE && self.writer.node.as_str() == LEAST_NAME
+        self.writer.incarnation == NO_LIFE && self.writer.node.as_ref() == LEAST_NAME.as_bytes()
     }
 }
 
