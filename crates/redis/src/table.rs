@@ -132,15 +132,15 @@ impl CommandSpec {
     /// Looks up a command by its name, in any case.
     #[must_use]
     pub fn find(name: &[u8]) -> Option<&'static Self> {
-        static SORTED: LazyLock<Vec<(u128, &CommandSpec)>> = LazyLock::new(|| {
-            let key = |spec: &CommandSpec| name_key(spec.name.as_bytes()).expect("names are short");
-            let mut specs: Vec<_> = TABLE.iter().map(|spec| (key(spec), spec)).collect();
-            specs.sort_unstable_by_key(|(key, _)| *key);
-            specs
+        static BUCKETS: LazyLock<Vec<Vec<&CommandSpec>>> = LazyLock::new(|| {
+            let mut buckets = vec![Vec::new(); NAME_BUCKETS];
+            for spec in CommandSpec::all() {
+                buckets[bucket_of(spec.name.as_bytes())].push(spec);
+            }
+            buckets
         });
-        let index = SORTED.binary_search_by_key(&name_key(name)?, |(key, _)| *key).ok()?;
-        // Leading zero bytes do not change the key.
-        Some(SORTED[index].1).filter(|spec| spec.name.len() == name.len())
+        let mut candidates = BUCKETS[bucket_of(name)].iter().copied();
+        candidates.find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
     /// Whether a command is supported, given its name in `INFO commandstats`, such as `get` or `client|id`.
@@ -253,10 +253,12 @@ impl CommandSpec {
     }
 }
 
-/// A name in lower case as one integer, which is faster to compare. `None` if it is longer than any command's.
-fn name_key(name: &[u8]) -> Option<u128> {
-    let append = |key: u128, byte: &u8| key << 8 | u128::from(byte.to_ascii_lowercase());
-    (name.len() <= size_of::<u128>()).then(|| name.iter().fold(0, append))
+const NAME_BUCKETS: usize = 1024;
+
+/// A hash of a name in any case. Its length and its ends tell most commands apart.
+fn bucket_of(name: &[u8]) -> usize {
+    let letter = |byte: Option<&u8>| byte.map_or(0, |it| usize::from(it.to_ascii_lowercase()));
+    (letter(name.first()) * 131 + letter(name.last()) * 17 + name.len()) % NAME_BUCKETS
 }
 
 impl fmt::Debug for CommandSpec {
