@@ -90,10 +90,11 @@ impl Plan {
         if command.spec().keys_handler.is_some() && command.needs_transaction() {
             return Err(command.not_atomic());
         }
-        if command.keys().nth(1).is_none() && command.spec().name() != "mset" {
+        if let Some(key) = only_key(&command)
+            && command.spec().name() != "mset"
+        {
             // Most commands have one key, and need no index of the keys.
-            let mut operation =
-                Operation::empty(command.keys().next().expect("it has one").clone());
+            let mut operation = Operation::empty(key.clone());
             operation.commands.push(command);
             return Ok(Self {
                 operations: vec![operation],
@@ -225,7 +226,8 @@ impl Plan {
         mut execute: impl FnMut(&Command) -> Reply,
     ) -> Reply {
         if self.steps.is_empty() && !self.is_transaction {
-            return replies.into_iter().flatten().next().expect("one reply per command");
+            let only = replies.into_iter().next().and_then(|it| it.into_iter().next());
+            return only.expect("one reply per command");
         }
         let mut replies: Vec<_> = replies.into_iter().map(Replies::into_iter).collect();
         let used_bytes = self.keyless_bytes()
@@ -250,6 +252,13 @@ impl Plan {
         }
         results.next().expect("the plan has a command")
     }
+}
+
+/// The key of a command that does not have several.
+fn only_key(command: &Command) -> Option<&Bytes> {
+    let mut keys = command.keys();
+    let first = keys.next().expect("the command has a key");
+    keys.next().is_none().then_some(first)
 }
 
 /// Adds the counts of `DEL` and `EXISTS`, joins the arrays of `MGET`, and keeps one `OK` of `MSET`.

@@ -275,7 +275,8 @@ impl RequestParser {
             self.limits.check_length(len, args_bytes).ok()?;
             let (arg, after) = after.split_at_checked(len)?;
             rest = after.strip_prefix(b"\r\n")?;
-            args.push(Bytes::copy_from_slice(arg));
+            // `Bytes::copy_from_slice` takes a detour through a vector.
+            args.push(Box::<[u8]>::from(arg).into());
             args_bytes += len;
         }
         Some((args, rest))
