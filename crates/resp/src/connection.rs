@@ -441,17 +441,20 @@ impl<'a> Connection<'a> {
             {
                 self.reply(reply, protocol, call, now());
             }
-            self.advance_pubsub();
+            if self.pubsub.is_some() {
+                self.advance_pubsub();
+            }
             let is_blocked = self.pipeline.is_abandoned()
                 || !self.slots.reserve_command(self.client.holder, self.pipeline.command_count())
                 || self.exclusive.is_some()
                 || !self.pipeline.has_room()
                 || self.pubsub.as_ref().is_some_and(|it| it.is_full());
-            let Some(command) =
-                (self.may_start() && !is_blocked).then(|| self.next_command()).flatten()
-            else {
+            let has_input =
+                self.held.is_some() || !self.input.is_empty() || self.input.has_rejected();
+            if !has_input || is_blocked || !self.may_start() {
                 return;
-            };
+            }
+            let Some(command) = self.next_command() else { return };
             let call = Call {
                 spec: command.as_ref().ok().map(Command::spec),
                 began: now(),
@@ -559,9 +562,6 @@ impl<'a> Connection<'a> {
                 .input
                 .take_rejected()
                 .then(|| Err(Reply::error("OOM", PIPELINE_TOO_LARGE)));
-        }
-        if self.input.is_empty() {
-            return None;
         }
         let parsed = self.input.parse(match self.client.is_authenticated() {
             true => RequestLimits::AUTHENTICATED,
@@ -716,7 +716,13 @@ impl<'a> Connection<'a> {
         self.buffers.as_ref().is_none_or(|it| it.has_room_for_requests())
     }
 
+    #[inline]
     fn may_start(&self) -> bool {
+        self.output.is_buffered_below(READ_BYTES) || self.has_room_for_output()
+    }
+
+    #[cold]
+    fn has_room_for_output(&self) -> bool {
         // A client without a token must not use up the shared memory with replies that it does not read.
         let unsent_bytes = self.output.unsent_bytes();
         unsent_bytes < READ_BYTES

@@ -114,6 +114,11 @@ impl Output {
         self.buffer.extend(b"\r\n");
     }
 
+    /// Whether all unsent replies are in the buffer, and smaller than this together. That is quicker to tell than their size.
+    pub(super) fn is_buffered_below(&self, bytes: usize) -> bool {
+        self.shared.is_empty() && self.buffer.len() - self.written < bytes
+    }
+
     pub(super) fn unsent_bytes(&self) -> usize {
         self.shared.iter().map(Part::unsent_bytes).sum::<usize>() + self.buffer.len() - self.written
     }

@@ -116,8 +116,17 @@ impl<T> Pipeline<T> {
         self.delivery_with(self.has_more_input)
     }
 
+    #[inline]
     fn delivery_with(&self, has_more_input: bool) -> Option<Delivery> {
-        let is_retryable = self.is_next_reply_retryable()?;
+        Some(match self.is_next_reply_retryable()? && self.start.is_some() {
+            true => self.delivery_of_error(has_more_input),
+            false => Delivery::Unchanged,
+        })
+    }
+
+    /// The delivery of a retryable error in a pipeline whose start is known.
+    #[cold]
+    fn delivery_of_error(&self, has_more_input: bool) -> Delivery {
         let plans = || {
             self.slots.iter().filter_map(|slot| match &slot.state {
                 State::Running(progress) => Some(progress),
@@ -127,9 +136,7 @@ impl<T> Pipeline<T> {
         let publishes = || {
             self.slots.iter().any(|slot| matches!(&slot.state, State::Done(it) if it.publishes()))
         };
-        Some(if !is_retryable || self.start.is_none() {
-            Delivery::Unchanged
-        } else if self.is_abandoned() {
+        if self.is_abandoned() {
             Delivery::Delayed
         } else if self.start != Some(self.first) {
             Delivery::WithoutLoading
@@ -139,7 +146,7 @@ impl<T> Pipeline<T> {
             Delivery::Delayed
         } else {
             Delivery::Unchanged
-        })
+        }
     }
 }
 

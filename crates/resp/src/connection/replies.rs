@@ -29,9 +29,6 @@ impl Connection<'_> {
 
     /// Encodes the messages and the replies of pub/sub that are due.
     pub(super) fn advance_pubsub(&mut self) {
-        if self.pubsub.is_none() {
-            return;
-        }
         let is_closing = !self.input.is_open() && self.input.is_empty() && !self.has_commands();
         self.pubsub.take_if(|_| is_closing || !self.is_replying);
         while let Some(pubsub) = &mut self.pubsub {
