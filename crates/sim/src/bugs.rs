@@ -308,9 +308,8 @@ fn setting(bug: Bug) -> Setting {
         Bug::KeyCommitIgnoresLock => {
             Setting::Script(transactions::key_commit_arrives_after_a_release)
         }
-        Bug::KeyCommitWithoutTicket | Bug::UnknownKeyCommitRetried => {
-            Setting::Script(transactions::holder_is_cut_off_during_key_commits)
-        }
+        Bug::KeyCommitWithoutTicket => Setting::Script(transactions::key_commit_is_sent_again),
+        Bug::UnknownKeyCommitRetried => Setting::Script(transactions::key_commit_has_no_outcome),
         Bug::SnapshotIgnoresChange => Setting::Script(transactions::keys_change_between_reads),
         Bug::JournalNotClosed => Setting::Script(transactions::commit_arrives_after_a_release),
         Bug::ExpiredLeftByCommit => Setting::Script(transactions::clocks_go_back_after_an_expiry),

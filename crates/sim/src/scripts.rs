@@ -379,6 +379,8 @@ mod tests {
         transactions::journal_is_lost_for_a_while,
         transactions::holder_is_cut_off_during_key_commits,
         transactions::key_commit_arrives_after_a_release,
+        transactions::key_commit_has_no_outcome,
+        transactions::key_commit_is_sent_again,
         transactions::keys_change_between_reads,
         transactions::list_meets_a_committed_write,
         transactions::pass_finds_a_released_lock,

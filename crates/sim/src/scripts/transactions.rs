@@ -141,6 +141,7 @@ pub(crate) fn key_commit_arrives_after_a_release(cluster: &mut Scripted) {
 }
 
 /// A node is cut off during a transaction with one write, a little later in each round, while another node adds to the same key.
+#[cfg(test)]
 pub(crate) fn holder_is_cut_off_during_key_commits(cluster: &mut Scripted) {
     cluster.begin(3, 0);
     for (round, key) in (0..40).zip(super::plain_keys()) {
@@ -159,6 +160,72 @@ pub(crate) fn holder_is_cut_off_during_key_commits(cluster: &mut Scripted) {
         if other.is_none() || !(last == Some(4) || (last == Some(3) && !has_succeeded)) {
             cluster.world.breaks(format!("[serializable] four adds to {key} end at {last:?}"));
         }
+    }
+}
+
+/// The only write of an attempt is stored after its journal was closed. Its node loses the link to the key's coordinator before it
+/// learns that, and sends the write again.
+pub(crate) fn key_commit_is_sent_again(cluster: &mut Scripted) {
+    let (keys, request) = store_key_commit_after_close(cluster);
+    let owners = cluster.world.owners_of(&keys.late);
+    cluster.part(&[0], &[owners[1]]);
+    cluster.world.start_all([owners[0]]);
+    wait_ms(cluster, 3_000);
+    cluster.world.join_all();
+    check_added_once(cluster, request, &keys.late);
+}
+
+/// The only write of an attempt is stored after its journal was closed. The owners of the key end before they have acknowledged it.
+pub(crate) fn key_commit_has_no_outcome(cluster: &mut Scripted) {
+    let (keys, request) = store_key_commit_after_close(cluster);
+    let owners = cluster.world.owners_of(&keys.late);
+    for &owner in &owners[1..] {
+        cluster.world.end(owner, Loss::Process);
+    }
+    wait_ms(cluster, 3_000);
+    cluster.world.start_all(owners);
+    check_added_once(cluster, request, &keys.late);
+}
+
+/// Runs a transaction that adds 1 to the late key until a majority has stored its write. Its first owner has closed its journal,
+/// and is down.
+fn store_key_commit_after_close(cluster: &mut Scripted) -> (Keys, u64) {
+    let keys = begin(cluster);
+    cluster.execute(0, transaction([put(&keys.other)]));
+    hold(cluster, |from, _, request| from == 0 && is_read(request));
+    let request = cluster.world.submit(0, transaction([add(&keys.late)]));
+    wait_ms(cluster, 30);
+    hold(cluster, |from, _, it| from == 0 && is_for(it, b"late") && !is_read(it));
+    wait_ms(cluster, 20);
+
+    // A reader closes the journal, and ends before it has released the lock.
+    let mut stored = cluster.world.records(0).into_iter();
+    let (journal, open) = stored.find(|it| it.1.is_journal()).expect("it has taken one");
+    let reader = cluster.world.owners_of(&keys.late)[0];
+    cluster.world.submit(reader, atomic(Command::Read(ReadCommand::new(keys.late.clone()))));
+    cluster.wait_until("a majority has closed the journal", |world| {
+        records(world, &journal).flatten().filter(|it| it.version > open.version).count() > 1
+    });
+    cluster.world.end(reader, Loss::Process);
+
+    cluster.world.holds_back = None;
+    cluster.wait_until("a majority has stored the write", |world| {
+        records(world, &keys.late).flatten().filter(|it| !it.is_locked()).count() > 1
+    });
+    (keys, request)
+}
+
+/// Checks that a transaction whose add was stored is neither repeated nor reported as rejected.
+fn check_added_once(cluster: &mut Scripted, request: u64, key: &Key) {
+    if let Some(Reply::WriteFailed { failure, .. }) = cluster.reply_to(request)
+        && failure.error.outcome() == quorate_quorum::Outcome::Rejected
+    {
+        cluster.world.breaks("[serializable] a rejected add has taken effect".to_owned());
+    }
+    wait_ms(cluster, 2_000);
+    let sum = sum_of(cluster.execute(1, transaction([add(key)])));
+    if sum != Some(2) {
+        cluster.world.breaks(format!("[serializable] two adds end at {sum:?}"));
     }
 }
 
