@@ -322,6 +322,7 @@ mod tests {
         plain_writes::slow_key_leaves_its_rounds,
         pops::node_hangs_during_pops,
         pops::push_overtakes_a_watch,
+        pops::write_of_a_pop_is_slow,
         promises::earlier_owners_miss_the_write,
         promises::later_owners_miss_the_write,
         promises::promise_is_lost_with_a_disk,

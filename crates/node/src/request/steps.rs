@@ -109,6 +109,7 @@ impl<P> Steps<P> {
                 began,
                 deadline,
                 scale: TimeoutScale::FIXED,
+                commit_time: Duration::ZERO,
             },
             operation: KeyOperation::new(KeyAction::Step(Box::new(step.clone()))),
             wait_for_owners: false,

@@ -4,7 +4,7 @@
 //! fails, the attempt commits to its journal as usual. That is safe even if the write has been stored: both carry the same value for
 //! the same lock.
 
-use std::mem;
+use std::{mem, time::Duration};
 
 use quorate_planted::planted;
 use quorate_quorum::Outcome;
@@ -42,7 +42,12 @@ impl Runner {
             self.steps.send(other, Step::Unlock { lock, above, write: None }, Purpose::Cleanup, cx);
         }
         let step = Step::CommitToKey { lock, above, write: record };
-        self.steps.send_within(finishing.timeout, key, step, Purpose::Finish(id), cx);
+        // Only this step can learn whether it has stored the write, so it lasts as long as any of the transactions may.
+        let members = finishing.requests.iter().filter_map(|it| self.members.get(it));
+        let timeout = members
+            .map(|it| it.time_to_commit(cx.now.instant))
+            .fold(finishing.timeout, Duration::max);
+        self.steps.send_within(timeout, key, step, Purpose::Finish(id), cx);
         self.dispatch(cx);
     }
 
