@@ -13,6 +13,7 @@ store, stream = Redis.from_url(os.environ["REDIS_URL"]), os.environ["QUEUE"]
 
 
 def send(number: int) -> None:
+    """Add one job."""
     store.xadd(stream, {"number": number, "text": "x" * 100})
 
 
