@@ -28,6 +28,10 @@ impl Connection {
         Self { session, tokens: Tokens(Some("all".into())), pipeline, now: Instant::now() }
     }
 
+    fn with_transactions() -> Self {
+        Self { tokens: Tokens(Some("transactions".into())), ..Self::new(true) }
+    }
+
     fn send(&mut self, line: &str) {
         let command = Command::new(words(line)).unwrap();
         if let Some(blocking) = self.session.blocking(&command, &self.tokens) {
@@ -126,7 +130,7 @@ fn a_pop_that_its_first_key_releases_needs_no_transaction() {
         ("BZPOPMIN q later 0", "zmpop 1 q min"),
         ("BZMPOP 0 2 q later MAX", "zmpop 1 q MAX"),
     ] {
-        let mut connection = Connection::new(true);
+        let mut connection = Connection::with_transactions();
         connection.send(line);
         let wait = connection.joins();
         let attempt = connection.release(wait).unwrap();
@@ -139,7 +143,7 @@ fn a_move_and_a_pop_that_a_later_key_releases_are_transactions() {
     for (line, first_empty_at) in
         [("BLMOVE q other LEFT LEFT 0", None), ("BLPOP q later 0", Some(None))]
     {
-        let mut connection = Connection::new(true);
+        let mut connection = Connection::with_transactions();
         connection.send(line);
         let mut wait = connection.joins();
         wait.keys[0].empty_at = first_empty_at;
@@ -151,7 +155,7 @@ fn a_move_and_a_pop_that_a_later_key_releases_are_transactions() {
 #[test]
 fn a_pop_whose_first_key_was_emptied_tries_all_keys_in_the_same_turn() {
     let miss = || {
-        let mut connection = Connection::new(true);
+        let mut connection = Connection::with_transactions();
         connection.send("BLPOP q later 1");
         let mut wait = connection.joins();
         Supply::of(None).offer(&mut wait.keys[0].demand);
