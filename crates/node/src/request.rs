@@ -99,7 +99,7 @@ impl KeyRequest {
     /// Converts a request whose TTL has been [resolved](coordinator::resolve_ttl). Its context is dropped.
     pub(crate) fn into_operation(self, request: u64, began: Instant) -> ClientOperation {
         let Self { key, action, quorum, mode, wait_for_owners, timeout, scale, extras } = self;
-        let WriteExtras { condition, expiry, media_type, commit_time, .. } =
+        let WriteExtras { condition, expiry, media_type, .. } =
             extras.map(|extras| *extras).unwrap_or_default();
         let action = match action {
             Action::Read => KeyAction::Read,
@@ -113,16 +113,7 @@ impl KeyRequest {
             Expiry::AfterMs(_) => unreachable!("the TTL has been resolved"),
         });
         ClientOperation {
-            header: Header {
-                request,
-                key,
-                quorum,
-                mode,
-                began,
-                deadline: began + timeout,
-                scale,
-                commit_time,
-            },
+            header: Header { request, key, quorum, mode, began, deadline: began + timeout, scale },
             operation: KeyOperation { action, condition, expires_ms },
             wait_for_owners,
         }
@@ -170,23 +161,13 @@ pub(crate) struct WriteExtras {
     /// The coordinator turns a TTL into a time when it starts the write.
     pub(crate) expiry: Option<Expiry>,
     pub(crate) media_type: Option<MediaType>,
-    /// See [`Header::commit_time`].
-    pub(crate) commit_time: Duration,
 }
 
 impl WriteExtras {
     /// The form in which a request carries its extras.
     pub(crate) fn boxed(self) -> Option<Box<Self>> {
-        let is_empty = matches!(
-            self,
-            Self {
-                condition: None,
-                context: None,
-                expiry: None,
-                media_type: None,
-                commit_time: Duration::ZERO
-            }
-        );
+        let is_empty =
+            matches!(self, Self { condition: None, context: None, expiry: None, media_type: None });
         (!is_empty).then(|| Box::new(self))
     }
 }

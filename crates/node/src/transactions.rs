@@ -31,20 +31,17 @@
 //! If the node crashes, another node's resolver sends `Step::Close` to the journal, and then unlocks the key, with the committed
 //! write if there is one.
 //!
-//! An attempt with only one write replaces the last two steps with `Step::CommitToKey` (`runner/commit/to_key.rs`).
-//!
 //! # Invariants
 //!
 //! - An attempt commits only a run whose keys a pass has confirmed, and writes only keys that it has locked.
-//! - Commit and close are operations on the same key, so an attempt has exactly one outcome. So are a commit to a key and
-//!   the release of its lock.
+//! - Commit and close are operations on the same key, so an attempt has exactly one outcome.
 //! - A journal serves one attempt at a time.
 //! - Committed writes stay in their journal until they have reached their keys, also across restarts.
 //! - A delegate commits only after all senders have allowed it.
 //!
 //! # What it must never do
 //!
-//! - Release another attempt's lock before its journal is closed to that attempt, or its own lock of a written key while its commit has no outcome.
+//! - Release another attempt's lock before its journal is closed to that attempt, or its own while its commit has no outcome.
 //! - Rely on a clock or a failure detector for safety. A wrong suspicion may only abort an attempt.
 //! - Retry a transaction that may have committed, or report it as rejected.
 //! - Send steps through admission control. The requests that wait for a lock could keep it from being released.

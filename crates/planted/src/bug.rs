@@ -464,12 +464,6 @@ bugs! {
         "An unlock may get a lower version than the transaction whose write it stores.";
     CommitNotRepeated, "commit-not-repeated",
         "A commit whose outcome is unknown counts as aborted.";
-    KeyCommitIgnoresLock, "key-commit-ignores-lock",
-        "The only write of an attempt is stored although its key has lost the lock.";
-    KeyCommitWithoutTicket, "key-commit-without-ticket",
-        "A commit to a key is sent again without a ticket, so it takes its own effect for a lost lock.";
-    UnknownKeyCommitRetried, "unknown-key-commit-retried",
-        "A transaction runs again if its journal is closed, although its commit to a key may have taken effect.";
     JournalReusedEarly, "journal-reused-early",
         "A journal is used again although an unlock with a write has failed.";
     JournalNotClosed, "journal-not-closed",
@@ -616,10 +610,6 @@ bugs! {
         "Queued requests start in the order of their arrival, however many slots their token holds.";
     TimeoutDropsElement, "timeout-drops-element",
         "A blocking pop times out although its last attempt has taken an element.";
-    PopSkipsFirstKey, "pop-skips-first-key",
-        "A blocking pop that its first key has released takes from its last key.";
-    FirstKeyMissEndsTurn, "first-key-miss-ends-turn",
-        "A blocking pop that finds its first key emptied takes all of its keys for empty.";
     UnknownOutcomeRetried, "unknown-outcome-retried",
         "A Redis command gets another attempt although the previous one may have taken effect.";
     TurnKeepsElements, "turn-keeps-elements",

@@ -6,7 +6,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_planted::planted;
 use quorate_tree::internal::StreamId;
 
 use crate::{
@@ -55,13 +54,10 @@ impl Blocking {
             _ => Demand::elements(ValueType::List, 1),
         };
         let stored = |name| self.database.stored_key(name).expect("the session has checked it");
-        let needs_transaction = self.command.needs_transaction();
-        let waited = |(index, name)| {
-            let is_alone = index == 0 && self.tries_first_key_alone();
-            let demand = demand(name).with_transaction(needs_transaction && !is_alone);
-            WaitedKey::new(stored(name), demand)
-        };
-        let mut keys = Vec::from_iter(self.waited_names().enumerate().map(waited));
+        let is_transaction = self.command.needs_transaction();
+        let waited =
+            |name| WaitedKey::new(stored(name), demand(name).with_transaction(is_transaction));
+        let mut keys = Vec::from_iter(self.waited_names().map(waited));
         keys.shrink_to_fit();
         keys
     }
@@ -76,27 +72,8 @@ impl Blocking {
         if names.is_empty() || names.len() == keys.len() {
             return self.non_blocking.clone();
         }
-        self.pop_from(&names)
-    }
-
-    /// Whether a turn at its first key begins with [`first_key_attempt`](Self::first_key_attempt), which needs no transaction.
-    ///
-    /// A pop ignores its later keys, even their types, if the first has elements.
-    pub(crate) fn tries_first_key_alone(&self) -> bool {
-        matches!(self.non_blocking.spec().name(), "lmpop" | "zmpop")
-            && self.command.needs_transaction()
-    }
-
-    /// The pop without its later keys.
-    pub(crate) fn first_key_attempt(&self) -> Command {
-        let mut first = self.waited_names().next();
-        planted!(PopSkipsFirstKey, first = self.waited_names().last());
-        self.pop_from(&[first.expect("it has a key").clone()])
-    }
-
-    fn pop_from(&self, names: &[Bytes]) -> Command {
         let name = self.non_blocking.args()[0].clone();
-        multi_pop(name, names, self.pop_options()).expect("it has the original's arguments")
+        multi_pop(name, &names, self.pop_options()).expect("it has the original's arguments")
     }
 
     /// The reply for the client, given that to an [attempt](Self::attempt); `None` if that has found nothing.

@@ -32,8 +32,6 @@ pub struct Wait {
 pub struct Waited {
     /// Whether it is the command's turn to make an attempt. Otherwise it must block now, or its time is up.
     pub is_released: bool,
-    /// Whether that turn is at its first key.
-    pub is_at_first_key: bool,
     /// Whether the node delays later waiters until the caller reports that the attempt has started.
     pub is_awaited: bool,
     /// Whether the reads have found nothing in any of its keys at some point of the wait.

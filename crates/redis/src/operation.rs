@@ -359,13 +359,6 @@ impl Operation {
         self.commands.iter().any(|command| command.spec().family() == Family::Script)
     }
 
-    /// Whether it is an `LMPOP` or a `ZMPOP`, which is how a blocking pop takes its elements.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_multi_pop(&self) -> bool {
-        matches!(&self.commands[..], [only] if matches!(only.spec().name(), "lmpop" | "zmpop"))
-    }
-
     /// The token whose share of the workers the scripts of the operation use.
     #[doc(hidden)]
     #[must_use]

@@ -305,11 +305,6 @@ fn setting(bug: Bug) -> Setting {
             Setting::Script(transactions::condition_meets_a_committed_write)
         }
         Bug::CommitNotRepeated => Setting::Script(transactions::commit_arrives_after_its_timeout),
-        Bug::KeyCommitIgnoresLock => {
-            Setting::Script(transactions::key_commit_arrives_after_a_release)
-        }
-        Bug::KeyCommitWithoutTicket => Setting::Script(transactions::key_commit_is_sent_again),
-        Bug::UnknownKeyCommitRetried => Setting::Script(transactions::key_commit_has_no_outcome),
         Bug::SnapshotIgnoresChange => Setting::Script(transactions::keys_change_between_reads),
         Bug::JournalNotClosed => Setting::Script(transactions::commit_arrives_after_a_release),
         Bug::ExpiredLeftByCommit => Setting::Script(transactions::clocks_go_back_after_an_expiry),
@@ -362,10 +357,7 @@ fn setting(bug: Bug) -> Setting {
         | Bug::PushFollowsFailedWrite
         | Bug::AnyTransactionSplits => Setting::Profile("pipelines"),
         Bug::LineWatchesLate => Setting::Script(scripts::pops::push_overtakes_a_watch),
-        Bug::TimeoutDropsElement
-        | Bug::TurnKeepsElements
-        | Bug::PopSkipsFirstKey
-        | Bug::FirstKeyMissEndsTurn => Setting::Profile("blocking"),
+        Bug::TimeoutDropsElement | Bug::TurnKeepsElements => Setting::Profile("blocking"),
         Bug::UnknownOutcomeRetried => Setting::Profile("blocking-faults"),
         Bug::TransactionDatedByLocks => Setting::Profile("mixed"),
         Bug::WriteDatedByPromise => Setting::Profile("mixed"),

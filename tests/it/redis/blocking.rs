@@ -98,13 +98,11 @@ fn one_push_serves_waiters_of_all_forms_in_order(node: &Node, redis: &mut Connec
     let waiters = [
         ("BLPOP urgent jobs 0", "*2 $jobs $1"),
         ("BLPOP jobs 0", "*2 $jobs $2"),
-        ("BLPOP jobs later 0", "*2 $jobs $3"),
-        ("BLMOVE jobs running LEFT LEFT 0", "$4"),
-        ("BLPOP jobs later 0", "*2 $jobs $5"),
-        ("BLMPOP 0 1 jobs LEFT COUNT 9", "*2 $jobs *2 $6 $7"),
+        ("BLMOVE jobs running LEFT LEFT 0", "$3"),
+        ("BLMPOP 0 1 jobs LEFT COUNT 9", "*2 $jobs *2 $4 $5"),
     ];
     let waiters = waiters.map(|(command, expected)| (block(node, command), expected));
-    redis.expect("RPUSH jobs 1 2 3 4 5 6 7", ":7");
+    redis.expect("RPUSH jobs 1 2 3 4 5", ":5");
     for (mut waiter, expected) in waiters {
         assert_eq!(waiter.reply().to_string(), expected);
     }

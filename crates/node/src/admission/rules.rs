@@ -284,15 +284,6 @@ impl RequestRules {
         deadline.script_time(options.command_age().unwrap_or_default())
     }
 
-    /// The time between the timeout of a Redis command's attempt and the command's deadline. Other requests have none.
-    fn commit_time(&self, options: &RequestOptions, has_script: bool) -> Duration {
-        let (Some(age), None) = (options.command_age(), options.timeout) else {
-            return Duration::ZERO;
-        };
-        timeout::command_deadline(&self.settings, self.settings.timeout, has_script)
-            .commit_time(age)
-    }
-
     pub(crate) fn read(&self, read: ReadCommand) -> Result<KeyRequest, Rejection> {
         let ReadCommand { key, options, siblings, .. } = read;
         let quorum = self.quorum(&options, false)?;
@@ -339,7 +330,7 @@ impl RequestRules {
         planted!(DefaultWriteIsPlain, mode = Mode::atomic_if(mode == Mode::Atomic));
         // Releases without types ignore them, and so does a cluster that may be downgraded to one.
         let media_type = media_type.filter(|_| value.is_some() && self.level >= Level::EXPIRY);
-        let extras = WriteExtras { condition, context, expiry, media_type, ..Default::default() };
+        let extras = WriteExtras { condition, context, expiry, media_type };
         Ok(KeyRequest {
             key,
             action: value.map_or(Action::Delete, Action::Put),
@@ -360,9 +351,7 @@ impl RequestRules {
         let quorum = self.check_update(&command, unix_ms)?;
         let UpdateCommand { key, update, expiry, condition, options } = command;
         let has_script = matches!(&update, Update::Redis(it) if it.has_script());
-        let is_pop = matches!(&update, Update::Redis(it) if it.is_multi_pop());
-        let commit_time = if is_pop { self.commit_time(&options, false) } else { Duration::ZERO };
-        let extras = WriteExtras { condition, expiry, commit_time, ..Default::default() };
+        let extras = WriteExtras { condition, expiry, ..Default::default() };
         Ok(KeyRequest {
             key,
             action: Action::Update(update),

@@ -95,8 +95,6 @@ impl Level {
     pub(crate) const LARGE_RECORDS: Self = Self(9);
     /// The first level at which every node honors idempotency keys, and hides their markers.
     pub(crate) const MARKERS: Self = Self(9);
-    /// The first level at which an attempt with one write commits it to its key, and not to a journal.
-    pub(crate) const KEY_COMMITS: Self = Self(9);
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self(9);
 

@@ -247,18 +247,8 @@ impl KeyOperation {
     }
 
     /// Whether applying the operation twice does no harm, so that it needs no ticket.
-    pub(crate) fn is_repeatable(&self) -> bool {
-        planted!(
-            KeyCommitWithoutTicket,
-            if self.step().is_some() {
-                return true;
-            }
-        );
-        match &self.action {
-            // A second copy would take the effect of the first for a lost lock.
-            KeyAction::Step(step) => !matches!(**step, Step::CommitToKey { .. }),
-            action => matches!(action, KeyAction::Read),
-        }
+    pub(crate) const fn is_repeatable(&self) -> bool {
+        matches!(self.action, KeyAction::Read | KeyAction::Step(_))
     }
 
     /// Whether the operation must wait until this lock is released. Its holder may have taken effect already.
@@ -291,7 +281,6 @@ impl KeyOperation {
             KeyAction::Step(step) => match **step {
                 Step::Deliver(_) => Level::PENDING_WRITES,
                 Step::Seal { .. } | Step::Publish { .. } => Level::TREES,
-                Step::CommitToKey { .. } => Level::KEY_COMMITS,
                 _ => Level::TRANSACTIONS,
             },
             KeyAction::Unknown => Level::new(u32::MAX),

@@ -1,6 +1,6 @@
 //! The steps of transactions (`docs/design/transactions.md`) and of flushes (`docs/design/collections.md`), and the delivery of a pending
 //! write. Each is an operation on one key, which can be
-//! repeated and can take effect late. Only [`Step::CommitToKey`] needs a ticket, to learn its outcome.
+//! repeated and can take effect late.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_planted::planted;
@@ -59,17 +59,6 @@ pub enum Step {
         /// The [committed write](LockedWrite::record).
         write: Option<Record>,
     },
-    /// Stores the only write of an attempt and releases its lock, unless the key has lost that lock. This decides the attempt.
-    ///
-    /// Its result is that of a conditional write, which a record can store for a retry.
-    CommitToKey {
-        /// The version of the lock.
-        lock: Version,
-        /// The step needs a version above this.
-        above: Timestamp,
-        /// The value or the tombstone, with the version that clients see.
-        write: Record,
-    },
     /// [Takes](Journal::take) a journal, and returns it.
     Take,
     /// Commits the attempt that this state of the journal describes.
@@ -116,7 +105,7 @@ pub enum StepResult {
     Unlocked,
     /// The journal after the step, with only the writes that the step has asked for.
     Journal(JournalState),
-    /// The key has the pending write or a later one, or a commit to the key has ended.
+    /// The key has the pending write, or a later one.
     Delivered {
         /// Whether this step has stored it.
         was_stored: bool,
@@ -155,9 +144,7 @@ impl Step {
     pub(crate) fn above(&self) -> Timestamp {
         planted!(UnlockBelowVersion, return Timestamp::ZERO);
         match self {
-            Self::Unlock { above, .. }
-            | Self::CommitToKey { above, .. }
-            | Self::Publish { above, .. } => *above,
+            Self::Unlock { above, .. } | Self::Publish { above, .. } => *above,
             Self::Deliver(write) => write.version.timestamp,
             _ => Timestamp::ZERO,
         }
@@ -165,9 +152,7 @@ impl Step {
 
     pub(crate) fn value_bytes(&self) -> usize {
         match self {
-            Self::Unlock { write: Some(record), .. }
-            | Self::CommitToKey { write: record, .. }
-            | Self::Deliver(record) => value_bytes(record),
+            Self::Unlock { write: Some(record), .. } | Self::Deliver(record) => value_bytes(record),
             Self::Commit(journal) => journal_bytes(journal),
             _ => 0,
         }
@@ -210,15 +195,6 @@ impl Step {
                 planted!(UnlockTakesAnyLock, is_held = held.is_some());
                 let content = write.as_ref().or(record.as_ref()).filter(|_| is_held);
                 (StepResult::Unlocked, content.map(|it| it.rewritten(version, None)))
-            }
-            Self::CommitToKey { lock, write, .. } => {
-                let mut is_held = held.is_some_and(|it| it.version == *lock);
-                planted!(KeyCommitIgnoresLock, is_held = true);
-                if !is_held {
-                    return OperationResult::ConditionFailed { current: None };
-                }
-                *record = Some(write.rewritten(version, None));
-                return OperationResult::Written { version, expires_ms: None, value: None };
             }
             Self::Deliver(write) => {
                 let new = deliver(write, record.as_ref(), latest, version);
@@ -426,26 +402,6 @@ mod tests {
         }
         let stored = stored.unwrap();
         assert_eq!((stored.version, stored.lock(), stored.as_written()), (version(6), None, new));
-    }
-
-    #[test]
-    fn a_commit_to_a_key_needs_the_very_lock_that_it_names() {
-        let write = Record::live(version(4), "new");
-        let commit =
-            Step::CommitToKey { lock: version(2), above: Timestamp::ZERO, write: write.clone() };
-        let mut stored = Some(record(1));
-        apply(&Step::Lock(holder(1)), &mut stored, 2);
-        let mut released = stored.clone();
-        assert_eq!(commit.apply(&mut stored, None, version(5)).written(), Some(version(5)));
-        assert_eq!(stored.map(|it| (it.lock(), it.as_written())), Some((None, write)));
-
-        for (step, ms) in [(unlock(2, None), 5), (Step::Lock(holder(1)), 6)] {
-            apply(&step, &mut released, ms);
-            let mut after = released.clone();
-            let result = commit.apply(&mut after, None, version(7));
-            assert_eq!(result, OperationResult::ConditionFailed { current: None });
-            assert_eq!(after, released);
-        }
     }
 
     #[test]

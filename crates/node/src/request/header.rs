@@ -43,8 +43,6 @@ pub(crate) struct Header {
     pub(crate) began: Instant,
     pub(crate) deadline: Instant,
     pub(crate) scale: TimeoutScale,
-    /// The time after the deadline that a pop may use to learn its outcome.
-    pub(crate) commit_time: Duration,
 }
 
 impl Header {

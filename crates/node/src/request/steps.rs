@@ -7,7 +7,7 @@ use quorate_record::{Key, Record};
 
 use crate::{
     KeyAction, KeyOperation, OperationOutcome, OperationResult, Refusal, RequestFailure,
-    api::step::{Step, StepFailure, StepOutcome, StepReply, StepResult},
+    api::step::{Step, StepFailure, StepOutcome, StepReply},
     context::{Context, ids::IdMap, waiters::TransactionsTimer},
     request::{
         TimeoutScale,
@@ -109,7 +109,6 @@ impl<P> Steps<P> {
                 began,
                 deadline,
                 scale: TimeoutScale::FIXED,
-                commit_time: Duration::ZERO,
             },
             operation: KeyOperation::new(KeyAction::Step(Box::new(step.clone()))),
             wait_for_owners: false,
@@ -138,11 +137,6 @@ pub(crate) fn outcome_of_round(
         Ok(OperationOutcome::Decided { result, .. }) => match result {
             OperationResult::Read(record) => Ok(StepReply::Found(record)),
             OperationResult::Step { result, .. } => Ok(StepReply::Applied(*result)),
-            // A commit to a key has the results of a conditional write.
-            OperationResult::Written { .. } | OperationResult::ConditionFailed { .. } => {
-                let was_stored = result.written().is_some();
-                Ok(StepReply::Applied(StepResult::Delivered { was_stored }))
-            }
             _ => Err(refused_step(Refusal::Malformed, cx)),
         },
         Ok(OperationOutcome::Failed { failure, .. }) => Err(failure),

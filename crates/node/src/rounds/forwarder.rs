@@ -25,10 +25,7 @@ mod reply;
 mod serve;
 mod take_back;
 
-use std::{
-    collections::VecDeque,
-    time::{Duration, Instant},
-};
+use std::{collections::VecDeque, time::Instant};
 
 use quorate_planted::{buggify, planted};
 use quorate_quorum::{
@@ -142,7 +139,7 @@ impl Forwarder {
         proposer: &mut Proposer,
         cx: &mut Context<'_>,
     ) {
-        let Header { request, quorum, began, mode, deadline, scale, commit_time, .. } = new.header;
+        let Header { request, quorum, began, mode, deadline, scale, .. } = new.header;
         let wait_for_owners = new.wait_for_owners;
         let is_outbid = matches!(earlier, Earlier::Outbid);
         let may_fall_back = is_outbid || (mode == Mode::Default && new.operation.is_blind_write());
@@ -179,7 +176,7 @@ impl Forwarder {
             Some(_) => Sender::Step { id: request },
             None => Sender::Client { request },
         };
-        let retry = RetryState::with_commit_time(commit_time);
+        let retry = RetryState::default();
         let mut pending =
             PendingOperation { sender, key, operation, began, deadline, scale, retry };
         self.ensure_ticket(&mut pending, cx);
@@ -358,7 +355,6 @@ impl Forwarder {
                 began,
                 deadline,
                 scale,
-                commit_time: Duration::ZERO,
             },
         };
         let mut write = ClientOperation { header, operation, wait_for_owners: false };

@@ -1,9 +1,6 @@
 //! An operation on its way to a round, with the state that lets it be retried without taking effect twice.
 
-use std::{
-    mem,
-    time::{Duration, Instant},
-};
+use std::time::Instant;
 
 use quorate_quorum::{
     Outcome, PutError, Quorum,
@@ -43,7 +40,7 @@ pub(crate) enum Sender {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RetryState {
-    /// `None` for a read, for a step that can be repeated, and below level 5.
+    /// `None` for a read, for a step of a transaction, and below level 5.
     pub(super) ticket: Option<Ticket<Timestamp, Version>>,
     pub(super) route: Route,
     /// The results of its attempts, here or at a peer. The record lists the one that has taken effect, but not always with its result.
@@ -57,17 +54,11 @@ pub(crate) struct RetryState {
     /// Why a round has failed that the operation was in or waited for, if owners are overloaded or the clocks disagree. A later
     /// attempt may time out before it learns that.
     earlier_refusal: Option<Refusal>,
-    /// What is left of its [`commit_time`](crate::request::header::Header::commit_time).
-    commit_time: Duration,
 }
 
 impl RetryState {
     pub(super) fn new(ticket: Option<Ticket<Timestamp, Version>>) -> Self {
         Self { ticket, ..Self::default() }
-    }
-
-    pub(super) fn with_commit_time(commit_time: Duration) -> Self {
-        Self { commit_time, ..Self::default() }
     }
 
     /// Remembers why a round has failed, if that cause is likely to last.
@@ -174,24 +165,12 @@ impl PendingOperation {
         self.retry.ticket.is_some_and(|it| it.doubt.is_some())
     }
 
-    /// Extends the deadline of a pop that has timed out and may have taken an element. Returns whether that has added time. Its
-    /// ticket lets a retry find the element, which a worker would otherwise lose.
-    pub(super) fn use_commit_time(&mut self, outcome: &Result<OperationOutcome, Refusal>) -> bool {
-        let has_timed_out = matches!(
-            outcome,
-            Ok(OperationOutcome::Failed { failure, .. }) if matches!(failure.error, PutError::TimedOut { .. })
-        );
-        if !has_timed_out || !self.is_in_doubt() || self.retry.commit_time.is_zero() {
-            return false;
-        }
-        self.deadline += mem::take(&mut self.retry.commit_time);
-        true
-    }
-
     /// The lowest timestamp of a round that may apply the operation.
     pub(super) fn valid_from(&self) -> Timestamp {
-        let from = self.retry.ticket.map_or(Timestamp::ZERO, |it| it.from);
-        self.operation.step().map_or(from, |step| step.above().max(from))
+        match self.operation.step() {
+            Some(step) => step.above(),
+            None => self.retry.ticket.map_or(Timestamp::ZERO, |it| it.from),
+        }
     }
 
     /// Remembers the result of an attempt that has not reached a majority, if its record has listed the operation.

@@ -19,7 +19,7 @@ use crate::{
 const MIN_NUMBERS: u16 = 256;
 /// How many of its journals a member of a replica group owns on average. It then almost certainly owns one for each of its 16 attempts.
 const OWNED_IN_GROUP: f64 = 48.0;
-/// The writes of a commit are dropped this long after they have reached their keys, unless the next commit replaces them.
+/// The writes of a commit are dropped once its journal has been idle for this long. Otherwise the next commit replaces them.
 const CLEAR_AFTER: Duration = Duration::from_millis(500);
 /// If taking a journal lasts longer, another one is taken too.
 const TAKE_PATIENCE: Duration = Duration::from_millis(100);
@@ -40,8 +40,6 @@ struct Journal {
     last_attempt: u64,
     /// The attempt whose writes it still has.
     uncleared: Option<u64>,
-    /// When those are dropped. Later attempts that store nothing in it do not delay that.
-    clear_at: Instant,
     /// The unlocks for an earlier process that have not been sent yet.
     unsent: VecDeque<(Key, Step)>,
 }
@@ -168,7 +166,6 @@ impl Journals {
                     since: now,
                     last_attempt: 0,
                     uncleared: None,
-                    clear_at: now + CLEAR_AFTER,
                     unsent: VecDeque::new(),
                 };
                 self.0.insert(number, new);
@@ -226,10 +223,7 @@ impl Journals {
     pub(super) fn release(&mut self, number: u16, committed: Option<u64>, now: Instant) {
         if let Some(journal) = self.0.get_mut(&number) {
             (journal.state, journal.since) = (State::Idle, now);
-            if committed.is_some() {
-                journal.uncleared = committed;
-                journal.clear_at = now + CLEAR_AFTER;
-            }
+            journal.uncleared = committed.or(journal.uncleared);
         }
     }
 
@@ -255,7 +249,7 @@ impl Journals {
     /// The journals that are due to be cleared, each with the attempt whose writes it has.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<(Key, u64)> {
         let idle = self.0.values_mut().filter(|it| it.state == State::Idle);
-        let due = idle.filter(|it| it.clear_at <= now);
+        let due = idle.filter(|it| it.since + CLEAR_AFTER <= now);
         due.filter_map(|it| Some((it.key.clone(), it.uncleared.take()?))).collect()
     }
 
@@ -270,19 +264,6 @@ mod tests {
     use quorate_ring::RingNode;
 
     use super::*;
-
-    #[test]
-    fn attempts_that_store_nothing_in_a_journal_do_not_keep_its_old_writes() {
-        let mut surroundings = crate::testing::Surroundings::new(1);
-        let (start, mut journals) = (surroundings.now.instant, Journals::default());
-        let Choice::Take { number, key } = journals.choose(&surroundings.context()) else {
-            panic!("it takes no journal");
-        };
-        journals.release(number, Some(7), start);
-        journals.release(number, None, start + CLEAR_AFTER / 2);
-        assert_eq!(journals.take_due(start + CLEAR_AFTER / 2), []);
-        assert_eq!(journals.take_due(start + CLEAR_AFTER), [(key, 7)]);
-    }
 
     #[test]
     fn each_node_of_a_large_grouped_cluster_owns_16_of_its_journals() {

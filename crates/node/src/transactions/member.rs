@@ -194,11 +194,6 @@ impl Member {
         true
     }
 
-    /// How long it can wait for a commit that has begun.
-    pub(super) fn time_to_commit(&self, now: Instant) -> Duration {
-        self.deadline.saturating_duration_since(now) + self.program.commit_time
-    }
-
     fn add_time(&mut self, request: u64, added: Duration, cx: &mut Context<'_>) {
         cx.clear_timer(self.deadline, TransactionsTimer::Transaction(request));
         self.timeout += added;

@@ -232,15 +232,15 @@ impl Waiters {
             let (request, index) = (entry.request, usize::from(entry.index));
             let waiter = self.waiters.get_mut(&request).expect("it is open");
             if waiter.offer(index, &mut supply, version) == Offer::Release {
-                released.push((request, index, waiter.keys[index].demand.clone()));
+                released.push((request, waiter.keys[index].demand.clone()));
             } else if waiter.is_done() {
                 done.push(request);
             }
         }
-        for (request, index, demand) in released {
+        for (request, demand) in released {
             self.line(key).turns.insert(request, demand);
             self.turns.insert(request, key.clone());
-            let waited = self.remove(request, cx).into_reply(Some(index));
+            let waited = self.remove(request, cx).into_reply(true);
             self.line(key).hold_release(request, waited);
         }
         self.send_releases(key, cx);
@@ -278,7 +278,7 @@ impl Waiters {
                 self.lines.get_mut(&waited.key).expect("it is in line").note_timeout(waited);
             }
         }
-        let waited = self.remove(request, cx).into_reply(None);
+        let waited = self.remove(request, cx).into_reply(false);
         cx.reply(request, Reply::Waited(waited));
     }
 
@@ -417,11 +417,9 @@ impl Waiter {
         }
     }
 
-    /// `turn` is the position of the key that has released it, if any.
-    fn into_reply(self, turn: Option<usize>) -> Waited {
+    fn into_reply(self, is_released: bool) -> Waited {
         Waited {
-            is_released: turn.is_some(),
-            is_at_first_key: turn == Some(0),
+            is_released,
             is_awaited: false,
             has_seen_nothing: self.has_seen_nothing,
             keys: self.keys,

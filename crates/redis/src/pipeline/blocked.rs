@@ -53,7 +53,6 @@ pub(super) struct Blocked {
     since: Instant,
     deadline: Option<Instant>,
     phase: Phase,
-    scope: Scope,
     /// Whether the node has the command in its lines, or keeps elements for its turn.
     has_joined: bool,
     /// Whether the keys were found to have nothing for it. Until then, a timeout would be a wrong reply.
@@ -77,16 +76,6 @@ enum Phase {
     Released,
     Attempting,
     Done(Reply),
-}
-
-/// The keys that the next or the running attempt uses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Scope {
-    AllKeys,
-    /// The first of several keys has released the command.
-    FirstKey,
-    /// All keys, after another client has emptied the first.
-    AllKeysAfterMiss,
 }
 
 enum Step {
@@ -160,8 +149,7 @@ impl Blocked {
         }))
     }
 
-    fn wait_ended(&mut self, waited: Waited) {
-        let Waited { is_released, is_at_first_key, has_seen_nothing, keys, .. } = waited;
+    fn wait_ended(&mut self, Waited { is_released, has_seen_nothing, keys, .. }: Waited) {
         // Attempts that keep failing count as one failure, although a release precedes each.
         if !is_released || (has_seen_nothing && !self.has_seen_nothing) {
             self.retry = Retry::default();
@@ -169,8 +157,6 @@ impl Blocked {
         self.has_seen_nothing |= has_seen_nothing;
         self.is_blocked |= !is_released;
         self.keys = keys;
-        let is_alone = is_at_first_key && self.command.tries_first_key_alone();
-        self.scope = if is_alone { Scope::FirstKey } else { Scope::AllKeys };
         self.phase = if is_released { Phase::Released } else { Phase::Ready };
     }
 
@@ -188,17 +174,9 @@ impl Blocked {
         }
     }
 
-    fn attempt(&self) -> Command {
-        match self.scope {
-            Scope::FirstKey => self.command.first_key_attempt(),
-            Scope::AllKeys | Scope::AllKeysAfterMiss => self.command.attempt(&self.keys),
-        }
-    }
-
     /// Lets a transaction lock the first key that has had elements at once, instead of reading all keys twice to find it.
     fn expect_pop(&self, plan: &mut Plan) {
-        let mut keys = self.keys.iter().skip(usize::from(self.scope == Scope::AllKeysAfterMiss));
-        let first = keys.find(|it| !it.demand.is_new() && it.empty_at.is_none());
+        let first = self.keys.iter().find(|it| !it.demand.is_new() && it.empty_at.is_none());
         if let (Some(AcrossKeys::Atomic(operation)), Some(first)) = (&mut plan.across_keys, first)
             && !operation.is_read_only()
         {
@@ -217,13 +195,6 @@ impl Blocked {
                 self.phase = Phase::Ready;
             }
         );
-        planted!(FirstKeyMissEndsTurn, self.scope = Scope::AllKeys);
-        // The later keys may have elements. Waiting again instead could starve them while others keep winning the first.
-        if self.scope == Scope::FirstKey && matches!(self.phase, Phase::Ready) {
-            self.scope = Scope::AllKeysAfterMiss;
-            self.phase = Phase::Released;
-            return;
-        }
         self.keys.iter_mut().for_each(|it| it.demand.note_empty());
         (self.has_seen_nothing, self.retry) = (true, Retry::default());
     }
@@ -265,7 +236,6 @@ impl<T> Pipeline<T> {
             deadline: command.timeout.and_then(|it| now.checked_add(it)),
             command,
             phase: Phase::Ready,
-            scope: Scope::AllKeys,
             has_joined: false,
             has_seen_nothing: false,
             is_blocked: false,
@@ -325,14 +295,16 @@ impl<T> Pipeline<T> {
         let step = loop {
             match blocked.next_step(now) {
                 None => break None,
-                Some(Step::Attempt) => match plan(&blocked.command, blocked.attempt()) {
-                    Ok(mut plan) => {
-                        blocked.expect_pop(&mut plan);
-                        let progress = self.start(self.first, blocked.command.database, plan);
-                        self.replace_state(State::Running(progress));
+                Some(Step::Attempt) => {
+                    match plan(&blocked.command, blocked.command.attempt(&blocked.keys)) {
+                        Ok(mut plan) => {
+                            blocked.expect_pop(&mut plan);
+                            let progress = self.start(self.first, blocked.command.database, plan);
+                            self.replace_state(State::Running(progress));
+                        }
+                        Err(error) => blocked.failed(error, &self.retries, now),
                     }
-                    Err(error) => blocked.failed(error, &self.retries, now),
-                },
+                }
                 Some(Step::Reply(reply)) => {
                     self.effects.may_have_written |= !reply.is_retryable();
                     self.replace_state(State::Done(reply));

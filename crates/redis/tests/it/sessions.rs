@@ -5,13 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_redis::{
     Action, Change, Command, Environment, Host, Operation, Reply, Script, ScriptEngine, ServerInfo,
-    Session, Value, Watch, internal::Rights,
+    Session, Value, Watch,
 };
 
 use crate::frame::words;
 
 /// Accepts the passwords `all`, `reader` and `app`. The last one allows only the keys under `app/`.
-/// Only a client that starts with the token `transactions` has transactions of several keys.
 #[derive(Default)]
 pub(crate) struct Tokens(pub(crate) Option<Bytes>);
 
@@ -46,11 +45,6 @@ impl Host for Tokens {
 
     fn splits_transactions(&self) -> bool {
         false
-    }
-
-    fn transaction_rights(&self) -> Option<Rights> {
-        let has_transactions = self.0.as_deref() == Some(b"transactions");
-        has_transactions.then(|| Rights { prefix: Bytes::new(), may_write: true })
     }
 
     fn info(&self) -> ServerInfo {

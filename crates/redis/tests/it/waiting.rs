@@ -28,10 +28,6 @@ impl Connection {
         Self { session, tokens: Tokens(Some("all".into())), pipeline, now: Instant::now() }
     }
 
-    fn with_transactions() -> Self {
-        Self { tokens: Tokens(Some("transactions".into())), ..Self::new(true) }
-    }
-
     fn send(&mut self, line: &str) {
         let command = Command::new(words(line)).unwrap();
         if let Some(blocking) = self.session.blocking(&command, &self.tokens) {
@@ -92,8 +88,7 @@ impl Connection {
 
 fn waited(keys: Vec<WaitedKey>, is_released: bool) -> Result<Waited, Reply> {
     let has_seen_nothing = keys.iter().all(|it| it.empty_at.is_some());
-    let is_at_first_key = is_released && keys[0].empty_at.is_none();
-    Ok(Waited { is_released, is_at_first_key, is_awaited: false, has_seen_nothing, keys })
+    Ok(Waited { is_released, is_awaited: false, has_seen_nothing, keys })
 }
 
 fn popped() -> Completion {
@@ -120,59 +115,6 @@ fn nothing_ends_a_command_during_its_attempt() {
         connection.end(attempt, popped());
         assert_eq!((connection.steps(), connection.reply()), (vec![WaitStep::Leave], element()));
     }
-}
-
-#[test]
-fn a_pop_that_its_first_key_releases_needs_no_transaction() {
-    for (line, expected) in [
-        ("BRPOP q later 0", "lmpop 1 q right"),
-        ("BLMPOP 0 3 q later q LEFT COUNT 2", "lmpop 1 q LEFT COUNT 2"),
-        ("BZPOPMIN q later 0", "zmpop 1 q min"),
-        ("BZMPOP 0 2 q later MAX", "zmpop 1 q MAX"),
-    ] {
-        let mut connection = Connection::with_transactions();
-        connection.send(line);
-        let wait = connection.joins();
-        let attempt = connection.release(wait).unwrap();
-        assert_eq!(attempt.operation.commands()[0].args(), words(expected));
-    }
-}
-
-#[test]
-fn a_move_and_a_pop_that_a_later_key_releases_are_transactions() {
-    for (line, first_empty_at) in
-        [("BLMOVE q other LEFT LEFT 0", None), ("BLPOP q later 0", Some(None))]
-    {
-        let mut connection = Connection::with_transactions();
-        connection.send(line);
-        let mut wait = connection.joins();
-        wait.keys[0].empty_at = first_empty_at;
-        assert!(connection.release(wait).is_none());
-        assert_eq!(connection.pipeline.next_transaction().unwrap().operation.keys().len(), 2);
-    }
-}
-
-#[test]
-fn a_pop_whose_first_key_was_emptied_tries_all_keys_in_the_same_turn() {
-    let miss = || {
-        let mut connection = Connection::with_transactions();
-        connection.send("BLPOP q later 1");
-        let mut wait = connection.joins();
-        Supply::of(None).offer(&mut wait.keys[0].demand);
-        let attempt = connection.release(wait).unwrap();
-        connection.now += 2_000 * MS;
-        connection.end(attempt, Completion::Applied(vec![Reply::NullArray]));
-        connection
-    };
-    let mut connection = miss();
-    assert_eq!((connection.steps(), connection.reply()), (vec![], None));
-    let operation = connection.pipeline.next_transaction().unwrap().operation;
-    assert_eq!(operation.commands()[0].args(), words("lmpop 2 q later left"));
-    assert!(operation.keys().iter().all(|(_, it)| !it.expects_write), "it locks an empty key");
-
-    let mut connection = miss();
-    connection.pipeline.interrupt(Interruption::Close);
-    assert_eq!(connection.steps(), [WaitStep::Leave, WaitStep::Close]);
 }
 
 #[test]

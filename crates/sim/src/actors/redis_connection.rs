@@ -72,23 +72,12 @@ struct OpenHost;
 
 /// Runs one command on a new connection, while no other client uses the world. Returns its reply.
 pub(crate) fn run_alone(world: &mut World, node: usize, line: &str) -> Reply {
-    run_alone_with(world, node, line, |_| {})
-}
-
-/// Like [`run_alone`], but calls `before_step` before each event of the world.
-pub(crate) fn run_alone_with(
-    world: &mut World,
-    node: usize,
-    line: &str,
-    before_step: impl Fn(&mut World),
-) -> Reply {
     let mut connection = Connection::new(0, node, world.config.requests.timeout);
     connection.send(0, &[line.to_owned()]);
     connection.advance(world);
     while !connection.is_idle() {
         let mut requests = connection.started.keys().copied().chain(connection.wait);
         let Some(result) = requests.find_map(|it| world.take_result(it)) else {
-            before_step(world);
             world.step();
             continue;
         };

@@ -123,7 +123,7 @@ pub(crate) fn sibling_replaces_a_lock(cluster: &mut Scripted) {
     write_sibling_alone(cluster, write("old"));
     let item =
         TransactionItem::new(key(), ItemAction::Put { value: "later".into(), media_type: None });
-    cluster.world.submit(1, Command::Transaction(TransactionCommand::new(with_second_write(item))));
+    cluster.world.submit(1, Command::Transaction(TransactionCommand::new(vec![item])));
     cluster.wait_until("it commits", |it| {
         it.records(2).iter().any(|(_, it)| it.is_journal() && it.is_unfinished())
     });
@@ -134,12 +134,6 @@ pub(crate) fn sibling_replaces_a_lock(cluster: &mut Scripted) {
     cluster.wait_ms(3 * SETTLE_MS);
     cluster.world.start_all([1]);
     check_ends_with(cluster, "later");
-}
-
-/// Adds a write of another key, so that the transaction commits to its journal.
-#[cfg(test)]
-fn with_second_write(item: TransactionItem) -> Vec<TransactionItem> {
-    vec![item, super::transactions::put(&Key::new("second").expect("a short key"))]
 }
 
 fn write_sibling_alone(cluster: &mut Scripted, old: WriteCommand) {
@@ -172,8 +166,8 @@ pub(crate) fn write_follows_a_forgotten_round(cluster: &mut Scripted) {
 pub(crate) fn write_meets_an_old_lock(cluster: &mut Scripted) {
     begin(cluster, 3);
     let delete = || {
-        let item = TransactionItem::new(key(), ItemAction::Delete);
-        let mut command = TransactionCommand::new(with_second_write(item));
+        let mut command =
+            TransactionCommand::new(vec![TransactionItem::new(key(), ItemAction::Delete)]);
         command.options.timeout = Some(std::time::Duration::from_secs(20));
         Command::Transaction(command)
     };

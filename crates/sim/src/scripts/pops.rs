@@ -45,34 +45,6 @@ pub(crate) fn node_hangs_during_pops(cluster: &mut Scripted) {
     }
 }
 
-/// The write of a pop on two queues is held back for twice the default timeout, and the worker still gets its job. That holds for
-/// the update of the first queue, and for the transaction that the second needs.
-#[cfg(test)]
-pub(crate) fn write_of_a_pop_is_slow(cluster: &mut Scripted) {
-    use crate::actors::redis_connection::{run_alone, run_alone_with};
-
-    cluster.begin(3, 0);
-    for queue in ["first", "second"] {
-        run_alone(&mut cluster.world, 0, &format!("RPUSH {queue} job"));
-        cluster.wait_ms(3_000);
-        let held_until = cluster.world.now() + 2 * cluster.world.config.requests.timeout;
-        hold(cluster, |from, _, request| match request {
-            PeerRequest::Put { record, .. } | PeerRequest::PutAndPromise { record, .. } => {
-                from == 0 && !record.is_locked() && !record.is_journal()
-            }
-            _ => false,
-        });
-        let reply = run_alone_with(&mut cluster.world, 0, "BRPOP first second 0", |world| {
-            if world.now() >= held_until {
-                world.holds_back = None;
-            }
-        });
-        assert!(cluster.world.now() >= held_until, "the write was not held back");
-        let bulk = |text: &'static str| quorate_redis::Reply::Bulk(text.into());
-        assert_eq!(reply, quorate_redis::Reply::Array(vec![bulk(queue), bulk("job")]));
-    }
-}
-
 /// An element arrives after a waiter's node has read the empty list, and before the owners get its watch.
 pub(crate) fn push_overtakes_a_watch(cluster: &mut Scripted) {
     retries::begin(cluster);

@@ -24,7 +24,7 @@ pub(crate) fn holder_restarts_between_unlocks(cluster: &mut Scripted) {
     cluster.world.holds_back = None;
     cluster.world.start_all([0]);
     wait_ms(cluster, 300);
-    cluster.execute(0, transaction([put(&keys.other), put(&keys.late_neighbor)]));
+    cluster.execute(0, transaction([put(&keys.other)]));
     check_whole(cluster, &keys);
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn unlock_fails_before_the_next_commit(cluster: &mut Scripted) {
     let armed = fail_next_steps(2);
     wait_ms(cluster, 60);
     drop(armed);
-    cluster.execute(0, transaction([put(&keys.other), put(&keys.late_neighbor)]));
+    cluster.execute(0, transaction([put(&keys.other)]));
     cluster.world.end(0, Loss::Process);
     check_whole(cluster, &keys);
     cluster.world.start_all([0]);
@@ -111,7 +111,7 @@ pub(crate) fn commit_arrives_after_a_release(cluster: &mut Scripted) {
 /// A commit times out, and then reaches the journal. Its node ends before it has unlocked the late key.
 pub(crate) fn commit_arrives_after_its_timeout(cluster: &mut Scripted) {
     let keys = begin(cluster);
-    cluster.execute(0, transaction([put(&keys.other), put(&keys.late_neighbor)]));
+    cluster.execute(0, transaction([put(&keys.other)]));
     hold(cluster, |from, _, request| from == 0 && is_for(request, b"\xff"));
     let items = vec![put(&keys.early), put(&keys.late)];
     cluster.world.submit(0, Command::Transaction(TransactionCommand::new(items)));
@@ -123,110 +123,6 @@ pub(crate) fn commit_arrives_after_its_timeout(cluster: &mut Scripted) {
     cluster.world.end(0, Loss::Process);
     check_whole(cluster, &keys);
     cluster.world.start_all([0]);
-}
-
-/// An attempt with one write has passed its reads. Another node releases its lock and adds to the key before that write arrives.
-pub(crate) fn key_commit_arrives_after_a_release(cluster: &mut Scripted) {
-    let keys = begin(cluster);
-    cluster.execute(0, transaction([put(&keys.other)]));
-    hold(cluster, |from, _, request| from == 0 && is_read(request));
-    let first = cluster.world.submit(0, transaction([add(&keys.late)]));
-    wait_ms(cluster, 30);
-    hold(cluster, |from, _, it| from == 0 && is_for(it, b"late") && !is_read(it));
-    wait_ms(cluster, 20);
-    cluster.world.pause(0, Duration::from_millis(400));
-    let second = cluster.world.submit(keys.bystanders[0], transaction([add(&keys.late)]));
-    wait_ms(cluster, 390);
-    check_both_adds(cluster, [first, second]);
-}
-
-/// A node is cut off during a transaction with one write, a little later in each round, while another node adds to the same key.
-#[cfg(test)]
-pub(crate) fn holder_is_cut_off_during_key_commits(cluster: &mut Scripted) {
-    cluster.begin(3, 0);
-    for (round, key) in (0..40).zip(super::plain_keys()) {
-        cluster.execute(0, transaction([add(&key)]));
-        let mut command = TransactionCommand::new(vec![add(&key)]);
-        command.options.timeout = Some(Duration::from_secs(if round % 2 == 0 { 3 } else { 20 }));
-        let request = cluster.world.submit(0, Command::Transaction(command));
-        cluster.world.run_for(Duration::from_micros(250) * round);
-        cluster.part(&[0], &[1, 2]);
-        let other = sum_of(cluster.execute(1, transaction([add(&key)])));
-        wait_ms(cluster, 500);
-        cluster.world.join_all();
-        let has_succeeded = sum_of(cluster.reply_to(request)).is_some();
-        wait_ms(cluster, 2_000);
-        let last = sum_of(cluster.execute(1, transaction([add(&key)])));
-        if other.is_none() || !(last == Some(4) || (last == Some(3) && !has_succeeded)) {
-            cluster.world.breaks(format!("[serializable] four adds to {key} end at {last:?}"));
-        }
-    }
-}
-
-/// The only write of an attempt is stored after its journal was closed. Its node loses the link to the key's coordinator before it
-/// learns that, and sends the write again.
-pub(crate) fn key_commit_is_sent_again(cluster: &mut Scripted) {
-    let (keys, request) = store_key_commit_after_close(cluster);
-    let owners = cluster.world.owners_of(&keys.late);
-    cluster.part(&[0], &[owners[1]]);
-    cluster.world.start_all([owners[0]]);
-    wait_ms(cluster, 3_000);
-    cluster.world.join_all();
-    check_added_once(cluster, request, &keys.late);
-}
-
-/// The only write of an attempt is stored after its journal was closed. The owners of the key end before they have acknowledged it.
-pub(crate) fn key_commit_has_no_outcome(cluster: &mut Scripted) {
-    let (keys, request) = store_key_commit_after_close(cluster);
-    let owners = cluster.world.owners_of(&keys.late);
-    for &owner in &owners[1..] {
-        cluster.world.end(owner, Loss::Process);
-    }
-    wait_ms(cluster, 3_000);
-    cluster.world.start_all(owners);
-    check_added_once(cluster, request, &keys.late);
-}
-
-/// Runs a transaction that adds 1 to the late key until a majority has stored its write. Its first owner has closed its journal,
-/// and is down.
-fn store_key_commit_after_close(cluster: &mut Scripted) -> (Keys, u64) {
-    let keys = begin(cluster);
-    cluster.execute(0, transaction([put(&keys.other)]));
-    hold(cluster, |from, _, request| from == 0 && is_read(request));
-    let request = cluster.world.submit(0, transaction([add(&keys.late)]));
-    wait_ms(cluster, 30);
-    hold(cluster, |from, _, it| from == 0 && is_for(it, b"late") && !is_read(it));
-    wait_ms(cluster, 20);
-
-    // A reader closes the journal, and ends before it has released the lock.
-    let mut stored = cluster.world.records(0).into_iter();
-    let (journal, open) = stored.find(|it| it.1.is_journal()).expect("it has taken one");
-    let reader = cluster.world.owners_of(&keys.late)[0];
-    cluster.world.submit(reader, atomic(Command::Read(ReadCommand::new(keys.late.clone()))));
-    cluster.wait_until("a majority has closed the journal", |world| {
-        records(world, &journal).flatten().filter(|it| it.version > open.version).count() > 1
-    });
-    cluster.world.end(reader, Loss::Process);
-
-    cluster.world.holds_back = None;
-    cluster.wait_until("a majority has stored the write", |world| {
-        records(world, &keys.late).flatten().filter(|it| !it.is_locked()).count() > 1
-    });
-    (keys, request)
-}
-
-/// Checks that a transaction whose add was stored is neither repeated nor reported as rejected.
-fn check_added_once(cluster: &mut Scripted, request: u64, key: &Key) {
-    if let Some(Reply::WriteFailed { failure, .. }) = cluster.reply_to(request)
-        && failure.error.outcome() == quorate_quorum::Outcome::Rejected
-    {
-        cluster.world.breaks("[serializable] a rejected add has taken effect".to_owned());
-    }
-    wait_ms(cluster, 2_000);
-    let sum = sum_of(cluster.execute(1, transaction([add(key)])));
-    if sum != Some(2) {
-        cluster.world.breaks(format!("[serializable] two adds end at {sum:?}"));
-    }
 }
 
 /// The commit of a Redis transaction takes twice the default timeout. Its client still gets the result.
@@ -411,10 +307,10 @@ pub(crate) fn erased_lock_is_replaced(cluster: &mut Scripted) {
         0 => is_read(request),
         _ => from == 2 && is_for(request, b"\xff"),
     });
-    let first = cluster.world.submit(0, transaction([add(&keys.late), put(&keys.other)]));
+    let first = cluster.world.submit(0, transaction([add(&keys.late)]));
     wait_ms(cluster, 25);
     cluster.execute(1, Command::Write(WriteCommand::new(keys.late.clone(), Some("0".into()))));
-    let second = cluster.world.submit(2, transaction([add(&keys.late), put(&keys.early)]));
+    let second = cluster.world.submit(2, transaction([add(&keys.late)]));
     wait_ms(cluster, 25);
     hold(cluster, |from, _, request| from == 2 && is_for(request, b"\xff"));
     wait_ms(cluster, 50);
@@ -668,13 +564,6 @@ fn check_both_adds(cluster: &mut Scripted, requests: [u64; 2]) {
     if one == other {
         cluster.world.breaks("[serializable] an add is lost".to_owned());
     }
-}
-
-/// The result of a transaction with one add, if it has succeeded.
-fn sum_of(reply: Option<Reply>) -> Option<i64> {
-    let Reply::Committed(results) = reply? else { return None };
-    let ItemResult::Written { value, .. } = &results[0] else { return None };
-    quorate_record::parse_integer(value.as_ref()?)
 }
 
 fn delete_and_purge(cluster: &mut Scripted, key: &Key) {

@@ -54,12 +54,6 @@ pub(super) fn put_step(step: &Step, out: &mut Vec<u8>) {
             put_sized(&publication.encode(), out);
             put_timestamp(above, out);
         }
-        Step::CommitToKey { lock, above, write } => {
-            out.push(10);
-            put_version(lock, out);
-            put_timestamp(above, out);
-            put_record(write, out);
-        }
     }
 }
 
@@ -87,11 +81,6 @@ pub(super) fn read_step(input: &mut Cursor<'_>) -> Option<Option<Step>> {
         [9] => Step::Publish {
             publication: Publication::decode(read_bytes(input)?).ok()?,
             above: read_timestamp(input)?,
-        },
-        [10] => Step::CommitToKey {
-            lock: read_version(input)?,
-            above: read_timestamp(input)?,
-            write: read_record(input)?,
         },
         _ => return Some(None),
     }))
@@ -205,10 +194,6 @@ mod tests {
         };
         for (message, expected) in [
             (step(Step::Read), "06 00".into()),
-            (
-                step(Step::CommitToKey { lock: version, above: at, write: record.clone() }),
-                format!("06 0a {v} {t} {v} 0000"),
-            ),
             (step(Step::Lock(lock.holder)), format!("06 01 {holder}")),
             (
                 step(Step::Unlock { lock: version, above: at, write: Some(record) }),

@@ -413,7 +413,6 @@ fn a_read_from_the_fast_path_goes_on_whichever_replica_it_has_contacted() {
                 began: now,
                 deadline: now + TIMEOUT,
                 scale: TimeoutScale::FIXED,
-                commit_time: std::time::Duration::ZERO,
             },
             own: own.clone(),
             to: contacted,

@@ -6,16 +6,7 @@ use crate::{
 
 fn header(quorum: Quorum, mode: Mode, began: Instant) -> Header {
     let (deadline, scale) = (began + 800 * MS, TimeoutScale::FIXED);
-    Header {
-        request: 7,
-        key: key("cat"),
-        quorum,
-        mode,
-        began,
-        deadline,
-        scale,
-        commit_time: std::time::Duration::ZERO,
-    }
+    Header { request: 7, key: key("cat"), quorum, mode, began, deadline, scale }
 }
 
 /// The events of an atomic read that finds the newest record only here, and whose write-backs have this outcome.

@@ -36,9 +36,6 @@ impl Forwarder {
     ) {
         let has_less_doubt = self.taken_back.clear_doubts(&mut pending.retry);
         let outcome = pending.final_outcome(outcome, cx);
-        if pending.use_commit_time(&outcome) {
-            return self.retry_elsewhere(pending, proposer, cx);
-        }
         let is_default =
             pending.client_request().is_some_and(|it| self.fallbacks.contains_key(&it));
         let pending = match &outcome {

@@ -29,7 +29,7 @@ pub(super) enum Rank {
 impl Rank {
     pub(super) fn of(pending: &PendingOperation) -> Self {
         match pending.operation.step() {
-            Some(Step::Unlock { .. } | Step::CommitToKey { .. }) => Self::Unlock,
+            Some(Step::Unlock { .. }) => Self::Unlock,
             Some(Step::Lock(holder)) => Self::Lock(*holder),
             _ => Self::Other,
         }

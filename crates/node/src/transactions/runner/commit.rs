@@ -1,14 +1,13 @@
 //! Commits the writes of an attempt to its journal, and carries them to their keys.
 //!
-//! [`phase`] has the states and the decisions. This file sends the steps, and counts them. [`to_key`] has the shortcut for one write.
+//! [`phase`] has the states and the decisions. This file sends the steps, and counts them.
 
 mod phase;
-mod to_key;
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
 use quorate_planted::planted;
-use quorate_quorum::{Outcome, internal::CommitOutcome};
+use quorate_quorum::Outcome;
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, internal::LockHolder};
 
 use self::phase::{
@@ -54,8 +53,6 @@ pub(super) struct Finishing {
     timeout: Duration,
     phase: Phase,
     audience: Audience,
-    /// Whether a commit to its key may have taken effect, even if the journal is closed.
-    is_in_doubt: bool,
 }
 
 impl Finishing {
@@ -115,7 +112,6 @@ impl Runner {
             timeout: running.timeout,
             phase: Phase::Committing,
             audience: Audience::ThisNode,
-            is_in_doubt: false,
         };
         self.finishing.insert(id, finishing);
         if writes.is_empty() {
@@ -123,10 +119,7 @@ impl Runner {
             return self.unlock(id, JournalState::default(), cx);
         }
         let commit = JournalState { closed: attempt, committed: attempt, greatest, writes };
-        let needs_journal =
-            self.finishing[&id].is_large || to_key::needs_journal(&commit, cx.level);
         match self.propose_commit(id, cx) {
-            0 if !needs_journal => self.commit_to_key(id, commit, cx),
             0 => self.send_commit(id, commit, cx),
             open_proposals => {
                 let finishing = self.finishing.get_mut(&id).expect("it is finishing");
@@ -197,7 +190,6 @@ impl Runner {
                 let Step::Commit(commit) = step.step else { unreachable!("it has matched") };
                 self.commit_ended(id, commit, &journal, cx);
             }
-            (outcome, Step::CommitToKey { .. }) => self.key_commit_ended(id, &outcome, cx),
             (Ok(_), Step::Unlock { write, .. }) => self.unlock_ended(id, write.is_some(), cx),
             // No write depends on this unlock, so a resolver can finish it.
             (Err(_), Step::Unlock { write: None, .. }) if step.failures > 0 => {
@@ -238,11 +230,8 @@ impl Runner {
         debug_assert!(finishing.is_committing(), "an attempt has only one outcome");
         let number = finishing.holder.journal.number;
         let attempt = finishing.holder.attempt;
-        let outcome = match journal.outcome(attempt) {
-            CommitOutcome::Aborted if finishing.is_in_doubt => CommitOutcome::Unknown,
-            outcome => outcome,
-        };
-        let next = after_commit(outcome, finishing.audience, attempt, journal.closed);
+        let next =
+            after_commit(journal.outcome(attempt), finishing.audience, attempt, journal.closed);
         let AfterCommit::GiveUp(member_fate, journal_fate) = next else {
             for request in &finishing.requests {
                 if let Some(member) = self.members.get_mut(request)
@@ -328,17 +317,9 @@ impl Runner {
         if !was_last_write {
             return;
         }
-        self.acknowledge(requests, cx);
-        self.release_journal(journal.number, Some(attempt), cx);
-        self.dispatch(cx);
-    }
-
-    /// Replies to the transactions of an attempt whose writes have reached their keys.
-    fn acknowledge(&mut self, requests: Vec<u64>, cx: &mut Context<'_>) {
         for request in requests {
             if let Some(mut member) = self.remove(request, cx)
-                && let Place::Committed(reply) | Place::Committing { reply, .. } =
-                    mem::replace(&mut member.place, Place::Waiting)
+                && let Place::Committed(reply) = mem::replace(&mut member.place, Place::Waiting)
             {
                 if !self.remote.contains_key(&request) {
                     member.note_if_oversized(&reply, cx);
@@ -346,6 +327,8 @@ impl Runner {
                 self.reply(request, reply, cx);
             }
         }
+        self.release_journal(journal.number, Some(attempt), cx);
+        self.dispatch(cx);
     }
 
     fn release_journal(&mut self, number: u16, committed: Option<u64>, cx: &mut Context<'_>) {

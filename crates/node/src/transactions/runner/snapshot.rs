@@ -3,7 +3,7 @@
 //! This is an [attempt](super::attempt) without the state that each key needs for locks and retries, which would cost more than the
 //! reads. After a lock, a change or a failure, the transaction starts again as an attempt.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use quorate_planted::planted;
 use quorate_record::{Key, Record, Timestamp, Version};
@@ -84,7 +84,6 @@ impl Runner {
         let (quorum, began, deadline) = (majorities(cx), cx.now.instant, member.deadline);
         let header = |(key, _): &(Key, Record)| Header {
             scale: TimeoutScale::FIXED,
-            commit_time: Duration::ZERO,
             request: cx.fresh_id(),
             key: key.clone(),
             quorum,

@@ -3,7 +3,6 @@
 //! - `elements`: each element is delivered at most once, and only if its push may have succeeded. One whose push was acknowledged is
 //!   delivered or remains, unless a worker of its queue has got `INDETERMINATE`, or its node has crashed during the pop.
 //! - `waiters`: a worker whose node reaches all keys does not sleep beside an element, and no worker times out early or beside one.
-//!   A worker takes from a queue only if those that it has named earlier are empty.
 
 use std::{collections::BTreeMap, fmt, ops::Range};
 
@@ -105,13 +104,6 @@ impl Request {
             End::Reply(reply) if !matches!(reply, Reply::Error(_)) => Some(reply),
             _ => None,
         }
-    }
-
-    /// The queue that the reply to a pop names.
-    fn source(&self) -> Option<usize> {
-        let Reply::Array(items) = self.result()? else { return None };
-        let Reply::Bulk(name) = items.first()? else { return None };
-        str::from_utf8(name).ok()?.strip_prefix(PREFIX)?.parse().ok()
     }
 
     fn is_unknown(&self) -> bool {
@@ -226,7 +218,12 @@ impl History {
     fn check_waiters(&self, stays: &[Stay], coverage: &mut Coverage) -> Result<(), String> {
         for pop in &self.requests {
             let Call::Pop { queues, timeout_ms, .. } = &pop.call else { continue };
-            let beside = |from_us, to_us| staying(stays, queues, from_us, to_us);
+            let beside = |from_us: u64, to_us: u64| {
+                let covers = |it: &Range<u64>| it.start < from_us && to_us < it.end;
+                let stay =
+                    stays.iter().find(|it| queues.contains(&it.queue) && covers(&it.during_us));
+                stay.map(|it| it.element)
+            };
             if pop.result() == Some(&Reply::NullArray) {
                 coverage.count("workers: timeouts");
                 if *timeout_ms == 0 || pop.end_us < pop.start_us + timeout_ms * 1_000 {
@@ -234,13 +231,6 @@ impl History {
                 }
                 if let Some(element) = beside(pop.start_us, pop.end_us) {
                     return Err(format!("{pop} times out beside e{element}"));
-                }
-            }
-            if let Some(source) = pop.source() {
-                let earlier = &queues[..queues.iter().position(|it| *it == source).unwrap_or(0)];
-                coverage.add("workers: pops from a later queue", u64::from(!earlier.is_empty()));
-                if let Some(element) = staying(stays, earlier, pop.attempt_us, pop.end_us) {
-                    return Err(format!("{pop} passes over e{element}"));
                 }
             }
             coverage.add("workers: sleeping waiters checked", pop.asleep_us.len() as u64);
@@ -252,13 +242,6 @@ impl History {
         }
         Ok(())
     }
-}
-
-/// An element that was in one of these queues for all of this time.
-fn staying(stays: &[Stay], queues: &[usize], from_us: u64, to_us: u64) -> Option<usize> {
-    let covers = |it: &Range<u64>| it.start < from_us && to_us < it.end;
-    let stay = stays.iter().find(|it| queues.contains(&it.queue) && covers(&it.during_us));
-    stay.map(|it| it.element)
 }
 
 /// The numbers of the elements in a reply.

@@ -12,8 +12,6 @@ use crate::api::step::JournalState;
 pub(super) enum Phase {
     /// The commit waits until the senders of its delegated transactions have allowed it.
     Proposing { commit: JournalState, open_proposals: usize },
-    /// The only write is on its way to its key. If it does not arrive, this commit goes to the journal.
-    CommittingToKey { commit: JournalState },
     /// The commit has no outcome yet, so the attempt must keep its locks.
     Committing,
     /// The outcome is fixed, and the locks are being released.
