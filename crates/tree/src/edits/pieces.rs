@@ -238,7 +238,7 @@ impl Pieces {
     }
 }
 
-/// An iterator over the first `len` elements of some bytes.
+/// An iterator that decodes the next `len` elements of a piece.
 #[derive(Clone)]
 struct Scan<'a> {
     bytes: &'a [u8],

@@ -1,9 +1,7 @@
 //! Lets only the latest follower of the same keys write. An earlier one would store values that are outdated.
 //!
 //! A lock would make a follower wait long for one that was killed, so the new one takes over instead. A follower writes
-//! only shortly after it has seen that it is still the latest.
-//!
-//! That is within 0.5 s, and its successor waits that long.
+//! only within 0.5 s of confirming that it is still the latest, and its successor waits that long before it starts.
 
 use std::time::{Duration, Instant};
 
