@@ -105,6 +105,7 @@ impl Coordinator {
             return self.direct.reject(request, why, cx);
         }
         let context = body.extras.as_mut().and_then(|extras| extras.context.take());
+        let commit_time = body.extras.as_ref().and_then(|extras| extras.commit_time);
         let new = body.into_operation(request, cx.now.instant);
         if new.operation.is_read() {
             cx.counters.reads += 1;
@@ -114,6 +115,10 @@ impl Coordinator {
         if let Some(context) = context {
             cx.counters.writes += 1;
             return self.direct.start_issue(new, context, cx);
+        }
+        if let Some(commit_time) = commit_time {
+            cx.counters.writes += 1;
+            return self.forwarder.submit_redis_update(new, commit_time, &mut self.proposer, cx);
         }
         let (key, may_join) = (&new.header.key, may_join_round(&new, cx));
         if !new.operation.is_blind_write()

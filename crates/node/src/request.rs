@@ -161,13 +161,23 @@ pub(crate) struct WriteExtras {
     /// The coordinator turns a TTL into a time when it starts the write.
     pub(crate) expiry: Option<Expiry>,
     pub(crate) media_type: Option<MediaType>,
+    /// The time beyond its timeout in which the update of a Redis command may learn its outcome.
+    pub(crate) commit_time: Option<Duration>,
 }
 
 impl WriteExtras {
     /// The form in which a request carries its extras.
     pub(crate) fn boxed(self) -> Option<Box<Self>> {
-        let is_empty =
-            matches!(self, Self { condition: None, context: None, expiry: None, media_type: None });
+        let is_empty = matches!(
+            self,
+            Self {
+                condition: None,
+                context: None,
+                expiry: None,
+                media_type: None,
+                commit_time: None
+            }
+        );
         (!is_empty).then(|| Box::new(self))
     }
 }

@@ -45,6 +45,8 @@ pub(crate) const PATIENCE_DIVISOR: u32 = 8;
 pub(crate) const AVOID_AFTER_REJECTION: Duration = fraction(PING_INTERVAL, 1, 2);
 /// How long a peer is passed over after an operation has timed out there. Trying it again may cost a request.
 pub(crate) const AVOID_AFTER_TIMEOUT: Duration = fraction(DOWN_AFTER, 3, 2);
+/// The pause between the attempts of an update whose outcome is unknown. Without a majority, each would fail at once.
+pub(crate) const IN_DOUBT_PAUSE: Duration = MAX_BUSY_TIME;
 /// How long a node that is stopping stays after its last response to a forwarded operation. Meanwhile that response is sent, and
 /// the operations that peers had already sent are rejected.
 pub(crate) const STOP_LINGER: Duration = MAX_BUSY_TIME;

@@ -284,6 +284,13 @@ impl RequestRules {
         deadline.script_time(options.command_age().unwrap_or_default())
     }
 
+    /// The time that an attempt of a Redis command gets beyond its timeout, if its outcome would otherwise be unknown.
+    fn commit_time(&self, options: &RequestOptions, has_script: bool) -> Option<Duration> {
+        let age = options.command_age().filter(|_| options.timeout.is_none())?;
+        let deadline = timeout::command_deadline(&self.settings, self.settings.timeout, has_script);
+        Some(deadline.commit_time(age))
+    }
+
     pub(crate) fn read(&self, read: ReadCommand) -> Result<KeyRequest, Rejection> {
         let ReadCommand { key, options, siblings, .. } = read;
         let quorum = self.quorum(&options, false)?;
@@ -330,7 +337,7 @@ impl RequestRules {
         planted!(DefaultWriteIsPlain, mode = Mode::atomic_if(mode == Mode::Atomic));
         // Releases without types ignore them, and so does a cluster that may be downgraded to one.
         let media_type = media_type.filter(|_| value.is_some() && self.level >= Level::EXPIRY);
-        let extras = WriteExtras { condition, context, expiry, media_type };
+        let extras = WriteExtras { condition, context, expiry, media_type, commit_time: None };
         Ok(KeyRequest {
             key,
             action: value.map_or(Action::Delete, Action::Put),
@@ -351,7 +358,8 @@ impl RequestRules {
         let quorum = self.check_update(&command, unix_ms)?;
         let UpdateCommand { key, update, expiry, condition, options } = command;
         let has_script = matches!(&update, Update::Redis(it) if it.has_script());
-        let extras = WriteExtras { condition, expiry, ..Default::default() };
+        let commit_time = self.commit_time(&options, has_script);
+        let extras = WriteExtras { condition, expiry, commit_time, ..Default::default() };
         Ok(KeyRequest {
             key,
             action: Action::Update(update),

@@ -2,7 +2,7 @@
 //!
 //! Safety does not depend on this table. A missing entry can make a racing operation indeterminate, and a wrong one costs time.
 //!
-//! Once a key has had no update, failed round or other coordinator within the retention of results, its coordinator tells the
+//! Once a key has had no update, failed round or other coordinator within the retention, its coordinator tells the
 //! owners to accept the announcements of atomic writes again. From then on, a forwarded operation's `from` is the current time
 //! instead of the last promise, which such writes may have passed. A node that does not own the key assumes this after any round
 //! that could have been the last.
@@ -96,7 +96,7 @@ impl RecentRounds {
         self.retention = retention(timeout);
     }
 
-    /// For this long after a promise, an operation may need the results in the key's record.
+    /// For this long after a promise, atomic writes join the key's rounds, because they would erase its stored results.
     pub(crate) const fn retention(&self) -> Duration {
         self.retention
     }

@@ -205,6 +205,7 @@ impl Coordinator {
             }
             RoundsTimer::Swap(id) => proposer.swap_timer_fired(id, cx),
             RoundsTimer::Operation(id) => proposer.operation_timed_out(id, cx),
+            RoundsTimer::InDoubt(id) => forwarder.pause_ended(id, proposer, cx),
             RoundsTimer::FullRoots => proposer.end_pauses(),
             RoundsTimer::HeldPromises => proposer.release_unused_promises(cx),
             RoundsTimer::StoredReplies => {

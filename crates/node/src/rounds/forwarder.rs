@@ -12,11 +12,13 @@
 //! | Queued in this node's [`Proposer`] | A round decides it, or it is [returned](Forwarder::returned) |
 //! | Forwarded: a peer has a *copy* ([`forward`]) | The call ends and [`next_step`] decides, or [`take_back`] stops waiting |
 //! | Awaiting a copy that was taken back ([`place`]) | That copy's late response brings the reply, or time runs out |
+//! | Paused, because a Redis update is [`in_doubt`] | Its next attempt starts |
 //!
 //! [`serve`] is the other side, which queues the copies of peers. [`reply`] sends each outcome to the client, peer or transaction that
 //! waits for it. [`level4`] has the rules for clusters without tickets.
 
 mod forward;
+mod in_doubt;
 mod level4;
 mod next_step;
 mod place;
@@ -25,7 +27,10 @@ mod reply;
 mod serve;
 mod take_back;
 
-use std::{collections::VecDeque, time::Instant};
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
 
 use quorate_planted::{buggify, planted};
 use quorate_quorum::{
@@ -66,6 +71,8 @@ use crate::{
 pub(crate) struct Forwarder {
     /// The operations that wait for the response of a preferred coordinator, by the id of their copy.
     sent: IdMap<SentOperation>,
+    /// The operations in doubt that wait for their next attempt, by the id of their timer.
+    paused: IdMap<PendingOperation>,
     taken_back: TakenBack,
     /// The requests that need more than a majority, by client request id.
     extra_owners: IdMap<ExtraOwners>,
@@ -188,6 +195,23 @@ impl Forwarder {
             Earlier::Sent(version) => pending.note_atomic_write(version),
             Earlier::Read(reply) => _ = self.fallbacks.insert(request, Fallback::Read(reply)),
         }
+        self.route(pending, proposer, cx);
+    }
+
+    /// Takes over an attempt of a Redis command, which can use `commit_time` beyond its deadline to learn its outcome.
+    pub(crate) fn submit_redis_update(
+        &mut self,
+        new: ClientOperation,
+        commit_time: Duration,
+        proposer: &mut Proposer,
+        cx: &mut Context<'_>,
+    ) {
+        let ClientOperation { header, operation, .. } = new;
+        let Header { request, key, began, deadline, scale, .. } = header;
+        let sender = Sender::Client { request };
+        let mut retry = RetryState::default();
+        retry.commit_time = Some(commit_time);
+        let pending = PendingOperation { sender, key, operation, began, deadline, scale, retry };
         self.route(pending, proposer, cx);
     }
 
@@ -367,7 +391,7 @@ impl Forwarder {
     /// Returns a client's update to the node, which starts it again once there is room for a value of this size.
     fn wait_for_memory(&mut self, pending: PendingOperation, bytes: usize, cx: &mut Context<'_>) {
         self.end_ticket(&pending);
-        let PendingOperation { sender, key, operation, deadline, scale, .. } = pending;
+        let PendingOperation { sender, key, operation, deadline, scale, retry, .. } = pending;
         let KeyOperation { action, condition, expires_ms } = operation;
         let (Sender::Client { request }, KeyAction::Update(update)) = (sender, action) else {
             unreachable!("only a client's update is returned for memory");
@@ -384,6 +408,7 @@ impl Forwarder {
         body.extras = WriteExtras {
             condition,
             expiry: expires_ms.map(Expiry::AtMs),
+            commit_time: retry.commit_time,
             ..WriteExtras::default()
         }
         .boxed();
@@ -442,13 +467,14 @@ impl Forwarder {
         &self.preference
     }
 
-    /// The operations that wait for a peer, in no particular order.
+    /// The operations that wait for a peer or for their next attempt, in no particular order.
     pub(crate) fn operations(&self) -> impl Iterator<Item = &PendingOperation> {
-        self.sent.values().map(|it| &it.pending).chain(self.taken_back.waiting())
+        let sent = self.sent.values().map(|it| &it.pending);
+        sent.chain(self.taken_back.waiting()).chain(self.paused.values())
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.sent.len() + self.taken_back.waiting().count()
+        self.sent.len() + self.taken_back.waiting().count() + self.paused.len()
     }
 
     /// The number of copies that were sent since the start.
@@ -499,6 +525,7 @@ impl Forwarder {
             Place::Queued { id } => proposer.operation(*id),
             Place::Forwarded { copy } => self.sent.get(copy).map(|it| &it.pending),
             Place::AwaitingCopy(waiting) => Some(&waiting.pending),
+            Place::Paused { id } => self.paused.get(id),
         });
         let requests = operations().filter_map(PendingOperation::client_request);
         let with_extra_owners = requests.filter(|it| self.extra_owners.contains_key(it)).count();

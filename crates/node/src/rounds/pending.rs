@@ -1,6 +1,9 @@
 //! An operation on its way to a round, with the state that lets it be retried without taking effect twice.
 
-use std::time::Instant;
+use std::{
+    mem,
+    time::{Duration, Instant},
+};
 
 use quorate_quorum::{
     Outcome, PutError, Quorum,
@@ -46,6 +49,8 @@ pub(crate) struct RetryState {
     /// The results of its attempts, here or at a peer. The record lists the one that has taken effect, but not always with its result.
     pub(super) attempts: Vec<AttemptResult>,
     doubts: Doubts<Timestamp>,
+    /// If it is an attempt of a Redis command, the time from its own deadline to that of the command.
+    pub(super) commit_time: Option<Duration>,
     pub(super) was_taken_back: bool,
     /// Whether it has moved to the coordinator at which the others wait for a lock.
     pub(super) has_followed_lock: bool,
@@ -163,6 +168,13 @@ impl PendingOperation {
 
     pub(super) fn is_in_doubt(&self) -> bool {
         self.retry.ticket.is_some_and(|it| it.doubt.is_some())
+    }
+
+    /// Extends the deadline to that of its Redis command. Returns whether that has added time.
+    pub(super) fn use_commit_time(&mut self) -> bool {
+        let added = self.retry.commit_time.as_mut().map_or(Duration::ZERO, mem::take);
+        self.deadline += added;
+        !added.is_zero()
     }
 
     /// The lowest timestamp of a round that may apply the operation.

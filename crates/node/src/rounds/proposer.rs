@@ -196,6 +196,11 @@ impl Proposer {
         let outcome = match self.queues.swap_of(id) {
             Some(swap) => {
                 let swapping = self.swaps.get(&swap).expect("a round ends all its members");
+                // Only the round knows its attempts, so an operation that leaves it now could not be retried.
+                let has_written = swapping.round().is_some_and(|it| it.has_written(id));
+                if has_written && self.queues.use_commit_time(id, cx) {
+                    return;
+                }
                 let failure = swapping.failure_of(id, swapping.swap.timeout_error());
                 if swapping.lacks_memory {
                     self.note_obstacle(id, Obstacle::Memory);

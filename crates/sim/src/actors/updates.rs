@@ -111,8 +111,17 @@ impl Updates {
         let redis =
             is_redis.then(|| redis::call_of(&hot.key, call, &mut condition, random)).flatten();
         // A request with a short timeout leaves its round before the others.
-        let timeout = scenario.timeout / if random.chance(0.05) { 16 } else { 1 };
-        let options = options::atomic(!is_plain, timeout, random);
+        let mut timeout = scenario.timeout / if random.chance(0.05) { 16 } else { 1 };
+        let mut options = options::atomic(!is_plain, timeout, random);
+        // As on a Redis connection, an update with the default timeout may use its command's deadline to learn its outcome.
+        if let Some(running) = world.node(node)
+            && redis.is_some()
+            && !is_plain
+            && timeout == scenario.timeout
+        {
+            options.timeout = None;
+            timeout = running.redis_deadline(timeout, true).total();
+        }
         let command = match &redis {
             Some(redis) => redis.command(options, MAX_VALUE_BYTES),
             None => command(hot.key.clone(), call, condition.clone(), options),

@@ -267,6 +267,7 @@ mod tests {
 
     use super::*;
     use crate::{
+        Loss,
         cost::redis,
         scripts::{Script, run, transactions::hold},
     };
@@ -314,9 +315,68 @@ mod tests {
                 values.any(|value| value.windows(6).any(|it| it == b"secret"))
             };
             assert!(has_secret(cluster));
-            cluster.wait_ms(5_000);
+            cluster.wait_ms(8_000);
             assert!(!has_secret(cluster));
             assert_eq!(value(cluster, &key), Some(7));
+        });
+    }
+
+    /// A worker of the node `client` pops from a list of two jobs, while `disturb` keeps that node from learning the outcome in time.
+    /// `disturb` starts once the list's preferred coordinator, node 0, has stored the record, and no other owner has.
+    fn pop_through(cluster: &mut Scripted, client: usize, disturb: impl Fn(&mut Scripted, &Key)) {
+        let key = begin_with_known_owners(cluster);
+        for job in ["first", "second"] {
+            cluster.execute(0, redis("RPUSH", key.clone(), Some(job.into())));
+        }
+        cluster.world.run_for(20 * MS);
+        let before = cluster.world.record(0, &key);
+        let request = cluster.world.submit(client, redis("LPOP", key.clone(), None));
+        while cluster.world.record(0, &key) == before {
+            cluster.world.step();
+        }
+        disturb(cluster, &key);
+        let popped = cluster.reply_to(request);
+        cluster.wait_ms(3_000);
+        let next = cluster.execute(4, redis("LPOP", key, None));
+        for (reply, job) in [(popped, "first"), (next, "second")] {
+            let Some(Reply::Redis(reply)) = reply else { panic!("{job}: {reply:?}") };
+            let expected = vec![quorate_redis::Reply::Bulk(job.into())];
+            assert_eq!(reply.completion, Completion::Applied(expected));
+        }
+    }
+
+    fn restart_other_owners(cluster: &mut Scripted, _: &Key) {
+        [1, 2].into_iter().for_each(|it| cluster.world.end(it, Loss::Process));
+        cluster.wait_ms(1_200);
+        cluster.world.start_all([1, 2]);
+    }
+
+    #[test]
+    fn a_pop_keeps_its_job_through_a_brief_loss_of_the_majority() {
+        check(|cluster| pop_through(cluster, 0, restart_other_owners));
+        check(|cluster| pop_through(cluster, 3, restart_other_owners));
+    }
+
+    #[test]
+    fn a_pop_keeps_its_job_while_the_other_owners_hang_for_several_timeouts() {
+        fn pause_other_owners(cluster: &mut Scripted, _: &Key) {
+            [1, 2].into_iter().for_each(|it| cluster.world.pause(it, 2_000 * MS));
+        }
+        check(|cluster| pop_through(cluster, 0, pause_other_owners));
+        check(|cluster| pop_through(cluster, 3, pause_other_owners));
+    }
+
+    #[test]
+    fn a_pop_finds_its_result_among_later_rounds_after_its_own_node_has_hung() {
+        check(|cluster| {
+            pop_through(cluster, 3, |cluster, key| {
+                cluster.holds_back().responses = |from, to| (from, to) == (0, 3);
+                cluster.world.pause(3, 3_200 * MS);
+                for _ in 0..30 {
+                    cluster.execute(1, redis("RPUSH", key.clone(), Some("later".into())));
+                    cluster.wait_ms(100);
+                }
+            });
         });
     }
 

@@ -10,9 +10,7 @@ use crate::{
     Feature, ItemAction, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, RedisTransaction, Rejection,
     RequestOptions, TransactionCommand, TransactionItem,
     api::{delegation::Body, transaction::max_transaction_keys},
-    request::{
-        Action, KeyRequest, TimeoutScale, header::Mode, program::Program, timeout::command_deadline,
-    },
+    request::{Action, KeyRequest, TimeoutScale, header::Mode, program::Program},
     transactions::program::{items, placeholder_key},
 };
 
@@ -57,10 +55,7 @@ impl RequestRules {
         let has_script = matches!(&body, Body::Redis(it) if it.has_script());
         let allowance = self.script_allowance(options, has_script);
         let mut program = Program::new(body);
-        if let (Some(age), None) = (options.command_age(), options.timeout) {
-            let deadline = command_deadline(&self.settings, self.settings.timeout, has_script);
-            program.commit_time = deadline.commit_time(age);
-        }
+        program.commit_time = self.commit_time(options, has_script).unwrap_or_default();
         let mut options = *options;
         options.timeout.get_or_insert_with(|| scale.timeout(self.settings.timeout));
         let action = Action::Transaction(Box::new(program));

@@ -9,6 +9,8 @@ pub(crate) enum RoundsTimer {
     Swap(u64),
     /// The deadline of the queued operation with this id.
     Operation(u64),
+    /// Starts the next attempt of the paused operation with this id.
+    InDoubt(u64),
     /// Takes back the forwarded operations whose coordinator is unresponsive.
     Forwards,
     /// Checks whether this node is cut off from the owners of its running rounds.

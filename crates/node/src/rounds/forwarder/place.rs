@@ -22,6 +22,10 @@ pub(super) enum Place {
         copy: u64,
     },
     AwaitingCopy(Box<Waiting>),
+    /// Between two attempts, until the timer with this id fires.
+    Paused {
+        id: u64,
+    },
 }
 
 /// An operation whose retry has failed, and that waits for the response to an earlier copy.

@@ -3,7 +3,7 @@
 use quorate_quorum::{GetError, GetReceipt, Outcome, PutError, PutReceipt, Round};
 use quorate_record::{Key, NodeId, Record, Version};
 
-use super::{Event, Forwarder, take_back::SLOW_ROUND_TRIPS};
+use super::{Event, Forwarder, in_doubt::may_learn_more, take_back::SLOW_ROUND_TRIPS};
 use crate::{
     KeyAction, OperationOutcome, OperationResult, PeerResponse, ReadReply, RedisReply, Refusal,
     Rejection, Reply, RequestFailure, UpdateReply, WriteReply,
@@ -25,8 +25,8 @@ use crate::{
 const MAX_FORWARDED_READ_BYTES: usize = 64 << 10;
 
 impl Forwarder {
-    /// Ends an operation, unless a copy that was taken back may still change its outcome. A refusal means that the last attempt has
-    /// no effect.
+    /// Ends an operation, unless a copy that was taken back, or another attempt, may still change its outcome. A refusal means that
+    /// the last attempt has no effect.
     pub(crate) fn finish(
         &mut self,
         mut pending: PendingOperation,
@@ -35,6 +35,7 @@ impl Forwarder {
         cx: &mut Context<'_>,
     ) {
         let has_less_doubt = self.taken_back.clear_doubts(&mut pending.retry);
+        let may_retry = may_learn_more(&outcome);
         let outcome = pending.final_outcome(outcome, cx);
         let is_default =
             pending.client_request().is_some_and(|it| self.fallbacks.contains_key(&it));
@@ -50,6 +51,10 @@ impl Forwarder {
                 self.retry_or_await_copies(pending, outcome, has_less_doubt, proposer, cx)
             }
             _ => Some(pending),
+        };
+        let pending = match pending {
+            Some(pending) if may_retry => self.pause_if_in_doubt(pending, cx),
+            pending => pending,
         };
         let Some(pending) = pending else { return };
         self.end_ticket(&pending);

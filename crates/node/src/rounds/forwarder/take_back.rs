@@ -150,6 +150,7 @@ impl Forwarder {
                         self.sent.remove(&copy).map(SentOperation::into_lost)
                     }
                     Place::AwaitingCopy(waiting) => Some(waiting.pending),
+                    Place::Paused { id } => self.paused.remove(&id),
                 });
                 self.finish(pending.expect("it is in its place"), Ok(outcome), proposer, cx);
             }

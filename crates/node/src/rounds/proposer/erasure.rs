@@ -9,7 +9,7 @@ use std::{
 
 use quorate_record::{Key, Record, Timestamp};
 
-use super::Proposer;
+use super::{Proposer, record::max_result_age};
 use crate::{
     PeerRequest, PeerResponse,
     context::{
@@ -52,7 +52,7 @@ impl Erasures {
             let ahead_ms =
                 record.version.timestamp.wall_ms().saturating_sub(cx.clock().agreed_ms(cx.now));
             let margin = if record.is_tombstone() { TOMBSTONE_DELAY } else { INTERVAL };
-            let delay = cx.recent_rounds.retention() + Duration::from_millis(ahead_ms) + margin;
+            let delay = max_result_age(cx) + Duration::from_millis(ahead_ms) + margin;
             self.due.insert(key.detached(), cx.now.instant + delay);
             self.set_timer(cx);
         }

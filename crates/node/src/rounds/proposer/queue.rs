@@ -108,6 +108,16 @@ impl KeyQueues {
         }
     }
 
+    /// Extends an operation that has timed out to the deadline of its Redis command. Returns whether that has added time.
+    pub(super) fn use_commit_time(&mut self, id: u64, cx: &mut Context<'_>) -> bool {
+        let Some(pending) = self.get_mut(id) else { return false };
+        let is_extended = pending.use_commit_time();
+        if is_extended {
+            cx.set_timer(pending.deadline, RoundsTimer::Operation(id));
+        }
+        is_extended
+    }
+
     /// Whether an operation may wait. The first one of a key never has to.
     ///
     /// Those that wait for a lock must not keep it from being released, so only a request for a lock can be rejected among the steps.

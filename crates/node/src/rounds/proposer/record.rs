@@ -1,6 +1,6 @@
 //! Builds the record that an attempt of a swap writes, acts on its success, and leaves hints for the owners that have missed it.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorate_planted::planted;
 use quorate_quorum::SwapRecord;
@@ -20,6 +20,7 @@ use crate::{
     api::peer::PutDelta,
     context::{
         Context,
+        recent_rounds::HOLD,
         waiters::{HintWaiter, Waiter},
     },
     request::{
@@ -28,6 +29,7 @@ use crate::{
         stored_results::{
             MAX_RESULTS, Results, results_of, {self},
         },
+        timeout::command_deadline,
     },
 };
 
@@ -249,10 +251,15 @@ fn stored_form(
     written.with_attributes(&attributes)
 }
 
+/// How long a retry may need a stored result: until the deadline of a Redis command. Its round may have used a held promise.
+pub(super) fn max_result_age(cx: &Context<'_>) -> Duration {
+    HOLD + command_deadline(cx.requests, cx.requests.timeout, true).total()
+}
+
 /// The age of a result goes by the majority's clock, so that one clock that is ahead does not empty the list.
 fn trim_and_encode(results: &mut Results, cx: &Context<'_>) -> Vec<u8> {
-    let retention_ms = u64::try_from(cx.recent_rounds.retention().as_millis()).unwrap_or(u64::MAX);
-    let oldest_ms = cx.clock().agreed_ms(cx.now).saturating_sub(retention_ms);
+    let max_age_ms = u64::try_from(max_result_age(cx).as_millis()).unwrap_or(u64::MAX);
+    let oldest_ms = cx.clock().agreed_ms(cx.now).saturating_sub(max_age_ms);
     results
         .trim(Timestamp::from_wall_ms(oldest_ms), MAX_RESULTS.min(4 * cx.limits.round_operations));
     stored_results::encode(results)
