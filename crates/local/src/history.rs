@@ -84,7 +84,7 @@ fn append_to_page(encoded: &[u8], since: Timestamp, page: &mut Vec<u8>) -> Optio
         return None;
     }
     let decoded = view.expires_ms.and_then(|_| decode_record(&encoded.to_vec().into()).ok());
-    let Some((key, record)) = decoded.filter(|(_, record)| record.results().is_some()) else {
+    let Some((key, record)) = decoded.filter(|(_, record)| record.has_results()) else {
         put_history_record(encoded, page);
         return Some(());
     };

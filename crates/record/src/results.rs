@@ -79,9 +79,20 @@ impl Record {
     #[doc(hidden)]
     #[must_use]
     pub fn results(&self) -> Option<Bytes> {
+        Some(share_or_copy(self.value.as_ref()?, self.borrowed_results()?))
+    }
+
+    /// Whether the record has [`results`](Self::results). This never copies them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_results(&self) -> bool {
+        self.borrowed_results().is_some()
+    }
+
+    fn borrowed_results(&self) -> Option<&[u8]> {
         let bytes = self.value.as_ref().filter(|_| has_results(self.expires_ms))?;
         let (results, _) = split(&bytes[Attributes::decode(bytes)?.1..], self.expires_ms)?;
-        Some(share_or_copy(bytes, results))
+        Some(results)
     }
 }
 

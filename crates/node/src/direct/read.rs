@@ -544,7 +544,7 @@ fn is_plain_write(record: &Record, cx: &Context<'_>) -> bool {
     cx.has_pending_writes
         && record.name() == record.version
         && !(record.version.is_atomic() || record.version.is_buried() || record.is_sibling_set())
-        && record.results().is_none()
+        && !record.has_results()
 }
 
 impl Read {

@@ -283,9 +283,7 @@ impl Runner {
             lock: found.as_ref().and_then(Record::lock).map(|it| it.version),
             state: KeyState { version, epoch: cx.epoch.number },
             has_plain_write: found.as_ref().is_some_and(has_plain_write),
-            is_from_round: found
-                .as_ref()
-                .is_some_and(|it| it.is_locked() || it.results().is_some()),
+            is_from_round: found.as_ref().is_some_and(|it| it.is_locked() || it.has_results()),
             is_busy: found.as_ref().is_some_and(|it| is_busy(it, cx)),
         };
         if found.as_ref().is_some_and(|it| self.shows_conflict(id, key, it, cx)) {
@@ -491,7 +489,7 @@ fn has_plain_write(record: &Record) -> bool {
 fn is_released(own: Version, found: &Record) -> bool {
     match found.lock() {
         Some(lock) => lock.version != own,
-        None => found.name() < own || found.name().is_of_transaction() || found.results().is_some(),
+        None => found.name() < own || found.name().is_of_transaction() || found.has_results(),
     }
 }
 
