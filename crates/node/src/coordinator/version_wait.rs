@@ -45,9 +45,15 @@ impl VersionWaits {
         }
     }
 
+    /// Empties the queue, and clears all of its timers.
     fn take_all(&mut self, cx: &mut Context<'_>) -> VecDeque<VersionWait> {
         if let Some(at) = self.check_at.take() {
             cx.clear_timer(at, CoordinatorTimer::LateVersions);
+        }
+        for wait in &self.queue {
+            if let VersionWait::First { timer, write, .. } = wait {
+                cx.clear_timer(write.header.deadline, CoordinatorTimer::VersionWait(*timer));
+            }
         }
         mem::take(&mut self.queue)
     }
@@ -118,10 +124,7 @@ impl Coordinator {
         cx.note_late_versions();
         for wait in self.version_waits.take_all(cx) {
             match wait {
-                VersionWait::First { timer, write, entry } => {
-                    cx.clear_timer(write.header.deadline, CoordinatorTimer::VersionWait(timer));
-                    self.start_write(*write, entry, cx);
-                }
+                VersionWait::First { write, entry, .. } => self.start_write(*write, entry, cx),
                 VersionWait::Next { write } => self.direct.issue_next_version(write, cx),
                 VersionWait::Swap { swap, .. }
                     if cx.clock().lacks_ceiling()
@@ -138,10 +141,7 @@ impl Coordinator {
         }
         for wait in self.version_waits.take_all(cx) {
             match wait {
-                VersionWait::First { timer, write, entry } => {
-                    cx.clear_timer(write.header.deadline, CoordinatorTimer::VersionWait(timer));
-                    self.start_write(*write, entry, cx);
-                }
+                VersionWait::First { write, entry, .. } => self.start_write(*write, entry, cx),
                 VersionWait::Next { write } => self.direct.issue_next_version(write, cx),
                 VersionWait::Swap { swap, .. } => self.proposer.issue_versions(swap, cx),
             }
@@ -152,8 +152,7 @@ impl Coordinator {
     pub(crate) fn refuse_waiting(&mut self, why: &Refusal, cx: &mut Context<'_>) {
         for wait in self.version_waits.take_all(cx) {
             match wait {
-                VersionWait::First { timer, write, entry } => {
-                    cx.clear_timer(write.header.deadline, CoordinatorTimer::VersionWait(timer));
+                VersionWait::First { write, entry, .. } => {
                     self.direct.reject_write(write.header.request, entry, why.clone(), cx);
                 }
                 VersionWait::Next { write } => self.direct.deny_version(write, why.clone(), cx),
