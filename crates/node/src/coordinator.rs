@@ -486,7 +486,8 @@ impl Coordinator {
     pub(crate) fn client_request_of(&self, waiter: Waiter) -> Option<u64> {
         match waiter {
             Waiter::Rounds(RoundsCall::Forward { id }) => self.forwarder.request_of(id),
-            waiter => self.direct.request_of(waiter),
+            Waiter::Direct(call) => self.direct.request_of(call),
+            _ => None,
         }
     }
 

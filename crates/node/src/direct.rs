@@ -49,7 +49,7 @@ use crate::{
         Context,
         ids::{IdMap, sorted},
         quorums::Resize,
-        waiters::{DirectCall, Waiter},
+        waiters::DirectCall,
     },
     request::{
         header::{ClientOperation, Earlier},
@@ -109,20 +109,18 @@ impl Direct {
     }
 
     /// The id of the client request that a call belongs to.
-    pub(crate) fn request_of(&self, waiter: Waiter) -> Option<u64> {
-        match waiter {
-            Waiter::Direct(DirectCall::Write { id, .. })
-            | Waiter::Direct(DirectCall::PendingWrite { id }) => {
+    pub(crate) fn request_of(&self, call: DirectCall) -> Option<u64> {
+        match call {
+            DirectCall::Write { id, .. } | DirectCall::PendingWrite { id } => {
                 self.writes.get(&id).map(|it| it.header.request)
             }
-            Waiter::Direct(DirectCall::Issue { id })
-            | Waiter::Direct(DirectCall::IssuerPing { id }) => {
+            DirectCall::Issue { id } | DirectCall::IssuerPing { id } => {
                 self.issues.get(&id).map(|it| it.write.header.request)
             }
-            Waiter::Direct(DirectCall::Read { id }) => {
+            DirectCall::Read { id } => {
                 self.reads.get(&id).filter(|it| !it.is_step).map(|it| it.header.request)
             }
-            _ => None,
+            DirectCall::ReadRepair { .. } | DirectCall::WaitForOwners { .. } => None,
         }
     }
 
