@@ -278,18 +278,20 @@ impl Routing {
         let is_lasting = |waiter: &Waiter| {
             matches!(
                 waiter,
-                Waiter::Cluster(ClusterCall::Status)
-                    | Waiter::Cluster(ClusterCall::RaiseLevel { .. })
-                    | Waiter::Cluster(ClusterCall::Layout)
-                    | Waiter::Direct(DirectCall::Issue { .. })
-                    | Waiter::Direct(DirectCall::IssuerPing { .. })
-                    | Waiter::Rounds(RoundsCall::Forward { .. })
-                    | Waiter::Transactions(TransactionsCall::Delegation { .. })
-                    | Waiter::Transactions(TransactionsCall::CommitProposal { .. })
-                    | Waiter::Rounds(RoundsCall::KeepResult { .. })
-                    | Waiter::Rounds(RoundsCall::Probe)
+                Waiter::Cluster(
+                    ClusterCall::Status | ClusterCall::RaiseLevel { .. } | ClusterCall::Layout
+                ) | Waiter::Direct(DirectCall::Issue { .. } | DirectCall::IssuerPing { .. })
+                    | Waiter::Rounds(
+                        RoundsCall::Forward { .. }
+                            | RoundsCall::KeepResult { .. }
+                            | RoundsCall::OwnRecord { .. }
+                            | RoundsCall::Probe
+                    )
+                    | Waiter::Transactions(
+                        TransactionsCall::Delegation { .. }
+                            | TransactionsCall::CommitProposal { .. }
+                    )
                     | Waiter::Relay
-                    | Waiter::Rounds(RoundsCall::OwnRecord { .. })
             )
         };
         let ended = self.calls.iter().filter(|(_, call)| !is_lasting(&call.waiter));

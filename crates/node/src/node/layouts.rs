@@ -293,14 +293,14 @@ impl Node {
             match waiter {
                 // Their requests restart in the new epoch.
                 Some(
-                    Waiter::Direct(DirectCall::Write { .. })
-                    | Waiter::Direct(DirectCall::Read { .. })
-                    | Waiter::Direct(DirectCall::ReadRepair { .. })
-                    | Waiter::Direct(DirectCall::WaitForOwners { .. })
-                    | Waiter::Rounds(RoundsCall::Promise { .. })
-                    | Waiter::Rounds(RoundsCall::SwapWrite { .. })
-                    | Waiter::Lists(ListsCall::Page { .. })
-                    | Waiter::Lists(ListsCall::Key { .. }),
+                    Waiter::Direct(
+                        DirectCall::Write { .. }
+                        | DirectCall::Read { .. }
+                        | DirectCall::ReadRepair { .. }
+                        | DirectCall::WaitForOwners { .. },
+                    )
+                    | Waiter::Rounds(RoundsCall::Promise { .. } | RoundsCall::SwapWrite { .. })
+                    | Waiter::Lists(ListsCall::Page { .. } | ListsCall::Key { .. }),
                 ) => drop(self.environment.routing.end_call(id)),
                 _ => self.end_call(id, Err(Failure::Unknown), now),
             }

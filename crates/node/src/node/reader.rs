@@ -34,16 +34,17 @@ impl Node {
         if is_fast(id) {
             return Some(Reader::Coordinator);
         }
-        match self.environment.routing.store_waiter(id)? {
-            StoreWaiter::Replica(ReplicaStore::Get { origin, .. })
-            | StoreWaiter::Replica(ReplicaStore::Response(origin)) => match *origin {
+        let StoreWaiter::Replica(waiter) = self.environment.routing.store_waiter(id)? else {
+            return None;
+        };
+        match waiter {
+            ReplicaStore::Get { origin, .. } | ReplicaStore::Response(origin) => match *origin {
                 Origin::Own { .. } => Some(Reader::Coordinator),
                 Origin::Peer { via, .. } => Some(Reader::Peer { via }),
                 Origin::Outside { .. } => None,
             },
             // The response to a peer's conditional write may not need the value, so its size decides nothing.
-            StoreWaiter::Replica(ReplicaStore::Condition { request })
-            | StoreWaiter::Replica(ReplicaStore::Promised { request }) => {
+            ReplicaStore::Condition { request } | ReplicaStore::Promised { request } => {
                 matches!(request.origin, Origin::Own { .. }).then_some(Reader::Coordinator)
             }
             _ => None,

@@ -130,18 +130,22 @@ impl Node {
             PeerMessage::Response { id, .. } => matches!(
                 self.environment.routing.call_with(*id).map(|call| call.waiter),
                 Some(
-                    Waiter::Cluster(ClusterCall::Layout)
-                        | Waiter::Cluster(ClusterCall::RaiseLevel { .. })
-                        | Waiter::Cluster(ClusterCall::Usage { .. })
+                    Waiter::Cluster(
+                        ClusterCall::Layout
+                            | ClusterCall::RaiseLevel { .. }
+                            | ClusterCall::Usage { .. }
+                            | ClusterCall::Scripts { .. }
+                    ) | Waiter::Direct(DirectCall::Issue { .. })
+                        | Waiter::Rounds(
+                            RoundsCall::Forward { .. } | RoundsCall::KeepResult { .. }
+                        )
+                        | Waiter::Transactions(
+                            TransactionsCall::LockCheck { .. }
+                                | TransactionsCall::Delegation { .. }
+                                | TransactionsCall::CommitProposal { .. }
+                        )
                         | Waiter::Relay
-                        | Waiter::Cluster(ClusterCall::Scripts { .. })
-                        | Waiter::Direct(DirectCall::Issue { .. })
-                        | Waiter::Transactions(TransactionsCall::LockCheck { .. })
-                        | Waiter::Transactions(TransactionsCall::Delegation { .. })
-                        | Waiter::Transactions(TransactionsCall::CommitProposal { .. })
-                        | Waiter::Rounds(RoundsCall::KeepResult { .. })
                         | Waiter::Tree { .. }
-                        | Waiter::Rounds(RoundsCall::Forward { .. })
                 )
             ),
         }

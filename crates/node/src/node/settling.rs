@@ -24,17 +24,19 @@ impl Node {
         let Some(reply) = reply else { return true };
         let Some(waiter) = self.environment.routing.end_store(id) else { return false };
         let concerns_one_request = match &waiter {
-            StoreWaiter::Replica(ReplicaStore::Put { origin, .. })
-            | StoreWaiter::Replica(ReplicaStore::ReadBatch { origin, .. })
-            | StoreWaiter::Replica(ReplicaStore::Get { origin, .. })
-            | StoreWaiter::Replica(ReplicaStore::Version { origin, .. }) => {
-                !matches!(origin, Origin::Outside { .. })
-            }
-            StoreWaiter::Replica(ReplicaStore::Condition { .. })
-            | StoreWaiter::Replica(ReplicaStore::Promise { .. })
-            | StoreWaiter::Replica(ReplicaStore::PutAndPromise { .. })
-            | StoreWaiter::Replica(ReplicaStore::DeltaBase { .. })
-            | StoreWaiter::Replica(ReplicaStore::Promised { .. }) => true,
+            StoreWaiter::Replica(
+                ReplicaStore::Put { origin, .. }
+                | ReplicaStore::ReadBatch { origin, .. }
+                | ReplicaStore::Get { origin, .. }
+                | ReplicaStore::Version { origin, .. },
+            ) => !matches!(origin, Origin::Outside { .. }),
+            StoreWaiter::Replica(
+                ReplicaStore::Condition { .. }
+                | ReplicaStore::Promise { .. }
+                | ReplicaStore::PutAndPromise { .. }
+                | ReplicaStore::DeltaBase { .. }
+                | ReplicaStore::Promised { .. },
+            ) => true,
             _ => false,
         };
         let is_refused = matches!(
