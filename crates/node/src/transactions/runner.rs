@@ -269,12 +269,23 @@ impl Runner {
     /// Replies to a transaction, unless it has timed out. The caller removes it from its attempt.
     fn end(&mut self, request: u64, reply: Reply, cx: &mut Context<'_>) {
         if let Some(member) = self.remove(request, cx) {
-            // The sender of a delegated transaction counts it.
-            if !self.remote.contains_key(&request) {
-                member.note_if_oversized(&reply, cx);
-            }
-            self.reply(request, reply, cx);
+            self.reply_to_member(request, &member, reply, cx);
         }
+    }
+
+    /// Replies to a transaction that was removed, and counts a rejection for its size.
+    fn reply_to_member(
+        &mut self,
+        request: u64,
+        member: &Member,
+        reply: Reply,
+        cx: &mut Context<'_>,
+    ) {
+        // The sender of a delegated transaction counts it.
+        if !self.remote.contains_key(&request) {
+            member.note_if_oversized(&reply, cx);
+        }
+        self.reply(request, reply, cx);
     }
 
     fn remove(&mut self, request: u64, cx: &mut Context<'_>) -> Option<Member> {

@@ -321,10 +321,7 @@ impl Runner {
             if let Some(mut member) = self.remove(request, cx)
                 && let Place::Committed(reply) = mem::replace(&mut member.place, Place::Waiting)
             {
-                if !self.remote.contains_key(&request) {
-                    member.note_if_oversized(&reply, cx);
-                }
-                self.reply(request, reply, cx);
+                self.reply_to_member(request, &member, reply, cx);
             }
         }
         self.release_journal(journal.number, Some(attempt), cx);
