@@ -56,6 +56,13 @@ pub fn put_option<T: ?Sized>(
     }
 }
 
+/// Appends the code of a variant, and returns `out` for the fields of that variant.
+#[inline]
+pub fn with_code(code: u8, out: &mut Vec<u8>) -> &mut Vec<u8> {
+    out.push(code);
+    out
+}
+
 /// Appends a text, preceded by its length as a `u8`.
 ///
 /// # Panics

@@ -105,7 +105,7 @@ pub mod internal {
         delta::{Delta, MAX_PIECES, Piece},
         fields::{
             put_length, put_list, put_option, put_sized, put_text, read_length, read_list,
-            read_sized,
+            read_sized, with_code,
         },
         head::{FormatByte, decode_head_and_format},
         large::{

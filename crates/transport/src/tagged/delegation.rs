@@ -11,7 +11,7 @@ use quorate_node::{
 };
 use quorate_record::{
     MAX_EXPIRY_MS, Timestamp,
-    internal::{LockHolder, put_length, put_list, put_option, put_sized},
+    internal::{LockHolder, put_length, put_list, put_option, put_sized, with_code},
 };
 use quorate_redis::{
     Command, Database,
@@ -88,11 +88,6 @@ pub(super) fn read_end(input: &mut Cursor<'_>) -> Option<DelegationEnd> {
         _ => return None,
     };
     Some(DelegationEnd { outcome, shared })
-}
-
-fn with_code(code: u8, out: &mut Vec<u8>) -> &mut Vec<u8> {
-    out.push(code);
-    out
 }
 
 fn put_item(item: &TransactionItem, out: &mut Vec<u8>) {

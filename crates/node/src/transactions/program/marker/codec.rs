@@ -4,7 +4,9 @@ use bytes::{Buf, BufMut, Bytes};
 use quorate_quorum::Condition;
 use quorate_record::{
     MediaType, Version, decode_version, encode_version_with_length,
-    internal::{put_length, put_list, put_option, put_sized, read_length, read_list, read_sized},
+    internal::{
+        put_length, put_list, put_option, put_sized, read_length, read_list, read_sized, with_code,
+    },
 };
 
 use crate::{
@@ -149,11 +151,6 @@ fn read_error(input: &mut Bytes) -> Option<ItemError> {
         4 => ItemError::LargeCollection,
         _ => return None,
     })
-}
-
-fn with_code(code: u8, out: &mut Vec<u8>) -> &mut Vec<u8> {
-    out.push(code);
-    out
 }
 
 fn put_media_type(media_type: Option<&MediaType>, out: &mut Vec<u8>) {
