@@ -28,8 +28,7 @@ use quorate_node::{
 use quorate_record::{
     Key, MAX_VALUE_BYTES, Record, Timestamp, Version, decode_version,
     encode_version_with_length as put_version,
-    internal::max_large_value_bytes,
-    internal::{Lock, put_list, put_option, put_sized},
+    internal::{Lock, max_large_value_bytes, put_list, put_option, put_sized},
 };
 
 use crate::{

@@ -3,8 +3,9 @@
 use quorate_node::internal::PutDelta;
 use quorate_record::{
     Stamp,
-    internal::max_stored_value_bytes,
-    internal::{Delta, MAX_PIECES, Piece, put_length, put_option, put_sized},
+    internal::{
+        Delta, MAX_PIECES, Piece, max_stored_value_bytes, put_length, put_option, put_sized,
+    },
 };
 
 use super::{
