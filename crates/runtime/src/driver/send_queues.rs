@@ -2,8 +2,6 @@
 //!
 //! The ledger lends them what they hold beyond their own part, so the large requests of this node's clients wait. Above their common
 //! limit, the node also takes no work from peers that could add a large response. Peers repeat that work, or do it themselves.
-//!
-//! A stream without a large message is exempt, so that a peer that hangs cannot shut out the others.
 
 use std::sync::Arc;
 
