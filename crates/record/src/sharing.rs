@@ -10,6 +10,7 @@ const MAX_FACTOR: usize = 16;
 /// Returns `part`, which must lie within `buffer`. It is copied if it is a small part of a large buffer.
 ///
 /// A slice keeps its whole buffer alive. Without the copy, a cached key could retain megabytes that no memory limit counts.
+/// The result can still retain a small buffer, so code that keeps it for long calls `detached` as well.
 #[inline]
 #[must_use]
 pub fn share_or_copy(buffer: &Bytes, part: &[u8]) -> Bytes {

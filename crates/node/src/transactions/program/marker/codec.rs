@@ -1,4 +1,7 @@
 //! The value of a marker, and the digest of a request (`docs/format.md`). Nodes of different releases must agree on both.
+//!
+//! The transport has its own encoding of items and results. The two are not interchangeable: the length of a media type, for
+//! example, has four bytes here and one there.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_quorum::Condition;
