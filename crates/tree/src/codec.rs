@@ -56,7 +56,7 @@ pub(crate) fn take_bytes<'a>(bytes: &mut &'a [u8], len: usize) -> Result<&'a [u8
     bytes.split_off(..len).ok_or(DecodeError::TRUNCATED)
 }
 
-/// The default one starts without the format.
+/// An output buffer. [`Encoder::default`] is empty, without the leading [`FORMAT`] byte.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Encoder(Vec<u8>);
 
