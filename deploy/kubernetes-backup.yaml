@@ -17,7 +17,7 @@ metadata:
     app.kubernetes.io/component: backup
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/name: quorate
-    app.kubernetes.io/version: 0.1.5
+    app.kubernetes.io/version: 0.1.6
   annotations: {helm.sh/resource-policy: keep, argocd.argoproj.io/sync-options: "Prune=false,Delete=false"}
 spec:
   accessModes: [ReadWriteOnce]
@@ -32,7 +32,7 @@ metadata:
     app.kubernetes.io/component: backup
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/name: quorate
-    app.kubernetes.io/version: 0.1.5
+    app.kubernetes.io/version: 0.1.6
 spec:
   schedule: "17 0 * * *"
   concurrencyPolicy: Forbid
@@ -46,7 +46,7 @@ spec:
             app.kubernetes.io/component: backup
             app.kubernetes.io/instance: quorate
             app.kubernetes.io/name: quorate-backup
-            app.kubernetes.io/version: 0.1.5
+            app.kubernetes.io/version: 0.1.6
             quorate-claim: quorate-backups
           annotations:
             cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
@@ -65,7 +65,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: "quorate:0.1.5"
+              image: "quorate:0.1.6"
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false

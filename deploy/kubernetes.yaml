@@ -7,7 +7,7 @@
 #
 # Clients in any namespace can reach the cluster at http://quorate.quorate:9001 and redis://quorate.quorate:6379.
 #
-# Before you apply this file, replace `quorate:0.1.5` with your image, and set the size and storage class of the volumes.
+# Before you apply this file, replace `quorate:0.1.6` with your image, and set the size and storage class of the volumes.
 # The volume settings cannot be changed here later. Use local disks or network block storage, so that synced writes are
 # durable; see "Disks and file systems" in docs/operations/running.md.
 #
@@ -49,7 +49,7 @@ metadata:
     app.kubernetes.io/component: node
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/name: quorate
-    app.kubernetes.io/version: 0.1.5
+    app.kubernetes.io/version: 0.1.6
 spec:
   maxUnavailable: 1
   selector: {matchLabels: {"app.kubernetes.io/name":"quorate"}}
@@ -63,7 +63,7 @@ metadata:
     app.kubernetes.io/component: node
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/name: quorate
-    app.kubernetes.io/version: 0.1.5
+    app.kubernetes.io/version: 0.1.6
 data:
   nodes.json: |
     {
@@ -102,7 +102,7 @@ metadata:
     app.kubernetes.io/component: node
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/name: quorate
-    app.kubernetes.io/version: 0.1.5
+    app.kubernetes.io/version: 0.1.6
 spec:
   selector: {"app.kubernetes.io/name":"quorate"}
   ports:
@@ -119,7 +119,7 @@ metadata:
     app.kubernetes.io/component: discovery
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/name: quorate
-    app.kubernetes.io/version: 0.1.5
+    app.kubernetes.io/version: 0.1.6
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -135,7 +135,7 @@ metadata:
     app.kubernetes.io/component: node
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/name: quorate
-    app.kubernetes.io/version: 0.1.5
+    app.kubernetes.io/version: 0.1.6
 spec:
   replicas: 3
   serviceName: quorate-nodes
@@ -152,7 +152,7 @@ spec:
         app.kubernetes.io/component: node
         app.kubernetes.io/instance: quorate
         app.kubernetes.io/name: quorate
-        app.kubernetes.io/version: 0.1.5
+        app.kubernetes.io/version: 0.1.6
       annotations:
         checksum/config: b0f8da322b7f76778752891304e0b80e1a04dc8c2d5763f016660d40d5681870
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
@@ -184,7 +184,7 @@ spec:
           labelSelector: {"matchLabels":{"app.kubernetes.io/name":"quorate"}}
       containers:
         - name: quorate
-          image: "quorate:0.1.5"
+          image: "quorate:0.1.6"
           imagePullPolicy: IfNotPresent
           resources:
             limits:

@@ -1,7 +1,7 @@
 openapi: 3.1.0
 info:
   title: Quorate
-  version: 0.1.5
+  version: 0.1.6
   license: {name: MIT OR Apache-2.0, identifier: MIT OR Apache-2.0}
   description: |
     Every node serves the same API. docs/reference/http.md describes authentication, headers, errors and the requests of applications.

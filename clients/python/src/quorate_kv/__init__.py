@@ -36,7 +36,7 @@ from quorate_kv._siblings import Siblings
 from quorate_kv._transaction import AsyncTransaction, Transaction
 from quorate_kv._watch import AsyncWatch, Watch
 
-__version__ = "0.1.5"
+__version__ = "0.1.6"
 
 __all__ = [
     "AsyncClient",
