@@ -184,6 +184,33 @@ pub enum UpdateError {
     AboveMaximum,
 }
 
+impl UpdateError {
+    /// The index is the code.
+    const BY_CODE: [Self; 6] = [
+        Self::NotFound,
+        Self::NotAnInteger,
+        Self::Overflow,
+        Self::Siblings,
+        Self::BelowMinimum,
+        Self::AboveMaximum,
+    ];
+
+    /// The error's code in peer messages, stored results and markers (`docs/format.md`).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn code(self) -> u8 {
+        let known = (0..).zip(Self::BY_CODE).find(|(_, known)| *known == self);
+        known.expect("every error has a code").0
+    }
+
+    /// The error with this [`code`](Self::code).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_code(code: u8) -> Option<Self> {
+        Self::BY_CODE.get(usize::from(code)).copied()
+    }
+}
+
 /// The owners of a key in both layouts of a change. A request needs a quorum in each.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]

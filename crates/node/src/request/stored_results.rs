@@ -40,16 +40,6 @@ mod kind {
     pub(crate) const REDIS_WITH_DATA: u8 = 4;
 }
 
-/// The index is the code, both in stored results and in markers.
-pub(crate) const UPDATE_ERRORS: [UpdateError; 6] = [
-    UpdateError::NotFound,
-    UpdateError::NotAnInteger,
-    UpdateError::Overflow,
-    UpdateError::Siblings,
-    UpdateError::BelowMinimum,
-    UpdateError::AboveMaximum,
-];
-
 /// The results that a round continues from, given the key's current record.
 pub(crate) fn results_of(record: Option<&Record>, epoch_floor: Timestamp) -> Results {
     let since = record.map_or(Timestamp::ZERO, |record| record.version.timestamp);
@@ -66,9 +56,7 @@ pub(crate) fn results_of(record: Option<&Record>, epoch_floor: Timestamp) -> Res
 /// Whether a round may have written this record. Below level 5, a tombstone does not show its origin.
 pub(crate) fn may_be_from_round(record: &Record) -> bool {
     !record.is_sibling_set()
-        && (record.is_absent()
-            || record.results().is_some()
-            || !record.attributes().over.is_empty())
+        && (record.is_absent() || record.has_results() || !record.attributes().over.is_empty())
 }
 
 /// The record of an atomic write, in a form that no round has. An interrupted write finds its outcome by that.
@@ -150,7 +138,7 @@ pub(crate) fn encode_reply(result: &OperationResult) -> Option<Bytes> {
         }
         OperationResult::NotUpdated(error) => {
             begin(kind::NOT_UPDATED, None);
-            out.push((0..).zip(UPDATE_ERRORS).find(|(_, known)| known == error)?.0);
+            out.push(error.code());
         }
         OperationResult::Redis { completion, written } => {
             let has_data = matches!(completion, Completion::Applied(it) if it.iter().any(is_data));
@@ -183,9 +171,7 @@ pub(crate) fn decode_reply(mut input: Bytes) -> Option<OperationResult> {
             value: Some(input).filter(|value| !value.is_empty()),
         },
         kind::CONDITION_FAILED => OperationResult::ConditionFailed { current: version },
-        kind::NOT_UPDATED => {
-            OperationResult::NotUpdated(*UPDATE_ERRORS.get(usize::from(*input.first()?))?)
-        }
+        kind::NOT_UPDATED => OperationResult::NotUpdated(UpdateError::from_code(*input.first()?)?),
         kind::REDIS | kind::REDIS_WITH_DATA => {
             OperationResult::Redis { completion: decode_completion(&mut input)?, written: version }
         }

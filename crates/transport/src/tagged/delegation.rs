@@ -21,7 +21,7 @@ use quorate_redis::{
 use super::{
     forward::{
         put_bounded_add, put_expiry, put_media_type, read_bounded_add, read_expiry,
-        read_media_type, read_update_error, update_error_code,
+        read_media_type, read_update_error,
     },
     put_condition, put_key, put_version, read_condition, read_key, read_value, read_version,
     redis::{put_commands, put_watch, read_bytes, read_completion, read_list, read_watch},
@@ -246,7 +246,7 @@ fn put_item_error(error: &ItemError, out: &mut Vec<u8>) {
         ItemError::ConditionFailed { current } => {
             put_option(current.as_ref(), with_code(0, out), put_version)
         }
-        ItemError::NotUpdated(error) => out.extend([1, update_error_code(*error)]),
+        ItemError::NotUpdated(error) => out.extend([1, error.code()]),
         ItemError::Siblings => out.push(2),
         ItemError::TooLarge { limit_bytes } => put_length(*limit_bytes, with_code(3, out)),
         ItemError::LargeCollection => out.push(4),

@@ -19,16 +19,6 @@ use super::{
 };
 use crate::{codec::refusal_code, cursor::Cursor};
 
-/// The errors of updates. The index is the code.
-const UPDATE_ERRORS: [UpdateError; 6] = [
-    UpdateError::NotFound,
-    UpdateError::NotAnInteger,
-    UpdateError::Overflow,
-    UpdateError::Siblings,
-    UpdateError::BelowMinimum,
-    UpdateError::AboveMaximum,
-];
-
 /// The code with which an unknown action is encoded. No release may assign it.
 const UNKNOWN_ACTION: u8 = 0xff;
 
@@ -196,7 +186,7 @@ fn put_result(result: &OperationResult, out: &mut Vec<u8>) {
             out.push(2);
             put_option(current.as_ref(), out, put_version);
         }
-        OperationResult::NotUpdated(error) => out.extend([3, update_error_code(*error)]),
+        OperationResult::NotUpdated(error) => out.extend([3, error.code()]),
         OperationResult::AppliedIn { hop, round } => {
             out.push(5);
             out.extend(hop.to_le_bytes());
@@ -241,13 +231,9 @@ fn read_result(input: &mut Cursor<'_>) -> Option<OperationResult> {
     })
 }
 
-pub(super) fn update_error_code(error: UpdateError) -> u8 {
-    (0..).zip(UPDATE_ERRORS).find(|(_, known)| *known == error).expect("every error has a code").0
-}
-
 pub(super) fn read_update_error(input: &mut Cursor<'_>) -> Option<UpdateError> {
     let [code] = input.array()?;
-    UPDATE_ERRORS.get(usize::from(code)).copied()
+    UpdateError::from_code(code)
 }
 
 pub(super) fn put_media_type(media_type: Option<&MediaType>, out: &mut Vec<u8>) {

@@ -28,7 +28,7 @@ fn messages() -> Vec<PeerMessage> {
     });
     let requests = forwards.into_iter().chain([PeerRequest::VersionOrContended { key }]);
 
-    let errors_of_level_4 = UPDATE_ERRORS.into_iter().take(4);
+    let errors_of_level_4 = (0..4).filter_map(UpdateError::from_code);
     let results = errors_of_level_4.map(OperationResult::NotUpdated).chain([
         OperationResult::Read(Some(Record::live(version, "meow"))),
         OperationResult::Written { version, expires_ms: Some(5), value: Some("1".into()) },

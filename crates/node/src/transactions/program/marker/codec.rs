@@ -12,10 +12,7 @@ use quorate_record::{
     },
 };
 
-use crate::{
-    Expiry, ItemAction, ItemError, ItemResult, Reply, TransactionItem,
-    request::stored_results::UPDATE_ERRORS,
-};
+use crate::{Expiry, ItemAction, ItemError, ItemResult, Reply, TransactionItem, UpdateError};
 
 /// A hash of what a request does. It leaves out the options, because a retry has less time left. It only has to reveal a client's
 /// mistake: no other client can use the same marker.
@@ -135,10 +132,7 @@ fn put_error(error: &ItemError, out: &mut Vec<u8>) {
         ItemError::ConditionFailed { current } => {
             put_option(current.as_ref(), with_code(0, out), encode_version_with_length)
         }
-        ItemError::NotUpdated(error) => {
-            let known = (0..).zip(UPDATE_ERRORS).find(|(_, known)| known == error);
-            out.extend([1, known.expect("every error has a code").0]);
-        }
+        ItemError::NotUpdated(error) => out.extend([1, error.code()]),
         ItemError::Siblings => out.push(2),
         ItemError::TooLarge { limit_bytes } => put_length(*limit_bytes, with_code(3, out)),
         ItemError::LargeCollection => out.push(4),
@@ -148,7 +142,7 @@ fn put_error(error: &ItemError, out: &mut Vec<u8>) {
 fn read_error(input: &mut Bytes) -> Option<ItemError> {
     Some(match input.try_get_u8().ok()? {
         0 => ItemError::ConditionFailed { current: read_option(input, read_version)? },
-        1 => ItemError::NotUpdated(*UPDATE_ERRORS.get(usize::from(input.try_get_u8().ok()?))?),
+        1 => ItemError::NotUpdated(UpdateError::from_code(input.try_get_u8().ok()?)?),
         2 => ItemError::Siblings,
         3 => ItemError::TooLarge { limit_bytes: read_length(input)? },
         4 => ItemError::LargeCollection,
@@ -184,7 +178,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        BoundedAdd, UpdateError,
+        BoundedAdd,
         testing::{key, version},
     };
 
@@ -199,13 +193,14 @@ mod tests {
             ItemResult::Written { version, expires_ms: None, value: Some(value) },
             ItemResult::Written { version, expires_ms: Some(9), value: None },
         ];
-        let errors = UPDATE_ERRORS.map(ItemError::NotUpdated).into_iter().chain([
-            ItemError::ConditionFailed { current: None },
-            ItemError::ConditionFailed { current: Some(version) },
-            ItemError::Siblings,
-            ItemError::TooLarge { limit_bytes: 5 },
-            ItemError::LargeCollection,
-        ]);
+        let errors =
+            (0..=u8::MAX).map_while(UpdateError::from_code).map(ItemError::NotUpdated).chain([
+                ItemError::ConditionFailed { current: None },
+                ItemError::ConditionFailed { current: Some(version) },
+                ItemError::Siblings,
+                ItemError::TooLarge { limit_bytes: 5 },
+                ItemError::LargeCollection,
+            ]);
         let failures = errors.map(|error| Reply::ItemFailed { index: 3, error });
         for reply in failures.chain([Reply::Committed(results)]) {
             let bytes = Bytes::from(encode(42, &reply));
