@@ -198,15 +198,26 @@ pub(super) fn name_proxies(Hosts { proxies, .. }: &Hosts) -> String {
     }
 }
 
-/// Turns on the follower and the timers. `options` is the text of `archive.conf`.
+/// Turns on the follower and the timers, and recommends a bucket if there is none. `options` is the text of `archive.conf`.
 pub(super) fn backups(host: &str, options: &str) -> String {
+    const GUIDE: &str = "\"The recommended setup\" in docs/operations/backup-and-restore.md";
     let enable = |unit: &str| format!("  ssh root@{host} systemctl enable --now quorate-{unit}\n");
     let verify = match archive::is_encrypted(options) {
-        true => "To check the archive weekly, give quorate-verify.timer the private key; see docs/deploy.md.\n".to_owned(),
+        true => format!(
+            "To check the archive weekly, give quorate-verify.timer the private key; see {GUIDE}.\n"
+        ),
         false => enable("verify.timer"),
     };
+    let start = match archive::bucket(options) {
+        Some(_) => "On one host".to_owned(),
+        None => format!(
+            "Keep the backups in a bucket, so that they survive the loss of a host; see {GUIDE}.\n\
+             If you have no bucket, mount other storage at /var/backups/quorate on {host}.\n\
+             Then"
+        ),
+    };
     format!(
-        "On one host, turn on daily backups, and the archive from which any recent second can be restored:\n{}{}{verify}\n",
+        "{start}, turn on daily backups, and the archive from which any recent second can be restored:\n{}{}{verify}\n",
         enable("backup.timer"),
         enable("archive")
     )
