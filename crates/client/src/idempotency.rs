@@ -1,7 +1,6 @@
 //! Writes with an idempotency key, which can be retried on any node after an unknown outcome.
 
 use std::{
-    hash::{BuildHasher, RandomState},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -14,7 +13,7 @@ use crate::{
     Client, ClientError,
     answer::CallKind,
     client::{BACKOFF, instant_after},
-    internal::{ClusterView, older_nodes},
+    internal::{ClusterView, older_nodes, unique_id},
     pool::{HttpAnswer, HttpCall},
     target,
 };
@@ -114,7 +113,7 @@ impl Client {
         let key = match &self.idempotency.key {
             Some(key) => header(key)?,
             None if call.context.is_none() && target::may_have_idempotency_key(&call.target) => {
-                header(new_idempotency_key().as_bytes())?
+                header(unique_id().as_bytes())?
             }
             None => return Ok(None),
         };
@@ -174,14 +173,6 @@ impl Client {
         };
         Ok(ttl)
     }
-}
-
-/// 128 random bits, in hexadecimal.
-#[must_use]
-pub fn new_idempotency_key() -> String {
-    // The hasher has random keys from the operating system, which a forked process would share.
-    let half = || RandomState::new().hash_one((std::process::id(), Instant::now()));
-    format!("{:016x}{:016x}", half(), half())
 }
 
 /// HTTP would drop the spaces around a key, and so make different keys equal.

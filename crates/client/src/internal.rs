@@ -10,6 +10,8 @@ mod repair;
 mod status;
 mod top;
 
+use std::hash::{BuildHasher, RandomState};
+
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -19,7 +21,6 @@ use crate::{Client, ClientError, ClientOptions, Quorums, Replicas, members::Memb
 pub use crate::{
     batch::{ItemOperation, ItemParts},
     collections::{batch_of_stored, hold_tree, stage_part},
-    idempotency::new_idempotency_key,
     lock::LockQueues,
     transaction::{TransactionSource, transact},
 };
@@ -213,6 +214,15 @@ pub fn split_database(key: &[u8]) -> Option<(u8, &[u8])> {
     };
     let mut parts = rest.strip_prefix(b"db")?.splitn(2, |byte| *byte == b'/');
     Some((str::from_utf8(parts.next()?).ok()?.parse().ok()?, parts.next()?))
+}
+
+/// Returns 128 random bits in hexadecimal, for an idempotency key or the holder of a lock.
+#[must_use]
+pub fn unique_id() -> String {
+    // Each `RandomState` has its own keys, which the operating system seeds. The process id and the time separate processes that
+    // inherit that seed through a fork.
+    let half = || RandomState::new().hash_one((std::process::id(), tokio::time::Instant::now()));
+    format!("{:016x}{:016x}", half(), half())
 }
 
 fn invalid(error: serde_json::Error) -> ClientError {

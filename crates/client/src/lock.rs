@@ -5,12 +5,7 @@ mod machine;
 mod queue;
 mod task;
 
-use std::{
-    fmt,
-    hash::{BuildHasher, RandomState},
-    panic, process,
-    time::Duration,
-};
+use std::{fmt, panic, time::Duration};
 
 use bytes::Bytes;
 use quorate_record::Version;
@@ -26,7 +21,7 @@ pub use self::{
     queue::LockQueues,
     task::{LockFailure, LockSource},
 };
-use crate::{ClientError, client::instant_after};
+use crate::{ClientError, client::instant_after, internal::unique_id};
 
 const MIN_TTL: Duration = Duration::from_millis(100);
 const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
@@ -203,13 +198,6 @@ impl<E> fmt::Debug for Lock<E> {
             .field("is_held", &self.is_held())
             .finish_non_exhaustive()
     }
-}
-
-/// Returns 128 random bits in hex. Each `RandomState` has its own keys, which are seeded by the
-/// operating system. The process id separates processes that inherit that seed through a fork.
-fn unique_id() -> String {
-    let [high, low] = [(); 2].map(|()| RandomState::new().hash_one(process::id()));
-    format!("{high:016x}{low:016x}")
 }
 
 /// Why a [`Lock`](crate::Lock) could not be acquired or released.

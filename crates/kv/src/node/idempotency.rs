@@ -3,7 +3,7 @@
 use std::{ops::Deref, time::Duration};
 
 use bytes::Bytes;
-use quorate_client::internal::new_idempotency_key;
+use quorate_client::internal::unique_id;
 use quorate_node::{Command, Rejection};
 use quorate_runtime::Principal;
 
@@ -87,7 +87,7 @@ impl Node {
         let Idempotency { retry_time, key } = &self.idempotency;
         let name = match (key, retry_time) {
             (Some(key), _) => key.clone(),
-            (None, Some(_)) => new_idempotency_key().into(),
+            (None, Some(_)) => unique_id().into(),
             (None, None) => return Ok((command, usual_time)),
         };
         let idempotency_key = Principal::client().idempotency_key(&name);
