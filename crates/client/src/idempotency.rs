@@ -15,7 +15,7 @@ use crate::{
     client::{BACKOFF, instant_after},
     internal::{ClusterView, older_nodes, unique_id},
     pool::{HttpAnswer, HttpCall},
-    target,
+    target::TRANSACTION_PATH,
 };
 
 /// How long a write with a key of the caller is retried, if no other time is set.
@@ -112,9 +112,7 @@ impl Client {
     ) -> Result<Option<HttpAnswer>, ClientError> {
         let key = match &self.idempotency.key {
             Some(key) => header(key)?,
-            None if call.context.is_none() && target::may_have_idempotency_key(&call.target) => {
-                header(unique_id().as_bytes())?
-            }
+            None if can_have_key(call) => header(unique_id().as_bytes())?,
             None => return Ok(None),
         };
         let deadline = instant_after(timeout);
@@ -175,7 +173,25 @@ impl Client {
     }
 }
 
-/// HTTP would drop the spaces around a key, and so make different keys equal.
+/// Whether a node accepts an idempotency key for this write: it must be atomic, or able to become so.
+///
+/// This is a subset of the rule in `quorate-node` (`check_idempotent`), as is `_can_have_key` in the Python client. Leaving the decision
+/// to the node would add a rejected request to every write that cannot have a key.
+fn can_have_key(call: &HttpCall) -> bool {
+    let (path, query) = call.target.split_once('?').unwrap_or((call.target.as_str(), ""));
+    let is_atomic = |parameter: &str| match parameter.split_once('=') {
+        Some(("r" | "w", count)) => count == "quorum",
+        Some(("consistency", level)) => matches!(level, "atomic" | "quorum"),
+        Some(("sloppy", flag)) => flag == "false",
+        Some(("wait", _)) => false,
+        _ => true,
+    };
+    (path.starts_with("/kv/") || path == TRANSACTION_PATH)
+        && call.context.is_none()
+        && query.split('&').all(is_atomic)
+}
+
+/// Converts a key to its header. Spaces around a key are rejected, because HTTP would drop them, and so make different keys equal.
 fn header(key: &[u8]) -> Result<HeaderValue, ClientError> {
     let is_valid = (1..=MAX_KEY_BYTES).contains(&key.len()) && key.trim_ascii() == key;
     HeaderValue::from_bytes(key).ok().filter(|_| is_valid).ok_or_else(|| {

@@ -70,19 +70,6 @@ pub(crate) fn with_parameter(mut target: String, name: &str, value: impl Display
     target
 }
 
-/// Whether a node accepts an idempotency key for a write to `target`: it must be atomic, or able to become so.
-pub(crate) fn may_have_idempotency_key(target: &str) -> bool {
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let is_atomic = |parameter: &str| match parameter.split_once('=') {
-        Some(("r" | "w", count)) => count == "quorum",
-        Some(("consistency", level)) => matches!(level, "atomic" | "quorum"),
-        Some(("sloppy", flag)) => flag == "false",
-        Some(("wait", _)) => false,
-        _ => true,
-    };
-    (path.starts_with("/kv/") || path == TRANSACTION_PATH) && query.split('&').all(is_atomic)
-}
-
 /// Removes `consistency=plain` from `target`. Returns `None` if it has no such parameter.
 pub(crate) fn without_plain(target: &str) -> Option<String> {
     let (path, query) = target.split_once('?')?;

@@ -87,6 +87,7 @@ class Idempotency:
 
 
 def _can_have_key(call: Call) -> bool:
+    """Return whether a node accepts a key for this write. This is a subset of the node's rule, `check_idempotent`."""
     parameters = parse_qsl(call.target.partition(b"?")[2].decode())
     is_atomic = all(value in _ATOMIC_VALUES.get(name, (value,)) for name, value in parameters)
     return is_atomic and "Quorate-Context" not in call.headers
