@@ -20,9 +20,9 @@ use crate::{
 
 /// The maximum size of a root outside a transaction, and of a collection in `DUMP` and `RESTORE`.
 pub(crate) const MAX_ROOT_BYTES: usize = MAX_VALUE_BYTES;
-/// Workers move a job from a list into a hash or a sorted set, together with an id or an envelope. Every release reads elements that
-/// are this much larger.
-const ENVELOPE_BYTES: usize = 512;
+/// By how much an element of a hash or a sorted set may exceed its nominal limit. Workers move a job from a list into those types,
+/// together with an id or an envelope. Every release can read such elements.
+pub const ENVELOPE_BYTES: usize = 512;
 
 pub(crate) const TOO_LARGE: CommandError = CommandError::SizeLimit(error::fixed(
     "ERR collection would exceed the maximum size of 1 MiB; split it over several keys, or run \

@@ -86,7 +86,8 @@ pub mod internal {
         blocking::Blocking,
         built_reply::{is_large_built_reply, is_large_reply, may_build_reply},
         collection::{
-            CollectionSize, MAX_COLLECTION_BYTES, Paging, Threshold, element_count, is_root,
+            CollectionSize, ENVELOPE_BYTES, MAX_COLLECTION_BYTES, Paging, Threshold, element_count,
+            is_root,
         },
         completion_codec::{decode_completion, encode_completion},
         demand::{Demand, Offer, Supply, Wait, Waited, WaitedKey},

@@ -8,7 +8,7 @@ mod scan;
 mod stream;
 mod stride;
 
-use quorate_redis::ValueType;
+use quorate_redis::{ValueType, internal::ENVELOPE_BYTES};
 use quorate_tree::internal::{Item, Kind, MAX_ELEMENT_BYTES, MAX_LARGE_ELEMENT_BYTES};
 use redis::{Cmd, Value, cmd};
 
@@ -229,8 +229,9 @@ impl Reader<'_> {
                 MAX_LARGE_ELEMENT_BYTES,
                 "a stream entry, or a field with its value, can have at most 8 MiB",
             ),
-            // A member has room for the envelope of a job that a list has accepted.
-            Item::Scored(..) => (MAX_ELEMENT_BYTES + 512, "a member can have at most 1 MiB"),
+            Item::Scored(..) => {
+                (MAX_ELEMENT_BYTES + ENVELOPE_BYTES, "a member can have at most 1 MiB")
+            }
             Item::Element(_) | Item::Member(_) => {
                 (MAX_ELEMENT_BYTES, "an element of a list or a set can have at most 1 MiB")
             }
