@@ -31,8 +31,11 @@ pub const REQUIRED_LEVEL_HEADER: &str = "quorate-required-level";
 /// The header for the client token of a request that also needs an operator's.
 pub const CLIENT_TOKEN_HEADER: &str = "quorate-client-token";
 
-/// The latest format of archives, which has journals, roots and pages above 8 MiB.
-pub const ARCHIVE_FORMAT: u32 = 4;
+/// The first format of archives that can have journals, roots and pages above 8 MiB.
+pub const LARGE_RECORDS_FORMAT: u32 = 4;
+
+/// The latest format of archives.
+pub const ARCHIVE_FORMAT: u32 = LARGE_RECORDS_FORMAT;
 
 /// The header with the latest archive format that a follower knows. Releases before 0.1.5 do not send it.
 pub const ARCHIVE_FORMAT_HEADER: &str = "quorate-archive-format";

@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use hyper::{StatusCode, http::request::Parts};
-use quorate_client::internal::{ARCHIVE_FORMAT_HEADER, CLIENT_TOKEN_HEADER};
+use quorate_client::internal::{ARCHIVE_FORMAT_HEADER, CLIENT_TOKEN_HEADER, LARGE_RECORDS_FORMAT};
 use quorate_node::{
     Command, Feature, PeerResponse, Reply,
     internal::{HistoryRecords, HistoryRequest, HistoryResponse, TreeKey, is_part_of_tree},
@@ -68,7 +68,6 @@ async fn check_no_trees(service: &Service, response: &HistoryResponse) -> Result
 
 /// A follower of an earlier release cannot decode a record above 8 MiB. It can continue until it meets the first one.
 fn check_record_sizes(parts: &Parts, response: &HistoryResponse) -> Result<(), Problem> {
-    const LARGE_RECORDS_FORMAT: u32 = 4;
     let HistoryResponse::Records(page) = response else { return Ok(()) };
     let format = parts.headers.get(ARCHIVE_FORMAT_HEADER);
     let format = format.and_then(|it| it.to_str().ok()?.parse::<u32>().ok());

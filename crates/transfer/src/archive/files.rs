@@ -13,8 +13,8 @@ use std::io::{self, ErrorKind, Read, Write};
 
 use bytes::Bytes;
 use flate2::{Compression, Crc, bufread::GzDecoder, write::GzEncoder};
-use quorate_history::internal::Header;
-use quorate_history::internal::HistoryRecords;
+use quorate_client::internal::{ARCHIVE_FORMAT, LARGE_RECORDS_FORMAT};
+use quorate_history::internal::{Header, HistoryRecords};
 use serde::{Deserialize, Serialize};
 
 use super::base::BaseFile;
@@ -24,8 +24,6 @@ const PLAIN_FORMAT: u32 = 1;
 const ENCRYPTED_FORMAT: u32 = 2;
 /// The format of a file with roots or pages, which earlier releases would restore like values. It may be encrypted.
 const TREES_FORMAT: u32 = 3;
-/// The format of a file with a record above 8 MiB, which earlier releases would report as damaged.
-const LARGE_RECORDS_FORMAT: u32 = quorate_client::internal::ARCHIVE_FORMAT;
 /// No cluster has enough nodes for a longer header.
 pub(super) const MAX_HEADER_BYTES: u64 = 1 << 20;
 
@@ -154,6 +152,7 @@ impl FileHeader {
         if decoded.any(|(key, record, _)| quorate_node::internal::is_part_of_tree(&key, &record)) {
             self.format = TREES_FORMAT;
         }
+        // Earlier releases would report a record above 8 MiB as damaged.
         let mut decoded = HistoryRecords(records.clone()).flatten();
         if records.len() > quorate_record::MAX_VALUE_BYTES
             && decoded.any(|(_, record, _)| !record.is_within_limit())
@@ -193,7 +192,7 @@ impl FileHeader {
         }
         let (mut decoder, mut line) = (GzDecoder::new(bytes), Vec::new());
         decoder.by_ref().take(MAX_HEADER_BYTES).read_to_end(&mut line)?;
-        if serde_json::from_slice::<Format>(&line)?.quorate_archive > LARGE_RECORDS_FORMAT {
+        if serde_json::from_slice::<Format>(&line)?.quorate_archive > ARCHIVE_FORMAT {
             return Err(later_release());
         }
         let header = serde_json::from_slice(&line)?;
