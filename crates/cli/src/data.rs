@@ -115,10 +115,9 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<ExitCode> {
     );
     let key = key(args.key.as_deref().unwrap_or_default())?;
     check_local(args.consistency, args.if_match.is_some(), "a condition")?;
-    let (if_match, nodes) = (
-        &args.if_match,
-        connect(&args.client, args.consistency, args.r, args.w)?.with_retries(&args.retries),
-    );
+    let if_match = &args.if_match;
+    let nodes =
+        connect(&args.client, args.consistency, args.r, args.w)?.with_retries(&args.retries);
     let options = PutOptions::default();
     let (bytes, client) = (key.as_bytes(), &nodes.client);
     let call = async {

@@ -16,8 +16,8 @@ use crate::{
 
 /// Runs the items as one transaction, and prints their results.
 pub(crate) fn run(args: &TransactionArgs) -> Result<ExitCode> {
-    let (items, nodes) =
-        (args.items()?, Nodes::for_clients(&args.client)?.with_retries(&args.retries));
+    let items = args.items()?;
+    let nodes = Nodes::for_clients(&args.client)?.with_retries(&args.retries);
     let options = PutOptions { timeout: args.timeout, ..PutOptions::default() };
     let key = |index: usize| {
         items.get(index).map_or(&[][..], |it| args.db.unwrap_or_default().name_of(&it.parts().key))

@@ -14,8 +14,8 @@ use crate::{
 
 /// Adds to a counter, and prints its new value.
 pub(crate) fn add(args: &AddArgs) -> Result<ExitCode> {
-    let (key, nodes) =
-        (key(&args.key)?, Nodes::for_clients(&args.client)?.with_retries(&args.retries));
+    let key = key(&args.key)?;
+    let nodes = Nodes::for_clients(&args.client)?.with_retries(&args.retries);
     let options = PutOptions { timeout: args.timeout, ..PutOptions::default() };
     let expires = args.ttl.map_or(Expires::Never, Expires::After);
     let mut bounds = Bounds::default();
@@ -39,8 +39,8 @@ pub(crate) fn add(args: &AddArgs) -> Result<ExitCode> {
 /// Changes when a value expires.
 pub(crate) fn expire(args: &ExpireArgs) -> Result<ExitCode> {
     warn_of_empty_condition(args.if_match.is_some(), &["QUORATE_EXPIRE_IF_MATCH"]);
-    let (key, nodes) =
-        (key(&args.key)?, Nodes::for_clients(&args.client)?.with_retries(&args.retries));
+    let key = key(&args.key)?;
+    let nodes = Nodes::for_clients(&args.client)?.with_retries(&args.retries);
     let options = PutOptions { timeout: args.timeout, ..PutOptions::default() };
     let (bytes, client) = (key.as_bytes(), &nodes.client);
     let call = async {
