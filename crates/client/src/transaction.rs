@@ -202,8 +202,7 @@ impl TransactionSource for Client {
 
     async fn commit(&self, items: Vec<TransactionItem>) -> Result<(), TransactionError> {
         if self.idempotency.has_own_key() {
-            let detail =
-                "each run of a function commits other items, so it cannot have one idempotency key";
+            let detail = "`transact` cannot have an idempotency key, because each run can commit different items";
             return Err(ClientError::BadRequest { status: 400, detail: detail.into() }.into());
         }
         self.transaction(items, &PutOptions::default()).await.map(drop)

@@ -112,8 +112,7 @@ impl TransactionSource for Node {
 
     async fn commit(&self, items: Vec<TransactionItem>) -> Result<(), TransactionError> {
         if self.has_own_idempotency_key() {
-            let reason =
-                "each run of a function commits other items, so it cannot have one idempotency key";
+            let reason = "`transact` cannot have an idempotency key, because each run can commit different items";
             return Err(NodeError::BadRequest(reason.to_owned()).into());
         }
         self.transaction(items, &PutOptions::default()).await.map(drop)
