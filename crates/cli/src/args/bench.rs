@@ -16,10 +16,10 @@ use super::{
 pub(crate) struct BenchArgs {
     /// A YCSB workload (a, b, c, d or f), or a single operation (get, put, insert, delete or add).
     ///
-    /// With add, each operation adds 1 to a counter, and the sum is checked after the run. With add, --load,
-    /// --value-bytes and --conditions do not apply. Let nothing else write the counters: their sum must grow by the
-    /// acknowledged adds, including the warm-up, plus at most those with an unknown outcome. In JSON, `sum` has
-    /// `acknowledged`, `indeterminate`, `increase`, `error` and `is_correct`.
+    /// With add, each operation adds 1 to a counter, and --load, --value-bytes and --conditions do not apply. After the
+    /// run, the sum of the counters must have grown by the number of acknowledged adds, including the warm-up, plus at
+    /// most those with an unknown outcome. No other client may write the counters meanwhile. In JSON output, the object
+    /// `sum` has the fields `acknowledged`, `indeterminate`, `increase`, `error` and `is_correct`.
     #[arg(long, env = "QUORATE_MIX", default_value = "a", value_parser = mix)]
     pub(crate) mix: BenchMix,
     /// Use conditional writes for inserts and read-modify-writes, so that they fail if the value has changed.
@@ -43,7 +43,7 @@ pub(crate) struct BenchArgs {
     pub(crate) keys: u64,
     /// The prefix of all keys.
     ///
-    /// A number follows it. With --mix add, the default is bench-counter-.
+    /// Each key is this prefix and a number. With --mix add, the default is bench-counter-.
     #[arg(
         long,
         env = "QUORATE_KEY_PREFIX",
@@ -70,8 +70,8 @@ pub(crate) struct BenchArgs {
     pub(crate) connections: usize,
     /// Run an open loop: start this many operations per second, however long they take.
     ///
-    /// Latency is then measured from each one's scheduled start. By default, each connection starts an operation when
-    /// its previous one completes.
+    /// Latency is then measured from each operation's scheduled start. By default, each connection starts an operation
+    /// when its previous one completes.
     #[arg(long, env = "QUORATE_RATE", value_name = "OPS")]
     pub(crate) rate: Option<f64>,
     /// The spacing of open-loop operations: constant or poisson.

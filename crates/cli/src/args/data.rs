@@ -125,8 +125,9 @@ pub(crate) struct ListArgs {
     /// Add a tab and the value at the end of each line.
     ///
     /// Backslashes, control characters and invalid UTF-8 in keys and values are escaped, unless -0 is given and stdout
-    /// is not a terminal. Each key is read after it was listed, so this prints the value and version that it has then,
-    /// and omits keys that are gone. A Redis collection above 1 MiB is listed without its value, and with a warning.
+    /// is not a terminal. Values are read after the keys are listed, so the output has the value and version at the
+    /// time of that read, and omits keys that were deleted in between. A Redis collection above 1 MiB is listed without
+    /// its value, and with a warning.
     #[arg(long, env = "QUORATE_LIST_VALUES", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) values: bool,
     /// End each entry with a zero byte instead of a newline, for keys that contain newlines.
@@ -148,19 +149,19 @@ pub(crate) struct WatchArgs {
     pub(crate) prefix: Option<OsString>,
     /// First print the existing keys as puts.
     ///
-    /// If the position is lost later, list again and print the differences. The deletes among those differences have -
-    /// as their version.
+    /// If the watch later loses its position, the command lists the keys again and prints the differences. Deletes that
+    /// it finds in this way have - as their version.
     #[arg(long, env = "QUORATE_WATCH_LIST", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) list: bool,
     /// Resume from a position that an earlier watch of the same prefix has printed.
     ///
-    /// Exit with 1 if it is too old. This cannot be combined with --list.
+    /// The command exits with 1 if the position is too old. This cannot be combined with --list.
     #[arg(long, env = "QUORATE_WATCH_AFTER", value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) after: Option<Position>,
     /// Print each change as one line of JSON, with its version, expiry time and position.
     ///
-    /// The fields are `key` or `key_base64`, `version`, `deleted`, `expires_ms` and `position`. Keys from --list lack
-    /// the last two. --versions and -0 have no effect.
+    /// The fields are `key` or `key_base64`, `version`, `deleted`, `expires_ms` and `position`. The existing keys that
+    /// --list prints lack the last two. --versions and -0 have no effect.
     #[arg(long, env = "QUORATE_WATCH_JSON", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) json: bool,
     /// Add a tab and the version after each key.

@@ -51,10 +51,10 @@ pub(crate) struct StatusArgs {
     pub(crate) json: bool,
     /// Exit with 1 if the cluster is unhealthy, with the reason on stderr.
     ///
-    /// Between restarts, use `quorate ok-to-stop` instead. It is unhealthy if some keys cannot be read or written, no
-    /// node is ready, a node has been down for more than a minute, the nodes have accepted different tokens for 30 s, a
-    /// node is rejected because it belongs to another cluster, or an archive has stalled, has a gap or cannot take its
-    /// full export. A node that only lags is healthy.
+    /// The cluster is unhealthy if some keys cannot be read or written, no node is ready, a node has been down for more
+    /// than a minute, the nodes have accepted different tokens for 30 s, a node is rejected because it belongs to
+    /// another cluster, or an archive has stalled, has a gap or cannot take its full export. A node that only lags does
+    /// not make it unhealthy. Between the restarts of nodes, use `quorate ok-to-stop` instead.
     #[arg(long, env = "QUORATE_CHECK", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) check: bool,
     #[command(flatten)]
@@ -76,9 +76,9 @@ pub(crate) struct OkToStopArgs {
     /// For the stop hook of one node: take turns with other hooks, and end --wait if waiting cannot help. ID defaults
     /// to $POD_NAME.
     ///
-    /// Nodes whose hooks ran earlier count as stopped, on a best-effort basis. If clients need a token, the operator
-    /// token must also be a client token. --wait gives up after 5 s if the node is not ready or can never be spared, if
-    /// no node responds, or if all others are down or in their hooks.
+    /// Nodes whose hooks started earlier count as stopped, on a best-effort basis. Hooks announce themselves in keys, so
+    /// if clients need a token, the operator token must also be a client token. --wait gives up after 5 s if the node is
+    /// not ready or can never be spared, if no node responds, or if all other nodes are down or running their hooks.
     #[arg(long, env = "QUORATE_OK_TO_STOP_PRE_STOP", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) pre_stop: bool,
     /// How long to wait, such as 2h.

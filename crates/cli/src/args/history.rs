@@ -32,8 +32,9 @@ pub(crate) struct HistoryArgs {
     pub(crate) identity: Vec<PathBuf>,
     /// Print lines of JSON.
     ///
-    /// A version is a line of an export or has `deleted`, with `time`, `unix_ms` and any `transaction`. Without a key,
-    /// the output has `restorable`, with `from` and `to` in Unix seconds, and `damaged`.
+    /// A value has the fields of `quorate export`, and a delete has the field `deleted`. Both also have `time`, `unix_ms`
+    /// and, if a transaction wrote them, `transaction`. Without a key, the output has the fields `restorable`, whose
+    /// `from` and `to` are in Unix seconds, and `damaged`.
     #[arg(long, env = "QUORATE_HISTORY_JSON", value_parser = FalseyValueParser::new())]
     pub(crate) json: bool,
     /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.
@@ -77,8 +78,8 @@ pub(crate) struct UndoArgs {
     pub(crate) yes: bool,
     /// Print a line of JSON for each key, and one with the totals.
     ///
-    /// A key has `action`, and any `reason` and `group`. For the reason `transaction`, `blocked_by` has the blocking
-    /// `key` and its `reason`. The last line has `totals`.
+    /// The line of a key has the field `action` and, where they apply, `reason` and `group`. If the reason is
+    /// `transaction`, the object `blocked_by` has the blocking `key` and its `reason`. The last line has `totals`.
     #[arg(long, env = "QUORATE_UNDO_JSON", value_parser = FalseyValueParser::new())]
     pub(crate) json: bool,
     /// Decode `\xNN`, `\t`, `\n`, `\r` and `\\` in the key or prefix, as `quorate list` prints them.

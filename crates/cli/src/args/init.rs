@@ -47,8 +47,8 @@ pub(crate) struct InitArgs {
     /// How many nodes to run on each host: 1 to 64, or `auto` if the hosts have the cores and memory of this machine.
     /// Default: 1, and for `add` the greatest number on a host.
     ///
-    /// The nodes get ids like n1-1 and consecutive ports. On a new host they share a process. `auto` allows each node
-    /// two cores and 2 GiB.
+    /// The nodes get ids like n1-1 and consecutive ports. On a new host they share a process. `auto` runs one node for
+    /// every two cores and 2 GiB of memory.
     #[arg(long, global = true, env = "QUORATE_INIT_NODES_PER_HOST", value_name = "COUNT", value_parser = nodes_per_host)]
     pub(crate) nodes_per_host: Option<NodesPerHost>,
     /// The zones of the hosts, such as db1=a,db2=b,db3=c, or a,b,c in their order. Default: with several nodes per host, each host

@@ -42,8 +42,8 @@ pub struct ServeArgs {
     pub join: Option<String>,
     /// The address that this node advertises to the cluster that it joins. Default with --join: the value of --listen.
     ///
-    /// Without --join, the node joins the cluster in its configuration. For a node that has data, this overrides addr
-    /// in the configuration.
+    /// Without --join, the node joins the cluster in its configuration. If the node already has data, this option
+    /// overrides its addr in the configuration.
     #[arg(long, env = "QUORATE_JOIN_AS", value_delimiter = ',', value_name = "ADDR")]
     pub join_as: Vec<Address>,
     /// Serve peers at this address, such as :9101 for the node's own host. Overrides peer_addr.

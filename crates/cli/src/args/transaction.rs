@@ -24,8 +24,8 @@ pub(crate) struct TransactionArgs {
     pub(crate) timeout: Option<Duration>,
     /// Print a JSON line for each item, with its version.
     ///
-    /// A line has `key` or `key_base64`, `version`, and any `value` (in base64), `expires_ms` and `content_type`. A get
-    /// also has `match`, which `if-match` accepts.
+    /// A line has the fields `key` or `key_base64`, `version` and, where they apply, `value` (in base64), `expires_ms`
+    /// and `content_type`. The line of a get also has `match`, which you can pass to `if-match`.
     #[arg(long, env = "QUORATE_TRANSACTION_JSON", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) json: bool,
     /// Decode escapes such as \xff in keys and values, as this command prints them.

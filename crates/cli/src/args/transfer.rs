@@ -25,13 +25,13 @@ pub(crate) struct BackupArgs {
     pub(crate) quick: bool,
     /// Copy every change into an archive, from which any second can be restored. Runs until it is stopped, and resumes.
     ///
-    /// SIGINT, SIGTERM and SIGHUP save the last changes, and exit with 0.
+    /// On SIGINT, SIGTERM or SIGHUP, the command saves the last changes, and exits with 0.
     #[arg(long, env = "QUORATE_BACKUP_FOLLOW", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) follow: bool,
     /// End the warning about the archive NAME, after its follower has been stopped for good.
     ///
-    /// Without NAME, about all archives. NAME is the archive's location, or its name in `quorate status`. A URL needs
-    /// the follower's endpoint. The archive is not changed.
+    /// NAME is the archive's location, or its name in `quorate status`. For a URL, use the same S3 endpoint as the
+    /// follower. Without NAME, this ends the warnings about all archives. No archive is changed.
     #[arg(long)]
     pub(crate) unfollow: bool,
     /// With --all, treat NAME as a directory: add a backup that is named by the time, and then delete all but the newest N of this
@@ -46,7 +46,8 @@ pub(crate) struct BackupArgs {
     pub(crate) recipients_file: Vec<PathBuf>,
     /// Check that an archive or a file of --all can be restored, and exit with 1 if not.
     ///
-    /// This reads all of it, and needs no cluster. NAME can also be a directory of --all --keep.
+    /// This reads the whole archive or file, and needs no cluster. NAME can also be a directory that --all --keep
+    /// writes to.
     #[arg(long, env = "QUORATE_BACKUP_VERIFY", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verify: bool,
     /// With --verify, decrypt with the private keys in this file of `age-keygen`. Can be repeated.
@@ -74,7 +75,7 @@ pub(crate) struct ExportArgs {
     pub(crate) prefix: OsString,
     /// The output file, or - for stdout.
     ///
-    /// The file is not encrypted, so a name such as `*.age` causes a warning. Only you can read it.
+    /// The file is not encrypted, so a name such as `*.age` causes a warning. Only its owner can read the file.
     #[arg(long, env = "QUORATE_OUTPUT", default_value = "-", value_name = "FILE")]
     pub(crate) output: PathBuf,
     /// Compress the output with gzip. `import` detects this.
@@ -85,7 +86,7 @@ pub(crate) struct ExportArgs {
     pub(crate) escaped: bool,
     /// Copy only this Redis database, from 0 to 15.
     ///
-    /// If a URL names a database too, that is the one on the other server.
+    /// N is the database in Quorate. If a Redis URL names a database too, that is the one on the Redis server.
     #[arg(long, env = "QUORATE_EXPORT_DB", value_name = "N")]
     pub(crate) db: Option<Database>,
     #[command(flatten)]
@@ -154,7 +155,7 @@ pub(crate) struct ImportArgs {
     pub(crate) escaped: bool,
     /// Copy only this Redis database, from 0 to 15.
     ///
-    /// If a URL names a database too, that is the one on the other server.
+    /// N is the database in Quorate. If a Redis URL names a database too, that is the one on the Redis server.
     #[arg(long, env = "QUORATE_IMPORT_DB", value_name = "N")]
     pub(crate) db: Option<Database>,
     /// Decrypt with the private keys in this file of `age-keygen`. Can be repeated.
