@@ -59,7 +59,7 @@ pub struct Demand {
     count: u32,
     /// Whether its attempt is a transaction, which does not queue with the commands on one key.
     is_transaction: bool,
-    /// Whether it has waited beside an empty key. Later commands must then not overtake it.
+    /// Whether it has waited while its key was empty. Later commands must then not overtake it.
     has_waited: bool,
     state: State,
 }
@@ -74,7 +74,7 @@ enum Wanted {
     Undelivered(Bytes),
 }
 
-/// The positions of an `XREAD` in one stream. One that the command does not have is the highest id.
+/// The positions of an `XREAD` in one stream. A field is `StreamId::MAX` if the command has no position of that kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Ids {
     /// The lowest id that the command names.
@@ -167,7 +167,8 @@ impl Demand {
         self.has_waited && self.count > 0
     }
 
-    /// Attempts of one form share a queue, and run in the order in which they start. If a failure swaps two, both still get elements.
+    /// Whether its attempt could run before that of `earlier`, although it starts later. Attempts with the same count and the same
+    /// kind share a queue, which keeps their order. If a failure swaps two of those, both still get elements.
     fn may_overtake(&self, earlier: &Self) -> bool {
         (self.count, self.is_transaction) != (earlier.count, earlier.is_transaction)
     }

@@ -32,7 +32,7 @@ const TOO_SLOW: Reply = error::fixed(
     "ERR the transaction ran for too long, and nothing was written; divide it, or raise \
      max_transaction_bytes or redis_script_time_limit_ms",
 );
-/// Aborts an operation that would have more time as a transaction, which a pipeline then runs as one.
+/// Aborts an operation that is too slow, but would have more time as a transaction. A pipeline then runs it as a transaction.
 pub(crate) const TOO_SLOW_FOR_ONE_KEY: Reply = error::fixed(
     "ERR the commands for one key exceed redis_script_time_limit_ms, and nothing was written",
 );
@@ -474,7 +474,7 @@ pub(crate) fn abort_for_size(error: &CommandError) -> Option<Reply> {
     }
 }
 
-/// The CPU time of the commands and scripts of one operation. The last of them is never stopped by it.
+/// The CPU time that the commands and scripts of one operation may take. It is checked only between them.
 struct TimeBudget<'a> {
     environment: &'a Environment<'a>,
     limit: Duration,
@@ -494,7 +494,7 @@ impl<'a> TimeBudget<'a> {
     }
 
     fn is_spent(&self) -> bool {
-        // The CPU clock takes a system call, and cannot run faster than the other.
+        // The CPU clock takes a system call, and cannot run faster than the wall clock.
         if (self.environment.elapsed)().saturating_sub(self.started) <= self.limit {
             return false;
         }

@@ -9,7 +9,7 @@ use crate::{float, pubsub::Deferred};
 /// The start of the error for a script that has timed out. It serves as its code between nodes, so it cannot change
 /// (`docs/design/ring-and-quorums.md`).
 const SCRIPT_TIMEOUT: &str = "ERR script exceeded the time limit";
-/// How the errors of writes begin that Redis would have executed. Peers of all releases send only the text of an error.
+/// The prefixes of the errors for writes that Redis would have executed. Peers of all releases send only the text of an error.
 const STORE_ERRORS: &[&str] = &[
     "INDETERMINATE ",
     "OOM ",

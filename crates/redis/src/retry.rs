@@ -1,14 +1,17 @@
 //! The deadline of a command, and the attempts that it gets until then (`docs/design/redis.md`).
 //!
-//! With the timeout *t*, a node that refuses new connections closes the open ones *t* + 3 s after it has stopped listening. HAProxy
-//! cuts them over 2*t* + 3 s after the first failed check, which is 5 s by default.
+//! If one attempt has the timeout *t*, the last attempt starts after *t* + 3 s, and the deadline is 2*t* + 3 s. A node that is not ready
+//! stops listening, and closes its open connections *t* + 3 s later. HAProxy must wait longer than the deadline before it cuts them, so
+//! its `fastinter` is 5 s.
 //!
 //! The deadline counts from the command's arrival, or from the previous reply if that is later, so a long pipeline does not use it up.
-//! A script's runs and a commit that has begun get more than a timeout, but only from what is left.
+//! An attempt may exceed its timeout to run a script or to finish a commit, but not the deadline.
 //!
-//! The node extends the attempts of a large request beyond the deadline. A command that fails over a second late therefore gets one
-//! more deadline: its client evidently has a longer timeout. No attempt is repeated once the client has left or the node drains. After
-//! a command has failed at its deadline, the connection's failures are final until it has had none for 3 s.
+//! Only the attempt of a large request can outlast the deadline, because the node extends it. If a command fails more than a second
+//! after its deadline, its client evidently has a longer timeout, so the command gets one more deadline.
+//!
+//! Nothing is retried once the client has left or the node drains. After a command has failed at its deadline, the other commands of
+//! its connection are not retried either, until none has failed for 3 s.
 
 use std::time::{Duration, Instant};
 
@@ -59,7 +62,8 @@ impl Deadline {
         self.script_time.min(self.last_start().saturating_sub(age))
     }
 
-    /// The time that then remains until the deadline. The attempt uses it only to wait for a commit that has begun.
+    /// The time until the deadline that an attempt which starts at `age` has beyond its timeout and its script. It uses that only to
+    /// wait for a commit that has begun.
     #[must_use]
     pub fn commit_time(self, age: Duration) -> Duration {
         self.last_start().saturating_sub(age).saturating_sub(self.script_time)

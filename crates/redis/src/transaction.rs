@@ -28,7 +28,7 @@ pub struct Transaction {
     commands: Vec<Result<Command, Reply>>,
     bytes: usize,
     texts: ScriptTexts,
-    /// Those that applied at `MULTI`. In a store that has transactions, the text of a cached script counts once.
+    /// The limits at the time of `MULTI`. In a store that has transactions, the text of a cached script counts toward them once.
     limits: TransactionLimits,
     /// The reply to `EXEC`, once the transaction is aborted.
     error: Option<Reply>,

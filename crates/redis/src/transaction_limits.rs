@@ -19,7 +19,7 @@ const MIN_KEYS: usize = 40_960;
 pub struct TransactionLimits {
     /// The value of `max_transaction_bytes` that applies.
     pub bytes: usize,
-    /// The part of that which may be stored. It is lower while records above 8 MiB cannot be used.
+    /// The limit for the data that a transaction writes. It is below `bytes` while records above 8 MiB cannot be used.
     pub stored_bytes: usize,
 }
 
@@ -101,7 +101,8 @@ impl TransactionLimits {
         Self { bytes: self.bytes.min(Self::MIN_BYTES), ..self.without_large_records() }
     }
 
-    /// How many times `redis_script_time_limit_ms` the commands and scripts may take together: once for each 8 MiB that is begun.
+    /// How many times `redis_script_time_limit_ms` the commands and scripts may take together: `bytes` divided by 8 MiB,
+    /// rounded up.
     #[must_use]
     pub fn time_factor(self) -> u32 {
         u32::try_from(self.bytes.div_ceil(MAX_VALUE_BYTES)).unwrap_or(u32::MAX)

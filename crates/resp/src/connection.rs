@@ -109,7 +109,7 @@ struct Connection<'a> {
     /// Whether replies can still reach the client.
     is_replying: bool,
     is_reading_ahead: bool,
-    /// The time of the latest reply. The client's timeout for the next one starts then, if it was sent earlier.
+    /// The time of the latest reply. For a pipelined command, the client's timeout starts with the reply before its own.
     replied_at: Instant,
     is_draining: bool,
     /// While the connection drains, the time from which it accepts no further command.

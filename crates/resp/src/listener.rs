@@ -67,7 +67,7 @@ pub async fn serve(
         lock(&service.availability).note_check(is_ready, Instant::now().into_std());
         is_ready
     };
-    // An outage gets the patience of a command, so the last attempts end within one deadline after the port has closed.
+    // Connections stay open for as long as a command is retried, so the last attempts end within one deadline after the port has closed.
     let grace = || service.store.deadline(false).last_start();
     let on_listening = || service.status.is_listening.store(true, Ordering::Relaxed);
     tokio::join!(

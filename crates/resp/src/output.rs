@@ -114,7 +114,7 @@ impl Output {
         self.buffer.extend(b"\r\n");
     }
 
-    /// Whether all unsent replies are in the buffer, and smaller than this together. That is quicker to tell than their size.
+    /// Whether all unsent replies are in the buffer, and have fewer than `bytes` in total. This is cheaper than `unsent_bytes`.
     pub(super) fn is_buffered_below(&self, bytes: usize) -> bool {
         self.shared.is_empty() && self.buffer.len() - self.written < bytes
     }

@@ -1,9 +1,10 @@
 //! Stream commands. Those for consumer groups are in the submodules (`docs/design/collections.md`).
 //!
-//! Trimming with `~` removes whole blocks, as in Redis, so most `XADD`s with `MAXLEN` read no page. A new id
-//! is the time, or the last id plus one if that is higher. The keys of elements contain the names of groups
-//! and consumers instead of numbers, so equal streams have equal elements, and tools can compare them by a
-//! digest.
+//! A generated id is the current time, or the last id plus one if that is higher. Trimming with `~` removes whole blocks, as in Redis,
+//! so most `XADD`s with `MAXLEN` read no page.
+//!
+//! The stored elements identify groups and consumers by name, not by number. Equal streams therefore have equal elements, and tools
+//! can compare them by a digest.
 
 pub(crate) mod claim;
 pub(crate) mod group;

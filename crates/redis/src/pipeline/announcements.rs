@@ -1,13 +1,12 @@
 //! Keeps a command that announces data, such as the push of a job's id, from overtaking the write of that data (`docs/design/redis.md`).
 //!
-//! Only the announcement's own key waits. A write of data is just marked in its slot, and announcements search for those marks.
+//! A write of data only sets a flag in its slot. When an announcement is next for its key, it searches for the oldest incomplete write
+//! of data, starting where the last search ended. If that write is earlier, the announcement waits outside the ready queue. Commands for
+//! other keys continue.
 //!
-//! An announcement that is next for its key searches for the oldest incomplete mark, from where the last search ended, and waits outside
-//! the ready queue.
-//!
-//! If the store fails a write of data, or its outcome is unknown, the later announcements fail. The protocol does not mark the end of a
-//! pipeline, so the failure is remembered until its reply has been taken and no input is left. A shared connection may never get there,
-//! so it also ends after 1,024 commands, and a transaction that fails in this way does not renew it.
+//! If the store fails a write of data, or its outcome is unknown, the later announcements are cancelled. The protocol does not mark the
+//! end of a pipeline, so the failure is remembered until its reply has been taken and no input is left. A connection that many threads
+//! share may always have input, so the failure is also forgotten after 1,024 commands. A cancelled transaction is not a new failure.
 
 use std::{collections::BTreeMap, mem};
 
@@ -22,7 +21,7 @@ const CANCELLED: Reply = error::fixed(
     "TRYAGAIN an earlier write of this pipeline has failed, so this command was not executed",
 );
 
-/// What a request is to the other keys of its pipeline. A transaction can be both.
+/// Whether a request writes data, announces it, or neither. A transaction can do both.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Role {
     /// It writes a string or a hash, or is a transaction that writes.
@@ -42,7 +41,7 @@ pub(super) struct Announcements {
 }
 
 impl Role {
-    /// The role of a plan, except that the pipeline decides whether it is a transaction of the store.
+    /// The role of a plan. The caller also sets `writes_data` if it runs the plan as a transaction that writes.
     #[inline]
     pub(super) fn of(plan: &Plan) -> Self {
         let mut role = Self::default();
@@ -118,7 +117,8 @@ impl<T> Pipeline<T> {
         self.announcements.failed.is_some_and(is_recent).then_some(CANCELLED)
     }
 
-    /// Once the error has been taken and no further command has begun to arrive, the client may know of the failure.
+    /// Stops cancelling announcements once the client may know of the failure: its error has been taken, and no further command has
+    /// begun to arrive.
     #[inline]
     pub(super) const fn forget_reported_failure(&mut self) {
         if let Some(slot) = self.announcements.failed
@@ -181,6 +181,8 @@ impl<T> Pipeline<T> {
         }
     }
 
+    /// Fails the announcements after the slot `failed` that have not started.
+    ///
     /// A transaction that is cancelled does not count as a failed write. On a busy connection, each would otherwise cancel the next.
     #[cold]
     fn cancel_announcements_after(&mut self, failed: u64) {

@@ -48,7 +48,7 @@ pub enum Interruption {
 #[derive(Debug)]
 pub(super) struct Blocked {
     command: Blocking,
-    /// The node has them during a wait.
+    /// Empty during a wait, because the node then owns the keys.
     keys: Vec<WaitedKey>,
     since: Instant,
     deadline: Option<Instant>,
@@ -71,7 +71,8 @@ enum Phase {
     Pausing {
         until: Instant,
     },
-    /// The node ends the wait, also at the timeout. A failure does not return the keys, so this is what was known about them.
+    /// The command waits in the node, which also ends the wait at its timeout. A failed wait does not return the keys, so this keeps
+    /// a copy of their demands.
     InLine(Vec<Demand>),
     Released,
     Attempting,

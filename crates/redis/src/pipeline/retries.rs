@@ -126,8 +126,8 @@ impl<T> Pipeline<T> {
         retry.map_or(Duration::ZERO, |it| it.age(self.retries.deadline, now))
     }
 
-    /// The part of its deadline that a transaction has used, which includes its waits, and a run on one key. `start` is that of
-    /// [`date_back`](Self::date_back).
+    /// The part of its deadline that a transaction has used, including its waits and any earlier run as an operation on one key.
+    /// `start` returns the start of a command's deadline, given its label.
     #[must_use]
     pub fn age_of_transaction(
         &self,
@@ -191,7 +191,7 @@ impl<T> Pipeline<T> {
                 Attempt::Transaction(batch, _) => self.postpone_transaction(batch),
             }
         }
-        // They keep their places. Behind the rest of a long pipeline, they would miss their deadline.
+        // The retries go first. Behind the rest of a long pipeline, they would miss their deadline.
         self.ready.rotate_left(queued);
     }
 

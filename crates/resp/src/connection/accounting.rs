@@ -1,7 +1,8 @@
 //! Reports the buffers of a connection to the node's ledger, and pauses the connection while they may not grow (`docs/design/memory.md`).
 //!
-//! A pipeline has one request in the ledger's queue at a time, so connections take turns. Its timeout starts again whenever an earlier
-//! request ends, so it cannot time out behind itself. A client that sends more than fits before it reads gets `OOM` for the rest.
+//! A pipeline has one request in the ledger's queue at a time, so connections take turns. The timeout of that wait restarts whenever an
+//! earlier request of the pipeline ends, so a long pipeline does not time out on its own backlog. If a client reads no replies, and
+//! sends more commands than fit in memory, the remaining ones get `OOM`.
 
 use std::{
     task::{Context, Poll},

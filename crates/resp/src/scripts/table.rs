@@ -2,9 +2,11 @@
 //!
 //! Some applications generate a new script for each call, so stored scripts expire when unused, and each token has a quota.
 //!
-//! Those of `SCRIPT LOAD` do not expire. A token that exceeds its quota gets further scripts only in memory, since eviction
-//! could remove one that another node uses. A node that cannot store a script sends it to the memory of its peers, because
-//! redis-py reloads a script only once.
+//! Scripts from `SCRIPT LOAD` do not expire. Once a token has used up its quota, its further scripts are kept only in memory. Evicting
+//! a stored script instead could remove one that another node uses.
+//!
+//! A node that cannot store a script sends it to its peers, which keep it in memory. They need it because redis-py reloads a missing
+//! script only once.
 
 use std::{collections::BTreeMap, sync::Mutex};
 

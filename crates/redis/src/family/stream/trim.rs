@@ -108,7 +108,8 @@ impl Trim {
     }
 }
 
-/// Nothing is ever removed if a block exceeds the limit. It therefore shrinks to any limit that may suffice for one of Redis's.
+/// The number of entries in a block. A block that exceeds `limit` would never be removed, so blocks shrink to the limit, but not below
+/// the smallest block that Redis would have.
 fn block_len(stream: &Stream, limit: usize) -> usize {
     let mean_bytes = (stream.data_bytes() / stream.len() as u64).max(1);
     let entries_in = |bytes: u64| {
