@@ -50,7 +50,8 @@ pub(crate) const BACKOFF: Backoff = Backoff::new(MIN_BACKOFF, Duration::from_mil
 /// the write times out, it is not retried, but the next call goes to another node.
 ///
 /// With [`with_safe_retries`](Self::with_safe_retries) or an [idempotency key](Self::with_idempotency_key),
-/// writes are retried even after an unknown outcome. The methods describe the default.
+/// writes are retried even after an unknown outcome.
+/// The documentation of each method describes its behavior without them.
 ///
 /// If a node has not accepted a connection after 250 ms, including its name lookup, the client also
 /// connects to other nodes, starting with another host. It sends the request only to the first one
@@ -669,7 +670,7 @@ impl Client {
                 known = self.members.told(&failure.members);
                 at = known.first(None);
             }
-            // These are stored with the key, so every earlier attempt has the same result.
+            // The cluster stores these errors with the idempotency key, so no earlier attempt has taken effect either.
             if is_idempotent
                 && matches!(failure.error, ClientError::BadRequest { status: 409 | 412, .. })
             {

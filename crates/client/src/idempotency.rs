@@ -73,7 +73,7 @@ impl Client {
     /// has not responded within half of [`ClientOptions::timeout`](crate::ClientOptions::timeout).
     ///
     /// This applies to transactions, and to writes of one key that are atomic or have the default options. Batches, locks, other
-    /// writes, and all writes to a cluster that has not finished its upgrade to 0.1.6 are sent as before.
+    /// writes, and all writes to a cluster that has not finished its upgrade to 0.1.6 are sent without a key.
     #[must_use]
     pub fn with_safe_retries(mut self, time: Duration) -> Self {
         self.idempotency.retry_time = Some(time);
@@ -148,7 +148,7 @@ impl Client {
         let call = self.client_call(Method::GET, "/cluster".to_owned(), Bytes::new());
         let mut backoff = BACKOFF;
         let view: Option<ClusterView> = loop {
-            // A read waits for half of its time, which an unresponsive node must not take from the write.
+            // A read waits up to half of its timeout for one node. With the write's timeout, an unresponsive node would use up half of that.
             let time = deadline.saturating_duration_since(Instant::now()).min(self.timeout());
             let error = match self.call_with_retries(&call, CallKind::Read, time).await {
                 Ok(answer) => break serde_json::from_slice(&answer.body).ok(),

@@ -146,7 +146,7 @@ impl Summary {
                 if is_conditional { problem.field("version", version) } else { problem }
             }
             Reply::ConditionFailed { current } => condition_failed(current, self.needs_absence),
-            // It cannot lock the key, even if that has only one value.
+            // Such a write runs as a transaction, which cannot lock a key that was written with a context, even if it has one value.
             Reply::NotUpdated(UpdateError::Siblings) if self.has_idempotency_key => {
                 let detail = "the key was written with a context; replace its value without a context \
                               and without an idempotency key first";

@@ -44,8 +44,10 @@ pub(super) fn check_absent(headers: &HeaderMap) -> Result<(), Problem> {
     Ok(())
 }
 
+/// Keeps clients from reading a marker, which stores the response to another client's write.
+///
 /// # Errors
-/// `400` for a marker, which has the response to another client.
+/// `400` if `key` is a marker.
 pub(super) fn check_no_marker(key: &Key) -> Result<(), Problem> {
     if is_marker(key) {
         return Err(Problem::bad(

@@ -1,7 +1,7 @@
 //! Several nodes in one process (`docs/design/hosts.md`). The runtime hands commands over between them, and this module moves connections.
 //!
-//! A connection moves if it keeps using the keys of other nodes. Peers, probes and clients that route to owners stay. Status pages and
-//! `max_connections` remain those of the node whose port was addressed.
+//! A connection moves if it keeps using the keys of other nodes. Those of peers, probes and clients that route to owners never move.
+//! A moved connection still gets the status pages of the node whose port it addressed, and counts toward that node's `max_connections`.
 
 mod loads;
 mod placement;

@@ -38,7 +38,7 @@ pub struct NodeStatus {
     pub plain_by_default: bool,
     /// Whether the node has the setting `"consistency": "atomic"`.
     pub atomic_by_default: bool,
-    /// The setting of that name, if the node has it.
+    /// The setting `redis_collection_record_bytes`, if the node has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redis_collection_record_bytes: Option<usize>,
     pub authenticated: bool,

@@ -1,11 +1,10 @@
 //! The capacities that follow from a memory limit (`docs/design/memory.md`).
 //!
-//! `max_transaction_bytes` has no part of its own. With three replicas, the ledger demands 12 times the writes of a transaction, so
-//! the default of 1/32 of the limit fits in what it can borrow. A higher setting raises the heap that a script may borrow. Queues
-//! keep their sizes, and take one larger record.
+//! The plan sets no memory aside for `max_transaction_bytes`, because transactions reserve theirs in the ledger. A higher setting
+//! raises only the heap that a script may borrow. Queues keep their sizes, and accept one record that is larger.
 //!
-//! Connections cannot wait for their basic buffers, so the plan bounds their number. It includes socket buffers, which count against
-//! a cgroup.
+//! A connection cannot wait for its basic buffers, so the plan limits the number of connections. Their memory includes the socket
+//! buffers, which count against a cgroup's limit.
 
 use std::ops::RangeInclusive;
 
@@ -40,7 +39,8 @@ pub(crate) const TRANSACTION_BYTES: RangeInclusive<usize> = MAX_VALUE_BYTES..=64
 const _: () = assert!(*TRANSACTION_BYTES.end() < MAX_LARGE_VALUE_BYTES);
 /// A larger transaction may not end before its client sends it again.
 const MAX_DEFAULT_TRANSACTION_BYTES: usize = 32 * MIB;
-/// With three replicas, the ledger demands 12 times the writes of a transaction, which then is 3/8 of the limit.
+/// The memory limit divided by this is the default of `max_transaction_bytes`. With three replicas, a transaction reserves 12 times
+/// the size of its writes in the ledger, so the largest one takes 3/8 of the limit.
 const LIMIT_PER_TRANSACTION: usize = 32;
 /// A script may read twice `max_transaction_bytes`, and its garbage can be as large again.
 const HEAP_PER_TRANSACTION: usize = 4;
@@ -56,7 +56,7 @@ pub struct PlanInput {
     pub peers: usize,
     /// The connections of each listener, if the configuration sets them.
     pub max_connections: Option<usize>,
-    /// That setting, if the configuration has it.
+    /// The setting `max_transaction_bytes`, if the configuration has it.
     pub max_transaction_bytes: Option<usize>,
 }
 
@@ -128,7 +128,7 @@ impl MemoryPlan {
         let scripts = if max_heap_bytes < MAX_HEAP_BYTES { 2 } else { 4 };
         let max_transaction_bytes =
             input.max_transaction_bytes.unwrap_or(default_transaction_bytes(limit));
-        // Only the loan grows with the setting, so the other parts keep their sizes.
+        // Only the heap that a script borrows from the ledger grows with the setting, so the other parts keep their sizes.
         let borrowed_heap_bytes = max_transaction_bytes
             .saturating_mul(HEAP_PER_TRANSACTION)
             .min(limit / 4)

@@ -67,7 +67,7 @@ impl Node {
             let is_idempotent = matches!(command, Command::Idempotent(_));
             let has_time = || retry.has_time_for_pauses(1);
             match self.attempt(command).await {
-                // Only a reply tells the level, because the node holds requests while its cluster is starting.
+                // The level cannot be checked in advance, because it is unknown while the cluster is starting.
                 Ok(Reply::Rejected(why @ Rejection::NeedsUpgrade(_))) => {
                     if self.has_own_idempotency_key() || indeterminate.is_some() {
                         return Err(indeterminate.unwrap_or_else(|| rejected(why)));

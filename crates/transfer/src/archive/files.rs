@@ -3,11 +3,12 @@
 //! A change file begins with a gzip member that has its header. The header thus has a checksum of its own, and can be
 //! read without the records, and without a key.
 //!
-//! A directory can be rolled back with its disk, unnoticed. There, file numbers skip to the current Unix time at each
-//! start, and each header names the previous file. A copy of the directory then has two branches, and a restore never
-//! mixes them.
+//! A directory can be rolled back with its disk, without the follower noticing. In a directory, file numbers therefore skip
+//! to the current Unix time at each start, and each header names the previous file. An off-site copy that has files from
+//! before and after a rollback then has two branches, and a restore never mixes them.
 //!
-//! No manifest names the newest file. It would be the one object that changes, and an interrupted copy can lack it too.
+//! An archive has no manifest that names its newest file. That would be the only object that changes, and an interrupted
+//! copy could lack it too.
 
 use std::io::{self, ErrorKind, Read, Write};
 

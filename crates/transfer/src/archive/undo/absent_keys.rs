@@ -38,7 +38,7 @@ struct State {
     known_until: Timestamp,
     /// The keys that may need such a restore, and that the archive shows no change of after the window.
     untouched: BTreeSet<Key>,
-    /// The others, as far as the changes were archived after the undo began.
+    /// The keys that have left `untouched`, because a change of theirs was archived after the undo began.
     changed: BTreeSet<Key>,
     /// The restores without a condition on the time.
     restored: BTreeMap<Key, Restore>,

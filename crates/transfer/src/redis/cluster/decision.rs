@@ -28,7 +28,7 @@ pub(in crate::redis) struct Wanted {
     pub(in crate::redis) entry: Entry,
     /// The digest of the bytes and the type.
     content: u64,
-    /// The digest that is compared in its place, for a stream whose times are not exact.
+    /// For a stream whose groups have no exact times, a digest without those times. A match with it also counts as equal.
     timeless: Option<u128>,
     /// By how much the expiry time may differ in an equal value.
     tolerance_ms: u64,

@@ -24,9 +24,9 @@ pub(super) struct Pacer {
     reported_until: Option<Instant>,
     /// The names that are being copied in the background, each with the time up to which its changes are applied.
     held: BTreeMap<Bytes, Option<Instant>>,
-    /// That time for the names that the last [`due`](Self::due) has taken from `waiting`.
+    /// The names that the last [`due`](Self::due) has taken from `waiting`, each with the time up to which its changes are applied.
     resumed: BTreeMap<Bytes, Option<Instant>>,
-    /// That time for the other names that it has returned.
+    /// The time up to which the changes are applied for the other names that the last [`due`](Self::due) has returned.
     previously_until: Option<Instant>,
 }
 

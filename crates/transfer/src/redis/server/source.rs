@@ -4,13 +4,16 @@
 //! server rejects.
 //!
 //! A pipeline takes at most 256 KiB of the server's memory, and less if it is near `maxmemory`. A larger value is read alone, and
-//! is left out if that would make Redis evict keys. So is a stream with too many consumers in one group, whose names are assumed
-//! to have at most 128 bytes.
+//! is left out if that would make Redis evict keys. A stream is also left out if the list of one group's consumers would do that.
 //!
-//! Each part of a collection is sized by the reply before it. On a server that evicts, parts also leave room for elements of 1
-//! MiB, but have at least 8 small ones, so a run of large elements after small ones can still evict keys. If the buckets of a
-//! hash may not fit, its values are read one at a time, which needs Redis 7.4 or Valkey 8. Redis 7 also allocates about 25 KiB
-//! for each command on its first use, which can evict a few keys if less than about 1 MiB is free.
+//! A large collection is read in parts, and the size of each reply decides how many elements the next one has. If a bucket of a
+//! hash may not fit in the free memory, its values are read one at a time, which needs Redis 7.4 or Valkey 8.
+//!
+//! Redis can still evict keys in these cases:
+//!
+//! - Large elements follow small ones. A part leaves room for each element to have 1 MiB, but small ones are read at least 8 at a time.
+//! - The names of consumers are longer than the assumed 128 bytes.
+//! - Less than about 1 MiB is free. Redis 7 allocates about 25 KiB for each command on its first use.
 
 mod activity;
 mod background;

@@ -1,9 +1,9 @@
 //! Tests a bucket before it is used: a write, a condition, a range and a listing.
 //!
-//! A bucket with versioning keeps each test object, and a follower that fails is restarted every few seconds. So these tests use a small
-//! object, and the large write is a separate one.
-//!
 //! A writer runs these tests when it starts, so that it fails then and not at its first large upload.
+//!
+//! They use a small object, because a bucket with versioning keeps each test object, and a follower that fails is restarted every few
+//! seconds. The test of a large write is separate, and runs only once the cluster has accepted the follower.
 
 use std::{
     io::{self, ErrorKind},

@@ -4,8 +4,8 @@
 //! file. The paths of the two files can begin with `~/`, but variables in them are not expanded. An invalid line is an error, and
 //! an unsupported setting or a missing file causes a warning.
 //!
-//! The endpoint is the `endpoint_url` below `s3 =` in the profile's `services` section or in the profile, or else the profile's
-//! own. `ignore_configured_endpoint_urls` has no effect.
+//! The endpoint is the `endpoint_url` that is nested below `s3 =`, in the profile's `services` section or in the profile itself.
+//! Without one, it is the profile's top-level `endpoint_url`. `ignore_configured_endpoint_urls` has no effect.
 
 use std::{collections::BTreeMap, fs, io, path::PathBuf};
 

@@ -1,7 +1,7 @@
 //! Writes an object in parts. One part is sent while the next is filled, so two are in memory.
 //!
-//! After a lost response, an upload recognizes its object by a random value in the metadata `x-amz-meta-quorate-upload`. After a
-//! 409 at its end, the follower takes a new base, and `backup --all` starts again once.
+//! After a lost response, an upload recognizes its object by a random value in the metadata `x-amz-meta-quorate-upload`. If the
+//! request that completes an upload gets status 409, the follower takes a new base, and `backup --all` starts again once.
 
 use std::{
     io::{self, ErrorKind, Write},
