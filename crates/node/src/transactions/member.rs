@@ -1,6 +1,7 @@
 //! A transaction of one of this node's clients, from its admission to its reply.
 
 use std::{
+    cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
     mem,
     sync::Arc,
@@ -66,6 +67,7 @@ pub(super) struct Member {
     pub(super) delegations: u8,
     /// The number of its runs that have found new keys.
     discoveries: u32,
+    read_copies: OnceCell<usize>,
 }
 
 #[derive(Debug)]
@@ -119,11 +121,17 @@ impl Member {
             has_conflict: false,
             delegations: 0,
             discoveries: 0,
+            read_copies: OnceCell::new(),
         }
     }
 
     pub(super) fn needs_locks(&self) -> bool {
         self.keys.values().any(|it| it.writes)
+    }
+
+    /// The memory that it needs for each byte that it reads. Computing that visits all commands, and each step asks for it.
+    pub(super) fn read_copies(&self) -> usize {
+        *self.read_copies.get_or_init(|| self.program.read_copies())
     }
 
     /// The most that it may keep in memory.

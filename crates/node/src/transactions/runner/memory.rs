@@ -263,6 +263,8 @@ impl Runner {
     }
 
     /// Unless the transaction `may_hold` memory here and there is room, it leaves its attempt and goes back to the node.
+    ///
+    /// This runs after each step, so it must not visit all keys or commands unless the transaction leaves.
     fn hold_or_leave(
         &mut self,
         request: u64,
@@ -271,12 +273,15 @@ impl Runner {
         cx: &mut Context<'_>,
     ) -> bool {
         let Some(member) = self.members.get(&request) else { return false };
-        // The attempt may have committed already, when another transaction left it.
-        if !matches!(member.place, Place::Running { .. } | Place::Reading { .. }) {
-            return true;
-        }
-        let copies = member.program.read_copies();
-        let needs_locks = member.needs_locks();
+        let takes_locks = match member.place {
+            Place::Running { attempt } => {
+                self.running.get(&attempt).is_some_and(|it| it.holder.is_some())
+            }
+            Place::Reading { .. } => false,
+            // The attempt may have committed already, when another transaction left it.
+            _ => return true,
+        };
+        let copies = member.read_copies();
         if self.decline(request, cx) {
             return false;
         }
@@ -284,7 +289,7 @@ impl Runner {
         let needed = |bytes: usize| copies * bytes.min(max_bytes);
         if may_hold && cx.hold_values(request, needed(value_bytes)) {
             self.extend_timeout(request, TimeoutScale::for_bytes(value_bytes), cx);
-            if needs_locks {
+            if takes_locks {
                 self.note_work(value_bytes, cx);
             }
             return true;
