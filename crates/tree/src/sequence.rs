@@ -91,21 +91,51 @@ impl Sequence {
         self.spans(positions).into_iter().flat_map(Span::elements)
     }
 
-    /// The elements at these positions, for a caller that may stop early. Each batch is twice as long as the previous one, so a
-    /// search takes few runs, and reads at most twice the elements that it uses. It ends at the first incomplete batch.
+    /// The elements at these positions, for a caller that may stop early.
     pub(crate) fn search(
         &self,
         positions: Range<usize>,
         from: End,
     ) -> impl Iterator<Item = Element<'_>> {
-        let (mut rest, mut batch_len) = (clamp(positions, self.len()), 1);
-        let batches = iter::from_fn(move || {
+        self.batches(positions, from)
+            .flat_map(move |(_, spans)| from.iterate(spans.into_iter().flat_map(Span::elements)))
+    }
+
+    /// The positions in a range whose elements have this value, for a caller that may stop early.
+    pub(crate) fn positions_of(
+        &self,
+        value: &[u8],
+        positions: Range<usize>,
+        from: End,
+    ) -> impl Iterator<Item = usize> {
+        self.batches(positions, from).flat_map(move |(first, spans)| {
+            let mut found = Vec::new();
+            // `for_each` compiles to one loop per piece, which is several times as fast as calls of `next` through all adapters.
+            spans.into_iter().flat_map(Span::elements).enumerate().for_each(|(index, element)| {
+                if element.value == value {
+                    found.push(first + index);
+                }
+            });
+            from.iterate(found.into_iter())
+        })
+    }
+
+    /// Reads a range from one end, and returns each batch with its first position. Each is twice as long as the previous one, so a
+    /// search takes few runs, and reads at most twice the elements that it uses. It ends at the first incomplete batch.
+    fn batches(
+        &self,
+        positions: Range<usize>,
+        from: End,
+    ) -> impl Iterator<Item = (usize, Vec<Span<'_>>)> {
+        let mut rest = clamp(positions, self.len());
+        let mut batch_len = 1;
+        iter::from_fn(move || {
             let batch = from.take(&mut rest, batch_len);
             batch_len *= 2;
-            let (len, spans) = (batch.len(), self.spans(batch));
-            (len > 0 && len == spans.iter().map(Span::len).sum()).then_some(spans)
-        });
-        batches.flat_map(move |spans| from.iterate(spans.into_iter().flat_map(Span::elements)))
+            let spans = self.spans(batch.clone());
+            let is_complete = batch.len() == spans.iter().map(Span::len).sum();
+            (is_complete && !batch.is_empty()).then_some((batch.start, spans))
+        })
     }
 
     /// The value of a key.

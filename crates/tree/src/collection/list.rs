@@ -45,8 +45,7 @@ impl List {
         max_len: usize,
     ) -> impl Iterator<Item = usize> {
         let positions = from.take(&mut (0..self.len()), max_len);
-        let elements = from.iterate(positions.clone()).zip(self.sequence.search(positions, from));
-        elements.filter(move |(_, element)| element.value == target).map(|(position, _)| position)
+        self.sequence.positions_of(target, positions, from)
     }
 
     /// Adds an element at one end, without reading a page.
