@@ -6,7 +6,7 @@ use quorate_client::{Client, ClientError, ClientOptions, Expires, PutOptions};
 use quorate_tests::{Cluster, Node, Reply, request_with, run};
 use serde_json::{Value, json};
 
-use crate::transactions::start;
+use crate::{transactions::start, warnings::set_field};
 
 /// `line` is the method and the path.
 fn send(node: &Node, line: &str, key: Option<&str>, headers: &[&str], body: &str) -> Reply {
@@ -143,6 +143,22 @@ fn keys_belong_to_a_token_and_survive_its_rotation() {
     assert_eq!(sums, ["1", "2", "1", "3", "2"]);
     call("old-secret", "POST /kv/other?add=1").expect_status(403);
     assert_eq!(call("old-secret", "GET /cluster").json()["idempotency_ttl_ms"], 90_000);
+}
+
+#[test]
+fn a_retry_counts_once_although_the_node_has_begun_to_require_its_token() {
+    let mut cluster = start(Cluster::of(1));
+    let add = |cluster: &Cluster| {
+        let token = ["Authorization: Bearer shop-secret"];
+        send(cluster.node("n1"), "POST /kv/n?add=1", Some("a"), &token, "").text()
+    };
+    assert_eq!(add(&cluster), "1");
+    cluster.stop("n1");
+    set_field(&cluster, "client_auth", json!("token"));
+    set_field(&cluster, "client_tokens", json!(["shop-secret"]));
+    cluster.start("n1");
+    assert_eq!(add(&cluster), "1");
+    send(cluster.node("n1"), "GET /kv/n", None, &[], "").expect_status(401);
 }
 
 #[test]

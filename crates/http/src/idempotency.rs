@@ -9,7 +9,7 @@ use hyper::{
 use quorate_node::internal::{IDEMPOTENCY_OPTION, IdempotencyKey, is_marker};
 use quorate_record::Key;
 
-use super::{failure, problem::Problem, service::Service};
+use super::{admit::bearer_token, failure, problem::Problem, service::Service};
 
 const KEY: HeaderName = HeaderName::from_static(IDEMPOTENCY_OPTION);
 const REPLAYED: HeaderName = HeaderName::from_static("quorate-replayed");
@@ -27,7 +27,8 @@ pub(super) fn key(parts: &Parts, service: &Service) -> Result<Option<Idempotency
             "a request can have only one idempotency key",
         ));
     }
-    let key = service.client(parts).idempotency_key(name.as_bytes());
+    let key =
+        service.node().access().idempotency_key(bearer_token(&parts.headers), name.as_bytes());
     key.map(Some).map_err(|why| failure::rejection(&why))
 }
 

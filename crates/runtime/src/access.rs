@@ -3,7 +3,10 @@
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
-use quorate_node::internal::{Holder, Lane, Sender, TokenId, token_id};
+use quorate_node::{
+    Rejection,
+    internal::{Holder, IdempotencyKey, Lane, Sender, TokenId, token_id},
+};
 use subtle::ConstantTimeEq;
 
 use crate::Principal;
@@ -119,6 +122,25 @@ impl Access {
                 ),
             None if token.is_some_and(|token| self.is_own(token)) => Principal::client(),
             None => Principal::nobody(),
+        }
+    }
+
+    /// The idempotency key with this name of the client that has sent `token`. It belongs to that token even if this node requires
+    /// none, because the retry may reach a node that already does.
+    ///
+    /// # Errors
+    /// [`Rejection::Invalid`] if `name` is empty or too long.
+    #[doc(hidden)]
+    pub fn idempotency_key(
+        &self,
+        token: Option<&[u8]>,
+        name: &[u8],
+    ) -> Result<IdempotencyKey, Rejection> {
+        match token {
+            Some(token) if self.clients.is_none() && !self.is_own(token) => {
+                IdempotencyKey::new(token_id(token).into(), name)
+            }
+            _ => self.client(token).idempotency_key(name),
         }
     }
 
