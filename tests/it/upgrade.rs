@@ -9,9 +9,12 @@ use std::{
 
 use quorate_client::{Client, ClientError, ClientOptions, GetOptions, PutOptions};
 use quorate_storage::{LevelNote, RealFs};
-use quorate_tests::{Builder, Cluster, Node, PATIENCE, earlier_release, eventually};
+use quorate_tests::{Builder, Cluster, Node, PATIENCE, earlier_release, eventually, run};
 
-use crate::{moves::wait_until_all_are_connected, siblings::wait_for_siblings};
+use crate::{
+    moves::wait_until_all_are_connected, siblings::wait_for_siblings,
+    transactions::wait_for_newest_level,
+};
 
 const CLIENTS: usize = 8;
 const KEYS_OF_A_CLIENT: usize = 50;
@@ -217,6 +220,34 @@ fn a_node_of_an_earlier_release_is_ignored_once_the_level_has_risen() {
     set_program(&mut cluster, "n3", None);
     cluster.start("n3");
     assert_eq!(cluster.node("n3").get("key").text(), "value");
+}
+
+#[test]
+fn a_node_of_an_earlier_release_is_not_added_once_the_level_has_risen() {
+    let Some(earlier) = earlier_release() else { return };
+    if newest_level(start_release(&earlier).node("n1")) < 3 {
+        return; // this release cannot join a cluster
+    }
+    let mut cluster = Cluster::of(3).start();
+    wait_for_newest_level(&cluster);
+    // The members remember this request to join while the node runs the earlier release.
+    cluster.start_to_join("n4");
+    eventually("n4 is ready to join", PATIENCE, || {
+        cluster.node("n1").json("/admin/layout")["joining"][0] == "n4"
+    });
+    cluster.kill("n4");
+    std::fs::remove_dir_all(cluster.node("n4").data_dir()).unwrap();
+    set_program(&mut cluster, "n4", Some(&earlier));
+    cluster.spawn("n4");
+    eventually("the status names n4", PATIENCE, || {
+        let warnings = &cluster.node("n1").json("/cluster")["summary"]["warnings"];
+        warnings.to_string().contains("ignores n4")
+    });
+
+    let addr = cluster.node("n1").admin_addr().to_string();
+    let output = run(&["layout", "change", "--add", "n4", "--yes", "--node", &addr]);
+    assert!(output.stderr.contains("install the current release there"), "{}", output.stderr);
+    assert_eq!(cluster.node("n1").json("/admin/layout")["epoch"], 0);
 }
 
 #[test]

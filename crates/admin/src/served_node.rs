@@ -261,6 +261,15 @@ impl ServedNode {
     pub fn plan(&self, changes: &NodeChanges) -> Result<(wire::LayoutPlan, LayoutChange), String> {
         let (status, usages) = self.handle.inspect(|node| (node.layout(), node.usages(now())));
         let status = status.ok_or("the node does not know its cluster yet")?;
+        // Such a node still counts as ready to join for a few seconds after `upgrade finish`.
+        let outdated = self
+            .handle
+            .inspect(|node| node.outdated_peers().find(|peer| changes.add.contains(peer)));
+        if let Some(id) = outdated {
+            return Err(format!(
+                "the release of {id} does not support the cluster's level; install the current release there"
+            ));
+        }
         let after = layouts::changed(changes, &status)?;
         let after = addresses::with_current(&after, &self.handle);
         let (mut plan, moves) = layouts::plan(&status.epoch, &after, &changes.lost, &usages);
