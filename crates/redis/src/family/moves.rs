@@ -122,13 +122,12 @@ pub(crate) fn lmove(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, C
     };
     let source = keys.key(from);
     let list = source.load::<List>()?;
-    let position = if from_right { list.len().saturating_sub(1) } else { 0 };
-    let Some(element) = list.get(position).map(Bytes::copy_from_slice) else {
+    let end = |is_right| if is_right { End::Back } else { End::Front };
+    let Some(element) = list.peek(end(from_right), 1).pop() else {
         return Ok(Reply::Null);
     };
     if from == to {
         // A push would fail on a full list, and a pop could drop the expiry.
-        let end = |is_right| if is_right { End::Back } else { End::Front };
         list.pop(end(from_right), 1);
         list.push(end(to_right), &element);
         source.record_write(command);

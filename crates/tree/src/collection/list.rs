@@ -71,8 +71,9 @@ impl List {
         exists
     }
 
-    /// Removes up to `count` elements from one end, and returns them, outermost first.
-    pub fn pop(&mut self, end: End, count: usize) -> Vec<Bytes> {
+    /// The elements that [`pop`](Self::pop) would return.
+    #[must_use]
+    pub fn peek(&self, end: End, count: usize) -> Vec<Bytes> {
         let mut rest = 0..self.len();
         let positions = end.take(&mut rest, count);
         let elements = end.iterate(self.range(positions.clone()));
@@ -81,7 +82,14 @@ impl List {
             // Without reading ahead, a script that pops in a loop would take one run for each leaf.
             drop(self.range(end.take(&mut rest, self.popped)));
         }
+        elements
+    }
+
+    /// Removes up to `count` elements from one end, and returns them, outermost first.
+    pub fn pop(&mut self, end: End, count: usize) -> Vec<Bytes> {
+        let elements = self.peek(end, count);
         self.popped += elements.len();
+        let positions = end.take(&mut (0..self.len()), count);
         self.sequence.remove_range(positions);
         elements
     }

@@ -26,6 +26,14 @@ fn searches_and_loops_of_pops_double_their_requests() {
 }
 
 #[test]
+fn a_loop_that_peeks_before_each_pop_doubles_its_requests_too() {
+    let mut store = Store::flushed(&list(100_000), Sizes::DEFAULT);
+    let take = |it: &mut List| !it.peek(End::Back, 1).is_empty() && it.pop(End::Back, 1).len() == 1;
+    let moves = store.cost(|it| (0..40_000).all(|_| take(it)));
+    assert!(moves.runs <= 16 && moves.fetched_pages > 50, "{moves:?}");
+}
+
+#[test]
 fn a_range_that_is_too_large_fails_before_it_is_fetched() {
     let mut store = Store::flushed(&list(100_000), Sizes::DEFAULT);
     store.max_run_bytes = 1 << 20;
