@@ -35,7 +35,7 @@ impl Forwarder {
         cx: &mut Context<'_>,
     ) {
         let has_less_doubt = self.taken_back.clear_doubts(&mut pending.retry);
-        let may_retry = may_learn_more(&outcome);
+        let may_retry = may_learn_more(&outcome, pending.retry.commit_time.unwrap_or_default());
         let outcome = pending.final_outcome(outcome, cx);
         let is_default =
             pending.client_request().is_some_and(|it| self.fallbacks.contains_key(&it));
