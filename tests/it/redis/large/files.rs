@@ -204,7 +204,12 @@ async fn a_backup_goes_through_an_embedded_node_and_earlier_releases_reject_it()
         // The oldest releases cannot read the cluster's `nodes.json`, and the first has no `import`.
         let (mut import, addr) = (Command::new(earlier), target.node("n1").addr().to_string());
         let output = import.arg("import").arg(&path).args(["--node", &addr]).output().unwrap();
-        let causes = ["unknown field `backup_values`", "unknown field `part`", "is not there yet"];
+        let causes = [
+            "unknown field `backup_values`",
+            "unknown field `part`",
+            "is only the beginning of a backup",
+            "is not there yet",
+        ];
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(
             !output.status.success() && causes.iter().any(|it| stderr.contains(it)),
