@@ -363,7 +363,9 @@ def measure_mixed(memory_mib: int, options: argparse.Namespace) -> bool:
         with small_requests(nodes) as small, mixed_load([node.ports for node in nodes]) as results:
             peaks = [peak_mib(nodes, options.mixed_seconds / PERIODS) for _ in range(PERIODS)]
         exits = [exit_reason(node, cluster.directory) for node in nodes if not node.sample()]
-    missed = exits or (["memory still grows"] if peaks[-1] > max(peaks[:-1]) + MAX_GROWTH * memory_mib else [])
+    # A small run is too short to level off.
+    still_grows = not IS_SMALL and peaks[-1] > max(peaks[:-1]) + MAX_GROWTH * memory_mib
+    missed = exits or (["memory still grows"] if still_grows else [])
     result = f"MISSED: {', '.join(missed)}" if missed else "ok"
     sys.stdout.write(f"{MIXED}, {memory_mib} MiB: {start}, peaks of anon MiB {peaks}: {result}\n")
     print_outcomes(results | {"small": small.outcomes})

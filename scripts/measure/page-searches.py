@@ -40,7 +40,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--keys", type=int, default=size(1_000_000, 3000), help="default: 1000000")
     parser.add_argument("--rate", type=int, default=3, help="lists per second; default: 3")
-    parser.add_argument("--seconds", type=int, default=size(720, 4), help="default: 720")
+    parser.add_argument("--seconds", type=int, default=size(720, 20), help="default: 720")
     options = parser.parse_args()
     with redis_nodes(3, {}) as nodes:
         fill(nodes, options.keys)
