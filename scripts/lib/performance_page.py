@@ -26,12 +26,20 @@ def _rows(table: str) -> list[dict[str, str]]:
     return [dict(zip(columns, row, strict=True)) for row in rows]
 
 
+def _matching(column: str, printed: list[str]) -> str:
+    """Return the printed column for one of the page. In a small run, its name can have another size in it."""
+    if column in printed:
+        return column
+    pattern = r"[\d,]+".join(re.escape(part) for part in re.split(r"\d[\d,]*", column))
+    return next((it for it in printed if re.fullmatch(pattern, it)), column)
+
+
 def with_table(page: str, name: str, output: str) -> str:
     """Replace the rows of a measurement's table with those in its output. The page's header selects the columns."""
     if not (new := re.search(TABLE, output, re.MULTILINE)):
         raise ValueError(f"{name} has printed no table")
     old = _find(page, name)
-    columns = _cells(old[1])[0]
+    columns = [_matching(column, _cells(new[0])[0]) for column in _cells(old[1])[0]]
     table = markdown_table(columns, ([row[column] for column in columns] for row in _rows(new[0])))
     return page[: old.start(1)] + table + page[old.end(1) :]
 
