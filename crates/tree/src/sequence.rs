@@ -110,7 +110,7 @@ impl Sequence {
     ) -> impl Iterator<Item = usize> {
         self.batches(positions, from).flat_map(move |(first, spans)| {
             let mut found = Vec::new();
-            // `for_each` compiles to one loop per piece, which is several times as fast as calls of `next` through all adapters.
+            // A `for` loop would call `next` through all adapters for each element. `for_each` runs one loop per piece.
             spans.into_iter().flat_map(Span::elements).enumerate().for_each(|(index, element)| {
                 if element.value == value {
                     found.push(first + index);
