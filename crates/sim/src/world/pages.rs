@@ -158,8 +158,9 @@ impl World {
                     let decode = || Page::decode(value).expect("a flush has encoded it").into();
                     self.pages.contents.entry(page).or_insert_with(decode);
                 }
-                // Repair makes such a tombstone for a page that a disaster has lost. No sweep has written it.
-                None if self.pages.has_had_disaster && record.version.is_buried() => {}
+                // Repair, or a round that stores what it has read, makes such a tombstone for a page that a disaster has lost.
+                // The tombstone of a sweep is named by its own version.
+                None if self.pages.has_had_disaster && record.name().is_buried() => {}
                 None if self.pages.earlier_deletes.contains(&(page, record.name())) => {}
                 None => {
                     if self.pages.deleted.entry(page).or_default().insert(record.name()) {
