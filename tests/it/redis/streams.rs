@@ -49,6 +49,8 @@ fn blocked_readers_get_the_entries_that_are_added_through_other_nodes() {
         .map(|it| block(node, &format!("XREADGROUP GROUP g {it} COUNT 1 BLOCK 0 STREAMS log >")));
     // Neither an entry that is gone again nor another type ends a wait.
     redis.expect("MULTI; XADD log 2 gone 1; XDEL log 2; SET none text; EXEC", "*3 $2-0 :1 +OK");
+    // The readers' node must have seen that type, or the next entry releases a read of both keys, which fails as in Redis 8.
+    node.redis().expect("XREAD BLOCK 0 STREAMS none 0", "-WRONGTYPE");
     let entry = |id| format!("*1 *2 $log *1 *2 ${id}-0 *2 $new $1");
     redis.expect("XADD log 3 new 1", "$3-0");
     readers.into_iter().for_each(|mut it| assert_eq!(it.reply().to_string(), entry(3)));
@@ -57,7 +59,6 @@ fn blocked_readers_get_the_entries_that_are_added_through_other_nodes() {
 
     for (lines, expected) in [
         ("XREAD BLOCK 10 STREAMS log $", "*-1"),
-        ("XREAD BLOCK 0 STREAMS none 0", "-WRONGTYPE"),
         ("XREADGROUP GROUP other a BLOCK 0 STREAMS log >", "-NOGROUP No such key"),
         ("XREADGROUP GROUP g c BLOCK 0 STREAMS log 0", "*1 *2 $log *0"),
         ("MULTI; XREAD BLOCK 0 STREAMS log $; EXEC", "*1 *-1"),
