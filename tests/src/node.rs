@@ -103,7 +103,8 @@ impl Node {
     /// # Errors
     /// If the connection is refused.
     pub fn try_redis(&self) -> io::Result<Connection> {
-        Connection::open(self.redis_addr(), PATIENCE)
+        // A client must outwait the deadline of a command, which is two minutes with the highest `timeout_ms` of any test.
+        Connection::open(self.redis_addr(), 5 * PATIENCE)
     }
 
     /// Like [`try_redis`](Self::try_redis), but panics on failure.
