@@ -103,7 +103,7 @@ impl Node {
     /// # Errors
     /// If the connection is refused.
     pub fn try_redis(&self) -> io::Result<Connection> {
-        // A client must outwait the deadline of a command, which is two minutes with the highest `timeout_ms` of any test.
+        // The read timeout must exceed a command's deadline, which is 123 s in the tests with the highest `timeout_ms`.
         Connection::open(self.redis_addr(), 5 * PATIENCE)
     }
 

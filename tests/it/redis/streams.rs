@@ -49,7 +49,7 @@ fn blocked_readers_get_the_entries_that_are_added_through_other_nodes() {
         .map(|it| block(node, &format!("XREADGROUP GROUP g {it} COUNT 1 BLOCK 0 STREAMS log >")));
     // Neither an entry that is gone again nor another type ends a wait.
     redis.expect("MULTI; XADD log 2 gone 1; XDEL log 2; SET none text; EXEC", "*3 $2-0 :1 +OK");
-    // The readers' node must have seen that type, or the next entry releases a read of both keys, which fails as in Redis 8.
+    // Make n1 see that `none` is now a string. If it sees the next entry first, the reader of both keys gets WRONGTYPE, as in Redis 8.
     node.redis().expect("XREAD BLOCK 0 STREAMS none 0", "-WRONGTYPE");
     let entry = |id| format!("*1 *2 $log *1 *2 ${id}-0 *2 $new $1");
     redis.expect("XADD log 3 new 1", "$3-0");

@@ -158,8 +158,8 @@ impl World {
                     let decode = || Page::decode(value).expect("a flush has encoded it").into();
                     self.pages.contents.entry(page).or_insert_with(decode);
                 }
-                // Repair, or a round that stores what it has read, makes such a tombstone for a page that a disaster has lost.
-                // The tombstone of a sweep is named by its own version.
+                // If a disaster has lost a page, repair or a round can write a tombstone for it with a synthetic name.
+                // That is not a delete: a sweep's tombstone has a version that a node has issued.
                 None if self.pages.has_had_disaster && record.name().is_buried() => {}
                 None if self.pages.earlier_deletes.contains(&(page, record.name())) => {}
                 None => {
