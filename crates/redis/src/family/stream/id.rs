@@ -84,5 +84,25 @@ pub(super) fn end(text: &[u8]) -> Result<StreamId, Reply> {
 }
 
 fn with_default(text: &[u8], sequence: u64) -> Result<StreamId, Reply> {
-    (text.len() <= MAX_BYTES).then(|| StreamId::parse(text, sequence)).flatten().ok_or(INVALID)
+    if text.len() > MAX_BYTES {
+        return Err(INVALID);
+    }
+    // Redis reads each number with `strtoull`, which skips the white space before it.
+    let trimmed = || {
+        let numbers = text.splitn(2, |it| *it == b'-').map(<[u8]>::trim_ascii_start);
+        numbers.collect::<Vec<_>>().join(&b'-')
+    };
+    StreamId::parse(text, sequence).or_else(|| StreamId::parse(&trimmed(), sequence)).ok_or(INVALID)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn white_space_is_skipped_only_before_a_number() {
+        assert_eq!(end(b" 1- 2"), Ok(end(b"1-2").unwrap()));
+        assert_eq!(end(b"1 -2"), Err(INVALID));
+        assert_eq!(end(b" "), Err(INVALID));
+    }
 }
