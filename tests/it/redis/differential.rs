@@ -19,7 +19,10 @@ use proptest::{
     sample::{Index, select},
     test_runner::{Config, TestRunner},
 };
-use quorate_tests::resp::{Frame, words};
+use quorate_tests::{
+    Node,
+    resp::{Frame, words},
+};
 
 use self::{
     generate::{KEYS, Request},
@@ -150,6 +153,16 @@ fn requests() -> impl Strategy<Value = Vec<Request>> {
     })
 }
 
+/// Runs the scripts of [`STEPS`] with two different keys. Until a node has seen a script use an undeclared key, later commands can
+/// overtake it (`docs/reference/redis.md`).
+fn introduce_scripts(node: &Node) {
+    let mut redis = node.redis();
+    for step in STEPS.iter().filter(|it| it.contains("EVAL")) {
+        redis.expect("FLUSHALL", "+OK");
+        step.split("; ").for_each(|line| drop(redis.run(line)));
+    }
+}
+
 /// Removes the order of keys and members, and the server's version and connection id.
 fn normalize(requests: &[Request], replies: &mut [Frame]) {
     fn normalize_one(request: &Request, reply: &mut Frame) {
@@ -178,6 +191,7 @@ fn normalize(requests: &[Request], replies: &mut [Frame]) {
 fn pipelines_get_the_same_replies_as_from_redis_in_both_protocol_versions() {
     let Some(server) = Server::start().map(RefCell::new) else { return };
     let cluster = cluster_of(3).field("redis_allow_flush", true).start();
+    cluster.nodes().iter().for_each(introduce_scripts);
     let default_cases = Config::default().cases.div_ceil(16);
     let cases =
         env::var("QUORATE_REDIS_CASES").map_or(default_cases, |cases| cases.parse().unwrap());
