@@ -20,11 +20,13 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use quorate_tests::{Cluster, Finished, captured_output, eventually, program, run_in, signal};
+use quorate_tests::{
+    Cluster, Finished, PATIENCE, captured_output, eventually, program, run_in, signal,
+};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::import::quorate;
+use crate::{durability::tear, import::quorate};
 
 /// The first base needs two write grace periods and several passes.
 const ARCHIVED_WITHIN: Duration = Duration::from_secs(120);
@@ -156,6 +158,33 @@ fn each_second_is_restored_across_kills_of_the_follower_and_of_a_node() {
         run(&target, &["import", "--as-of", "2001-09-09 01:46:40", archive.to_str().unwrap()]);
     let expected = "cannot restore 2001-09-09T01:46:40Z; the earliest time that can be restored is";
     assert!(too_early.code == Some(1) && too_early.stderr.contains(expected), "{too_early:?}");
+}
+
+#[test]
+fn torn_writes_on_a_majority_leave_no_gap() {
+    let mut cluster = Cluster::of(3).brief_write_grace().start();
+    let follower = Follower::start(&cluster);
+    wait_for_archive(&cluster, 0);
+    follower.stop();
+    cluster.node("n1").put("kept", "1").expect_status(204);
+    let before_crash = next_second();
+    cluster.node("n1").put("torn", "1").expect_status(204);
+    for id in ["n1", "n2"] {
+        eventually("the write arrives", PATIENCE, || cluster.node(id).held("torn").is_some());
+        cluster.kill(id);
+        tear(cluster.node(id));
+        cluster.start(id);
+        assert_ne!(cluster.node(id).json("/debug/persist")["truncated_bytes"], 0);
+    }
+
+    let follower = Follower::start(&cluster);
+    wait_for_archive(&cluster, next_second());
+    follower.stop();
+    assert_eq!(spans(&cluster).len(), 1);
+    let target = Cluster::of(1).start();
+    let archive = cluster.folder().join("archive");
+    quorate(&target, &["import", "--as-of", &before_crash.to_string(), archive.to_str().unwrap()]);
+    assert_eq!(exported(&target), ["kept=1"]);
 }
 
 #[test]

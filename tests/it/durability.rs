@@ -6,7 +6,7 @@ use std::{
     thread,
 };
 
-use quorate_tests::{Cluster, PATIENCE, eventually};
+use quorate_tests::{Cluster, Node, PATIENCE, eventually};
 
 #[test]
 fn p1_acknowledged_writes_survive_a_crash_of_all_nodes_under_load() {
@@ -56,7 +56,7 @@ fn p7_a_node_truncates_a_torn_record_at_the_end_of_its_log() {
         cluster.node("n1").put(format!("key-{i}"), format!("value-{i}")).expect_status(204);
     }
     cluster.kill("n1");
-    tear(&cluster);
+    tear(cluster.node("n1"));
     cluster.start("n1");
 
     let persist = cluster.node("n1").json("/debug/persist");
@@ -72,8 +72,8 @@ fn p7_a_node_truncates_a_torn_record_at_the_end_of_its_log() {
 }
 
 /// Overwrites the last bytes of a node's log with zeros.
-fn tear(cluster: &Cluster) {
-    let mut segments: Vec<PathBuf> = fs::read_dir(cluster.node("n1").data_dir().join("log"))
+pub(crate) fn tear(node: &Node) {
+    let mut segments: Vec<PathBuf> = fs::read_dir(node.data_dir().join("log"))
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "qlog"))

@@ -15,7 +15,7 @@ use quorate_node::{
 use quorate_quorum::Quorum;
 use quorate_record::{NodeId, Timestamp};
 use quorate_storage::{
-    ClusterNote, DEFAULT_MAX_PROMISES, HintsRecovered, Meta, Recovered, StoreCapacity,
+    ClusterNote, DEFAULT_MAX_PROMISES, HintsRecovered, Meta, Recovered, StoreCapacity, SyncPolicy,
     fs::{Fs, create_dir_durably},
 };
 
@@ -243,6 +243,10 @@ pub fn start(
 
     let mut node = NodeConfig::new(opened.writer, ring);
     node.supports_stored_results = true;
+    // With a relaxed `sync`, the truncated frames may have been acknowledged.
+    let has_lost_nothing = opened.notes.counted == opened.writer.incarnation
+        && config.files.store.log.sync == SyncPolicy::Always;
+    node.continues_log_of = meta.filter(|_| has_lost_nothing).map(|it| it.incarnation);
     node.ceiling = opened.ceiling();
     node.damaged_segments = opened.damaged_segments();
     let Opened { local, notes, store_found, hints_found, .. } = opened;

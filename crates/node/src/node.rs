@@ -268,7 +268,7 @@ impl Node {
             waits: Waits::default(),
             streams: Streams::default(),
             log_reads: LogReads::default(),
-            history: crate::logs::follower::HistoryReads::default(),
+            history: crate::logs::follower::HistoryReads::new(config.continues_log_of),
             pubsub: PubSub::new(start_id),
             reports: Reports::default(),
             scripts: SharedScripts::default(),

@@ -56,6 +56,9 @@ pub struct NodeConfig {
     /// level 4.
     #[doc(hidden)]
     pub supports_stored_results: bool,
+    /// The previous incarnation, if it has ended only because of a torn write. The log then still has all that it has acknowledged.
+    #[doc(hidden)]
+    pub continues_log_of: Option<u64>,
 }
 
 /// The defaults and limits of client requests.
@@ -123,6 +126,7 @@ impl NodeConfig {
             addr: None,
             identity: None,
             supports_stored_results: false,
+            continues_log_of: None,
         }
     }
 }

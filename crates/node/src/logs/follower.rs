@@ -41,6 +41,8 @@ pub(crate) struct HistoryReads {
     reported_epoch: u64,
     /// For each recent follower, the epoch that it knew when it last reached the end of the log, and the time of that.
     full_reads: BTreeMap<u64, (u64, Instant)>,
+    /// An earlier incarnation whose cursors are still valid.
+    continues_log_of: Option<u64>,
 }
 
 /// A request for records that the store is reading.
@@ -49,7 +51,7 @@ struct PendingPage {
     origin: Origin,
     follower: u64,
     cluster: u64,
-    /// Whether the request has no cursor in this incarnation's log, so that the read may skip frames.
+    /// Whether the request has no cursor in this log, so that the read may skip frames.
     has_gap: bool,
 }
 
@@ -105,6 +107,10 @@ fn domains(cx: &Context<'_>) -> BTreeMap<NodeId, String> {
 }
 
 impl HistoryReads {
+    pub(crate) fn new(continues_log_of: Option<u64>) -> Self {
+        Self { continues_log_of, ..Self::default() }
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.statuses.len() + self.pages.len() >= MAX_OPEN
     }
@@ -184,16 +190,20 @@ impl HistoryReads {
         cx: &mut Context<'_>,
     ) {
         let own = cx.clock().writer().incarnation;
+        // The store still rejects a cursor whose frame was truncated.
+        let is_in_log = |it: &HistoryCursor| {
+            it.incarnation == own || Some(it.incarnation) == self.continues_log_of
+        };
         let (start, has_gap) = match request.start {
             HistoryStart::End => (LogStart::End, false),
             HistoryStart::Beginning => (LogStart::After(LogCursor::default()), false),
-            HistoryStart::After(it) if it.incarnation == own => (LogStart::After(it.mark), false),
+            HistoryStart::After(it) if is_in_log(&it) => (LogStart::After(it.mark), false),
             HistoryStart::Since | HistoryStart::After(_) => (LogStart::Since, true),
         };
         let hold_ms = request.hold.min(MAX_LOG_HOLD).as_secs() * 1_000;
         let hold = LogHold {
             follower: request.follower,
-            saved_seq: request.saved.filter(|it| it.incarnation == own).map(|it| it.mark.seq),
+            saved_seq: request.saved.filter(is_in_log).map(|it| it.mark.seq),
             until_ms: cx.now.wall_ms.saturating_add(hold_ms),
         };
         let id = cx.fresh_id();

@@ -20,7 +20,7 @@ pub(crate) enum ArchiveException {
     NoFirstBase,
     /// A torn write looks like a corrupt one, so a power failure can start a new incarnation (`docs/design/hints-and-repair.md`).
     ///
-    /// The node must assume that it has lost data.
+    /// The node then accepts the cursors of only its previous incarnation, and none with a relaxed `sync`.
     TornWrites,
 }
 
