@@ -1,19 +1,24 @@
 //! The results of recent operations, which each round copies from the record that it replaces (`docs/design/rounds.md`).
 //!
 //! The list tells a round whether an operation has been applied before. It is complete after the timestamp `since`, so no rule
-//! here depends on a clock.
+//! here depends on a clock. A *cutoff* in the list raises that timestamp for one session.
 
 #[cfg(test)]
 mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_planted::planted;
 
 use crate::ticket::{OperationId, Ticket};
 
+/// The number that marks an entry as a cutoff: its session's results up to its round may be missing. No operation has this number.
+const CUTOFF: u32 = u32::MAX;
+
 /// The results in the record of a key. `V` is a version, `T` its timestamp, and `R` a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResultList<T, V, R> {
-    /// Every operation that has written after this is listed, unless it is known to have ended.
+    /// Every operation that has written after this is listed, unless it is known to have ended, or its session has a later cutoff.
     pub since: T,
     /// The version at `since`, if an unconditional write has replaced the record then.
     pub write: Option<V>,
@@ -73,7 +78,8 @@ impl<T: Copy + Ord, V: Copy + Ord, R: Clone> ResultList<T, V, R> {
             ticket.atomic_write.zip(self.write).map(|(own, listed)| own.version <= listed);
         let mut doubt = ticket.doubt.filter(|_| is_overwritten.is_none());
         planted!(IncompleteResultsTrusted, doubt = None);
-        let is_out_of_reach = |timestamp: T| timestamp <= self.since;
+        let since = self.since_of(ticket.id.session);
+        let is_out_of_reach = |timestamp: T| timestamp <= since;
         if round < ticket.from || is_second_copy {
             Verdict::Wait
         } else if let Some(stored) = stored {
@@ -89,10 +95,17 @@ impl<T: Copy + Ord, V: Copy + Ord, R: Clone> ResultList<T, V, R> {
         } else if doubt.is_some_and(is_out_of_reach) {
             Verdict::Unknown
         } else if ticket.is_forwarded() && is_out_of_reach(ticket.from) {
-            Verdict::Resend { since: self.since }
+            Verdict::Resend { since }
         } else {
             Verdict::Apply
         }
+    }
+
+    /// The timestamp after which the list is complete for one session.
+    fn since_of(&self, session: u64) -> T {
+        let id = OperationId { session, number: CUTOFF };
+        let cutoff = self.results.iter().rfind(|it| it.id == id);
+        cutoff.map_or(self.since, |it| it.round.max(self.since))
     }
 
     /// Drops the results of the operations that these tickets declare to have ended. The list stays complete for all others.
@@ -115,6 +128,38 @@ impl<T: Copy + Ord, V: Copy + Ord, R: Clone> ResultList<T, V, R> {
     /// Adds the result of an operation that the round with the timestamp `round` has applied.
     pub fn add(&mut self, ticket: &Ticket<T, V>, round: T, reply: Option<R>) {
         self.results.push(StoredResult { id: ticket.id, hop: ticket.hop, round, reply });
+    }
+
+    /// Shortens the list toward `limit` at the expense of the processes that have a result among the newest `limit / 2`, which stay.
+    ///
+    /// Those processes have been in touch since their older results, and so have probably got them. One that is cut off has not, and
+    /// [`trim`](Self::trim) alone would drop its results first, because they are the oldest.
+    pub fn trim_active_sessions(&mut self, limit: usize) {
+        let mut excess = self.results.len().saturating_sub(limit);
+        if excess == 0 {
+            return;
+        }
+        let (older, newest) = self.results.split_at(self.results.len() - limit / 2);
+        let active: BTreeSet<u64> = newest.iter().map(|it| it.id.process()).collect();
+        // For each session, the place of its last dropped result. Its cutoff takes that place, so the first one makes no room.
+        let mut cutoffs = BTreeMap::new();
+        for (place, result) in older.iter().enumerate() {
+            if excess > 0 && active.contains(&result.id.process()) {
+                excess -= usize::from(cutoffs.insert(result.id.session, place).is_some());
+            }
+        }
+        let mut places = 0..;
+        self.results.retain_mut(|result| {
+            let place = places.next();
+            let cutoff = cutoffs.get(&result.id.session).copied();
+            if place == cutoff {
+                result.id.number = CUTOFF;
+                result.reply = None;
+            }
+            place >= cutoff
+        });
+        // The write may no longer be followed by all later results.
+        self.write = None;
     }
 
     /// Drops the results of rounds before `oldest`, and the oldest ones beyond `limit`.

@@ -13,6 +13,13 @@ pub struct OperationId {
     pub number: u32,
 }
 
+impl OperationId {
+    /// Groups the sessions of one process, which count up from a random number. It can be wrong, so safety must not depend on it.
+    pub(crate) const fn process(self) -> u64 {
+        self.session >> 32
+    }
+}
+
 /// The identity of an operation, and the facts about its earlier attempts. `V` is a version, and `T` its timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket<T, V> {

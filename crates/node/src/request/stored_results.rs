@@ -16,7 +16,7 @@ use crate::{OperationResult, UpdateError};
 /// The results of a key, with their replies in encoded form.
 pub(crate) type Results = ResultList<Timestamp, Version, Bytes>;
 
-/// The number of results in a record. Beyond it, the oldest are dropped.
+/// The number of results in a record. Beyond it, old ones are dropped.
 pub(crate) const MAX_RESULTS: usize = 1_024;
 /// A larger reply is not stored, but sent to the client's node before the record is.
 const MAX_REPLY_BYTES: usize = 16 << 10;

@@ -23,6 +23,7 @@ enum Step {
         replies: bool,
     },
     Trim(usize),
+    TrimActiveSessions(usize),
     Overwrite,
 }
 
@@ -33,10 +34,14 @@ fn steps(may_lose_results: bool) -> impl Strategy<Value = Vec<Step>> {
         3 => any::<Index>().prop_map(Step::TakeBack),
         8 => round.prop_map(|(copy, writes, replies)| Step::Round { copy, writes, replies }),
         1 => (0..3_usize).prop_map(Step::Trim),
+        2 => (2..5_usize).prop_map(Step::TrimActiveSessions),
         1 => Just(Step::Overwrite),
     ];
     prop::collection::vec(step, 0..80).prop_map(move |mut steps| {
-        steps.retain(|step| may_lose_results || !matches!(step, Step::Trim(_) | Step::Overwrite));
+        let loses_results = |step: &Step| {
+            matches!(step, Step::Trim(_) | Step::TrimActiveSessions(_) | Step::Overwrite)
+        };
+        steps.retain(|step| may_lose_results || !loses_results(step));
         steps
     })
 }
@@ -88,6 +93,7 @@ fn run(steps: Vec<Step>) -> usize {
                 }
             }
             Step::Trim(limit) => list.trim(0, limit),
+            Step::TrimActiveSessions(limit) => list.trim_active_sessions(limit),
             Step::Overwrite => list = ResultList::new(now, Some((now, 'a'))),
             Step::TakeBack(_) | Step::Round { .. } => {}
         }
@@ -128,6 +134,34 @@ fn an_operation_stays_open_when_a_lost_copy_of_another_ends_the_session() {
     assert!(!tickets.has_open(KEY) && tickets.has_open(KEY + 1));
     tickets.end(KEY + 1, &other);
     assert!(!tickets.has_open(KEY + 1));
+}
+
+#[test]
+fn a_full_list_keeps_the_results_of_a_process_that_is_cut_off() {
+    let mut list = ResultList::<u32, Version, ()>::new(0, None);
+    let mut cut_off = Tickets::new(1 << 32);
+    let mut active = Tickets::new(2 << 32);
+    let mut tickets = Vec::new();
+    for round in 1..=20 {
+        let sender = if round <= 3 { &mut cut_off } else { &mut active };
+        let mut ticket = sender.issue(KEY);
+        list.add(&ticket, round, None);
+        ticket.may_be_stored_at(round);
+        tickets.push(ticket);
+        list.trim_active_sessions(8);
+    }
+    assert_eq!((list.results.len(), list.since), (8, 0));
+    for (round, ticket) in (1..).zip(&tickets) {
+        let verdict = list.judge(ticket, &[], 21);
+        if (4..=16).contains(&round) {
+            assert_eq!(verdict, Verdict::Unknown, "round {round}");
+        } else {
+            assert!(matches!(verdict, Verdict::Applied(_)), "round {round}: {verdict:?}");
+        }
+    }
+    let mut never_applied = cut_off.issue(KEY);
+    never_applied.may_be_stored_at(3);
+    assert_eq!(list.judge(&never_applied, &[], 21), Verdict::Apply);
 }
 
 fn interrupted_write() -> Ticket<u32, Version> {

@@ -16,7 +16,7 @@ use super::{
     swap::{Purpose, RunningSwap, reserve_versions},
 };
 use crate::{
-    PeerRequest,
+    Level, PeerRequest,
     api::peer::PutDelta,
     context::{
         Context,
@@ -260,8 +260,14 @@ pub(super) fn max_result_age(cx: &Context<'_>) -> Duration {
 fn trim_and_encode(results: &mut Results, cx: &Context<'_>) -> Vec<u8> {
     let max_age_ms = u64::try_from(max_result_age(cx).as_millis()).unwrap_or(u64::MAX);
     let oldest_ms = cx.clock().agreed_ms(cx.now).saturating_sub(max_age_ms);
-    results
-        .trim(Timestamp::from_wall_ms(oldest_ms), MAX_RESULTS.min(4 * cx.limits.round_operations));
+    let oldest = Timestamp::from_wall_ms(oldest_ms);
+    let limit = MAX_RESULTS.min(4 * cx.limits.round_operations);
+    // Earlier releases ignore cutoffs, and would take the list for complete.
+    if cx.level >= Level::LARGE_RECORDS {
+        results.trim(oldest, usize::MAX);
+        results.trim_active_sessions(limit);
+    }
+    results.trim(oldest, limit);
     stored_results::encode(results)
 }
 
