@@ -332,7 +332,7 @@ impl Coordinator {
     }
 
     pub(crate) fn cancel(&mut self, request: u64, cx: &mut Context<'_>) {
-        self.transactions.runner.cancel(request, cx);
+        self.transactions.cancel(request, cx);
     }
 
     pub(crate) fn poll_step_reads(&mut self) -> Option<StepReads> {

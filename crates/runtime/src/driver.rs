@@ -217,6 +217,15 @@ impl Driver {
         });
     }
 
+    /// Like [`cancel`](Self::cancel), but the reply is still delivered.
+    pub(crate) fn note_departure(&self, request: u64) {
+        self.update(|state, now| {
+            if state.replies.contains_key(&request) {
+                self.handle(state, Input::Cancel { request }, now);
+            }
+        });
+    }
+
     /// Ends the wait of a blocking command, or the turn for which it was released.
     pub(crate) fn end_wait(&self, request: u64) {
         self.update(|state, now| {

@@ -75,6 +75,11 @@ impl Mailbox {
         }
     }
 
+    /// Tells the node that the client of the latest transaction has left, so that it may end early. Its reply still arrives.
+    pub fn note_departure(&self) {
+        self.handle.0.note_departure(self.transaction.load(Ordering::Relaxed));
+    }
+
     /// Starts a read of each key.
     pub fn read_all(&self, reads: impl Iterator<Item = (usize, Key)>, options: &RequestOptions) {
         let reads =

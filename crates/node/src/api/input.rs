@@ -30,7 +30,8 @@ pub enum Input {
         /// The command. It is boxed because it is large, and is moved several times.
         command: Box<Command>,
     },
-    /// The sender of a command no longer waits for the reply. A long poll or a read-only transaction ends early; other commands are not affected.
+    /// The sender of a command no longer waits for the reply. A long poll or a read-only transaction ends early. So does a Redis
+    /// transaction that has got extra time, and is waiting for another one. Other commands are not affected.
     Cancel {
         /// The id of the command.
         request: u64,

@@ -202,6 +202,24 @@ impl Member {
         true
     }
 
+    /// Keeps a Redis transaction from timing out before the run of its attempt has ended, within the deadline of its command. Half a
+    /// timeout stays reserved for learning the outcome of the commit.
+    pub(super) fn outlast_run(&mut self, request: u64, cx: &mut Context<'_>) {
+        let timeout = cx.requests.timeout;
+        let wanted = (cx.now.instant + timeout).saturating_duration_since(self.deadline);
+        let added = wanted.min(self.program.commit_time.saturating_sub(timeout / 2));
+        if !added.is_zero() {
+            Arc::make_mut(&mut self.program).commit_time -= added;
+            self.add_time(request, added, cx);
+        }
+    }
+
+    /// Whether it has outlasted the default timeout, which was extended for its own size or for another transaction's.
+    pub(super) fn is_in_extra_time(&self, cx: &Context<'_>) -> bool {
+        ![TimeoutScale::DEFAULT, TimeoutScale::FIXED].contains(&self.scale)
+            && cx.now.instant >= self.arrived + cx.requests.timeout
+    }
+
     fn add_time(&mut self, request: u64, added: Duration, cx: &mut Context<'_>) {
         cx.clear_timer(self.deadline, TransactionsTimer::Transaction(request));
         self.timeout += added;

@@ -325,6 +325,11 @@ impl Runner {
         {
             return;
         }
+        self.end_late(request, resolver, cx);
+    }
+
+    /// Replies to a transaction that gets no more time.
+    fn end_late(&mut self, request: u64, resolver: &Resolver, cx: &mut Context<'_>) {
         let Some(mut member) = self.remove(request, cx) else { return };
         if let Place::Running { attempt } = member.place {
             member.has_conflict |= self.is_blocked(attempt, &member, resolver, cx);
@@ -431,7 +436,9 @@ impl Runner {
 
     /// Clears idle journals, and keeps keys and journals that do not respond from holding other transactions back.
     pub(crate) fn review(&mut self, preference: &Preference, cx: &mut Context<'_>) {
-        self.review_at = None;
+        if let Some(planned) = self.review_at.take() {
+            self.discount_delay(cx.now.instant.saturating_duration_since(planned), cx.now.instant);
+        }
         for (key, attempt) in self.journals.take_due(cx.now.instant) {
             self.steps.send(key, Step::Clear(attempt), Purpose::Cleanup, cx);
         }

@@ -66,7 +66,7 @@ pub(super) struct Running {
     pub(super) began: Instant,
     /// Whether it has an open read that [looks for a competitor](Runner::look_for_competitor).
     pub(super) is_inspecting: bool,
-    /// When its transactions were passed to the driver, until their result arrives.
+    /// When its transactions were passed to the driver, until their result arrives. A hang of the node moves it forward.
     pub(super) evaluating_since: Option<Instant>,
     /// When it began, or when a lock or a read has last succeeded.
     progressed: Instant,

@@ -218,7 +218,7 @@ impl Runner {
     }
 
     /// Asks the delegate to drop a transaction. If it is only slow, the rejected proposal would abort the attempt for all others.
-    fn withdraw(&self, id: u64, cx: &mut Context<'_>) {
+    pub(super) fn withdraw(&self, id: u64, cx: &mut Context<'_>) {
         let Some(it) = self.delegated.get(&id).filter(|it| it.allowed.is_none()) else { return };
         let (timeout, body) = (Duration::ZERO, Body::Items(Vec::new()));
         let withdrawal = Box::new(Delegation { id, token: 0, timeout, age: Timestamp::ZERO, body });

@@ -3,7 +3,7 @@
 //! Waiters abort an attempt that keeps a lock for long, or whose node responds late. The next worker would then repeat the same large
 //! work, and be aborted too. So the node announces in its facts how long it expects to be busy, and waiters spare its locks meanwhile.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_record::Key;
 
@@ -11,7 +11,7 @@ use super::Runner;
 use crate::{
     context::Context,
     request::{TimeoutScale, report::Report},
-    transactions::resolver::Resolver,
+    transactions::{member::Place, resolver::Resolver},
 };
 
 /// Work on more than this many bytes is announced, with one timeout for each such amount.
@@ -40,10 +40,46 @@ impl Runner {
         // The locks have taken up to one timeout, and the commit needs another.
         let timeouts = elapsed.as_millis().div_ceil(timeout.as_millis().max(1)) + 2;
         let needed = TimeoutScale::clamped(usize::try_from(timeouts).unwrap_or(usize::MAX));
+        // The deadline of a Redis command has room for such a run, and its client may send it again once that has passed.
+        let is_ordinary = elapsed <= cx.requests.script_time_limit;
         for request in running.requests.clone() {
-            self.extend_timeout(request, needed, cx);
+            match self.members.get_mut(&request) {
+                Some(member) if is_ordinary && member.program.redis().is_some() => {
+                    member.outlast_run(request, cx);
+                }
+                _ => self.extend_timeout(request, needed, cx),
+            }
         }
         self.announce_busy(timeout, cx);
+    }
+
+    /// Keeps the time by which a review is late from counting as the work of running commands. The whole process may have hung.
+    pub(super) fn discount_delay(&mut self, delay: Duration, now: Instant) {
+        for id in self.locking.values() {
+            let running = self.running.get_mut(id).expect("it is running");
+            running.evaluating_since = running.evaluating_since.map(|it| now.min(it + delay));
+        }
+    }
+
+    /// Ends a Redis transaction whose client has left, if it uses extra time only to wait for others. That client has probably timed
+    /// out and sent it again. One that is at work continues, or a client with a short timeout could never get it done.
+    pub(super) fn drop_if_waiting(
+        &mut self,
+        request: u64,
+        resolver: &Resolver,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(member) = self.members.get(&request) else { return };
+        if member.program.redis().is_none() || !member.is_in_extra_time(cx) {
+            return;
+        }
+        match member.place {
+            Place::Waiting => {}
+            Place::Running { attempt } if self.is_blocked(attempt, member, resolver, cx) => {}
+            Place::Delegated { id } if !self.delegated[&id].may_commit() => self.withdraw(id, cx),
+            _ => return,
+        }
+        self.end_late(request, resolver, cx);
     }
 
     /// Extends the default timeout of a transaction at its deadline, if one of its keys has a large root, or a lasting lock of a busy node.
@@ -82,13 +118,67 @@ mod tests {
         internal::{JournalId, Lock, LockHolder},
     };
 
+    use quorate_redis::{
+        Command, Database,
+        internal::{MultiOperation, Rights},
+    };
+
     use super::*;
     use crate::{
         ItemAction, TransactionItem,
         api::delegation::Body,
         request::program::Program,
         testing::{MS, Surroundings, id, key, version},
+        transactions::member::Member,
     };
+
+    const TIMEOUT: Duration = Duration::from_millis(800);
+
+    /// Adds a script as request 1, whose command's deadline is `commit_time` after its timeout.
+    fn add_script<'a>(
+        runner: &'a mut Runner,
+        commit_time: Duration,
+        cx: &mut Context<'_>,
+    ) -> &'a mut Member {
+        let words = ["EVAL", "return 1", "2", "a", "b"].map(Into::into).to_vec();
+        let commands = vec![Command::new(words).unwrap()];
+        let scope = (Database::default(), Rights { prefix: "".into(), may_write: true });
+        let operation = MultiOperation::new(scope, commands, Vec::new());
+        let program = Program { commit_time, ..Program::new(Body::Redis(operation.into())) };
+        runner.add_member(1, program, TIMEOUT, TimeoutScale::DEFAULT, cx)
+    }
+
+    #[test]
+    fn an_ordinary_run_gets_more_time_only_within_the_deadline_of_its_command() {
+        let mut node = Surroundings::new(3);
+        let mut runner = Runner::default();
+        let member = add_script(&mut runner, MS * 1_000, &mut node.context());
+        let first_deadline = member.deadline;
+        for added_ms in [300, 600, 600] {
+            node.pass(MS * 300);
+            member.outlast_run(1, &mut node.context());
+            assert_eq!(member.deadline - first_deadline, MS * added_ms);
+        }
+        assert!(member.use_commit_time(1, &mut node.context()));
+        assert_eq!(member.deadline - first_deadline, MS * 1_000);
+    }
+
+    #[test]
+    fn a_script_whose_client_has_left_ends_if_it_is_waiting_in_extra_time() {
+        for (scale, waited_ms, is_dropped) in [
+            (TimeoutScale::MAX, 800, true),
+            (TimeoutScale::MAX, 799, false),
+            (TimeoutScale::DEFAULT, 800, false),
+        ] {
+            let mut node = Surroundings::new(3);
+            let mut runner = Runner::default();
+            add_script(&mut runner, Duration::ZERO, &mut node.context()).place = Place::Waiting;
+            runner.extend_timeout(1, scale, &mut node.context());
+            node.pass(MS * waited_ms);
+            runner.cancel(1, &Resolver::default(), &mut node.context());
+            assert_eq!(runner.members.is_empty(), is_dropped, "after {waited_ms} ms");
+        }
+    }
 
     #[test]
     fn only_a_transaction_whose_key_is_held_up_by_a_large_one_gets_more_time() {
@@ -118,7 +208,7 @@ mod tests {
             runner.add_member(
                 1,
                 Program::new(Body::Items(items)),
-                MS * 800,
+                TIMEOUT,
                 TimeoutScale::DEFAULT,
                 cx,
             );

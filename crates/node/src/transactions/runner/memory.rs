@@ -20,6 +20,7 @@ use crate::{
     transactions::{
         member::{Member, Place},
         pass::{MemberResult, Run},
+        resolver::Resolver,
         waiting::is_large,
     },
 };
@@ -141,15 +142,21 @@ impl Runner {
         self.end(request, Rejection::NoMemory.into(), cx);
     }
 
-    /// Ends a read-only transaction whose client has left, so that others get its memory.
-    pub(crate) fn cancel(&mut self, request: u64, cx: &mut Context<'_>) {
+    /// Notes that the client of a transaction has left. A read-only one ends at once, so that others get its memory.
+    pub(in crate::transactions) fn cancel(
+        &mut self,
+        request: u64,
+        resolver: &Resolver,
+        cx: &mut Context<'_>,
+    ) {
         if self.is_reader(request)
             && !self.members[&request].program.may_write()
             && let Some(member) = self.remove(request, cx)
         {
             self.leave_place(&member.place, cx);
-            self.reply(request, Rejection::Cancelled.into(), cx);
+            return self.reply(request, Rejection::Cancelled.into(), cx);
         }
+        self.drop_if_waiting(request, resolver, cx);
     }
 
     /// Whether an attempt with locks may start for these transactions.
