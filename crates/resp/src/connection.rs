@@ -8,6 +8,7 @@ mod exec;
 mod failures;
 mod monitoring;
 mod operations;
+mod overdue;
 mod replies;
 mod waiting;
 
@@ -374,6 +375,9 @@ impl<'a> Connection<'a> {
             self.pipeline.mark_start();
         }
         if self.may_read() && self.input.poll_read(socket, cx).is_ready() {
+            if self.input.is_at_end() {
+                self.operations.note_departure();
+            }
             return Poll::Ready(Event::Read);
         }
         // This follows the socket and the drain, so that no attempt starts for a client that has left.
@@ -705,8 +709,13 @@ impl<'a> Connection<'a> {
             return self.input.memory_bytes() < MIN_READ_AHEAD_BYTES
                 || self.has_room_for_requests();
         }
-        // The end of the input, which stops a blocking command and all retries, follows the rest of the pipeline.
-        if !self.input.is_empty() && (self.pipeline.has_blocking() || self.pipeline.is_retrying()) {
+        // These commands react to the end of the input, which follows the rest of the pipeline.
+        let watches_end = || {
+            self.pipeline.has_blocking()
+                || self.pipeline.is_retrying()
+                || self.pipeline.is_writing_key_by_key()
+        };
+        if !self.input.is_empty() && watches_end() {
             return self.input.memory_bytes() < MAX_LOOKAHEAD_BYTES && self.has_room_for_requests();
         }
         self.input.is_empty() && (self.has_room_for_requests() || !self.input.is_open())

@@ -73,18 +73,24 @@ impl Store {
             || self.handle.inspect(Node::has_room_for_replies)
     }
 
+    /// A copy whose commands use this client's share of the node.
+    pub(super) fn for_sender(&self, sender: Sender) -> Self {
+        let mut store = self.clone();
+        store.principal.sender = sender;
+        store
+    }
+
     /// Reads the states of keys for `WATCH`, in order.
     pub(super) async fn watch_all(
         &self,
         sender: Sender,
         keys: Vec<Key>,
     ) -> Result<Vec<Watch>, Reply> {
-        let mut store = self.clone();
-        store.principal.sender = sender;
+        let store = self.for_sender(sender);
         stream::iter(keys).map(|key| store.watch(key)).buffered(WATCHES_AT_ONCE).try_collect().await
     }
 
-    async fn watch(&self, key: Key) -> Result<Watch, Reply> {
+    pub(super) async fn watch(&self, key: Key) -> Result<Watch, Reply> {
         let since_ms = self.handle.inspect(|node| node.oldest_new_version_ms(now()));
         let mut read = self.read(key.clone()).await?;
         if read.receipt.found.is_none() {

@@ -1,6 +1,11 @@
 //! Requests with several keys.
 
-use quorate_tests::{Cluster, request_with, resp::words};
+use std::time::Duration;
+
+use quorate_tests::{
+    Cluster, PATIENCE, eventually, now, request_with,
+    resp::{multibulk, words},
+};
 
 use super::{cluster_of, metric};
 
@@ -44,6 +49,33 @@ fn a_simple_multi_is_aborted_at_a_size_limit() {
     let replies = ["MULTI", "SET a 1", &format!("SET b {large}"), "EXEC"].map(|it| redis.run(it));
     redis.expect("EXISTS a b", ":0");
     assert!(replies[3].items.is_empty(), "{}", replies[3]);
+}
+
+#[test]
+fn a_large_delete_finishes_after_its_client_has_left_but_spares_later_writes() {
+    let timeout = Duration::from_secs(3);
+    let cluster = cluster_of(1)
+        .field("timeout_ms", timeout.as_secs() * 1_000)
+        .field("max_transaction_bytes", "8MiB")
+        .start();
+    let mut redis = cluster.node("n1").redis();
+    redis.expect("SET first old; SET rewritten old; SET last old", "+OK");
+    let filler: String = (0..70_000).map(|it| format!(" k{it}")).collect();
+    let mut leaving = cluster.node("n1").redis();
+    leaving.send(&multibulk(&words(&format!("DEL first{filler} rewritten last"))));
+    leaving.close_write_side();
+    eventually("the delete begins", PATIENCE, || redis.run("EXISTS first").text == "0");
+
+    // A write within one timeout counts as concurrent, so the delete may follow it.
+    let due = now() + timeout;
+    eventually("the delete is overdue", PATIENCE, || now() > due);
+    let replaced = redis.run("SET rewritten new GET");
+    let reply = leaving.reply();
+    redis.expect("MGET first rewritten last", "*3 nil $new nil");
+    // A fast machine has deleted the key before the write.
+    if replaced.text == "old" {
+        assert_eq!(reply.code(), "INDETERMINATE", "{reply}");
+    }
 }
 
 fn a_script_takes_effect_once_however_late_it_finds_its_keys(cluster: &Cluster) {

@@ -63,6 +63,38 @@ impl RedisCall {
             .then(|| Self { no_space: Some(Box::new(cause.clone())), ..self.clone() })
     }
 
+    /// This call on the condition that its key has not changed since `due_ms`, given the state that a later read has `seen`.
+    ///
+    /// # Errors
+    /// Its completion, if that state has decided it.
+    #[doc(hidden)]
+    pub fn unless_changed_since(&self, due_ms: u64, seen: Watch) -> Result<Self, Completion> {
+        let changed = match seen {
+            Watch::Value(version) => Some(version),
+            // A round would leave a promise, and a later tombstone, for a key that has nothing to delete.
+            Watch::Absent { .. } if !self.operation.may_create() => {
+                let outcome = self.operation.apply(None, &Environment::new(due_ms, 0));
+                let applied = |it: quorate_redis::Outcome| Completion::Applied(it.replies);
+                return Err(outcome.map_or_else(Completion::Aborted, applied));
+            }
+            Watch::Absent { tombstone, .. } => tombstone.filter(|it| !it.is_buried()),
+        };
+        if changed.is_some_and(|it| it.timestamp.wall_ms() >= due_ms) {
+            return Err(self.skipped());
+        }
+        let mut operation = Operation::clone(&self.operation);
+        operation.watch = Some(seen);
+        Ok(Self { operation: Arc::new(operation), ..self.clone() })
+    }
+
+    /// The completion if the key [has changed](Self::unless_changed_since). It does not stop the other keys of the request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn skipped(&self) -> Completion {
+        let error = RedisReply::indeterminate("it has skipped a key that was written meanwhile");
+        Completion::Applied(vec![error; self.operation.commands().len()])
+    }
+
     /// The cheapest command that executes the operation. Its consistency is always atomic. `max_value_bytes` is the node's
     /// [limit](crate::RequestSettings::max_value_bytes).
     ///

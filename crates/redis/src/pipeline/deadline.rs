@@ -1,10 +1,10 @@
 //! The deadline of a read that runs key by key. Each of its keys has a timeout, but those add up.
 //!
-//! A request that writes has no such deadline, because it would be left half done.
+//! A request that writes has no such deadline, because it would be left half done. The caller can make its late keys conditional.
 
 use std::time::{Duration, Instant};
 
-use super::{Pipeline, State};
+use super::{Batch, Pipeline, State};
 use crate::{Reply, error};
 
 const TIMED_OUT: Reply =
@@ -18,7 +18,25 @@ impl<T> Pipeline<T> {
         matches!(self.slots.front().map(|it| &it.state), Some(State::Running(it)) if it.is_split_read())
     }
 
-    /// Fails [such a read](Self::is_reading_key_by_key) and frees its values if `limit` has passed since the first call for it. `None`
+    /// Whether the oldest command has several operations, of which writes are left.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_writing_key_by_key(&self) -> bool {
+        matches!(self.slots.front().map(|it| &it.state), Some(State::Running(it)) if it.is_split_write())
+    }
+
+    /// The label of [that command](Self::is_writing_key_by_key), if this batch sets or deletes one of its keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn split_write_of(&self, batch: &Batch) -> Option<&T> {
+        let is_its_write = self.is_writing_key_by_key()
+            && batch.parts[0].slot == self.first
+            && batch.operation.watch.is_none()
+            && batch.operation.replaces_value();
+        self.slots.front().filter(|_| is_its_write).map(|it| &it.label)
+    }
+
+    /// Fails [a read](Self::is_reading_key_by_key) and frees its values if `limit` has passed since the first call for it. `None`
     /// resets that time.
     #[doc(hidden)]
     pub fn limit_read_time(&mut self, limit: Option<Duration>, now: Instant) {

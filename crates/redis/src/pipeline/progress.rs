@@ -149,6 +149,11 @@ impl Progress {
             && !self.may_publish
     }
 
+    /// Whether the command has begun with several operations, and some that write have not ended.
+    pub(super) const fn is_split_write(&self) -> bool {
+        !self.has_one_operation && self.remaining_writes > 0
+    }
+
     /// Fails the command, so that its remaining operations are skipped.
     pub(super) fn abandon(&mut self, error: Reply) {
         self.failure.get_or_insert_with(|| Box::new(error));

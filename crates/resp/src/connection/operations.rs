@@ -72,7 +72,7 @@ struct Executed {
     guard: Option<(usize, MemoryGuard)>,
 }
 
-impl Operations<'_> {
+impl<'a> Operations<'a> {
     /// The commands have full rights, because the session has checked the client's.
     pub(super) fn new(store: &Store) -> Self {
         Self {
@@ -121,6 +121,27 @@ impl Operations<'_> {
         self.free_tags.len() == self.started.len()
     }
 
+    /// Tells the node that the client of a transaction has closed its side. One that only reads would be cancelled, although that
+    /// client may still want the reply.
+    pub(super) fn note_departure(&self) {
+        let is_write = |(started, _): &(Started, Instant)| matches!(started, Started::Transaction(it) if !it.operation.is_read_only());
+        if self.started.iter().flatten().any(is_write) {
+            self.mailbox.note_departure();
+        }
+    }
+
+    /// Adds an update that runs outside the mailbox.
+    pub(super) fn add_update(
+        &mut self,
+        batch: Batch,
+        began: Instant,
+        update: impl Future<Output = Completion> + Send + 'a,
+    ) {
+        let (kind, rejection) = (Operation::Update, Cause::Other);
+        let executed = Executed { batch, kind, began, value_bytes: 0, rejection, guard: None };
+        self.converting.push(update.map(|it| (executed, it)).boxed());
+    }
+
     pub(super) fn release_replies(&mut self) {
         self.guards.clear();
     }
@@ -162,18 +183,24 @@ impl Connection<'_> {
         if let Some(batch) = self.pipeline.next_transaction() {
             self.start_transaction(batch, now(), now());
         }
-        let (operations, options) = (&mut self.operations, options(Consistency::Atomic));
+        let options = options(Consistency::Atomic);
         if let count @ 1.. = self.pipeline.take_split_count() {
             self.service.status.split_requests.inc_by(count);
         }
         loop {
             if let Some(read) = self.pipeline.next_read() {
                 let key = read.key().clone();
-                let tag = operations.insert(Started::Read(read), now());
-                operations.reads.push((tag, key));
+                let tag = self.operations.insert(Started::Read(read), now());
+                self.operations.reads.push((tag, key));
                 continue;
             }
             let Some(batch) = self.pipeline.next_batch() else { break };
+            if !self.has_client()
+                && let Some(delay) = self.delay_of(&batch, now())
+            {
+                self.start_overdue(batch, delay, now());
+                continue;
+            }
             let mut call = RedisCall::new(batch.key.clone(), batch.operation.clone());
             if self.pipeline.is_retrying() {
                 call.set_age(self.pipeline.age_of_batch(&batch, now().into_std()));
@@ -184,12 +211,12 @@ impl Connection<'_> {
                 Command::Write(_) => Operation::Put,
                 _ => Operation::Update,
             };
-            let tag = operations.insert(Started::Batch(batch, call, kind), now());
+            let tag = self.operations.insert(Started::Batch(batch, call, kind), now());
             // Large values get memory in the order of submission, and the earlier replies are sent first.
-            operations.submit_reads(&options);
-            operations.mailbox.execute(tag, command);
+            self.operations.submit_reads(&options);
+            self.operations.mailbox.execute(tag, command);
         }
-        operations.submit_reads(&options);
+        self.operations.submit_reads(&options);
     }
 
     fn start_transaction(&mut self, batch: TransactionBatch, began: Instant, now: Instant) {

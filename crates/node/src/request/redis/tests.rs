@@ -56,6 +56,32 @@ fn a_watch_of_an_absent_key_fails_if_a_value_may_have_come_and_gone() {
 }
 
 #[test]
+fn an_overdue_write_skips_a_key_that_has_changed_since_it_was_due() {
+    let due_ms = version(5).timestamp.wall_ms();
+    let absent = |tombstone| Watch::Absent { tombstone, since_ms: due_ms + 1 };
+    let horizon = Version::buried(version(6).timestamp);
+    for (line, seen, is_skipped) in [
+        ("DEL k", Watch::Value(version(4)), false),
+        ("DEL k", Watch::Value(version(5)), true),
+        ("MSET k v", Watch::Value(version(6)), true),
+        ("MSET k v", absent(None), false),
+        ("MSET k v", absent(Some(version(4))), false),
+        ("MSET k v", absent(Some(version(6))), true),
+        ("MSET k v", absent(Some(horizon)), false),
+    ] {
+        let call = call(line);
+        let actual = call.unless_changed_since(due_ms, seen).map(|it| it.operation.watch);
+        let expected = if is_skipped { Err(call.skipped()) } else { Ok(Some(seen)) };
+        assert_eq!(actual, expected, "{line}, {seen:?}");
+    }
+    let nothing_deleted = Completion::Applied(vec![RedisReply::Integer(0)]);
+    assert_eq!(
+        call("DEL k").unless_changed_since(due_ms, absent(None)).err(),
+        Some(nothing_deleted)
+    );
+}
+
+#[test]
 fn a_watched_value_must_have_the_same_version() {
     let watched = operation("INCR k");
     for (seen, has_written) in [(version(1), true), (version(0), false)] {
