@@ -31,7 +31,7 @@ pub enum Input {
         command: Box<Command>,
     },
     /// The sender of a command no longer waits for the reply. A long poll or a read-only transaction ends early. So does a Redis
-    /// transaction that has got extra time, and is waiting for another one. Other commands are not affected.
+    /// transaction that has got extra time, and is waiting for another one or would undo a later write. Other commands are not affected.
     Cancel {
         /// The id of the command.
         request: u64,

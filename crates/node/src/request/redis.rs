@@ -77,9 +77,9 @@ impl RedisCall {
                 let applied = |it: quorate_redis::Outcome| Completion::Applied(it.replies);
                 return Err(outcome.map_or_else(Completion::Aborted, applied));
             }
-            Watch::Absent { tombstone, .. } => tombstone.filter(|it| !it.is_buried()),
+            Watch::Absent { tombstone, .. } => tombstone,
         };
-        if changed.is_some_and(|it| it.timestamp.wall_ms() >= due_ms) {
+        if changed.is_some_and(|it| is_written_since(it, due_ms)) {
             return Err(self.skipped());
         }
         let mut operation = Operation::clone(&self.operation);
@@ -438,6 +438,11 @@ pub(crate) fn apply(
 /// Rejects an operation that needs the time while the nodes' clocks disagree.
 pub(crate) const fn check_time(uses_time: bool, agreed_ms: Option<u64>) -> Result<(), Refusal> {
     if agreed_ms.is_none() && uses_time { Err(Refusal::ClockAhead) } else { Ok(()) }
+}
+
+/// Whether a version is that of a write at or after this time. A purge horizon is no write.
+pub(crate) fn is_written_since(version: Version, since_ms: u64) -> bool {
+    !version.is_buried() && version.timestamp.wall_ms() >= since_ms
 }
 
 /// `name` is the client-visible version of the current value.

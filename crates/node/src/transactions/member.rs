@@ -10,7 +10,8 @@ use std::{
 
 use quorate_planted::planted;
 use quorate_quorum::{Outcome, PutError, Quorum};
-use quorate_record::{Key, Timestamp};
+use quorate_record::{Key, Record, Timestamp};
+use quorate_redis::internal::MultiOperation;
 
 use super::{program::placeholder_key, runner::reservation_bytes};
 use crate::{
@@ -22,6 +23,7 @@ use crate::{
         header::Mode,
         participants::{majorities, sees_majority},
         program::Program,
+        redis::is_written_since,
     },
     timing::MAX_REQUEST_DURATION,
     transactions::program::KeyUse,
@@ -63,6 +65,8 @@ pub(super) struct Member {
     pub(super) failure: Option<StepFailure>,
     /// Whether a step of one of its attempts has met a concurrent lock or write.
     pub(super) has_conflict: bool,
+    /// Whether its client has closed its side of the connection, probably after a timeout.
+    pub(super) is_abandoned: bool,
     /// How often it has been sent to a delegate.
     pub(super) delegations: u8,
     /// The number of its runs that have found new keys.
@@ -119,6 +123,7 @@ impl Member {
             deleted_pages: Vec::new(),
             failure: None,
             has_conflict: false,
+            is_abandoned: false,
             delegations: 0,
             discoveries: 0,
             read_copies: OnceCell::new(),
@@ -249,6 +254,24 @@ impl Member {
         let needed =
             || self.timeout.min(TimeoutScale::for_bytes(bytes).timeout(default_timeout)) / 4;
         bytes <= MAX_QUICK_COMMIT_BYTES || now + needed() <= self.deadline
+    }
+
+    /// Whether it is an abandoned request such as `DEL` or `MSET`, and would replace one of these records although that was written
+    /// after its first timeout. The application has then gone on without it.
+    pub(super) fn undoes_later_write<'a>(
+        &self,
+        mut replaced: impl Iterator<Item = &'a Record>,
+        cx: &Context<'_>,
+    ) -> bool {
+        if !self.is_abandoned || !self.program.redis().is_some_and(MultiOperation::may_split) {
+            return false;
+        }
+        let due = self.arrived + cx.requests.timeout;
+        if cx.now.instant < due {
+            return false;
+        }
+        let due_ms = cx.clock().time_ms_at(due, cx.now);
+        replaced.any(|it| is_written_since(it.name(), due_ms))
     }
 
     /// Whether its reads may start after a wait. Under overload, a queue would otherwise start each reader just before its deadline, and

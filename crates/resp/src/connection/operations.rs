@@ -222,6 +222,9 @@ impl Connection<'_> {
     fn start_transaction(&mut self, batch: TransactionBatch, began: Instant, now: Instant) {
         let age = self.pipeline.age_of_transaction(&batch, self.start_of(), now.into_std());
         self.operations.submit_transaction(batch, began, age);
+        if !self.has_client() {
+            self.operations.note_departure();
+        }
     }
 
     /// Passes the results that have arrived to the pipeline.

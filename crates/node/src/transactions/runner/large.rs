@@ -128,11 +128,15 @@ mod tests {
         ItemAction, TransactionItem,
         api::delegation::Body,
         request::program::Program,
-        testing::{MS, Surroundings, id, key, version},
+        testing::{MS, Surroundings, id, key, record, version},
         transactions::member::Member,
     };
 
     const TIMEOUT: Duration = Duration::from_millis(800);
+
+    fn scope() -> (Database, Rights) {
+        (Database::default(), Rights { prefix: "".into(), may_write: true })
+    }
 
     /// Adds a script as request 1, whose command's deadline is `commit_time` after its timeout.
     fn add_script<'a>(
@@ -142,8 +146,7 @@ mod tests {
     ) -> &'a mut Member {
         let words = ["EVAL", "return 1", "2", "a", "b"].map(Into::into).to_vec();
         let commands = vec![Command::new(words).unwrap()];
-        let scope = (Database::default(), Rights { prefix: "".into(), may_write: true });
-        let operation = MultiOperation::new(scope, commands, Vec::new());
+        let operation = MultiOperation::new(scope(), commands, Vec::new());
         let program = Program { commit_time, ..Program::new(Body::Redis(operation.into())) };
         runner.add_member(1, program, TIMEOUT, TimeoutScale::DEFAULT, cx)
     }
@@ -177,6 +180,33 @@ mod tests {
             node.pass(MS * waited_ms);
             runner.cancel(1, &Resolver::default(), &mut node.context());
             assert_eq!(runner.members.is_empty(), is_dropped, "after {waited_ms} ms");
+        }
+    }
+
+    #[test]
+    fn only_an_abandoned_simple_request_yields_to_a_write_after_its_first_timeout() {
+        for (may_split, is_abandoned, written_ms, expected) in [
+            (true, true, 800, true),
+            (true, true, 799, false),
+            (true, false, 800, false),
+            (false, true, 800, false),
+        ] {
+            let mut node = Surroundings::new(3);
+            let mut runner = Runner::default();
+            let commands = vec![Command::new(["DEL", "a", "b"].map(Into::into).into()).unwrap()];
+            let operation =
+                MultiOperation::from_peer(scope(), commands, Vec::new(), None, may_split);
+            let program = Program::new(Body::Redis(operation.unwrap().into()));
+            runner.add_member(1, program, TIMEOUT, TimeoutScale::DEFAULT, &mut node.context());
+            if is_abandoned {
+                runner.cancel(1, &Resolver::default(), &mut node.context());
+            }
+            node.pass(MS * 5_000);
+            let replaced = [record(0), record(written_ms)];
+            assert_eq!(
+                runner.members[&1].undoes_later_write(replaced.iter(), &node.context()),
+                expected
+            );
         }
     }
 

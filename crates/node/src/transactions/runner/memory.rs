@@ -156,6 +156,9 @@ impl Runner {
             self.leave_place(&member.place, cx);
             return self.reply(request, Rejection::Cancelled.into(), cx);
         }
+        if let Some(member) = self.members.get_mut(&request) {
+            member.is_abandoned = true;
+        }
         self.drop_if_waiting(request, resolver, cx);
     }
 

@@ -269,12 +269,14 @@ impl Runner {
         for result in &run.results {
             self.extend_timeout(result.request, TimeoutScale::for_bytes(bytes), cx);
         }
-        if let [request] = self.running[&id].requests[..]
-            && !self.members[&request].has_time_to_commit(
-                bytes,
-                cx.requests.timeout,
-                cx.now.instant,
-            )
+        let running = &self.running[&id];
+        let is_too_late = |member: &Member| {
+            let replaced = run.writes.keys().filter_map(|key| running.values.get(key));
+            !member.has_time_to_commit(bytes, cx.requests.timeout, cx.now.instant)
+                || member.undoes_later_write(replaced, cx)
+        };
+        if let [request] = running.requests[..]
+            && is_too_late(&self.members[&request])
         {
             let member = self.remove(request, cx).expect("it is open");
             self.members_left(id, cx);
