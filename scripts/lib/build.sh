@@ -68,6 +68,11 @@ python_with() {
     printf '%s' "$place/bin"
 }
 
+# The oldest Node.js that the checks and demos support.
+node_major=26
+
+has_current_node() { command -v npm >/dev/null && (($(node --print 'parseInt(process.versions.node)') >= node_major)); }
+
 # node_with NAME PACKAGE...: prints the node_modules directory with these packages in target/tools.
 node_with() {
     local place=${CARGO_TARGET_DIR:-$root/target}/tools/$1
@@ -75,8 +80,9 @@ node_with() {
     if [[ $(cat "$place/packages" 2>/dev/null) != "$*" ]]; then
         rm -rf "$place"
         mkdir -p "$place"
-        npm install --prefix "$place" --save-exact --ignore-scripts --no-audit --no-fund --loglevel error "$@" >&2 ||
-            fail "Node.js 18.18 or newer and these packages are needed: $*"
+        {
+            has_current_node && npm install --prefix "$place" --save-exact --ignore-scripts --no-audit --no-fund --loglevel error "$@"
+        } >&2 || fail "Node.js $node_major or newer and these packages are needed: $*"
         printf '%s' "$*" >"$place/packages"
     fi
     (cd "$place/node_modules" && pwd)

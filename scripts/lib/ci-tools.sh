@@ -24,7 +24,7 @@ export PATH=$PATH:/usr/sbin # haproxy and nginx
 
 missing=()
 for program in haproxy:haproxy nginx:nginx-light chromium:chromium systemd-analyze:systemd git:git c++:g++ \
-    ip:iproute2 useradd:passwd mount:mount unshare:util-linux setpriv:util-linux redis-server:redis-server npm:npm \
+    ip:iproute2 useradd:passwd mount:mount unshare:util-linux setpriv:util-linux redis-server:redis-server \
     faketime:faketime shellcheck:shellcheck; do
     command -v "${program%:*}" >/dev/null || missing+=("${program#*:}")
 done
@@ -51,6 +51,16 @@ if minio=$(minio_path); then
     PATH=$PATH:$(dirname "$minio")
 elif [[ $CI == true ]]; then
     exit 1
+fi
+
+# Debian's Node.js is too old.
+if ! has_current_node; then
+    node=$(realpath -m "${CARGO_TARGET_DIR:-target}/tools/nodejs")
+    PATH=$node/bin:$PATH
+    # shellcheck disable=SC2154 # set by build.sh
+    if ! has_current_node && ! conda_install "$node" "nodejs=$node_major" && [[ $CI == true ]]; then
+        fail "Node.js $node_major is needed, or micromamba to install it"
+    fi
 fi
 
 component rustfmt fmt
