@@ -11,7 +11,7 @@ component() {
 }
 
 command -v cargo >/dev/null || {
-    echo "FAILED: cargo is missing: install Rust 1.88 or newer" >&2
+    echo "FAILED: cargo is missing: install Rust 1.100 or newer" >&2
     exit 1
 }
 

@@ -4,13 +4,13 @@ use std::{
     fs,
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
-    sync::{Arc, mpsc},
+    sync::mpsc,
     thread,
 };
 
 use quorate_tests::{Cluster, PATIENCE, eventually};
 use rustls::{
-    ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    ClientConnection, StreamOwned,
     pki_types::{CertificateDer, pem::PemObject},
 };
 
@@ -33,11 +33,8 @@ fn send(cluster: &Cluster, line: &str, headers: &str) -> Box<dyn Stream> {
         false => Box::new(socket),
         true => {
             let pem = fs::read(cluster.folder().join("ca.crt")).unwrap();
-            let mut roots = RootCertStore::empty();
-            roots.add(CertificateDer::from_pem_slice(&pem).unwrap()).unwrap();
-            let config =
-                ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-            let connection = ClientConnection::new(Arc::new(config), addr.ip().into()).unwrap();
+            let config = crate::tls::client_config(CertificateDer::from_pem_slice(&pem).unwrap());
+            let connection = ClientConnection::new(config, addr.ip().into()).unwrap();
             Box::new(StreamOwned::new(connection, socket))
         }
     };

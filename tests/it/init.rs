@@ -210,7 +210,10 @@ fn the_certificate_for_browsers_is_valid_only_for_the_hosts() {
         let mut roots = RootCertStore::empty();
         let ca = CertificateDer::from_pem_slice(files.read("browser-ca.crt").as_bytes());
         roots.add(ca.unwrap()).unwrap();
-        let verifier = WebPkiServerVerifier::builder(roots.into()).build().unwrap();
+        let verifier =
+            WebPkiServerVerifier::builder_with_provider(roots.into(), crate::tls::provider())
+                .build()
+                .unwrap();
         verifier
             .verify_server_cert(leaf.der(), &[], &name.try_into().unwrap(), &[], UnixTime::now())
             .is_ok()

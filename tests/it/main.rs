@@ -1,7 +1,5 @@
 //! Tests of the guarantees in `docs/guarantees.md` with real processes.
 
-#![expect(clippy::unwrap_used, reason = "a test that fails panics")]
-
 mod anti_entropy;
 mod archive;
 mod archive_status;

@@ -17,7 +17,7 @@ use quorate_tests::{
     run_in, signal, talk,
 };
 use rustix::process::Signal;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 
 use crate::{
@@ -171,10 +171,8 @@ fn a_connection_with_tls_keeps_its_rights_on_another_thread() {
     let (mut cluster, ca) = tls::lay_out_with(builder);
     cluster.spawn("n1");
     ["n1", "n2"].into_iter().for_each(|id| tls::wait_until_ready(&cluster, id));
-    let (first, mut roots) = (cluster.node("n1"), RootCertStore::empty());
-    roots.add(ca.der().clone()).unwrap();
-    let config =
-        Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth());
+    let first = cluster.node("n1");
+    let config = tls::client_config(ca.der().clone());
 
     let mut stayed = Vec::new();
     let mut moved = eventually_some("a connection moves", PATIENCE, || {

@@ -1,6 +1,8 @@
 //! Clusters with TLS.
 
-use std::{fs, net::TcpStream, os::unix::fs::PermissionsExt, path::Path, thread, time::Duration};
+use std::{
+    fs, net::TcpStream, os::unix::fs::PermissionsExt, path::Path, sync::Arc, thread, time::Duration,
+};
 
 use quorate_client::{Client, ClientOptions, ClientTls, GetOptions, PutOptions, Replicas};
 use quorate_tests::{
@@ -10,6 +12,11 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair,
 };
 use rustix::process::Signal;
+use rustls::{
+    ClientConfig, RootCertStore,
+    crypto::{CryptoProvider, ring},
+    pki_types::CertificateDer,
+};
 use serde_json::json;
 
 use crate::warnings::set_field;
@@ -99,6 +106,21 @@ fn wait_for_write(cluster: &Cluster, id: &str, replicas: usize) {
     eventually_some(&format!("{id} reaches {replicas} replicas"), PATIENCE, || {
         block_on(client.put(b"cat", format!("meow of {id}"), &everywhere))
     });
+}
+
+#[expect(deprecated, reason = "the nodes use this provider too")]
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
+/// The configuration of a client that trusts only this authority.
+pub(crate) fn client_config(authority: CertificateDer<'_>) -> Arc<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    roots.add(authority).unwrap();
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .unwrap();
+    Arc::new(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
 #[test]

@@ -173,7 +173,7 @@ impl Members {
     fn ask_within(&self, delay: Duration) {
         let soon = millis(self.since.elapsed() + delay);
         let sooner = |due: u64| (due != u64::MAX && due > soon).then_some(soon);
-        let _ = self.due_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, sooner);
+        let _ = self.due_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, sooner);
     }
 
     /// Starts a discovery in the background if one is due.

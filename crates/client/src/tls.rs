@@ -88,7 +88,9 @@ impl ClientTls {
         for cert in pem::certificates(authorities).map_err(|error| bad_authority(&error))? {
             roots.add(cert).map_err(|error| bad_authority(&error))?;
         }
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        #[expect(deprecated, reason = "the post-quantum provider needs a large C library")]
+        let provider = Arc::new(ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .expect("ring supports TLS 1.3")
             .with_root_certificates(roots);

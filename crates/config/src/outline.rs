@@ -80,7 +80,7 @@ impl Walk<'_> {
                 let mut members = Map::new();
                 for property in object.properties {
                     self.check_string(property.name.range());
-                    let place = self.place(property.range);
+                    let place = self.place(property.range());
                     let name = property.name.into_string();
                     let path = member(path, &name);
                     if self.outline.places.insert(path.clone(), place).is_some() {

@@ -47,7 +47,7 @@ pub(crate) const REPLY_TOO_LARGE: Reply =
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     key: Bytes,
-    pub(crate) commands: SmallVec<[Command; 1]>,
+    pub(crate) commands: SmallVec<Command, 1>,
     /// The caller applies the operation only if the key is still in this state.
     pub watch: Option<Watch>,
     /// Whether the client may only read the key. A write in a script then fails with `NOPERM`.

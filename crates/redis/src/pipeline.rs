@@ -120,7 +120,7 @@ pub struct Batch {
     parts: Parts,
 }
 
-type Parts = SmallVec<[Part; 1]>;
+type Parts = SmallVec<Part, 1>;
 
 /// One operation of a plan.
 #[derive(Debug)]

@@ -21,7 +21,7 @@ const MAX_KEYLESS_REPLY_BYTES: usize = 16 << 20;
 const NO_ROOM: Reply = error::fixed("ERR skipped: the reply to EXEC is too large");
 
 /// The replies of one operation.
-pub(crate) type Replies = SmallVec<[Reply; 1]>;
+pub(crate) type Replies = SmallVec<Reply, 1>;
 
 /// A command or a transaction, divided into one [`Operation`] per key.
 ///

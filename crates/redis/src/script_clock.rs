@@ -19,7 +19,7 @@ impl ScriptClock {
             _ => now_us,
         };
         let (Ok(last_us) | Err(last_us)) =
-            self.last_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| Some(next(it)));
+            self.last_us.try_update(Ordering::Relaxed, Ordering::Relaxed, |it| Some(next(it)));
         next(last_us)
     }
 }

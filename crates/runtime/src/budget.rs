@@ -68,9 +68,10 @@ impl<B: Deref<Target = Budget>> Share<B> {
     /// Reserves `amount` more units. Returns `false` and changes nothing if not enough are free.
     pub fn grow(&mut self, amount: usize) -> bool {
         // Relaxed ordering suffices, because the counter guards no other data.
-        let took = self.budget.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
-            self.budget.add(used, amount)
-        });
+        let took = self
+            .budget
+            .used
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |used| self.budget.add(used, amount));
         if took.is_ok() {
             self.amount += amount;
         }

@@ -165,13 +165,11 @@ impl Part {
 
     /// Adds the output of [`details`](Self::details) to the records; `None` if it is malformed.
     fn with_details(mut self, bytes: &[u8]) -> Option<Self> {
-        let entries = bytes.chunks_exact(ENTRY_BYTES);
-        if !entries.remainder().is_empty() {
-            return None;
-        }
-        let by_tag: BTreeMap<_, _> = entries.map(|entry| (number(entry, 0), entry)).collect();
+        let (entries, []) = bytes.as_chunks::<ENTRY_BYTES>() else { return None };
+        let by_tag: BTreeMap<_, _> =
+            entries.iter().map(|entry| (number(entry, 0), entry)).collect();
         for (id, noted) in &mut self.0 {
-            let Some(entry) = by_tag.get(&id.tag(noted.state)) else { continue };
+            let Some(&entry) = by_tag.get(&id.tag(noted.state)) else { continue };
             let [expiry, timestamp, ns, digest] = [8, 16, 24, 32].map(|at| number(entry, at));
             let at = WrittenAt { timestamp: Timestamp::from_bits(timestamp), ns };
             let intent = Intent { at, digest: (digest != DELETE_INTENT).then_some(digest) };

@@ -17,7 +17,9 @@ use x509_parser::{certificate::X509Certificate, parse_x509_certificate, x509::X5
 
 /// A configuration that trusts these certificates; `None` if none of them is usable.
 pub(crate) fn client_config(trusted: Vec<CertificateDer<'static>>) -> Option<Arc<ClientConfig>> {
-    let (provider, mut roots) = (Arc::new(ring::default_provider()), RootCertStore::empty());
+    #[expect(deprecated, reason = "the post-quantum provider needs a large C library")]
+    let provider = Arc::new(ring::default_provider());
+    let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().cloned());
     let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
     let usual = usual.build().ok()?;
@@ -102,6 +104,7 @@ impl ServerCertVerifier for Verifier {
         let Some(parsed) = self.trusted_v1(certificate) else {
             return self.usual.verify_tls13_signature(message, certificate, signature);
         };
+        #[expect(deprecated, reason = "the post-quantum provider needs a large C library")]
         let algorithms = ring::default_provider().signature_verification_algorithms;
         verify_tls13_signature_with_raw_key(
             message,

@@ -106,7 +106,7 @@ pub enum DialError {
 
 /// A [`DialError`] with its code, for which that type has no field.
 pub(crate) struct DialFailure {
-    pub(crate) error: DialError,
+    pub(crate) error: Box<DialError>,
     pub(crate) is_other_cluster: bool,
 }
 
@@ -114,7 +114,7 @@ impl From<DialError> for DialFailure {
     fn from(error: DialError) -> Self {
         let is_other_cluster =
             matches!(&error, DialError::Disagreed { source, .. } if source.is_other_cluster());
-        Self { error, is_other_cluster }
+        Self { error: Box::new(error), is_other_cluster }
     }
 }
 
@@ -132,7 +132,7 @@ pub async fn dial(
     trust: &Trust,
     options: StreamOptions,
 ) -> Result<Stream, DialError> {
-    dial_at(addr, &addr.into(), to, (identity, None), trust, options).await.map_err(|it| it.error)
+    dial_at(addr, &addr.into(), to, (identity, None), trust, options).await.map_err(|it| *it.error)
 }
 
 /// Connects to a peer like [`dial`], and also sends an introduction if one is given. `host` is the
@@ -296,6 +296,6 @@ async fn refused(addr: SocketAddr, response: Response<Incoming>) -> DialFailure 
     let problem = body.ok().and_then(|body| serde_json::from_slice(&body.to_bytes()).ok());
     let problem: serde_json::Value = problem.unwrap_or_default();
     let detail = legible(problem["detail"].as_str().unwrap_or("no reason given"));
-    let error = DialError::Refused { addr, status, detail };
+    let error = Box::new(DialError::Refused { addr, status, detail });
     DialFailure { error, is_other_cluster: problem["reason"] == OTHER_CLUSTER }
 }

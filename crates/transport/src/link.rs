@@ -391,7 +391,7 @@ impl Keeper {
                     Ok(stream) => return Some((host.clone(), stream)),
                     Err(failure) => {
                         is_other_cluster |= failure.is_other_cluster;
-                        errors.push(failure.error);
+                        errors.push(*failure.error);
                     }
                 }
             }

@@ -93,7 +93,7 @@ impl FromStr for HexBytes {
         if text.len() != 2 * PROOF_BYTES {
             return Err(BAD);
         }
-        for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
+        for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
             let digit = |at: usize| char::from(digits[at]).to_digit(16).ok_or(BAD);
             *byte = u8::try_from(digit(0)? * 16 + digit(1)?).expect("two hex digits");
         }

@@ -71,10 +71,10 @@ pub trait Collection: Clone + Default + 'static {
 }
 
 /// A key or a value while it is put together.
-type Buffer = SmallVec<[u8; 128]>;
+type Buffer = SmallVec<u8, 128>;
 
 fn concat(parts: &[&[u8]]) -> Buffer {
     let mut buffer = Buffer::new();
-    parts.iter().for_each(|part| buffer.extend_from_slice(part));
+    parts.iter().for_each(|part| buffer.extend(*part));
     buffer
 }

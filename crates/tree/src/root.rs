@@ -35,7 +35,7 @@ pub enum Kind {
 pub struct Root {
     kind: Kind,
     /// State of the collection besides its elements, which flushes leave alone.
-    pub(crate) header: SmallVec<[u8; 16]>,
+    pub(crate) header: SmallVec<u8, 16>,
     tree: Option<TreeId>,
     flush: Option<FlushId>,
     pub(crate) top: Option<Child>,
@@ -184,7 +184,7 @@ impl Root {
     pub fn decode(encoded: Bytes) -> Result<Self, DecodeError> {
         Decoder::whole(&encoded, |input| {
             let kind = Kind::decode(input)?;
-            let header = SmallVec::from_slice(&input.string()?);
+            let header = SmallVec::from(&input.string()?[..]);
             let tree = input.option(Decoder::id)?.map(TreeId);
             let flush = input.option(Decoder::id)?.map(FlushId);
             let top = input.option(Child::decode)?;

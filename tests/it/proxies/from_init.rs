@@ -5,13 +5,12 @@ use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
     process::Command,
-    sync::Arc,
 };
 
 use quorate_tests::{Cluster, PATIENCE, eventually, free_ports, resp::Connection, run_in, signal};
 use rustix::process::Signal;
 use rustls::{
-    ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    ClientConnection, StreamOwned,
     pki_types::{CertificateDer, pem::PemObject},
 };
 use serde_json::json;
@@ -76,14 +75,12 @@ impl Setup {
 
     /// Opens a TLS connection that trusts only `browser-ca.crt`, and returns it with its local address.
     fn connect(&self, addr: SocketAddr) -> (Stream, SocketAddr) {
-        let mut roots = RootCertStore::empty();
         let file = self.cluster.folder().join("cluster/browser-ca.crt");
-        roots.add(CertificateDer::from_pem_file(file).unwrap()).unwrap();
-        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let config = crate::tls::client_config(CertificateDer::from_pem_file(file).unwrap());
         let socket = TcpStream::connect(addr).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         let own = socket.local_addr().unwrap();
-        let session = ClientConnection::new(Arc::new(config), addr.ip().into()).unwrap();
+        let session = ClientConnection::new(config, addr.ip().into()).unwrap();
         (StreamOwned::new(session, socket), own)
     }
 

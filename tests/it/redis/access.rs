@@ -8,7 +8,7 @@ use quorate_tests::{
     signal,
 };
 use rustix::process::Signal;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConnection, StreamOwned};
 use serde_json::json;
 
 use super::cluster_of;
@@ -29,10 +29,7 @@ fn tokens_limit_what_a_client_may_do_over_tls() {
     let (mut cluster, ca) = tls::lay_out_with(builder.field("max_connections", MAX_CONNECTIONS));
     tls::start(&mut cluster);
     let node = cluster.node("n1");
-    let mut roots = RootCertStore::empty();
-    roots.add(ca.der().clone()).unwrap();
-    let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-    let config = Arc::new(config);
+    let config = tls::client_config(ca.der().clone());
     let connect = || {
         let socket = TcpStream::connect(node.redis_addr()).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();

@@ -1,5 +1,4 @@
 //! Writes a seed input of each kind to the corpora of the binary formats. Run it after changing a format.
-#![expect(clippy::unwrap_used, reason = "a failure ends the program")]
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,7 +1,5 @@
 //! Runs the laws on the committed corpus.
 
-#![expect(clippy::unwrap_used, reason = "a test that fails panics")]
-
 use std::{
     collections::BTreeSet,
     fs,

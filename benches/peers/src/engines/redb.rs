@@ -1,7 +1,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use redb::{Database, Durability, ReadableDatabase, TableDefinition};
+use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 
 use super::{CACHE_BYTES, Engine, Pair};
 use crate::workload::KEY_BYTES;
@@ -29,7 +29,7 @@ impl Redb {
 }
 
 impl Engine for Redb {
-    const NAME: &'static str = "redb 4.6";
+    const NAME: &'static str = "redb 5.0";
     const SETTING: &'static str = "Durability::None, one transaction a put: in the memory of \
         the process until a durable commit; cache 1 GiB; gets in one transaction, mixed ones each in their own";
 

@@ -87,6 +87,10 @@ impl Batch<'_> {
     }
 
     /// Returns the results of the transaction, or else those of separate reads.
+    #[expect(
+        clippy::result_large_err,
+        reason = "both variants are results, which the only caller unpacks"
+    )]
     async fn transaction_or_reads(
         &self,
         reads: &[Command],

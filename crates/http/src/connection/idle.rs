@@ -198,7 +198,7 @@ impl Activity {
         let Shared { busy, max_busy, evicted, .. } = &*self.shared;
         let limit = max_busy.load(Relaxed).saturating_add(reserve);
         let take_slot = |busy: usize| (busy < limit).then(|| busy + 1);
-        if busy.fetch_update(Relaxed, Relaxed, take_slot).is_err() {
+        if busy.try_update(Relaxed, Relaxed, take_slot).is_err() {
             return false;
         }
         if self.idle_since.swap(BUSY, Relaxed) == EVICTED {

@@ -105,7 +105,7 @@ impl<'a> Matcher<'a> {
 }
 
 fn common_prefix(one: &[u8], other: &[u8]) -> usize {
-    let blocks = one.chunks_exact(BLOCK_BYTES).zip(other.chunks_exact(BLOCK_BYTES));
+    let blocks = one.as_chunks::<BLOCK_BYTES>().0.iter().zip(other.as_chunks::<BLOCK_BYTES>().0);
     let len = BLOCK_BYTES * blocks.take_while(|(a, b)| a == b).count();
     len + one[len..].iter().zip(&other[len..]).take_while(|(a, b)| a == b).count()
 }

@@ -70,15 +70,14 @@ pub(crate) fn hscan(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Comma
 }
 
 pub(crate) fn hset(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
-    let pairs = args.chunks_exact(2);
-    if !pairs.remainder().is_empty() {
+    let (pairs, []) = args.as_chunks() else {
         return Err(error::wrong_arity(state.command_name).into());
-    }
+    };
     if let [name, value] = args {
         return set_field(state, name, value.clone()).map(Reply::flag);
     }
     let hash = state.load::<Hash>()?;
-    let added = pairs.filter(|pair| hash.insert(&pair[0], &pair[1])).count();
+    let added = pairs.iter().filter(|[name, value]| hash.insert(name, value)).count();
     state.commit();
     Ok(Reply::count(added))
 }

@@ -76,9 +76,9 @@ fn write_each(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Command
 
 /// Checks that each key can be set to the string after it.
 pub(super) fn check_strings(keys: &mut dyn KeySet, pairs: &[Bytes]) -> Result<(), CommandError> {
-    pairs.chunks_exact(2).try_for_each(|pair| {
-        let state = keys.key(&pair[0]);
-        state.check_growth(state.stored_bytes(), super::string::check_length(pair[1].len())?)
+    pairs.as_chunks().0.iter().try_for_each(|[name, value]| {
+        let state = keys.key(name);
+        state.check_growth(state.stored_bytes(), super::string::check_length(value.len())?)
     })
 }
 

@@ -155,8 +155,8 @@ pub(crate) fn msetnx(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, 
         return Ok(Reply::flag(false));
     }
     check_strings(keys, args)?;
-    for pair in args.chunks_exact(2) {
-        keys.key(&pair[0]).store(Some(Value::new(pair[1].clone(), None, None)))?;
+    for [name, value] in args.as_chunks().0 {
+        keys.key(name).store(Some(Value::new(value.clone(), None, None)))?;
     }
     Ok(Reply::flag(true))
 }

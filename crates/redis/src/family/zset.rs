@@ -43,8 +43,8 @@ impl AddOptions {
             }
             args = rest;
         }
-        let pairs = args.chunks_exact(2);
-        if args.is_empty() || !pairs.remainder().is_empty() {
+        let (pairs, rest) = args.as_chunks();
+        if args.is_empty() || !rest.is_empty() {
             return Err(error::SYNTAX.into());
         }
         if self.nx && self.xx {
@@ -61,7 +61,7 @@ impl AddOptions {
                 error::fixed("ERR INCR option supports a single increment-element pair").into()
             );
         }
-        let pairs = pairs.map(|pair| Some((float::parse_score(&pair[0])?, &pair[1])));
+        let pairs = pairs.iter().map(|[score, member]| Some((float::parse_score(score)?, member)));
         pairs.collect::<Option<_>>().ok_or(error::NOT_A_FLOAT.into())
     }
 

@@ -15,7 +15,7 @@ const TOO_LARGE: Reply = error::fixed("ERR the reply exceeds 64 MiB; read fewer 
 pub(super) struct Progress {
     form: Form,
     /// The replies of each operation; `None` if they are too large, or cannot be delivered.
-    replies: Option<SmallVec<[Replies; 1]>>,
+    replies: Option<SmallVec<Replies, 1>>,
     command_bytes: usize,
     reply_bytes: usize,
     reply_memory_bytes: usize,
@@ -97,7 +97,7 @@ impl Progress {
     #[inline]
     fn with_form(form: Form, operations: usize, command_bytes: usize) -> Self {
         let replies = match operations {
-            1 => SmallVec::from_buf([Replies::new()]),
+            1 => SmallVec::from([Replies::new()]),
             _ => (0..operations).map(|_| Replies::new()).collect(),
         };
         Self {
@@ -190,7 +190,7 @@ impl Progress {
     pub(super) fn finish_read(&mut self, index: usize, reply: Result<Reply, Reply>) {
         self.remaining -= 1;
         match reply {
-            Ok(reply) => self.keep(index, Replies::from_buf([reply])),
+            Ok(reply) => self.keep(index, Replies::from([reply])),
             Err(failure) => _ = self.failure.get_or_insert(Box::new(failure)),
         }
     }

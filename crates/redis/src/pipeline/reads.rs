@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_record::Key;
-use smallvec::smallvec;
 
 use super::{Part, Pipeline, Ready, State, lanes::Lane, progress::Progress};
 use crate::{
@@ -83,7 +82,7 @@ impl Source {
     /// The equivalent operation. `name` is the key as the client has sent it.
     fn part(self, name: Bytes) -> Part {
         let mut operation = Operation::empty(name.clone());
-        operation.commands = smallvec![Command::with_args(self.spec, [name])];
+        operation.commands = [Command::with_args(self.spec, [name])].into();
         Part { slot: self.slot, index: self.index, operation: Arc::new(operation), may_merge: true }
     }
 }

@@ -200,7 +200,7 @@ impl Carts {
         let mut write = self.write(key, random.chance(self.mix.deletes));
         write.media_type = MediaType::new("text/plain").filter(|_| random.chance(0.2));
         if !random.chance(self.mix.plain) {
-            let context = Some(read.context).filter(|_| !random.chance(self.mix.blind));
+            let context = (!random.chance(self.mix.blind)).then_some(read.context);
             write.context = Some(context.unwrap_or_default());
             return write;
         }

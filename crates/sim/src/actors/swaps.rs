@@ -329,7 +329,7 @@ impl Swaps {
                 if matches!(op.call, Call::Swap { .. }) {
                     world.coverage().count("state: conditional write succeeded");
                 }
-                version = Some(Some(reply.receipt.version).filter(|_| written != ABSENT));
+                version = Some((written != ABSENT).then_some(reply.receipt.version));
                 Told::Done { value: written }
             }
             Ok(Reply::Read(read)) => {

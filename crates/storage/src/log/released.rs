@@ -235,7 +235,7 @@ fn read_record(file: &dyn File, offset: u64) -> io::Result<Option<Result<(u64, R
     if version != FORMAT_VERSION {
         return Ok(Some(Err(version)));
     }
-    let run = |bytes: &[u8]| Run {
+    let run = |bytes: &[u8; RUN_LEN]| Run {
         numbers: long(bytes)..=long(&bytes[8..]),
         first_seq: long(&bytes[16..]),
         end_seq: long(&bytes[24..]),
@@ -243,7 +243,7 @@ fn read_record(file: &dyn File, offset: u64) -> io::Result<Option<Result<(u64, R
     let released = Released {
         oldest: long(&record[24..]).max(1),
         first_seq: long(&record[32..]).max(1),
-        runs: record[HEADER_LEN..].chunks_exact(RUN_LEN).map(run).collect(),
+        runs: record[HEADER_LEN..].as_chunks::<RUN_LEN>().0.iter().map(run).collect(),
     };
     Ok(Some(Ok((long(&record[16..]), released))))
 }

@@ -228,6 +228,7 @@ impl Ends {
             let path = path.clone();
             move |problem| TlsError { file, path, problem }
         };
+        #[expect(deprecated, reason = "the post-quantum provider needs a large C library")]
         let provider = Arc::new(ring::default_provider());
         let authorities = certificates(ca).map_err(at(TlsFile::Ca, ca))?;
         let roots = Arc::new(roots(&authorities).map_err(at(TlsFile::Ca, ca))?);

@@ -180,13 +180,8 @@ impl Entry {
         let longs = [self.position.token, self.position.check, self.timestamp.bits(), self.content];
         let shorts = [self.writer.number(), self.segment, self.slot, self.size];
         let (front, back) = bytes.split_at_mut(32);
-        front
-            .chunks_exact_mut(8)
-            .zip(longs)
-            .for_each(|(to, n)| to.copy_from_slice(&n.to_le_bytes()));
-        back.chunks_exact_mut(4)
-            .zip(shorts)
-            .for_each(|(to, n)| to.copy_from_slice(&n.to_le_bytes()));
+        front.copy_from_slice(longs.map(u64::to_le_bytes).as_flattened());
+        back.copy_from_slice(shorts.map(u32::to_le_bytes).as_flattened());
         bytes
     }
 

@@ -34,7 +34,7 @@ impl Info {
     pub(super) fn calls(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0.iter().filter_map(|(name, value)| {
             let calls = value.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
-            Some((name.strip_prefix("cmdstat_")?, calls)).filter(|_| calls > 0)
+            (calls > 0).then_some((name.strip_prefix("cmdstat_")?, calls))
         })
     }
 

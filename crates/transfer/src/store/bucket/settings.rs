@@ -101,7 +101,7 @@ impl<'a> Settings<'a> {
             // The matcher ignores a URL that it cannot parse.
             let found = Matcher::builder()
                 .all(url.clone())
-                .build()
+                .build_lossy()
                 .intercept(&Uri::from_static("http://host"));
             // After an @ or a / in a password, it takes a part of that for the host, which errors show.
             let logins =
@@ -117,14 +117,14 @@ impl<'a> Settings<'a> {
         let exceptions: Vec<_> = exceptions.split([',', ' ']).map(exempt_host).collect();
         // The matcher would apply this only to names, and not to IP addresses.
         if exceptions.contains(&"*") {
-            return Ok(Matcher::builder().build());
+            return Ok(Matcher::builder().build_lossy());
         }
         Ok(Matcher::builder()
             .no(exceptions.join(","))
             .all(proxy("ALL_PROXY")?)
             .http(proxy("HTTP_PROXY")?)
             .https(proxy("HTTPS_PROXY")?)
-            .build())
+            .build_lossy())
     }
 
     pub(super) fn encryption_headers(&self) -> io::Result<Vec<(&'static str, String)>> {
