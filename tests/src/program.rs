@@ -30,9 +30,9 @@ pub fn program() -> &'static Path {
 fn built() -> PathBuf {
     let test = env::current_exe().expect("a test program has a path");
     let folder = test.parent().expect("a file has a folder");
-    // Cargo puts binaries in `<target>/<profile>`, and tests in its `deps` subdirectory.
-    let profile = if folder.ends_with("deps") { folder.parent() } else { Some(folder) };
-    let profile = profile.expect("tests are in <target>/<profile>/deps");
+    // Cargo puts binaries in `<target>/<profile>`, and tests further down.
+    let profile = if folder.ends_with("out") { folder.ancestors().nth(4) } else { Some(folder) };
+    let profile = profile.expect("tests are in <target>/<profile>/build/<package>/<hash>/out");
     let program = profile.join("quorate");
     assert!(program.exists(), "{} is missing: use `just test cluster`", program.display());
     program

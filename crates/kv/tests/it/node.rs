@@ -88,7 +88,8 @@ impl Drop for Member {
 /// The path of the example. `cargo test` builds it, but `cargo test --test it` does not.
 fn program() -> PathBuf {
     let test = env::current_exe().unwrap();
-    let profile = test.ancestors().nth(2).unwrap();
+    // Tests are in `<profile>/build/<package>/<hash>/out`.
+    let profile = test.ancestors().nth(5).unwrap();
     let program = profile.join("examples/member");
     if !program.exists() {
         let name =
