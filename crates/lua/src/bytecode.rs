@@ -3,7 +3,7 @@
 //! The format is defined by `Bytecode.h` and `lvmload.cpp` in Luau's source.
 
 /// The version of the format, and that of its type information.
-const VERSIONS: [u8; 2] = [9, 3];
+const VERSIONS: [u8; 2] = [14, 3];
 
 /// The instructions of one function.
 pub(crate) struct Code {
@@ -20,19 +20,29 @@ pub(crate) fn rewrite(bytecode: &[u8], edit: fn(&mut Code) -> Option<()>) -> Opt
     let functions = reader.varint()?;
     write_varint(functions, &mut output);
     for _ in 0..functions {
-        output.extend(reader.section(Reader::signature)?);
-        let words = reader.list(Reader::word)?;
-        let constants = reader.section(Reader::constants_and_name)?;
-        let mut code = Code { lines: reader.lines(words.len())?, words };
-        edit(&mut code)?;
-        write_varint(code.words.len(), &mut output);
-        output.extend(code.words.iter().flat_map(|word| word.to_le_bytes()));
-        output.extend(constants);
-        write_lines(&code.lines, &mut output);
-        output.extend(reader.literal(&[0])?); // no names of variables
+        let len = reader.varint()?;
+        let function = rewrite_function(Reader(reader.bytes(len)?), edit)?;
+        write_varint(function.len(), &mut output);
+        output.extend(function);
     }
     write_varint(reader.varint()?, &mut output); // the main function
     reader.0.is_empty().then_some(output)
+}
+
+fn rewrite_function(mut reader: Reader<'_>, edit: fn(&mut Code) -> Option<()>) -> Option<Vec<u8>> {
+    let mut output = reader.section(Reader::signature)?.to_vec();
+    let words = reader.list(Reader::word)?;
+    let constants = reader.section(Reader::constants_and_name)?;
+    let mut code = Code { lines: reader.lines(words.len())?, words };
+    edit(&mut code)?;
+    write_varint(code.words.len(), &mut output);
+    output.extend(code.words.iter().flat_map(|word| word.to_le_bytes()));
+    output.extend(constants);
+    write_lines(&code.lines, &mut output);
+    output.extend(reader.literal(&[0])?); // no names of variables
+    // The rest has the positions of calls, which `edit` must not move, and a cost for inlining.
+    output.extend(reader.0);
+    Some(output)
 }
 
 struct Reader<'a>(&'a [u8]);

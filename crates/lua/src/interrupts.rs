@@ -57,8 +57,8 @@ impl Instruction {
         let (words, cost, target) = match word & 0xff {
             // CALL, RETURN, JUMPBACK, FORNLOOP
             21 | 22 | 24 | 57 | JUMPX => (1, None, None),
-            // FORGLOOP
-            58 => (2, None, None),
+            // FORGLOOP, CALLFB
+            58 | 87 => (2, None, None),
             // ADD to POWK, CONCAT, MINUS, SUBRK, DIVRK, IDIV, IDIVK
             33..=44 | 49 | 51 | 71 | 72 | 81 | 82 => (1, Some(STRING_COST), None),
             // JUMPIFLE, JUMPIFLT and their negations
