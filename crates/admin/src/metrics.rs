@@ -396,7 +396,7 @@ impl<L: EncodeLabelSet + std::fmt::Debug + Send + Sync + 'static> EncodeMetric f
             let buckets: Vec<_> = times
                 .by_doubling(7..=24)
                 .map(|(bound, count)| match bound {
-                    Duration::MAX => (f64::MAX, count),
+                    Duration::MAX => (f64::INFINITY, count),
                     _ => (bound.as_secs_f64(), count),
                 })
                 .collect();
@@ -444,7 +444,7 @@ struct Siblings(SiblingCounts);
 
 impl EncodeMetric for Siblings {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let mut buckets = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, f64::MAX].map(|bound| (bound, 0));
+        let mut buckets = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, f64::INFINITY].map(|bound| (bound, 0));
         let mut sum = 0.0;
         for (&values, &writes) in &self.0.writes {
             let values = values as f64;
