@@ -17,7 +17,7 @@ pub(super) struct Outline {
     places: BTreeMap<String, Place>,
     /// The paths of duplicate members, each with the position of the duplicate.
     pub(super) repeated: Vec<(String, Place)>,
-    /// The first error that the parser does not catch: a control character in a string, or excessive nesting.
+    /// The first error that the parser does not catch: excessive nesting.
     pub(super) fault: Option<(Place, &'static str)>,
 }
 
@@ -57,10 +57,7 @@ impl Walk<'_> {
             return Value::Null;
         }
         match parsed {
-            ast::Value::StringLit(text) => {
-                self.check_string(text.range);
-                text.value.into_owned().into()
-            }
+            ast::Value::StringLit(text) => text.value.into_owned().into(),
             // At this point, a number can fail to parse only by being too large.
             ast::Value::NumberLit(number) => {
                 serde_json::from_str(number.value).unwrap_or_else(|_| f64::MAX.into())
@@ -79,7 +76,6 @@ impl Walk<'_> {
             ast::Value::Object(object) => {
                 let mut members = Map::new();
                 for property in object.properties {
-                    self.check_string(property.name.range());
                     let place = self.place(property.range());
                     let name = property.name.into_string();
                     let path = member(path, &name);
@@ -90,15 +86,6 @@ impl Walk<'_> {
                 }
                 members.into()
             }
-        }
-    }
-
-    /// Rejects control characters in a string. They usually mean that a missing quote made the string span several
-    /// lines.
-    fn check_string(&mut self, range: Range) {
-        if self.text[range.start..range.end].contains(|c: char| c.is_ascii_control()) {
-            let what = "a string contains a line break or a control character; perhaps its closing \" is missing";
-            self.fault(range, what);
         }
     }
 
@@ -143,7 +130,7 @@ mod tests {
     #[test]
     fn a_text_that_goes_on_in_the_next_line_is_a_fault() {
         let (place, what) = parse("{\"a\": 1,\n\"b\": \"x\n\"}").unwrap_err();
-        assert_eq!(place, Some(Place { line: 2, column: 6 }));
+        assert_eq!(place, Some(Place { line: 2, column: 8 }));
         assert!(what.contains("closing \" is missing"), "{what}");
         assert!(parse("{\"a\": \"x\\n\"}").is_ok());
     }

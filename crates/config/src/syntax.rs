@@ -69,6 +69,9 @@ fn words(kind: &ParseErrorKind, rest: &str) -> String {
         }
         Kind::UnterminatedCommentBlock => "the comment is not closed; add */",
         Kind::String(ParseStringErrorKind::UnterminatedStringLiteral) => "a closing \" is missing",
+        Kind::String(ParseStringErrorKind::UnexpectedControlCharacter) => {
+            "a string contains a line break or a control character; perhaps its closing \" is missing"
+        }
         Kind::String(_) => "a backslash in a string must be written twice, as in \"C:\\\\secrets\"",
         Kind::SingleQuotedStringsNotAllowed => "strings must be enclosed in \", not in '",
         Kind::ExpectedComma => "a comma is missing",
