@@ -32,10 +32,10 @@ MAX_EXCESS = 0.05
 MAX_SAVING = 0.10
 # Work whose amount depends on the speed of the run: the samples of `quorate top`, and the largest periodic tasks.
 NOT_COUNTED = [
-    "*Traffic::keep_request",
-    "*ServedNode::monitor::{{closure}}",
-    "*housekeeping::run::{{closure}}",
-    "*Driver>::report_time::{{closure}}",
+    "<quorate_listener::*Traffic>::keep_request::<*>",
+    "<quorate_admin::*ServedNode>::monitor::{closure#0}",
+    "quorate_runtime::housekeeping::run::{closure#0}",
+    "<quorate_runtime::*Driver>::report_time::{closure#0}",
 ]
 KEYS = [f"key-{number:08}" for number in range(200)]
 REPEATS = 4
