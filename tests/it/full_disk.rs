@@ -2,9 +2,13 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
+    time::Duration,
 };
 
-use quorate_tests::{Cluster, Node, PATIENCE, eventually, resp::words};
+use quorate_tests::{Cluster, Node, PATIENCE, eventually, now, resp::words};
+
+/// How often an idle node measures its free space.
+const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A small file system in memory.
 pub(crate) struct SmallDisk {
@@ -45,10 +49,18 @@ impl Drop for SmallDisk {
 
 /// Writes until the disk is full, and returns the number of keys.
 fn fill(node: &Node, value: &[u8]) -> usize {
-    let acked = (0..96)
-        .find(|i| node.put(format!("key-{i}"), value).status != 204)
-        .expect("the disk fills up");
-    eventually("writes get 507", PATIENCE, || node.put("last", value).status == 507);
+    let put = |i: usize| node.put(format!("key-{i}"), value).status;
+    let mut acked = (0..96).find(|i| put(*i) != 204).expect("the disk fills up");
+    // A measurement during preallocation finds too little space, and the next one can find room again.
+    let mut full_since = now();
+    eventually("writes keep getting 507", PATIENCE, || {
+        let status = put(acked);
+        acked += usize::from(status == 204);
+        if status != 507 {
+            full_since = now();
+        }
+        now() > full_since + 2 * MEASUREMENT_INTERVAL
+    });
     let rejection = node.put("last", value);
     assert!(rejection.text().contains("disk"), "{}", rejection.text());
     assert_eq!(rejection.json()["outcome"], "rejected");
