@@ -33,7 +33,7 @@ fn metric(node: &Node, name: &str) -> u64 {
     text.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse().unwrap()
 }
 
-/// Whether a busy machine has made all round trips of a node so long that its peers may prefer another coordinator.
+/// Whether the node measures at least 4 ms to every peer, as it can under CPU load. Its peers may then prefer another coordinator.
 fn looks_distant(node: &Node) -> bool {
     let peers = node.json("/debug/peers");
     peers.as_object().unwrap().values().all(|it| it["usual_rtt_ms"].as_f64() >= Some(4.0))

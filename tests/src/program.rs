@@ -30,7 +30,7 @@ pub fn program() -> &'static Path {
 fn built() -> PathBuf {
     let test = env::current_exe().expect("a test program has a path");
     let folder = test.parent().expect("a file has a folder");
-    // Cargo puts binaries in `<target>/<profile>`, and tests further down.
+    // Cargo puts binaries in `<target>/<profile>`, and each test in an `out` directory four levels below that.
     let profile = if folder.ends_with("out") { folder.ancestors().nth(4) } else { Some(folder) };
     let profile = profile.expect("tests are in <target>/<profile>/build/<package>/<hash>/out");
     let program = profile.join("quorate");

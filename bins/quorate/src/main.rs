@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-// It is a dependency only for its features; see Cargo.toml.
+// Silences Cargo's warning about an unused dependency. Cargo.toml lists `either` only to enable a feature.
 use either as _;
 
 /// A request makes about 30 allocations, which take a seventh of its time with the system allocator.

@@ -17,7 +17,7 @@ pub(super) struct Outline {
     places: BTreeMap<String, Place>,
     /// The paths of duplicate members, each with the position of the duplicate.
     pub(super) repeated: Vec<(String, Place)>,
-    /// The first error that the parser does not catch: excessive nesting.
+    /// The position and message of the first value that is nested too deeply. The parser's own limit is higher.
     pub(super) fault: Option<(Place, &'static str)>,
 }
 

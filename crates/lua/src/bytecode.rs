@@ -40,7 +40,7 @@ fn rewrite_function(mut reader: Reader<'_>, edit: fn(&mut Code) -> Option<()>) -
     output.extend(constants);
     write_lines(&code.lines, &mut output);
     output.extend(reader.literal(&[0])?); // no names of variables
-    // The rest has the positions of calls, which `edit` must not move, and a cost for inlining.
+    // The feedback slots and the inlining cost are copied unchanged. The slots refer to calls by position, so `edit` must not move calls.
     output.extend(reader.0);
     Some(output)
 }
