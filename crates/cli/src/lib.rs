@@ -15,6 +15,7 @@ mod data;
 mod database;
 mod dispatch;
 mod doctor;
+mod doubt;
 mod environment;
 mod escape;
 mod file_watch;
