@@ -149,11 +149,6 @@ ci *parts:
 release-check *args:
     scripts/check/release "$@"
 
-# Update the listings of public items in api/ (--release: mark them as released)
-api *args:
-    cargo doc --quiet --workspace --no-deps
-    scripts/check/api.py --update "$@"
-
 # Generate the options in docs/reference/commands.md from the help texts
 commands:
     UPDATE_REFERENCE=1 scripts/test cli --lib args::reference
