@@ -304,6 +304,8 @@ impl Instances {
             let replaced = |connection| Verdict::Replaced { connection, by: process };
             self.verdicts.extend(ended.map(replaced));
             (known.proven, known.accepted_at) = (None, Some(now));
+            // The new process numbers its facts from the start, so those of the old one would outrank them forever.
+            known.facts = None;
             let replaced = known.accepted.map(|first| (first.instance, process));
             // Otherwise peers would consider the node disputed until the next status request.
             self.must_notify_peers |= replaced.is_some();

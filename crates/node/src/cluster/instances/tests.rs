@@ -72,6 +72,33 @@ fn a_node_of_which_a_peer_has_accepted_another_process_is_disputed() {
 }
 
 #[test]
+fn the_facts_of_a_restarted_peer_replace_those_of_its_previous_process() {
+    let mut surroundings = Surroundings::new(3);
+    let mut instances = instances(&mut surroundings);
+    let facts = |number, process| {
+        let claims = Some(vec![Claim::new(id("n2"), process)]);
+        Facts { number, claims, ..Facts::default() }
+    };
+    // This node has no connection of its own to n3, so nothing tells it that the first process has ended.
+    for (connection, facts) in [(2, facts(100, process(4))), (3, facts(1, process(5)))] {
+        instances.arrived(
+            connection,
+            id("n3"),
+            process(10 + connection),
+            false,
+            &surroundings.context(),
+        );
+        surroundings.pass(2 * PROCESS_TIMEOUT);
+        instances.run(&surroundings.context());
+        let mut verdicts = std::iter::from_fn(|| instances.poll_verdict());
+        assert!(verdicts.any(|it| it == Verdict::Accepted { connection }));
+        instances.told(id("n3"), facts, &surroundings.context());
+    }
+    assert_eq!(instances.peers[&id("n3")].facts.as_ref().map(|it| it.number), Some(1));
+    assert!(instances.run(&surroundings.context()).unwrap().disputed.is_empty());
+}
+
+#[test]
 fn claims_from_before_a_partition_cause_a_dispute_only_once_they_are_confirmed() {
     let mut surroundings = Surroundings::new(3);
     let mut instances = instances(&mut surroundings);
