@@ -41,6 +41,10 @@ smoke *addrs:
 demo-hints:
     scripts/demo-hints
 
+# Demo: default requests need a majority of the owners, and plain ones succeed on fallbacks
+demo-sloppy:
+    scripts/demo-sloppy
+
 # Demo: a restarted node does not restore a deleted key
 demo-tombstone:
     scripts/demo-tombstone

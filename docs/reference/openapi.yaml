@@ -323,7 +323,7 @@ paths:
         - {name: prefix, in: query, description: List only keys with this prefix. Internal keys are listed only under their own prefix., schema: {type: string, maxLength: 1024}}
         - {name: after, in: query, description: Start after this key., schema: {type: string, maxLength: 1024}}
         - {name: limit, in: query, description: The maximum number of keys per page., schema: {type: integer, minimum: 1, maximum: 1000}}
-        - {name: strict, in: query, description: Return 503 instead of an incomplete list., schema: {$ref: "#/components/schemas/Flag"}}
+        - {name: strict, in: query, description: "Return 503 instead of an incomplete list. The default is true, unless the request has `consistency=plain`.", schema: {$ref: "#/components/schemas/Flag"}}
         - {$ref: "#/components/parameters/timeout_ms"}
       responses:
         "200":
@@ -1278,8 +1278,8 @@ components:
     queryKey: {name: key, in: query, description: A key., schema: {type: string, minLength: 1, maxLength: 1024}}
     r: {name: r, in: query, description: Replicas that must respond., schema: {$ref: "#/components/schemas/Replicas"}}
     w: {name: w, in: query, description: Replicas that must acknowledge., schema: {$ref: "#/components/schemas/Replicas"}}
-    sloppy: {name: sloppy, in: query, description: Whether fallback nodes may replace replicas that are down., schema: {$ref: "#/components/schemas/Flag"}}
-    consistency: {name: consistency, in: query, description: "The consistency mode. Without it, a request is linearizable unless its receipt says `quorum=sloppy`.", schema: {enum: [eventual, local, plain, quorum, atomic]}}
+    sloppy: {name: sloppy, in: query, description: "Whether fallback nodes may replace replicas that are down. `true` makes the request plain.", schema: {$ref: "#/components/schemas/Flag"}}
+    consistency: {name: consistency, in: query, description: "The consistency mode. Without it, a request whose quorum is a majority is linearizable, or fails.", schema: {enum: [eventual, local, plain, quorum, atomic]}}
     timeout_ms: {name: timeout_ms, in: query, description: The request deadline in milliseconds., schema: {type: integer, minimum: 1, maximum: 60000}}
     wait: {name: wait, in: query, description: Respond only when all owners of the key have stored the write., schema: {enum: [owners]}}
     wait_ms: {name: wait_ms, in: query, description: 'Long poll: wait up to this many milliseconds for the version to differ from `If-None-Match`.', schema: {type: integer, minimum: 1, maximum: 60000}}
@@ -1497,7 +1497,7 @@ components:
         status: {type: integer}
         version: {type: [string, "null"]}
         match: {type: string, description: "For a get, also of an absent key: the `if_match` that holds while the key is unchanged."}
-        sloppy: {const: true, description: The item had a sloppy quorum or could not be atomic.}
+        sloppy: {const: true, description: The item had a sloppy quorum.}
         value: {type: string, contentEncoding: base64}
         text: {type: string, description: "With `text=true`, instead of `value`."}
         expires_ms: {type: integer}

@@ -75,7 +75,9 @@ fn a_damaged_record_without_a_good_copy_causes_a_warning_until_it_is_overwritten
     let warns =
         || node.json("/cluster")["summary"]["warnings"].to_string().contains("damaged_records");
     eventually("the node warns", PATIENCE, warns);
-    node.put("key-1", "new").expect_status(204);
+    // An atomic write cannot be ordered after a version that no owner can read.
+    assert!(node.put("key-1", "new").expect_status(503).text().contains("consistency=plain"));
+    node.request("PUT", "/kv/key-1?consistency=plain", "new").expect_status(204);
     assert!(!warns());
 }
 

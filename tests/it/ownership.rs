@@ -60,7 +60,7 @@ fn each_key_is_stored_by_exactly_its_three_owners() {
 }
 
 #[test]
-fn p5_with_two_of_three_owners_down_sloppy_quorums_succeed_and_strict_ones_fail() {
+fn p5_with_two_of_three_owners_down_plain_requests_succeed_and_default_ones_fail() {
     let mut cluster = five_nodes();
     let order = preference(&cluster, "cat");
     cluster.kill(&order[0]);
@@ -69,10 +69,12 @@ fn p5_with_two_of_three_owners_down_sloppy_quorums_succeed_and_strict_ones_fail(
 
     for coordinator in [&owner, &outsider] {
         let node = cluster.node(coordinator);
-        let written = node.put("cat", format!("through {coordinator}")).expect_status(204);
+        let value = format!("through {coordinator}");
+        let written = node.request("PUT", "/kv/cat?consistency=plain", value).expect_status(204);
         assert!(written.header("quorate-receipt").contains("quorum=sloppy"), "{written:?}");
         for reader in [&owner, &outsider] {
-            let found = cluster.node(reader).get("cat").expect_status(200);
+            let found =
+                cluster.node(reader).request("GET", "/kv/cat?sloppy=true", "").expect_status(200);
             assert_eq!(found.text(), format!("through {coordinator}"));
             assert!(found.header("quorate-receipt").contains("quorum=sloppy"), "{found:?}");
         }
@@ -81,7 +83,32 @@ fn p5_with_two_of_three_owners_down_sloppy_quorums_succeed_and_strict_ones_fail(
         assert!(refused["outcome"].is_string(), "{refused}");
         assert_eq!(refused["needed"], 2, "{refused}");
         node.request("GET", "/kv/cat?sloppy=false", "").expect_status(503);
+        for method in ["PUT", "DELETE", "GET"] {
+            let failed = node.request(method, "/kv/cat", "").expect_status(503);
+            assert!(failed.text().contains("consistency=plain"), "{failed:?}");
+        }
+        node.request("GET", "/keys", "").expect_status(503);
+        let list = node.request("GET", "/keys?strict=false", "").expect_status(200).json();
+        assert_eq!(list["complete"], false);
     }
+}
+
+#[test]
+fn a_fallback_counts_toward_a_w_above_the_majority() {
+    let mut cluster = five_nodes();
+    let order = preference(&cluster, "cat");
+    cluster.kill(&order[2]);
+    let node = cluster.node(&order[0]);
+    for is_contended in [false, true] {
+        if is_contended {
+            node.request("POST", "/kv/cat?add=1", "").expect_status(200);
+        }
+        let written = node.request("PUT", "/kv/cat?w=all", "5").expect_status(204);
+        let hinted = format!("hinted={}@{}", order[2], order[3]);
+        assert!(written.header("quorate-receipt").contains(&hinted), "{written:?}");
+    }
+    let strict = node.request("PUT", "/kv/cat?w=all&sloppy=false&timeout_ms=500", "6");
+    assert!([503, 504].contains(&strict.status), "{strict:?}");
 }
 
 #[test]

@@ -191,7 +191,6 @@ fn counters(view: &View<'_>, registry: &mut Registry) {
     add("hints_evicted", "Best-effort hints evicted to free space", hints.evicted);
     add("hints_refused", "Hints that this node rejected", hints.refused);
     let pending = view.node.pending_writes(view.now);
-    add("plain_fallbacks", "Default requests that fell back to plain ones", pending.fallbacks);
     add("restored_writes", "Pending writes stored again over an earlier value", pending.restored);
     add(
         "unprotected_writes",

@@ -95,9 +95,11 @@ fn receipt_faults(
     if counted < needed {
         faults.push(ViolationKind::TooFew { counted, needed });
     }
-    // A request that gives up atomicity gets a sloppy receipt, even if only owners count.
-    let may_fall_back = needed > owners.len() / 2 && nodes.iter().all(|it| owners.contains(it));
-    if !strict && !op.request.sloppy && !may_fall_back {
+    // A read whose blocking repair fails gets a sloppy receipt, even if only owners count.
+    let may_lack_repair = op.request.call == Call::Get
+        && needed > owners.len() / 2
+        && nodes.iter().all(|it| owners.contains(it));
+    if !strict && !op.request.sloppy && !may_lack_repair {
         faults.push(ViolationKind::Sloppy);
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn list(args: &ListArgs) -> Result<ExitCode> {
     let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
     let format = Format::new(args, io::stdout().is_terminal());
     block_on(async {
-        let mut keys = nodes.client.list(prefix);
+        let mut keys = nodes.client.list(prefix).allow_incomplete();
         loop {
             let mut chunk = Vec::new();
             while chunk.len() < LISTED_AT_ONCE
@@ -146,7 +146,7 @@ pub(crate) fn delete(prefix: &OsStr, args: &DeleteArgs) -> Result<ExitCode> {
         // The first address selects the zone of local quorums, so it must stay first.
         let mut nodes = if quorums.local { nodes } else { nodes.of_one_cluster(None).await? };
         nodes.client = nodes.client.with_quorums(quorums);
-        let mut listed = nodes.client.list(prefix.as_bytes());
+        let mut listed = nodes.client.list(prefix.as_bytes()).allow_incomplete();
         let mut keys = Vec::new();
         while let Some(key) = listed.next().await {
             keys.push(nodes.explain(key).await?.key);

@@ -96,7 +96,7 @@ pub struct BatchResult {
     /// For a read in [`Client::batch_with_siblings`], the context for a write that replaces
     /// `siblings`.
     pub context: Option<CausalContext>,
-    /// Whether the operation had a sloppy quorum, or could not be atomic.
+    /// Whether the operation had a sloppy quorum.
     pub is_sloppy: bool,
     /// Whether the batch only reads, and all of its results are from one snapshot.
     pub is_snapshot: bool,

@@ -45,6 +45,7 @@ pub struct KeyStream<'a, S: PageSource = Client> {
     page: vec::IntoIter<(Key, Version)>,
     fetching: Option<Fetching<'a, S::Error>>,
     is_over: bool,
+    is_strict: bool,
     is_complete: bool,
     unresolved_locks: u64,
     unreached: BTreeSet<String>,
@@ -57,11 +58,12 @@ type Fetching<'a, E> = Pin<Box<dyn Future<Output = Result<KeyPage, E>> + Send + 
 pub trait PageSource {
     type Error;
 
-    /// Fetches the next keys that start with `prefix` and sort after `after`.
+    /// Fetches the next keys that start with `prefix` and sort after `after`. If `is_strict`, an incomplete page is an error.
     fn page_of_keys(
         &self,
         prefix: Bytes,
         after: Option<Key>,
+        is_strict: bool,
     ) -> impl Future<Output = Result<KeyPage, Self::Error>> + Send;
 }
 
@@ -81,7 +83,8 @@ impl Client {
     /// all keys.
     ///
     /// The listing is not a point-in-time snapshot. A key that exists throughout is listed exactly
-    /// once, but one that is created or deleted during the listing may or may not appear.
+    /// once, but one that is created or deleted during the listing may or may not appear. The listing
+    /// fails if too few replicas of some keys respond, unless you [allow that](KeyStream::allow_incomplete).
     #[must_use]
     pub fn list(&self, prefix: &[u8]) -> KeyStream<'_> {
         KeyStream::new(self, prefix)
@@ -103,8 +106,9 @@ impl PageSource for Client {
         &self,
         prefix: Bytes,
         after: Option<Key>,
+        is_strict: bool,
     ) -> Result<KeyPage, ClientError> {
-        self.fetch_page(target(&prefix, after.as_ref())).await
+        self.fetch_page(format!("{}&strict={is_strict}", target(&prefix, after.as_ref()))).await
     }
 }
 
@@ -129,6 +133,7 @@ impl<'a, S: PageSource> KeyStream<'a, S> {
             page: Vec::new().into_iter(),
             fetching: None,
             is_over: false,
+            is_strict: true,
             is_complete: true,
             unresolved_locks: 0,
             unreached: BTreeSet::new(),
@@ -139,6 +144,12 @@ impl<'a, S: PageSource> KeyStream<'a, S> {
     #[must_use]
     pub fn starting_after(self, key: Key) -> Self {
         Self { after: Some(key), ..self }
+    }
+
+    /// Continues if too few replicas of some keys respond. Check [`is_complete`](Self::is_complete) at the end.
+    #[must_use]
+    pub fn allow_incomplete(self) -> Self {
+        Self { is_strict: false, ..self }
     }
 
     /// Returns the next key, or `None` at the end of the listing.
@@ -178,8 +189,10 @@ impl<S: PageSource> Stream for KeyStream<'_, S> {
                 return Poll::Ready(None);
             }
             let (source, prefix, after) = (self.source, self.prefix.clone(), self.after.clone());
-            let fetching =
-                self.fetching.get_or_insert_with(|| Box::pin(source.page_of_keys(prefix, after)));
+            let is_strict = self.is_strict;
+            let fetching = self
+                .fetching
+                .get_or_insert_with(|| Box::pin(source.page_of_keys(prefix, after, is_strict)));
             let page = ready!(fetching.as_mut().poll(cx));
             self.fetching = None;
             match page {

@@ -69,7 +69,7 @@ impl Default for ClientOptions {
 
 /// The consistency level of a read or write.
 ///
-/// A call without a level is linearizable, unless its receipt says `quorum=sloppy` or the cluster is configured otherwise. The levels
+/// A call without a level is linearizable, unless it has a sloppy quorum or one below a majority, or the cluster's default is plain. The levels
 /// `local` and `plain` are fields of [`Quorums`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
@@ -78,7 +78,7 @@ pub enum Consistency {
     Eventual,
     /// The default behavior, with majorities as R and W, and without fallback nodes.
     Quorum,
-    /// Linearizable. A call that cannot be fails, instead of falling back to a sloppy quorum.
+    /// Linearizable. A call with a weaker quorum is rejected.
     Atomic,
 }
 

@@ -79,7 +79,7 @@ pub trait WatchSource: PageSource<Error: fmt::Display + Send> + Sync {
         prefix: Bytes,
         after: Option<Key>,
     ) -> impl Future<Output = Result<KeyPage, Self::Error>> + Send {
-        self.page_of_keys(prefix, after)
+        self.page_of_keys(prefix, after, false)
     }
 }
 

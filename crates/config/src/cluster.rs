@@ -46,9 +46,9 @@ pub struct ClusterConfig {
     pub w: usize,
     /// Whether quorums are sloppy, so that fallback nodes may stand in for unreachable replicas.
     pub sloppy: bool,
-    /// Whether requests without a consistency level are plain, instead of atomic while they reach a majority.
+    /// Whether requests without a consistency level are plain, instead of atomic.
     pub is_plain_by_default: bool,
-    /// Whether requests without a consistency level are atomic, and fail instead of becoming plain. It overrides
+    /// Whether requests without a consistency level are rejected if their quorum would make them plain. It overrides
     /// `is_plain_by_default`.
     pub is_atomic_by_default: bool,
     /// Whether a read repairs stale replicas before or after it responds.
@@ -210,10 +210,11 @@ impl ClusterConfig {
         2 * self.timeout + self.redis_script_time_limit.max(Duration::from_secs(1))
     }
 
-    /// Whether fallbacks count toward the quorum of a request without options.
+    /// Whether a write without options can succeed on fallbacks, without a majority of its owners.
     #[doc(hidden)]
     pub const fn is_sloppy_by_default(&self) -> bool {
-        self.sloppy && !self.is_atomic_by_default
+        let is_plain = self.is_plain_by_default || self.w <= self.n / 2;
+        self.sloppy && is_plain && !self.is_atomic_by_default
     }
 
     /// `max_connections`, if the file or the application has set it.

@@ -5,7 +5,6 @@
 //! clients retry a rejected batch and would repeat its writes. So overload is judged once, before the first item (`docs/design/memory.md`).
 
 mod forecast;
-mod plain;
 pub(super) mod slots;
 mod snapshot;
 
@@ -66,7 +65,7 @@ pub(super) enum ItemResult {
 }
 
 impl ItemResult {
-    /// Whether the item has fallen back, or has failed for a reason other than its own content.
+    /// Whether the item has needed a fallback, or has failed for a reason other than its own content.
     fn is_degraded(&self) -> bool {
         match self {
             Self::Done { record, .. } => record.sloppy,
@@ -198,7 +197,7 @@ impl<'a> ValueMemory<'a> {
 /// An item that has been started, or was rejected before it could start.
 #[expect(clippy::large_enum_variant, reason = "nearly all items are started")]
 enum Running {
-    Started { submitted: Submitted, method: Method, since: Instant, has_fallen_back: bool },
+    Started { submitted: Submitted, method: Method, since: Instant },
     Rejected(Problem),
 }
 
@@ -408,10 +407,8 @@ impl Batch<'_> {
         if let Some(options) = command.options_mut() {
             options.elapsed = elapsed;
         }
-        let has_fallen_back =
-            elapsed > self.timeout / 2 && plain::fall_back(&mut command, &service.node().rules());
         let submitted = Submitted::new(service, self.principal, command);
-        Running::Started { submitted, method, since: Instant::now(), has_fallen_back }
+        Running::Started { submitted, method, since: Instant::now() }
     }
 
     /// Waits for an item to finish and returns its result.
@@ -422,10 +419,10 @@ impl Batch<'_> {
     ) -> Option<ItemResult> {
         let result = match running? {
             Running::Rejected(problem) => Err(problem),
-            Running::Started { mut submitted, method, since, has_fallen_back } => {
+            Running::Started { mut submitted, method, since } => {
                 let result = submitted.reply(self.service).await.and_then(|success| {
                     let (status, record) = shown(success.contents(), memory)?;
-                    let sloppy = has_fallen_back || is_sloppy(success.contents());
+                    let sloppy = is_sloppy(success.contents());
                     Ok((status, RecordForm { sloppy, ..record }))
                 });
                 let status = result.as_ref().map_or_else(Problem::status, |(status, _)| *status);

@@ -58,6 +58,8 @@ struct Summary {
     is_write: bool,
     /// Whether it is atomic whatever its options say.
     needs_majority: bool,
+    /// Whether `consistency=plain` is valid for it.
+    can_be_plain: bool,
     needs_absence: bool,
     has_idempotency_key: bool,
 }
@@ -118,10 +120,12 @@ impl Summary {
             Command::Update(update) => (true, update.condition.as_ref()),
             _ => (false, None),
         };
+        let needs_majority = condition.is_some() || matches!(command, Command::Update(_));
         Self {
             options: command.options().copied().unwrap_or_default(),
             is_write,
-            needs_majority: condition.is_some() || matches!(command, Command::Update(_)),
+            needs_majority,
+            can_be_plain: !needs_majority && !has_idempotency_key,
             needs_absence: matches!(condition, Some(Condition::Absent)),
             has_idempotency_key,
         }
@@ -139,11 +143,19 @@ impl Summary {
 
     fn failed(&self, reply: Reply, service: &Service) -> Problem {
         match reply {
-            Reply::ReadFailed(failure) if !self.is_write => read_error(&failure),
+            Reply::ReadFailed(failure) if !self.is_write => {
+                self.naming_plain(read_error(&failure), service)
+            }
             Reply::WriteFailed { failure, version, is_conditional } if self.is_write => {
                 let version = version.map(|version| version.to_string());
                 let problem = write_error(&failure);
-                if is_conditional { problem.field("version", version) } else { problem }
+                if is_conditional {
+                    problem.field("version", version)
+                } else if failure.is_contended() {
+                    problem
+                } else {
+                    self.naming_plain(problem, service)
+                }
             }
             Reply::ConditionFailed { current } => condition_failed(current, self.needs_absence),
             // Such a write runs as a transaction, which cannot lock a key that was written with a context, even if it has one value.
@@ -162,9 +174,28 @@ impl Summary {
                 | Rejection::LargeCollection(_)
                 | Rejection::LostPage(_)),
             ) => rejection(&why),
+            Reply::Rejected(why @ Rejection::NotReady { .. }) => {
+                self.not_started(self.naming_plain(rejection(&why), service), service)
+            }
             Reply::Rejected(why) => self.not_started(rejection_by(service.node(), &why), service),
             _ => unexpected_reply(),
         }
+    }
+
+    /// Names the alternative for an atomic request that has reached too few owners.
+    fn naming_plain(&self, problem: Problem, service: &Service) -> Problem {
+        let rules = service.node().rules();
+        let is_atomic = if self.is_write {
+            rules.is_write_atomic(&self.options)
+        } else {
+            rules.is_read_atomic(&self.options)
+        };
+        if !(is_atomic && self.can_be_plain) {
+            return problem;
+        }
+        problem.with_advice(
+            "an atomic request needs a majority of the key's owners, and consistency=plain can use other nodes, without ordering",
+        )
     }
 
     /// Adds the response fields that tell the client that no replica has seen the request.

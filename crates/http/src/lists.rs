@@ -33,19 +33,21 @@ pub(super) async fn call(
     }
     if is_strict && !list.is_complete {
         let needed = service.node().rules().default_quorum().r();
-        let detail = format!("fewer than {needed} replicas of some keys have responded");
+        let detail = format!(
+            "fewer than {needed} replicas of some keys have responded; with strict=false, the list can be incomplete"
+        );
         return Err(Problem::unavailable(detail).field("unreached", names(&list.unreached)));
     }
     Ok(answer::json(&shown(&list)))
 }
 
 /// Parses the query string. Returns the command and the `strict` flag, which makes an incomplete
-/// list an error.
+/// list an error. It is set unless the request has `consistency=plain`.
 fn parse(query: &str) -> Result<(ListCommand, bool), Problem> {
     let names = ["prefix", "after", "after_base64", "limit", "strict", "timeout_ms", "consistency"];
     let [prefix, after, after_base64, limit, strict, timeout, consistency] =
         params::named(query, names)?;
-    if consistency.is_some_and(|text| text != b"plain") {
+    if consistency.as_ref().is_some_and(|text| text != b"plain") {
         return Err(Problem::bad("consistency", "a list is always `plain`"));
     }
     let mut request = ListCommand::new(prefix.unwrap_or_default().into());
@@ -67,7 +69,7 @@ fn parse(query: &str) -> Result<(ListCommand, bool), Problem> {
         request.limit = limit.ok_or_else(|| Problem::bad("limit", "must be a number"))?;
     }
     let is_strict = strict.map(|text| params::flag("strict", &text)).transpose()?;
-    Ok((request, is_strict.unwrap_or(false)))
+    Ok((request, is_strict.unwrap_or(consistency.is_none())))
 }
 
 /// The JSON body of one page. It is serialized directly, because a `Value` tree would take several

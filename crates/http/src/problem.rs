@@ -124,6 +124,12 @@ impl Problem {
         self.header(CONNECTION, HeaderValue::from_static("close"))
     }
 
+    /// Appends what the client can do about it to the detail.
+    pub(super) fn with_advice(mut self, advice: &str) -> Self {
+        self.detail = format!("{}; {advice}", self.detail).into();
+        self
+    }
+
     pub(super) fn status(&self) -> StatusCode {
         self.status
     }

@@ -50,8 +50,7 @@ use crate::{
     jobs::{Evaluated, WorkResult},
     request::{
         Action, KeyRequest,
-        fallback::skips_atomic_write,
-        header::{ClientOperation, Earlier, Mode},
+        header::{ClientOperation, Earlier},
         participants::exceeds_majority,
         report::Report,
     },
@@ -122,10 +121,7 @@ impl Coordinator {
         }
         let (key, may_join) = (&new.header.key, may_join_round(&new, cx));
         if !new.operation.is_blind_write()
-            || (may_join
-                && !exceeds_majority(new.header.quorum)
-                && self.is_contended(key, cx)
-                && !skips_atomic_write(&new.header, cx))
+            || (may_join && !exceeds_majority(new.header.quorum) && self.is_contended(key, cx))
         {
             cx.counters.writes += 1;
             return self.forwarder.submit(new, Earlier::Nothing, &mut self.proposer, cx);
@@ -138,27 +134,11 @@ impl Coordinator {
         self.start_write(new, entry, cx);
     }
 
-    fn start_write(&mut self, mut write: ClientOperation, mut entry: Entry, cx: &mut Context<'_>) {
-        if skips_atomic_write(&write.header, cx) {
-            (write.header.mode, entry) = (Mode::Fallback, entry.to_plain());
-        }
+    fn start_write(&mut self, write: ClientOperation, entry: Entry, cx: &mut Context<'_>) {
         let is_bound_for_round = entry.is_announced()
             && exceeds_majority(write.header.quorum)
             && self.is_contended(&write.header.key, cx);
         self.direct.start_write(write, entry, is_bound_for_round, cx);
-    }
-
-    /// Starts a write again as a plain one.
-    fn repeat_write(
-        &mut self,
-        mut write: ClientOperation,
-        is_in_doubt: bool,
-        cx: &mut Context<'_>,
-    ) {
-        if write.header.mode == Mode::Default {
-            write.header.mode = Mode::Fallback;
-        }
-        self.start_write(write, Entry::Repeated { is_in_doubt }, cx);
     }
 
     /// Starts to deliver a batch of pending writes, apart from those whose owners may still respond.
@@ -260,17 +240,15 @@ impl Coordinator {
                 let entry = match write.header.mode.is_atomic() {
                     true if cx.stores_results => Entry::LeftRounds,
                     true => Entry::Declined,
-                    false => Entry::Repeated { is_in_doubt: true },
+                    false => Entry::Repeated,
                 };
                 self.start_write(*write, entry, cx);
             }
             forwarder::Event::StepEnded { id, outcome } => self.step_ended(id, *outcome, cx),
             forwarder::Event::NeedsMoreOwners(write) => self.direct.wait_after_round(*write, cx),
-            forwarder::Event::WriteFallsBack { write, is_in_doubt } => {
-                self.repeat_write(*write, is_in_doubt, cx)
-            }
-            forwarder::Event::ReadFallsBack { request, reply } => {
-                self.direct.reply_as_fallback(request, *reply, cx)
+            forwarder::Event::RepeatWrite(write) => self.start_write(*write, Entry::Repeated, cx),
+            forwarder::Event::ReadUnrepaired { request, reply } => {
+                self.direct.reply_unrepaired(request, *reply, cx)
             }
         }
     }
@@ -283,9 +261,7 @@ impl Coordinator {
             direct::Event::VersionTooLow(write) => {
                 self.start_write(*write, Entry::AnnouncedAgain, cx);
             }
-            direct::Event::Repeat { write, is_in_doubt } => {
-                self.repeat_write(*write, is_in_doubt, cx)
-            }
+            direct::Event::Repeat(write) => self.start_write(*write, Entry::Repeated, cx),
             direct::Event::NeedsFirstVersion(write, entry) => {
                 self.wait_for_first_version(write, entry, cx)
             }
@@ -463,7 +439,6 @@ impl Coordinator {
     pub(crate) fn pending_write_counts(&self, now: Instant) -> PendingWriteStatus {
         let mut status = PendingWriteStatus::default();
         self.direct.add_counts(&mut status, now);
-        self.forwarder.add_counts(&mut status);
         self.deliveries.add_counts(&mut status, now);
         status
     }

@@ -31,7 +31,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_planted::{buggify, planted};
+use quorate_planted::buggify;
 use quorate_quorum::{GetEvent, PutEvent};
 use quorate_record::{Key, NodeId, Version};
 
@@ -66,8 +66,6 @@ pub(crate) struct Direct {
     issues: IdMap<Box<Issue>>,
     /// Writes that have met their quorum and whose clients wait for all owners.
     owners_waits: IdMap<OwnersWait>,
-    /// The number of default requests that have succeeded with a sloppy receipt.
-    fallbacks: u64,
     unprotected: Unprotected,
     events: VecDeque<Event>,
     reports: Reports,
@@ -82,8 +80,8 @@ pub(crate) enum Event {
     VersionTooLow(Box<ClientOperation>),
     /// A write cannot start until the clock issues versions.
     NeedsFirstVersion(Box<ClientOperation>, Entry),
-    /// A write must start again as a plain one. Its earlier attempt may take effect too if it `is_in_doubt`.
-    Repeat { write: Box<ClientOperation>, is_in_doubt: bool },
+    /// A plain write must start again. Its earlier attempt may take effect too.
+    Repeat(Box<ClientOperation>),
     /// A running write waits for [`Direct::issue_next_version`].
     NeedsNextVersion { write: u64 },
     /// A record is being written outside the key's rounds.
@@ -142,24 +140,21 @@ impl Direct {
         self.reports.reply(request, why, cx);
     }
 
-    /// Replies to a default read that could not be atomic.
-    pub(crate) fn reply_as_fallback(
+    /// Replies to a plain read whose blocking repair has failed.
+    pub(crate) fn reply_unrepaired(
         &mut self,
         request: u64,
         mut reply: Reply,
         cx: &mut Context<'_>,
     ) {
         if let Reply::Read(read) = &mut reply {
-            planted!(FallbackLooksStrict, return self.reports.reply(request, reply, cx));
             read.receipt.sloppy = true;
-            self.fallbacks += 1;
         }
         self.reports.reply(request, reply, cx);
     }
 
     /// Adds what this part has counted since the start.
     pub(crate) fn add_counts(&self, status: &mut PendingWriteStatus, now: Instant) {
-        status.fallbacks += self.fallbacks;
         self.unprotected.add_to(status, now);
     }
 

@@ -6,7 +6,7 @@
 //! | modules | job |
 //! |---|---|
 //! | `header`, `participants`, `timeout` | the state, the nodes and the time of a running request |
-//! | `fallback` | decides when a default request gives up atomicity |
+//! | `plain_rounds` | limits the time that a plain request spends in a round |
 //! | `redis`, `program` | Redis operations and transactions as requests |
 //! | `steps`, `report` | the outcomes and events that pass between parts |
 //! | `restriction`, `consumers` | which writes a full node still accepts |
@@ -21,9 +21,9 @@
 
 pub(crate) mod consumers;
 pub(crate) mod expiry;
-pub(crate) mod fallback;
 pub(crate) mod header;
 pub(crate) mod participants;
+pub(crate) mod plain_rounds;
 pub(crate) mod program;
 pub(crate) mod redis;
 pub(crate) mod report;

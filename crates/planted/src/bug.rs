@@ -518,8 +518,6 @@ bugs! {
         "A write with default options is sent at once, and gets a second version if a replica has a newer one.";
     DefaultReadIsPlain, "default-read-is-plain",
         "A read with default options neither writes its result back nor waits for a lock.";
-    FallbackLooksStrict, "fallback-looks-strict",
-        "The receipt of a request that has given up atomicity does not say so.";
     PipelineOvertakesTransaction, "pipeline-overtakes-transaction",
         "A Redis command starts while an earlier transaction of its connection uses the same key.";
     PushOvertakesData, "push-overtakes-data",

@@ -2,7 +2,6 @@
 //! same state.
 
 mod event;
-mod relax;
 mod replica;
 #[cfg(test)]
 mod tests;
@@ -52,7 +51,7 @@ pub struct Put<I, V> {
     may_be_stored: bool, // some node may have stored the record
     patience: Duration,
     deadline: Instant,
-    relax_at: Option<Instant>, // see `relax.rs`
+    after_majority: Option<Quorums>, // see `majority_first`
     phase_began: Instant,
     decide_at: Option<Instant>, // see `awaits_acks` and `awaits_rejections_until`
     end: Instant,
@@ -128,7 +127,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         let round = if is_atomic { Round::Asking } else { Round::First };
         assert!(owners.are_distinct(), "{TWICE}");
         let Owners { owners, fallbacks, barred, quorums } = owners;
-        assert!(!is_atomic || quorums.iter().all(|(_, it)| is_strict(it)), "{STRICT}");
+        assert!(!is_atomic || quorums.iter().all(|(_, it)| it.orders_writes()), "{STRICT}");
         let nodes = (owners.into_iter(), fallbacks.into_iter(), barred);
         Self::begin(round, nodes, down, quorums, version, [patience, timeout], now)
     }
@@ -138,11 +137,12 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     /// theirs.
     ///
     /// # Panics
-    /// If the quorum is not a strict majority.
+    /// If `w` is not a majority.
     #[must_use]
     pub fn after_version_query(self) -> Self {
-        assert!(self.quorums.iter().all(|(_, it)| is_strict(it)), "{STRICT}");
-        Self { atomic: true, ..self }
+        assert!(self.quorums.iter().all(|(_, it)| it.orders_writes()), "{STRICT}");
+        let (quorums, after_majority) = majority_first(self.quorums, true);
+        Self { atomic: true, quorums, after_majority, ..self }
     }
 
     /// Starts an atomic write. It first queries `w` replicas for their versions, and then sends the
@@ -199,6 +199,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     ) -> Self {
         let (absent, present): (VecDeque<I>, VecDeque<I>) = rest.partition(&down);
         let replicas: Vec<_> = replicas.map(|(id, layouts)| Replica::new(id, layouts)).collect();
+        let (quorums, after_majority) = majority_first(quorums, round == Round::Asking);
         let mut put = Self {
             quorums,
             greatest: version.clone(),
@@ -215,7 +216,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             may_be_stored: false,
             patience,
             deadline: now + timeout,
-            relax_at: None,
+            after_majority,
             phase_began: now,
             decide_at: None,
             end: now + timeout + timeout,
@@ -265,11 +266,8 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         assert!(owners.are_distinct(), "{TWICE}");
         self.may_be_stored = !self.is_certainly_not_stored();
         self.waiting.clear();
-        let Owners { owners, fallbacks, barred, mut quorums } = owners;
-        if self.atomic && self.quorums.sloppy() {
-            quorums.make_sloppy();
-        }
-        self.quorums = quorums;
+        let Owners { owners, fallbacks, barred, quorums } = owners;
+        (self.quorums, self.after_majority) = majority_first(quorums, self.atomic);
         let replica = |(id, layouts)| Replica::new(id, layouts);
         self.replicas = owners.into_iter().map(replica).collect();
         let (absent, present): (VecDeque<I>, VecDeque<I>) = fallbacks.into_iter().partition(&down);
@@ -507,7 +505,6 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         (self.round, self.phase_began) = (next, now);
         let overdue: Vec<I> =
             self.waiting.drain(..).filter(|it| it.late_at.is_none()).map(|it| it.node).collect();
-        self.relax_at = self.relax_at.map(|_| self.next_relax_at(now));
         for replica in 0..self.replicas.len() {
             let members = self.replicas[replica].restart();
             // Skip replicas that are down: a request pending on one would keep an atomic write from
@@ -545,7 +542,6 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             self.waiting.clear();
             return;
         }
-        self.relax_if_due(now);
         self.replace_late(|waiting| waiting.late_at.is_some_and(|at| at <= now), now);
     }
 
@@ -575,6 +571,10 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             return;
         }
         if self.quorums.iter().all(|(layout, quorum)| self.acked(layout) >= quorum.w()) {
+            if let Some(whole) = self.after_majority.take() {
+                self.quorums = whole;
+                return self.decide(now);
+            }
             self.reply(Ok(self.receipt()));
         } else if self.quorums.iter().all(|(layout, quorum)| self.answered(layout) >= quorum.w())
             && self.may_restamp()
@@ -597,9 +597,6 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
                 let answered = if is_last { self.acked(layout) } else { self.answered(layout) };
                 let possible = answered + self.pending(layout);
                 if possible < quorum.w() && !self.replied {
-                    if self.relax() {
-                        return self.decide(now);
-                    }
                     self.send_to_skipped(layout, quorum.w() - possible, now);
                 }
                 self.replace_recovering(layout, quorum.w().saturating_sub(answered), now);
@@ -768,8 +765,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         let late = self.waiting.iter().filter(replaceable).filter_map(|w| w.late_at).min();
         let deadline = (!self.replied).then_some(self.deadline);
         let end = (!self.waiting.is_empty()).then_some(self.end);
-        let next =
-            [late, deadline, end, self.relax_wake(), self.decide_at].into_iter().flatten().min();
+        let next = [late, deadline, end, self.decide_at].into_iter().flatten().min();
         // Keep an existing earlier timer: firing early is harmless.
         if let Some(at) = next.filter(|next| self.armed.is_none_or(|armed| *next < armed)) {
             self.armed = Some(at);
@@ -893,6 +889,18 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
 
 const TWICE: &str = "preference list repeats a node";
 const STRICT: &str = "an atomic write needs a strict majority";
+
+/// The quorums that a write needs first, and any that it needs after those.
+///
+/// Atomic reads do not see hints. So an atomic write with a sloppy quorum needs a majority of the owners first, and fallbacks count
+/// only toward the rest of `w`.
+fn majority_first(quorums: Quorums, is_atomic: bool) -> (Quorums, Option<Quorums>) {
+    if is_atomic && quorums.sloppy() {
+        (quorums.with_strict_write_majorities(), Some(quorums))
+    } else {
+        (quorums, None)
+    }
+}
 
 fn is_strict(quorum: Quorum) -> bool {
     !quorum.sloppy() && quorum.orders_writes()

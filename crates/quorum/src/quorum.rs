@@ -145,9 +145,9 @@ impl Quorums {
         &self.first
     }
 
-    pub(crate) fn make_sloppy(&mut self) {
-        self.first.sloppy = true;
-        self.second.iter_mut().for_each(|it| it.sloppy = true);
+    pub(crate) fn with_strict_write_majorities(self) -> Self {
+        let strict = |it: Quorum| Quorum { w: Quorum::majority(it.n), sloppy: false, ..it };
+        Self { first: strict(self.first), second: self.second.map(strict) }
     }
 
     pub(crate) const fn sloppy(&self) -> bool {

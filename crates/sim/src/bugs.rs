@@ -350,7 +350,6 @@ fn setting(bug: Bug) -> Setting {
         Bug::ExpiryRenames => Setting::Script(modes::read_meets_an_expired_value),
         Bug::CommitExpiryRenames => Setting::Script(modes::locked_value_expires),
         Bug::DefaultWriteIsPlain => Setting::Script(modes::write_is_slow),
-        Bug::FallbackLooksStrict => Setting::Script(modes::write_falls_back),
         Bug::DefaultReadIsPlain => Setting::Script(modes::reads_meet_a_slow_write),
         Bug::PipelineOvertakesTransaction
         | Bug::PushOvertakesData

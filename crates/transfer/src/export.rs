@@ -281,7 +281,8 @@ pub(crate) async fn list_some(
     prefix: &[u8],
     after: Option<Key>,
 ) -> Result<Listed, ClientError> {
-    let mut stream = after.into_iter().fold(client.list(prefix), KeyStream::starting_after);
+    let mut stream =
+        after.into_iter().fold(client.list(prefix).allow_incomplete(), KeyStream::starting_after);
     let mut keys = Vec::new();
     while keys.len() < LISTED_AT_ONCE
         && let Some(listed) = stream.next().await

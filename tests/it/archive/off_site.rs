@@ -179,7 +179,8 @@ fn backups_do_not_silently_become_unencrypted() {
     let recipient = new_key(&cluster.folder().join("key"));
     let backup = |more: &[&str], recipient: &str| {
         let args = [&["backup", "--all", "--quick"], more].concat();
-        run_in(cluster.folder(), &args, &[("QUORATE_BACKUP_RECIPIENT", recipient)])
+        let variable = [("QUORATE_BACKUP_RECIPIENT", recipient)];
+        run_in(cluster.folder(), &args, if recipient.is_empty() { &[] } else { &variable })
     };
     let warns = |made: &Finished| {
         let args = ["backup", "--verify", "--identity", "key", made.stdout.trim()];

@@ -17,8 +17,8 @@ Replicas: TypeAlias = int | Literal["one", "quorum", "all"]
 Consistency: TypeAlias = Literal["eventual", "local", "plain", "quorum", "atomic"]
 """The consistency mode of a call.
 
-By default, a call is linearizable unless its receipt says `quorum=sloppy`. With `atomic`, it fails instead. `quorum`
-is the default with majorities and without fallback nodes. With `plain`, a call takes one round trip, and is not ordered
+By default, and with `atomic`, a call is linearizable or fails. `quorum` is the same, with majorities as the defaults of
+`r` and `w`. With `plain`, a call takes one round trip, can succeed without a majority of the owners, and is not ordered
 with atomic ones. With `local`, it waits only for the zone of the node that gets it, and a read sees the writes that
 were acknowledged in that zone.
 """

@@ -190,9 +190,14 @@ impl View<'_> {
             let least = if self.config.is_atomic_by_default { ring.owners() / 2 + 1 } else { 1 };
             let (r, w) = (r.max(least), w.max(least));
             let domains = ring.count_domains(nodes.iter().map(|(id, _)| *id).filter(stores));
-            let unwritable = match self.config.is_sloppy_by_default() {
-                true => f64::from(u8::from(domains < w)),
-                false => share_with_fewer(ring, w, stores),
+            let majority = ring.owners() / 2 + 1;
+            let unwritable = if !self.config.sloppy || self.config.is_atomic_by_default {
+                share_with_fewer(ring, w, stores)
+            } else if self.config.is_plain_by_default || w < majority {
+                f64::from(u8::from(domains < w))
+            } else {
+                // Fallbacks count only above the majority of an atomic write.
+                share_with_fewer(ring, if domains < w { w } else { majority }, stores)
             };
             (share_with_fewer(ring, r, votes), unwritable)
         };

@@ -102,7 +102,7 @@ impl View<'_> {
         let mut failed = self.node.failed_repairs().peekable();
         failed.peek()?;
         (store.stats().damaged > 0 && failed.any(is_damaged)).then(|| format!(
-            "{} has damaged records of which no reachable replica has a good copy. Start the nodes that are down, or write or restore the keys again.",
+            "{} has damaged records of which no reachable replica has a good copy. Start the nodes that are down, or write the keys again with consistency=plain.",
             self.node.writer().node,
         ))
     }

@@ -7,13 +7,14 @@ use std::{pin::pin, time::Duration};
 
 use hyper::{Method, StatusCode};
 use quorate_node::{
-    Command, ItemAction, Node, Rejection, Reply, RequestRules, TransactionCommand, TransactionItem,
+    Command, Consistency, ItemAction, Node, Rejection, Replicas, Reply, RequestOptions,
+    RequestRules, TransactionCommand, TransactionItem,
 };
 use quorate_quorum::Quorum;
 use quorate_record::Key;
 use tokio::time::timeout_at;
 
-use super::{Batch, Finished, ItemResult, RecordForm, plain};
+use super::{Batch, Finished, ItemResult, RecordForm};
 use crate::{failure, params::KeyParams, problem::Problem, sender::Observed};
 
 /// The separate reads start after this fraction of the timeout at the latest, because they may need most of it.
@@ -167,11 +168,7 @@ impl Batch<'_> {
         absent: Vec<(usize, Command)>,
     ) {
         let (positions, mut reads): (Vec<_>, Vec<_>) = absent.into_iter().unzip();
-        let rules = self.service.node().rules();
-        reads
-            .iter_mut()
-            .filter_map(Command::options_mut)
-            .for_each(|it| plain::make_plain(it, &rules));
+        reads.iter_mut().filter_map(Command::options_mut).for_each(make_plain);
         for (position, read) in positions.into_iter().zip(self.run(reads).await.results) {
             if let ItemResult::Done { status: 404, record: tombstone } = read
                 && let ItemResult::Done { record, .. } = &mut results[position]
@@ -180,4 +177,11 @@ impl Batch<'_> {
             }
         }
     }
+}
+
+/// Changes the `options` of an atomic read to those of a plain read of a majority.
+fn make_plain(options: &mut RequestOptions) {
+    options.consistency = Some(Consistency::Plain);
+    options.r = Some(Replicas::Majority);
+    options.sloppy = Some(false);
 }

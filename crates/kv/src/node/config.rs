@@ -154,8 +154,8 @@ impl Config {
         self
     }
 
-    /// Makes [`Consistency::Atomic`](crate::Consistency::Atomic) the default for the application's own calls. Without
-    /// a majority of the replicas, they then fail instead of falling back to a sloppy quorum.
+    /// Makes [`Consistency::Atomic`](crate::Consistency::Atomic) the default for the application's own calls. They are
+    /// then atomic whatever the cluster's default, R and W are.
     #[must_use]
     pub fn atomic(self) -> Self {
         Self { consistency: Some(quorate_node::Consistency::Atomic), ..self }

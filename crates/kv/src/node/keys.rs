@@ -15,6 +15,7 @@ impl Node {
     /// Lists the keys that start with `prefix`, sorted by their bytes. An empty prefix lists all keys.
     ///
     /// A key that exists during the whole listing is returned once. A key that is created or deleted meanwhile may be missing.
+    /// The listing fails if too few replicas of some keys respond.
     #[must_use]
     pub fn list(&self, prefix: impl AsRef<[u8]>) -> KeyStream<'_> {
         KeyStream::new(self, prefix.as_ref())
@@ -25,12 +26,20 @@ impl Node {
 impl PageSource for Node {
     type Error = NodeError;
 
-    async fn page_of_keys(&self, prefix: Bytes, after: Option<Key>) -> Result<KeyPage, NodeError> {
+    async fn page_of_keys(
+        &self,
+        prefix: Bytes,
+        after: Option<Key>,
+        is_strict: bool,
+    ) -> Result<KeyPage, NodeError> {
         let mut list = ListCommand::new(prefix);
         (list.after, list.options) = (after, global(self.read_options(&GetOptions::default())));
         let Reply::Listed(page) = self.execute(Command::List(list)).await? else {
             unreachable!("a successful list has a page");
         };
+        if is_strict && !page.is_complete {
+            return Err(NodeError::Unavailable("the list would be incomplete".into()));
+        }
         let unreached = page.unreached.iter().map(|node| node.as_str().to_owned()).collect();
         Ok(KeyPage {
             keys: page.keys,

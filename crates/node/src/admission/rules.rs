@@ -88,42 +88,39 @@ impl RequestRules {
 
     /// The mode of a read or an unconditional write that waits for this many `replicas`.
     fn mode(&self, options: &RequestOptions, replicas: usize) -> Mode {
-        let has_majority = replicas >= Quorum::majority(self.settings.quorum.n());
-        let is_default = match self.consistency(options) {
+        let is_level_atomic = match self.consistency(options) {
             Some(Consistency::Atomic) => return Mode::Atomic,
-            Some(Consistency::Plain | Consistency::Local) => false,
-            Some(Consistency::Quorum) if has_majority && self.settings.is_atomic_by_default => {
-                return Mode::Atomic;
-            }
+            Some(Consistency::Plain | Consistency::Local | Consistency::Eventual) => false,
             Some(Consistency::Quorum) => true,
-            Some(Consistency::Eventual) | None => !self.settings.is_plain_by_default,
+            None => !self.settings.is_plain_by_default && options.sloppy != Some(true),
         };
-        if is_default && has_majority && self.has_atomic_defaults {
-            Mode::Default
-        } else {
-            Mode::Plain
-        }
+        let has_majority = replicas >= Quorum::majority(self.settings.quorum.n());
+        let is_supported = self.has_atomic_defaults || self.settings.is_atomic_by_default;
+        Mode::atomic_if(is_level_atomic && has_majority && is_supported)
     }
 
     /// The mode of a read with these options and this quorum.
     pub(crate) fn read_mode(&self, options: &RequestOptions, quorum: Quorum) -> Mode {
         let mode = self.mode(options, quorum.r());
-        planted!(DefaultReadIsPlain, return Mode::atomic_if(mode == Mode::Atomic));
+        planted!(
+            DefaultReadIsPlain,
+            return Mode::atomic_if(self.consistency(options) == Some(Consistency::Atomic))
+        );
         mode
     }
 
-    /// Whether reads with these options are linearizable, at least while they reach a majority.
+    /// Whether reads with these options are linearizable.
     #[doc(hidden)]
     #[must_use]
     pub fn is_read_atomic(&self, options: &RequestOptions) -> bool {
         self.quorum(options, false).is_ok_and(|it| self.read_mode(options, it).is_atomic())
     }
 
-    /// Whether reads with these options try to be atomic, and become plain if they cannot.
+    /// Whether writes with these options, and without a context, are linearizable.
     #[doc(hidden)]
     #[must_use]
-    pub fn may_read_fall_back(&self, options: &RequestOptions) -> bool {
-        self.quorum(options, false).is_ok_and(|it| self.read_mode(options, it) == Mode::Default)
+    pub fn is_write_atomic(&self, options: &RequestOptions) -> bool {
+        self.quorum(options, false).is_ok_and(|it| self.mode(options, it.w()).is_atomic())
     }
 
     /// The current defaults and limits.
@@ -334,7 +331,12 @@ impl RequestRules {
             (None, Some(_)) => Mode::Plain,
             (None, None) => self.mode(&options, quorum.w()),
         };
-        planted!(DefaultWriteIsPlain, mode = Mode::atomic_if(mode == Mode::Atomic));
+        planted!(
+            DefaultWriteIsPlain,
+            if condition.is_none() && options.consistency.is_none() {
+                mode = Mode::Plain
+            }
+        );
         // Releases without types ignore them, and so does a cluster that may be downgraded to one.
         let media_type = media_type.filter(|_| value.is_some() && self.level >= Level::EXPIRY);
         let extras = WriteExtras { condition, context, expiry, media_type, commit_time: None };

@@ -86,8 +86,8 @@ pub struct RequestSettings {
     pub script_time_limit: Duration,
     /// Whether requests without a consistency level are [plain](crate::Consistency::Plain).
     pub is_plain_by_default: bool,
-    /// Whether requests without a consistency level are [atomic](crate::Consistency::Atomic), and those with `Quorum` do not fall
-    /// back to plain ones. It overrides `is_plain_by_default`.
+    /// Whether requests without a consistency level get [`Atomic`](crate::Consistency::Atomic), which rejects a weaker quorum
+    /// instead of making the request plain. It overrides `is_plain_by_default`.
     pub is_atomic_by_default: bool,
     /// The size above which a write moves a Redis collection into pages. With `None`, that is 32 KiB, or 1 MiB in a cluster that was
     /// created by a release without pages.

@@ -62,8 +62,6 @@ pub struct PendingWriteStatus {
     pub unprotected: u64,
     /// The time since the last such write.
     pub since_unprotected: Option<std::time::Duration>,
-    /// Default requests that this node has answered with a sloppy receipt since it started.
-    pub fallbacks: u64,
 }
 
 /// The work on large collections since the node started.

@@ -18,7 +18,7 @@ pub struct RequestOptions {
     pub r: Option<Replicas>,
     /// How many replicas must acknowledge a write.
     pub w: Option<Replicas>,
-    /// Whether fallbacks may stand in for replicas that are down.
+    /// Whether fallbacks may stand in for replicas that are down. `true` makes the request plain.
     pub sloppy: Option<bool>,
     /// How long the request may take.
     pub timeout: Option<Duration>,
@@ -60,7 +60,7 @@ pub(crate) fn age_ms(age: Duration) -> u16 {
 pub enum Consistency {
     /// One replica is enough. Reads may be stale.
     Eventual,
-    /// The default behavior, with majorities as R and W, and without fallbacks that stand in for owners.
+    /// Atomic, with majorities as R and W unless the request has others, and without fallbacks that stand in for owners.
     Quorum,
     /// Linearizable. A request that cannot be fails.
     Atomic,

@@ -62,9 +62,7 @@ impl Coordinator {
             }
             DirectCall::Read { id } => direct.read_responded(id, from, sent, outcome, cx),
             DirectCall::ReadRepair { id } => direct.read_repair_responded(id, from, &outcome, cx),
-            DirectCall::WaitForOwners { id } => {
-                direct.owner_version_received(id, from, &outcome, cx)
-            }
+            DirectCall::WaitForOwners { id } => direct.wait_responded(id, from, &outcome, cx),
         }
     }
 

@@ -49,7 +49,7 @@ use crate::{
     api::peer::value_bytes,
     context::Environment,
     coordinator::resolve_ttl,
-    request::{Action, KeyRequest, fallback},
+    request::{Action, KeyRequest},
 };
 
 /// A node that handles a deadline later than this is itself delayed, and may not have read its peers' responses yet.
@@ -102,7 +102,6 @@ impl FastPath {
         // Rounds would reject the version for a contended key, so the write joins them.
         if cx.coordinator.is_contended(&body.key, &cx.shared())
             || !are_owners_ready(&body, token, cx.environment)
-            || fallback::lacks_time(&body, &cx.shared())
         {
             return Some(body);
         }

@@ -2,9 +2,11 @@
 //!
 //! The version in the reply cannot show which owners have such a write. It may be that of an earlier attempt, and a greater record
 //! may stem from a competing round that did not see it. An owner counts only if its record is at least as new as that of
-//! the round that committed the write.
+//! the round that committed the write. With a sloppy quorum, a fallback that stores such a record as a hint counts too.
 
-use quorate_quorum::{Outcome, PutError, PutReceipt, Quorum};
+use std::collections::BTreeSet;
+
+use quorate_quorum::{Holder, Outcome, PutError, PutReceipt, Quorum};
 use quorate_record::{Key, NodeId, Version};
 
 use crate::{
@@ -12,7 +14,7 @@ use crate::{
     context::{Context, quorums::Resize},
     request::{
         header::ClientOperation,
-        participants::{exceeds_majority, participants},
+        participants::{exceeds_majority, may_stand_in, participants},
     },
 };
 
@@ -31,14 +33,30 @@ pub(crate) struct ExtraOwners {
     decided: Option<Version>,
     /// Whether the record may still be written again for a lagging owner.
     may_rewrite: bool,
+    /// The fallbacks that were sent a hint.
+    pub(super) stand_ins: Vec<StandIn>,
+}
+
+/// A fallback, and the owner for which it stores a hint.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StandIn {
+    pub(super) owner: NodeId,
+    pub(super) fallback: NodeId,
+    is_stored: bool,
 }
 
 impl ExtraOwners {
     /// Returns `None` if a majority is enough.
     pub(crate) fn new(quorum: Quorum, waits_for_all: bool) -> Option<Self> {
         let unmet = exceeds_majority(quorum).then_some(quorum);
-        let extra =
-            Self { unmet, waits_for_all, majority: Vec::new(), decided: None, may_rewrite: true };
+        let extra = Self {
+            unmet,
+            waits_for_all,
+            majority: Vec::new(),
+            decided: None,
+            may_rewrite: true,
+            stand_ins: Vec::new(),
+        };
         (waits_for_all || unmet.is_some()).then_some(extra)
     }
 
@@ -68,11 +86,48 @@ impl ExtraOwners {
     }
 
     /// Clears the acks in `receipt` and lists all current owners as lacking, unless the quorum is already met.
-    pub(super) fn recount(&self, key: &Key, receipt: &mut Receipt, cx: &Context<'_>) {
+    pub(super) fn recount(&mut self, key: &Key, receipt: &mut Receipt, cx: &Context<'_>) {
         let Some(quorum) = self.unmet else { return };
         let owners = participants(key, quorum, true, cx);
         (receipt.acks, receipt.lacking) = (Vec::new(), owners.iter().copied().collect());
         (receipt.w, receipt.n) = owners.write_quorum();
+        self.stand_ins.clear();
+    }
+
+    /// The next fallback to try for `owner`, unless one has stored its hint, or is among the `awaited` nodes.
+    pub(super) fn next_stand_in(
+        &self,
+        owner: NodeId,
+        key: &Key,
+        awaited: &BTreeSet<NodeId>,
+        cx: &Context<'_>,
+    ) -> Option<StandIn> {
+        let quorum = self.unmet.filter(Quorum::sloppy)?;
+        let covers = |it: &StandIn| it.is_stored || awaited.contains(&it.fallback);
+        if self.stand_ins.iter().any(|it| it.owner == owner && covers(it)) {
+            return None;
+        }
+        let is_usable = |&node: &NodeId| {
+            !cx.is_down(node)
+                && may_stand_in(node, owner, cx)
+                && self.stand_ins.iter().all(|it| it.fallback != node)
+        };
+        let nodes = participants(key, quorum, true, cx);
+        let fallback = nodes.fallbacks().iter().copied().find(is_usable)?;
+        Some(StandIn { owner, fallback, is_stored: false })
+    }
+
+    /// Counts the hint that `fallback` has stored, unless its owner has the write by now.
+    pub(super) fn note_hint(&mut self, fallback: NodeId, receipt: &mut Receipt) {
+        if let Some(stand_in) = self.stand_ins.iter_mut().find(|it| it.fallback == fallback)
+            && self.unmet.is_some()
+            && receipt.lacking.contains(&stand_in.owner)
+        {
+            stand_in.is_stored = true;
+            receipt.acks.push(fallback);
+            receipt.hinted.push((stand_in.owner, Holder::Fallback(fallback)));
+            receipt.sloppy = true;
+        }
     }
 
     /// Records that `owner` has the version `held`, which must be at least `receipt.version`. Returns whether to stop waiting
@@ -99,7 +154,10 @@ impl ExtraOwners {
     /// Checks the quorum. Returns whether the client can get its reply without waiting for the remaining owners.
     pub(super) fn check(&mut self, key: &Key, receipt: &Receipt, cx: &Context<'_>) -> bool {
         self.unmet.take_if(|quorum| {
-            participants(key, *quorum, true, cx).has_write_quorum(|it| receipt.acks.contains(it))
+            participants(key, *quorum, true, cx).has_write_quorum(|owner| {
+                let has_hint = self.stand_ins.iter().any(|it| it.owner == *owner && it.is_stored);
+                has_hint || receipt.acks.contains(owner)
+            })
         });
         self.unmet.is_none() && !self.waits_for_all
     }

@@ -391,10 +391,9 @@ impl Direct {
                 GetAction::Send { to, .. } if read.is_blocked && cx.is_marked_down(to) => {
                     read.get.handle(GetEvent::Failed { from: to }, now);
                 }
-                // A hint cannot take part in a write-back, and a lost race is no reason to give up atomicity.
+                // A hint cannot take part in a write-back.
                 GetAction::Send { to, from_hints: true, .. }
-                    if read.written_back.is_some()
-                        && (read.header.mode.is_atomic() || read.is_blocked) =>
+                    if read.written_back.is_some() && read.is_blocked =>
                 {
                     read.get.handle(GetEvent::Failed { from: to }, now);
                 }
@@ -455,12 +454,6 @@ impl Direct {
                     cx.replace_timer(&mut read.timer, at, DirectTimer::Read(id));
                 }
                 GetAction::Reply(_) if read.has_replied => {}
-                GetAction::Reply(Ok(receipt))
-                    if receipt.sloppy && read.header.mode == Mode::Default =>
-                {
-                    read.has_replied = true;
-                    self.reply_as_fallback(read.header.request, read.reply_with(receipt, cx), cx);
-                }
                 GetAction::Reply(Err(GetError::TooFewReplicas { .. })) if continues_as_swap => {
                     self.events.extend(read.delivery(cx));
                     self.events.push_back(read.continue_in_round(cx));
@@ -510,8 +503,8 @@ impl Direct {
                         self.reports.push(Report::TimedOut);
                     }
                     let failure = RequestFailure::new(error, read.reason.clone(), false);
-                    match read.fallback_reply(cx) {
-                        Some(reply) => self.reply_as_fallback(read.header.request, reply, cx),
+                    match read.first_reply(cx).filter(|_| !read.header.mode.is_atomic()) {
+                        Some(reply) => self.reply_unrepaired(read.header.request, reply, cx),
                         None => {
                             self.reports.reply(read.header.request, Reply::ReadFailed(failure), cx)
                         }
@@ -579,22 +572,23 @@ impl Read {
         self.has_replied = true;
         let action =
             if self.is_step { KeyAction::Step(Box::new(Step::Read)) } else { KeyAction::Read };
-        let mode = if self.may_fall_back() { Mode::Default } else { self.header.mode };
-        let (header, operation) =
-            (Header { mode, ..self.header.clone() }, KeyOperation::new(action));
+        let header = self.header.clone();
+        let operation = KeyOperation::new(action);
         let read = ClientOperation { header, operation, wait_for_owners: false };
-        let fallback = self.fallback_reply(cx).map(Box::new);
-        Event::NeedsRound(Box::new(read), fallback.map_or(Earlier::Nothing, Earlier::Read))
+        let first = self.first_reply(cx).map(Box::new);
+        Event::NeedsRound(Box::new(read), first.map_or(Earlier::Nothing, Earlier::Read))
     }
 
-    /// Whether a failed write-back leaves this read with its first responses, instead of failing it.
-    fn may_fall_back(&self) -> bool {
-        self.header.mode == Mode::Default || (self.header.mode == Mode::Plain && self.is_blocked)
-    }
-
-    /// The reply without a repair, if this read may fall back and has had R responses.
-    fn fallback_reply(&self, cx: &Context<'_>) -> Option<Reply> {
-        let receipt = self.may_fall_back().then(|| self.get.unrepaired_receipt())?;
+    /// The reply from the first R responses, without a repair, if it is needed after a round.
+    ///
+    /// A plain read returns it if promises block its repair. An atomic one only adds the owners above the majority to its receipt.
+    fn first_reply(&self, cx: &Context<'_>) -> Option<Reply> {
+        let quorum = self.header.quorum;
+        let is_needed = match self.header.mode {
+            Mode::Plain => self.is_blocked,
+            Mode::Atomic => !self.is_step && quorum.r() > Quorum::majority(quorum.n()),
+        };
+        let receipt = is_needed.then(|| self.get.unrepaired_receipt())?;
         Some(self.reply_with(receipt?, cx))
     }
 
@@ -632,10 +626,11 @@ impl Read {
     ) -> Self {
         let (time_left, atomic) = (header.time_left(began), header.mode.is_atomic());
         // This node first, then prompt peers, then by distance, and stalled disks last. A stable sort keeps the ring order among equals.
-        let owners = participants(&header.key, header.quorum, false, cx).sorted_by_key(|&node| {
-            let distance = (!cx.peers.is_prompt(node), cx.peers.rtt(node));
-            (cx.health.is_stalled(node), (node != cx.id).then_some(distance))
-        });
+        let owners =
+            participants(&header.key, header.read_quorum(), false, cx).sorted_by_key(|&node| {
+                let distance = (!cx.peers.is_prompt(node), cx.peers.rtt(node));
+                (cx.health.is_stalled(node), (node != cx.id).then_some(distance))
+            });
         let mut repair = if atomic { Repair::Blocking } else { cx.options.read_repair };
         planted!(
             NoWriteBack,

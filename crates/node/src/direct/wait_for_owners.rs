@@ -4,13 +4,14 @@
 
 use std::{
     collections::BTreeSet,
+    mem,
     time::{Duration, Instant},
 };
 
 use quorate_quorum::{Failure, Round};
-use quorate_record::{Key, NodeId};
+use quorate_record::{Key, NodeId, Record};
 
-use super::{Direct, Event, ExtraOwners};
+use super::{Direct, Event, ExtraOwners, extra_owners::StandIn};
 use crate::{
     PeerRequest, PeerResponse, PutOutcome, ReadReply, Reply, WriteReply,
     context::{
@@ -42,7 +43,7 @@ pub(super) struct OwnersWait {
     poll_after: Duration,
     /// Set if a round has applied the write.
     extra: Option<ExtraOwners>,
-    fallback: Option<PlainRetry>,
+    retry: Option<PlainRetry>,
     /// See [`WrittenInRound::read`].
     read: Option<Box<ReadReply>>,
 }
@@ -55,12 +56,12 @@ pub(crate) struct WrittenInRound {
     pub(crate) written: WriteReply,
     pub(crate) extra: ExtraOwners,
     pub(crate) deadline: Instant,
-    pub(crate) fallback: Option<PlainRetry>,
+    pub(crate) retry: Option<PlainRetry>,
     /// The client's reply, if the write is the repair of a read. Its receipt becomes sloppy if too few owners get the record in time.
     pub(crate) read: Option<Box<ReadReply>>,
 }
 
-/// A default write that starts again as a plain one if it still lacks its quorum `at` this time. Until it ends, it keeps its admission slot.
+/// A plain write that starts again if it still lacks its quorum `at` this time. Until it ends, it keeps its admission slot.
 #[derive(Debug)]
 pub(crate) struct PlainRetry {
     pub(crate) at: Instant,
@@ -77,15 +78,37 @@ impl OwnersWait {
             asked: BTreeSet::new(),
             poll_after: POLL_EVERY,
             extra: None,
-            fallback: None,
+            retry: None,
             read: None,
         }
     }
 
     /// Discards the acks for a quorum that is not met yet, because an owner has changed.
     pub(super) fn recount(&mut self, cx: &Context<'_>) {
-        if let Some(extra) = &self.extra {
+        if let Some(extra) = &mut self.extra {
             extra.recount(&self.key, &mut self.written.receipt, cx);
+        }
+    }
+
+    /// An owner that is down or overdue, and a fallback that can count instead. A plain write starts again for that.
+    fn next_stand_in(&self, cx: &Context<'_>) -> Option<StandIn> {
+        let extra = self.extra.as_ref().filter(|_| self.retry.is_none())?;
+        let is_late = |owner: &&NodeId| cx.is_down(**owner) || self.poll_after == POLL_EVERY;
+        let mut late = self.written.receipt.lacking.iter().filter(is_late);
+        late.find_map(|&owner| extra.next_stand_in(owner, &self.key, &self.asked, cx))
+    }
+
+    /// Sends a record that is at least as new as the round's to the fallbacks of late owners.
+    fn send_hints(&mut self, id: u64, record: &Record, cx: &mut Context<'_>) {
+        while let Some(stand_in) = self.next_stand_in(cx)
+            && let Some(extra) = &mut self.extra
+        {
+            let StandIn { owner, fallback, .. } = stand_in;
+            extra.stand_ins.push(stand_in);
+            self.asked.insert(fallback);
+            let key = self.key.clone();
+            let body = PeerRequest::Put { key, record: record.clone(), hint_for: Some(owner) };
+            cx.call_within(RESPONSE_TIMEOUT, fallback, body, DirectCall::WaitForOwners { id });
         }
     }
 }
@@ -105,8 +128,7 @@ impl Direct {
 
     /// Delays the reply to an atomic write that a round has stored on a majority.
     pub(crate) fn wait_after_round(&mut self, write: WrittenInRound, cx: &mut Context<'_>) {
-        let WrittenInRound { request, key, mut written, mut extra, deadline, fallback, read } =
-            write;
+        let WrittenInRound { request, key, mut written, mut extra, deadline, retry, read } = write;
         let receipt = &mut written.receipt;
         extra.majority.clone_from(&receipt.acks);
         receipt.lacking.extend(
@@ -118,7 +140,7 @@ impl Direct {
         let wait = OwnersWait {
             poll_after: FIRST_POLL_AFTER_ROUND,
             extra: Some(extra),
-            fallback,
+            retry,
             read,
             ..OwnersWait::new(request, key, written, deadline)
         };
@@ -126,7 +148,7 @@ impl Direct {
     }
 
     fn begin_wait(&mut self, id: u64, wait: OwnersWait, cx: &mut Context<'_>) {
-        if wait.fallback.is_none() {
+        if wait.retry.is_none() {
             // The write releases its admission slot, but still counts as open.
             self.reports.push(Report::Left { request: wait.request });
         }
@@ -160,8 +182,8 @@ impl Direct {
         }
     }
 
-    /// Handles an owner's response to a poll for its version.
-    pub(crate) fn owner_version_received(
+    /// Handles an owner's response to a poll, or that of a fallback to a hint.
+    pub(crate) fn wait_responded(
         &mut self,
         id: u64,
         from: NodeId,
@@ -171,10 +193,26 @@ impl Direct {
         let Some(wait) = self.owners_waits.get_mut(&id) else { return };
         wait.asked.remove(&from);
         // A recovering owner holds what it reports, too.
-        let Ok(&PeerResponse::Version(held)) = outcome.as_ref().map(PeerResponse::counted) else {
-            return;
+        let held = match outcome.as_ref().map(PeerResponse::counted) {
+            Ok(&PeerResponse::Version(held)) => held,
+            Ok(PeerResponse::Found(Some(record))) => {
+                if record.version >= wait.written.receipt.version {
+                    wait.send_hints(id, record, cx);
+                }
+                Some(record.version)
+            }
+            _ => {
+                if let Ok(PeerResponse::Put(PutOutcome::Stored | PutOutcome::Superseded(_))) =
+                    outcome
+                    && let Some(extra) = &mut wait.extra
+                {
+                    extra.note_hint(from, &mut wait.written.receipt);
+                    self.end_wait_if_complete(id, cx);
+                }
+                return;
+            }
         };
-        let is_voting = matches!(outcome, Ok(PeerResponse::Version(_)));
+        let is_voting = !matches!(outcome, Ok(PeerResponse::Uncounted(_)));
         let receipt = &mut wait.written.receipt;
         let has_write = held.filter(|it| *it >= receipt.version).is_some_and(|held| {
             wait.extra.as_mut().is_none_or(|it| it.note_version(from, held, is_voting, receipt))
@@ -196,25 +234,31 @@ impl Direct {
         let now = cx.now.instant;
         let lacks_quorum = wait.extra.as_ref().is_some_and(ExtraOwners::is_unmet);
         if let Some(PlainRetry { write, .. }) =
-            wait.fallback.take_if(|it| lacks_quorum && now >= it.at)
+            wait.retry.take_if(|it| lacks_quorum && now >= it.at)
         {
             self.owners_waits.remove(&id);
-            return self.events.push_back(Event::Repeat { write, is_in_doubt: true });
+            return self.events.push_back(Event::Repeat(write));
         }
         if now >= wait.deadline {
             return self.end_wait(id, cx);
         }
-        let majority = wait.extra.iter().flat_map(|it| &it.majority);
-        for &owner in majority.chain(&wait.written.receipt.lacking) {
+        let majority = wait.extra.as_ref().map_or(&[][..], |it| &it.majority);
+        let mut needs_record = wait.next_stand_in(cx).is_some();
+        for &owner in majority.iter().chain(&wait.written.receipt.lacking) {
             if cx.is_down(owner) || !wait.asked.insert(owner) {
                 continue;
             }
-            let body = PeerRequest::Version { key: wait.key.clone() };
+            let key = wait.key.clone();
+            // Only the owners know the round's record, which a fallback needs for its hint.
+            let body = if majority.contains(&owner) && mem::take(&mut needs_record) {
+                PeerRequest::Get { key, from_hints: false, known: None }
+            } else {
+                PeerRequest::Version { key }
+            };
             cx.call_within(RESPONSE_TIMEOUT, owner, body, DirectCall::WaitForOwners { id });
         }
         wait.poll_after = POLL_EVERY.min(2 * wait.poll_after);
-        let until =
-            wait.fallback.as_ref().filter(|_| lacks_quorum).map_or(wait.deadline, |it| it.at);
+        let until = wait.retry.as_ref().filter(|_| lacks_quorum).map_or(wait.deadline, |it| it.at);
         cx.set_timer(until.min(now + wait.poll_after), DirectTimer::WaitForOwners(id));
     }
 
@@ -224,7 +268,7 @@ impl Direct {
         wait.asked.clear();
         wait.written.receipt.lacking.retain(|owner| cx.owns(*owner, &wait.key));
         wait.extra.iter_mut().for_each(|it| it.resize(resize));
-        if let Some(PlainRetry { write, .. }) = &mut wait.fallback {
+        if let Some(PlainRetry { write, .. }) = &mut wait.retry {
             write.header.quorum = resize.quorum(write.header.quorum);
         }
         wait.recount(cx);
@@ -249,16 +293,15 @@ impl Direct {
 
     /// Replies to the client. The timer may stay set: it does nothing when it fires.
     fn end_wait(&mut self, id: u64, cx: &mut Context<'_>) {
-        if let Some(OwnersWait { request, written, extra, fallback, read, .. }) =
+        if let Some(OwnersWait { request, written, extra, retry, read, .. }) =
             self.owners_waits.remove(&id)
         {
-            if fallback.is_some() {
+            if retry.is_some() {
                 self.reports.push(Report::Left { request });
             }
             let failure = extra.and_then(|it| it.failure(&written.receipt));
             if let Some(mut read) = read {
                 read.receipt.sloppy = failure.is_some();
-                self.fallbacks += u64::from(read.receipt.sloppy);
                 return cx.reply(request, Reply::Read(*read));
             }
             cx.reply(request, failure.unwrap_or(Reply::Written(written)));

@@ -17,7 +17,7 @@ use quorate_record::{Hint, HintKind, NodeId, Record, Timestamp, Version};
 
 pub(crate) use self::pending_write::Unprotected;
 use self::{pending_write::Unconfirmed, resend::Resends};
-use super::{Direct, Event, max_wait_for_node, patience, was_sent};
+use super::{Direct, Event, patience, was_sent};
 use crate::{
     PeerRequest, PeerResponse, PutOutcome, Refusal, Reply, RequestFailure, WriteReply,
     api::peer::value_bytes,
@@ -42,8 +42,6 @@ const FIRST_LEAD: u64 = 2_048;
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) header: Header,
-    /// When its first attempt began. The header has the start of this one.
-    first_began: Instant,
     record: Record,
     put: Put<NodeId, Version>,
     /// The next version has to exceed this.
@@ -84,28 +82,18 @@ pub(crate) enum Entry {
     AnnouncedAgain,
     /// It is announced after its key has left the rounds. If it joins a round after all, it stays there.
     LeftRounds,
-    /// It starts again as a plain write. Its earlier attempt may take effect too if it `is_in_doubt`.
-    Repeated {
-        is_in_doubt: bool,
-    },
+    /// It is a plain write that starts again. Its earlier attempt may take effect too.
+    Repeated,
 }
 
 impl Entry {
     /// Whether the write has been counted before.
     pub(crate) const fn is_restart(self) -> bool {
-        matches!(
-            self,
-            Self::Declined | Self::AnnouncedAgain | Self::LeftRounds | Self::Repeated { .. }
-        )
-    }
-
-    /// The entry of a default write that gives up atomicity before it has sent anything.
-    pub(crate) const fn to_plain(self) -> Self {
-        if self.is_restart() { Self::Repeated { is_in_doubt: false } } else { Self::New }
+        matches!(self, Self::Declined | Self::AnnouncedAgain | Self::LeftRounds | Self::Repeated)
     }
 
     const fn is_in_doubt(self) -> bool {
-        matches!(self, Self::Repeated { is_in_doubt: true })
+        matches!(self, Self::Repeated)
     }
 
     pub(crate) const fn is_announced(self) -> bool {
@@ -145,14 +133,11 @@ impl Direct {
             true if entry.is_announced() => cx.issue_version(),
             true => Some(cx.clock().greatest_version()),
         };
-        // Another node could run the round of an atomic write, but a default write is to leave no promises on an idle key.
-        if version.is_none() && (!entry.is_announced() || mode == Mode::Default) {
-            return self.events.push_back(Event::NeedsFirstVersion(Box::new(new), entry));
-        }
-        cx.counters.writes += u64::from(!entry.is_restart());
+        // Another node could run the write in a round at once, but that costs more than waiting, and leaves promises on an idle key.
         let Some(version) = version else {
-            return self.events.push_back(Event::NeedsRound(Box::new(new), entry.unsent()));
+            return self.events.push_back(Event::NeedsFirstVersion(Box::new(new), entry));
         };
+        cx.counters.writes += u64::from(!entry.is_restart());
         let ClientOperation { header, operation, wait_for_owners } = new;
         let record = match entry.is_announced() {
             true => marked_as_write(record_of(operation, version.to_atomic())),
@@ -210,9 +195,6 @@ impl Direct {
         let atomic = header.mode.is_atomic();
         if atomic {
             put = put.after_version_query();
-        }
-        if may_relax(&header) {
-            put.allow_relaxing(header.began);
         }
         for (owner, _) in owners.iter().filter(|(_, call)| call.is_none()) {
             let stored = PutEvent::Stored { from: *owner, round: Round::First };
@@ -456,11 +438,6 @@ impl Direct {
                 PutAction::SetTimer { at } => {
                     cx.replace_timer(&mut write.timer, at, DirectTimer::Write(id));
                 }
-                PutAction::Reply(Err(error)) if write.falls_back_after(error, cx) => {
-                    write.release(id, cx);
-                    let write = write.into_operation();
-                    return self.events.push_back(Event::Repeat { write, is_in_doubt: false });
-                }
                 PutAction::Reply(Err(error)) if write.joins_round_after(error, cx) => {
                     write.release(id, cx);
                     return self
@@ -499,18 +476,13 @@ impl Direct {
         &mut self,
         id: u64,
         write: &Write,
-        mut receipt: PutReceipt<NodeId, Version>,
+        receipt: PutReceipt<NodeId, Version>,
         cx: &mut Context<'_>,
     ) {
         let Header { mode, began, .. } = write.header;
         let took = cx.now.instant.saturating_duration_since(began);
         let took = cx.distances.delay(took, 1 + u32::from(mode.is_atomic()), &receipt.acks);
         self.reports.push(Report::Succeeded { took });
-        let mut is_fallback = mode == Mode::Fallback;
-        planted!(FallbackLooksStrict, is_fallback = false);
-        receipt.sloppy |= is_fallback;
-        self.fallbacks +=
-            u64::from(receipt.sloppy && matches!(mode, Mode::Default | Mode::Fallback));
         // The expiry of a set is that of other values.
         let expires_ms = write.record.expiry_ms().filter(|_| !write.record.is_sibling_set());
         let changing_owners = cx.changing_owners(&write.header.key);
@@ -536,7 +508,7 @@ impl Write {
         entry: Entry,
         cx: &Context<'_>,
     ) -> Self {
-        let (now, first_began) = (cx.now.instant, header.began);
+        let now = cx.now.instant;
         // The time before a restart does not count as latency.
         let header = Header { began: now.min(header.deadline), ..header };
         let (atomic, timeout) = (header.mode.is_atomic(), header.timeout());
@@ -546,27 +518,12 @@ impl Write {
         };
         let owners = participants(&header.key, header.write_quorum(), true, cx);
         let is_down = |node: &NodeId| cx.is_down(*node);
-        let mut put =
-            Put::start_in(owners, atomic, is_down, version, patience(timeout), timeout, now);
-        if may_relax(&header) {
-            put.allow_relaxing(now);
-        }
-        if header.mode == Mode::Fallback && now >= first_began + max_wait_for_node(timeout) {
-            let owns = |node: &NodeId| *node != cx.id && cx.owns(*node, &header.key);
-            let responded = |node| cx.peers.evidence(node, now).and_then(|it| it.last_answered);
-            put.skip_patience(|node| owns(node) && responded(*node) < Some(first_began), now);
-        }
-        Self {
-            first_began,
-            wait_for_owners,
-            is_querying: atomic,
-            ..Self::with_put(header, record, put, entry)
-        }
+        let put = Put::start_in(owners, atomic, is_down, version, patience(timeout), timeout, now);
+        Self { wait_for_owners, is_querying: atomic, ..Self::with_put(header, record, put, entry) }
     }
 
     fn with_put(header: Header, record: Record, put: Put<NodeId, Version>, entry: Entry) -> Self {
         Self {
-            first_began: header.began,
             header,
             record,
             put,
@@ -624,15 +581,7 @@ impl Write {
         }
     }
 
-    /// Whether a plain write may succeed where this one has failed. Once the record may be stored, fallbacks have counted already.
-    fn falls_back_after(&self, error: PutError, cx: &Context<'_>) -> bool {
-        self.header.mode == Mode::Default
-            && error.outcome() == Outcome::Rejected
-            && cx.now.instant < self.header.deadline
-            && (self.header.quorum.sloppy() || self.reason.is_some())
-    }
-
-    /// Whether this is a plain write that rounds keep outbidding. Default requests cause such rounds, and must not make it fail.
+    /// Whether this is a plain write that rounds keep outbidding. Atomic requests cause such rounds, and must not make it fail.
     fn joins_round_after(&self, error: PutError, cx: &Context<'_>) -> bool {
         matches!(error, PutError::TooFewReplicas { .. })
             && self.put.is_contended()
@@ -652,11 +601,6 @@ impl Write {
         let failure = RequestFailure::new(error, self.reason.clone(), is_contended);
         Reply::WriteFailed { failure, version: None, is_conditional: false }
     }
-}
-
-/// Whether the hints of an atomic write may count toward its quorum if too few owners store it.
-fn may_relax(header: &Header) -> bool {
-    header.mode == Mode::Default && header.quorum.sloppy()
 }
 
 /// Advances the clock past the floor of a replica that has rejected a write, even if this write is not retried. A floor that is

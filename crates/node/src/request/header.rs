@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_quorum::Quorum;
 use quorate_record::{Key, Version};
 
-use super::TimeoutScale;
+use super::{TimeoutScale, participants::exceeds_majority};
 use crate::{KeyOperation, Reply};
 
 /// How a request is ordered with the others of its key (`docs/design/rounds.md`).
@@ -13,12 +13,8 @@ use crate::{KeyOperation, Reply};
 pub(crate) enum Mode {
     /// By its version alone. It waits for no lock and for no round.
     Plain,
-    /// It is linearizable, or fails. Its quorum is a strict majority.
+    /// It is linearizable, or fails. It needs a majority of the owners, and fallbacks count only toward a W above that.
     Atomic,
-    /// It is linearizable, or [falls back](super::fallback). Its quorum is at least a majority, and may allow fallbacks.
-    Default,
-    /// A default write that continues as a plain one. Its receipt says so.
-    Fallback,
 }
 
 impl Mode {
@@ -27,7 +23,7 @@ impl Mode {
     }
 
     pub(crate) const fn is_atomic(self) -> bool {
-        matches!(self, Self::Atomic | Self::Default)
+        matches!(self, Self::Atomic)
     }
 }
 
@@ -46,8 +42,14 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// The quorum with which a write starts.
-    pub(crate) const fn write_quorum(&self) -> Quorum {
+    /// The quorum of a write, which is strict if an atomic one needs only its majority.
+    pub(crate) fn write_quorum(&self) -> Quorum {
+        let counts_fallbacks = !self.mode.is_atomic() || exceeds_majority(self.quorum);
+        self.quorum.with_sloppy(self.quorum.sloppy() && counts_fallbacks)
+    }
+
+    /// The quorum of a read. A hint cannot show that a value is current, so an atomic read uses none.
+    pub(crate) const fn read_quorum(&self) -> Quorum {
         self.quorum.with_sloppy(self.quorum.sloppy() && !self.mode.is_atomic())
     }
 
@@ -78,6 +80,6 @@ pub(crate) enum Earlier {
     Sent(Version),
     /// It is a plain write, and rounds have rejected all of its versions at too many owners. Others may have stored one.
     Outbid,
-    /// It is a default read, and has this reply unless its round succeeds.
+    /// It is a read, and has this reply from its first responses.
     Read(Box<Reply>),
 }

@@ -28,7 +28,7 @@ pub(crate) fn participants(
 
 /// Whether a fallback may store a write for an owner. This keeps the copies of a write in different failure
 /// domains (`docs/design/hosts.md`).
-fn may_stand_in(fallback: NodeId, owner: NodeId, cx: &Context<'_>) -> bool {
+pub(crate) fn may_stand_in(fallback: NodeId, owner: NodeId, cx: &Context<'_>) -> bool {
     cx.rings().all(|ring| ring.domain_of(&fallback) == ring.domain_of(&owner))
 }
 

@@ -50,17 +50,15 @@ use super::{
     proposer::{Proposer, Return, may_leave_rounds},
 };
 use crate::{
-    Expiry, KeyAction, KeyOperation, Level, PeerResponse, PendingWriteStatus, Refusal, Reply,
+    Expiry, KeyAction, KeyOperation, Level, PeerResponse, Refusal, Reply,
     api::step::{Step, StepOutcome},
     context::{Context, ids::IdMap, quorums::Resize},
     direct::{ExtraOwners, WrittenInRound},
     request::{
         Action, KeyRequest, TimeoutScale, WriteExtras,
-        fallback::{
-            Fallback, {self},
-        },
         header::{ClientOperation, Earlier, Header, Mode},
         participants::{is_too_far_ahead, majorities, sees_majority},
+        plain_rounds::{self, BeforeRound},
         report::{Report, Reports},
     },
     timing::AVOID_AFTER_REJECTION,
@@ -76,8 +74,8 @@ pub(crate) struct Forwarder {
     taken_back: TakenBack,
     /// The requests that need more than a majority, by client request id.
     extra_owners: IdMap<ExtraOwners>,
-    /// The default requests, by their ids.
-    fallbacks: IdMap<Fallback>,
+    /// What requests need after their rounds, by client request id.
+    before_rounds: IdMap<BeforeRound>,
     tickets: Tickets,
     preference: Preference,
     contention: Contention,
@@ -86,8 +84,6 @@ pub(crate) struct Forwarder {
     /// When this node last responded to a forwarded operation.
     responded: Option<Instant>,
     forwarded: u64,
-    /// The number of default writes that have fallen back, and then succeeded in a round.
-    fallbacks_in_rounds: u64,
     events: VecDeque<Event>,
     reports: Reports,
 }
@@ -98,13 +94,10 @@ pub(crate) enum Event {
     /// Its key has no rounds, so it runs as an atomic write.
     Declined(Box<ClientOperation>),
     NeedsMoreOwners(Box<WrittenInRound>),
-    /// The round of a default write has failed. It may take effect nevertheless if it `is_in_doubt`.
-    WriteFallsBack {
-        write: Box<ClientOperation>,
-        is_in_doubt: bool,
-    },
-    /// The round of a default read has failed.
-    ReadFallsBack {
+    /// The round of a plain write has failed. The write may take effect nevertheless.
+    RepeatWrite(Box<ClientOperation>),
+    /// The round of a plain read has failed.
+    ReadUnrepaired {
         request: u64,
         reply: Box<Reply>,
     },
@@ -115,12 +108,11 @@ pub(crate) enum Event {
 }
 
 impl Earlier {
-    /// The fallback of a request that has no time for a round.
+    /// How a plain request continues if it has no time for a round.
     fn without_round(self, new: ClientOperation) -> Event {
-        let is_in_doubt = matches!(self, Self::Outbid | Self::Sent(_));
         match self {
-            Self::Read(reply) => Event::ReadFallsBack { request: new.header.request, reply },
-            _ => Event::WriteFallsBack { write: Box::new(new), is_in_doubt },
+            Self::Read(reply) => Event::ReadUnrepaired { request: new.header.request, reply },
+            _ => Event::RepeatWrite(Box::new(new)),
         }
     }
 }
@@ -149,23 +141,22 @@ impl Forwarder {
         let Header { request, quorum, began, mode, deadline, scale, .. } = new.header;
         let wait_for_owners = new.wait_for_owners;
         let is_outbid = matches!(earlier, Earlier::Outbid);
-        let may_fall_back = is_outbid || (mode == Mode::Default && new.operation.is_blind_write());
-        // A round must not take the time of the fallback that follows it.
+        let is_plain = !mode.is_atomic();
         let (deadline, scale) = match earlier {
-            Earlier::Read(_) => {
-                (fallback::read_round_deadline(&new.header, cx), TimeoutScale::FIXED)
+            Earlier::Read(_) if is_plain => {
+                (plain_rounds::read_round_deadline(&new.header, cx), TimeoutScale::FIXED)
             }
-            _ if may_fall_back => {
-                (fallback::write_round_deadline(&new.header, cx), TimeoutScale::FIXED)
+            Earlier::Outbid => {
+                (plain_rounds::write_round_deadline(&new.header, cx), TimeoutScale::FIXED)
             }
             _ => (Some(deadline), scale),
         };
         let Some(deadline) = deadline else {
             return self.events.push_back(earlier.without_round(new));
         };
-        if may_fall_back {
-            self.fallbacks
-                .insert(request, Fallback::Write { header: new.header.clone(), wait_for_owners });
+        if is_outbid {
+            let write = BeforeRound::PlainWrite { header: new.header.clone(), wait_for_owners };
+            self.before_rounds.insert(request, write);
         }
         let ClientOperation { header: Header { key, .. }, operation, .. } = new;
         if operation.is_blind_write()
@@ -193,7 +184,9 @@ impl Forwarder {
                 pending.retry.ticket.iter_mut().for_each(Ticket::note_return)
             }
             Earlier::Sent(version) => pending.note_atomic_write(version),
-            Earlier::Read(reply) => _ = self.fallbacks.insert(request, Fallback::Read(reply)),
+            Earlier::Read(first) => {
+                self.before_rounds.insert(request, BeforeRound::Read { first, is_plain });
+            }
         }
         self.route(pending, proposer, cx);
     }
@@ -369,8 +362,8 @@ impl Forwarder {
         if cx.stores_results && !cx.owns(cx.id, &key) {
             cx.recent_rounds.note_left(&key, cx.now.instant);
         }
-        let header = match self.fallbacks.remove(&request) {
-            Some(Fallback::Write { header, .. }) => header,
+        let header = match self.before_rounds.remove(&request) {
+            Some(BeforeRound::PlainWrite { header, .. }) => header,
             _ => Header {
                 request,
                 key,
@@ -430,7 +423,7 @@ impl Forwarder {
 
     pub(crate) fn resize(&mut self, resize: Resize) {
         self.extra_owners.values_mut().for_each(|it| it.resize(resize));
-        self.fallbacks.values_mut().for_each(|it| it.resize(resize));
+        self.before_rounds.values_mut().for_each(|it| it.resize(resize));
     }
 
     /// Notes that another node runs a round for this key.
@@ -482,11 +475,6 @@ impl Forwarder {
         self.forwarded
     }
 
-    /// Adds what this part has counted since the start.
-    pub(crate) const fn add_counts(&self, status: &mut PendingWriteStatus) {
-        status.fallbacks += self.fallbacks_in_rounds;
-    }
-
     /// The client request that a forwarded copy belongs to.
     pub(crate) fn request_of(&self, copy: u64) -> Option<u64> {
         self.sent.get(&copy)?.pending.client_request()
@@ -535,8 +523,8 @@ impl Forwarder {
             "a write has left its owners behind"
         );
         let requests = operations().filter_map(PendingOperation::client_request);
-        let with_fallback = requests.filter(|it| self.fallbacks.contains_key(it)).count();
-        assert_eq!(with_fallback, self.fallbacks.len(), "a request has left its fallback behind");
+        let with_state = requests.filter(|it| self.before_rounds.contains_key(it)).count();
+        assert_eq!(with_state, self.before_rounds.len(), "a request has left its state behind");
     }
 }
 

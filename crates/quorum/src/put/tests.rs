@@ -916,14 +916,13 @@ fn an_atomic_write_tries_a_replica_that_is_down_when_another_one_fails() {
     assert!(!case.put.is_contended());
 }
 
-/// The second phase of an atomic write that may count the fallback d.
-fn relaxing() -> Case {
-    let nodes = ["a", "b", "c", "d"];
+/// The second phase of an atomic write to three owners, with a sloppy quorum and the fallbacks d and e.
+fn atomic_with_fallbacks(w: usize) -> Case {
+    let nodes = ["a", "b", "c", "d", "e"];
     let mut case = Case::new(&nodes, &[], 2, false);
-    let owners = Owners::of_one(&nodes, Quorum::new(3, 2, 2, false).unwrap());
+    let owners = Owners::of_one(&nodes, Quorum::new(3, 2, w, true).unwrap());
     let put = Put::start_in(owners, false, |_| false, VERSION, PATIENCE, TIMEOUT, case.start);
     case.put = put.after_version_query();
-    case.put.allow_relaxing(case.start);
     case.actions();
     case
 }
@@ -936,23 +935,22 @@ fn is_sloppy(actions: &[Action]) -> Option<bool> {
 }
 
 #[test]
-fn a_write_that_may_relax_counts_no_hint_while_a_majority_can_respond() {
-    let mut case = relaxing();
+fn an_atomic_write_counts_a_hint_above_its_majority() {
+    let mut case = atomic_with_fallbacks(3);
     case.on(stored("a"));
     assert!(case.on(refused("b")).contains(&send_hint("d", "b", First)));
     assert_eq!(is_sloppy(&case.on(stored("d"))), None);
-    assert_eq!(is_sloppy(&case.on(stored("c"))), Some(false));
+    assert_eq!(is_sloppy(&case.on(stored("c"))), Some(true));
 }
 
 #[test]
-fn a_write_relaxes_when_its_last_owner_fails_or_is_overdue() {
-    for is_overdue in [false, true] {
-        let mut case = relaxing();
-        for event in [stored("a"), refused("b"), stored("d")] {
-            case.on(event);
-        }
-        let actions = if is_overdue { case.fire_at(PATIENCE) } else { case.on(refused("c")) };
-        assert_eq!(is_sloppy(&actions), Some(true), "{actions:?}");
+fn hints_never_replace_the_majority_of_an_atomic_write() {
+    for w in [2, 3] {
+        let mut case = atomic_with_fallbacks(w);
+        let events = [stored("a"), refused("b"), stored("d"), refused("c"), stored("e")];
+        let actions: Vec<_> = events.into_iter().flat_map(|event| case.on(event)).collect();
+        let has_failed = |it: &Action| matches!(it, Reply(Err(PutError::TooFewReplicas { .. })));
+        assert!(actions.iter().any(has_failed), "w={w}: {actions:?}");
     }
 }
 

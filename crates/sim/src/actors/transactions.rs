@@ -107,7 +107,6 @@ impl Actor for Transactions {
         let group = &mut self.groups[group];
         let op = &mut group.ops[index];
         op.end_us = micros(result.at);
-        op.mode = op.mode.after(&result.reply);
         if op.mode == Mode::Plain
             && let Ok(Reply::Written(written)) = &result.reply
         {

@@ -46,14 +46,52 @@ pub(crate) fn reads_meet_a_slow_write(cluster: &mut Scripted) {
     cluster.reply_to(slow);
 }
 
-/// The first phase of a default write gets no responses, but all owners store the plain write that follows.
-pub(crate) fn write_falls_back(cluster: &mut Scripted) {
-    begin(cluster, 4);
-    hold(cluster, |_, _, it| matches!(it, PeerRequest::Announce { .. }));
-    match cluster.execute(0, Command::Write(write("value"))) {
-        Some(Reply::Written(written)) if written.receipt.sloppy => {}
-        reply => cluster.world.breaks(format!("[honest] a fallback ends with {reply:?}")),
+/// Two of a key's owners are cut off from five nodes. Only plain requests succeed on the fallbacks.
+#[cfg(test)]
+pub(crate) fn write_lacks_a_majority(cluster: &mut Scripted) {
+    let owners = begin_with_fallbacks(cluster);
+    owners[1..].iter().for_each(|owner| isolate(cluster, *owner));
+    let reply = cluster.execute(owners[0], Command::Write(write("atomic")));
+    assert!(matches!(reply, Some(Reply::WriteFailed { .. })), "{reply:?}");
+    let reply = cluster.execute(owners[0], Command::Read(ReadCommand::new(key())));
+    assert!(matches!(reply, Some(Reply::ReadFailed(_))), "{reply:?}");
+    let mut plain = write("plain");
+    plain.options.sloppy = Some(true);
+    put(cluster, owners[0], plain);
+    cluster.world.join_all();
+}
+
+/// One owner is cut off. Its fallback counts toward `w=all`, on an idle key and in the rounds of a counter.
+#[cfg(test)]
+pub(crate) fn write_to_all_counts_a_fallback(cluster: &mut Scripted) {
+    let owners = begin_with_fallbacks(cluster);
+    isolate(cluster, owners[2]);
+    for is_contended in [false, true] {
+        if is_contended {
+            cluster.execute(owners[0], Command::Update(UpdateCommand::add(key(), 1)));
+        }
+        let mut to_all = write("5");
+        to_all.options.w = Some(Replicas::All);
+        let reply = cluster.execute(owners[0], Command::Write(to_all));
+        let Some(Reply::Written(written)) = reply else { panic!("{reply:?}") };
+        assert!(written.receipt.sloppy && written.receipt.acks.len() == 3, "{written:?}");
     }
+    cluster.world.join_all();
+}
+
+/// Starts five nodes with the default quorum of a server, and returns the key's owners.
+#[cfg(test)]
+fn begin_with_fallbacks(cluster: &mut Scripted) -> Vec<usize> {
+    let requests = &mut cluster.world.config.requests;
+    requests.quorum = requests.quorum.with_sloppy(true);
+    begin(cluster, 5);
+    cluster.world.owners_of(&key())
+}
+
+#[cfg(test)]
+fn isolate(cluster: &mut Scripted, node: usize) {
+    cluster.part(&[node], &Vec::from_iter((0..5).filter(|it| *it != node)));
+    cluster.wait_ms(SETTLE_MS);
 }
 
 /// A failed transaction locks and unlocks the old value.
@@ -266,26 +304,24 @@ pub(crate) fn round_overtakes_a_blocking_repair(cluster: &mut Scripted) {
     assert_eq!(read(cluster), Some("old".into()));
 }
 
-/// A default write joins the rounds of a counter while one owner is down. Its hint lets a read succeed after a second one has failed.
+/// A default write joins the rounds of a counter while one owner is down. Its hint lets a plain read succeed after a second one has failed.
 #[cfg(test)]
 pub(crate) fn hot_key_loses_two_owners(cluster: &mut Scripted) {
     begin(cluster, 5);
     let owners = cluster.world.owners_of(&key());
-    let isolate = |cluster: &mut Scripted, node| {
-        cluster.part(&[node], &Vec::from_iter((0..5).filter(|it| *it != node)));
-        cluster.wait_ms(SETTLE_MS);
-    };
     isolate(cluster, owners[2]);
     cluster.execute(owners[0], Command::Update(UpdateCommand::add(key(), 1)));
     put(cluster, owners[0], write("5"));
     cluster.wait_ms(100);
     isolate(cluster, owners[1]);
-    let reply = cluster.execute(owners[0], Command::Read(ReadCommand::new(key())));
+    let mut plain = ReadCommand::new(key());
+    plain.options.sloppy = Some(true);
+    let reply = cluster.execute(owners[0], Command::Read(plain));
     let Some(Reply::Read(read)) = reply else { panic!("the read fails: {reply:?}") };
     assert_eq!(read.receipt.found.and_then(|it| it.value), Some("5".into()));
 }
 
-/// Each of three distant nodes has clients that add to, write and read one key. The writes and reads have only a few round trips.
+/// Each of three distant nodes has clients that add to, write and read one key. The writes and reads are plain, and have only a few round trips.
 #[cfg(test)]
 pub(crate) fn hot_key_has_short_timeouts(cluster: &mut Scripted) {
     use std::time::Duration;
@@ -299,8 +335,9 @@ pub(crate) fn hot_key_has_short_timeouts(cluster: &mut Scripted) {
             cluster.world.submit(node, Command::Update(UpdateCommand::add(key(), 1)));
             for mut command in [Command::Write(write("5")), Command::Read(ReadCommand::new(key()))]
             {
-                command.options_mut().expect("it has options").timeout =
-                    Some(Duration::from_millis(timeout_ms));
+                let options = command.options_mut().expect("it has options");
+                options.timeout = Some(Duration::from_millis(timeout_ms));
+                options.consistency = Some(quorate_node::Consistency::Plain);
                 cluster.world.run_for(Duration::from_millis(13));
                 requests.push(cluster.world.submit(node, command));
             }

@@ -204,7 +204,7 @@ fn a_node_with_a_hung_disk_coordinates_sloppy_writes() {
     let mut world = cluster(6, 0);
     [4, 5].into_iter().for_each(|node| world.end(node, Loss::Process));
     world.run_for(5 * SECOND);
-    let command = |number| new_key_write(number, None);
+    let command = |number| new_key_write(number, Some(Consistency::Plain));
     run_clients(&mut world, &[0, 0, 0], command, |world| world.hang_disk(0, 10 * SECOND));
 }
 

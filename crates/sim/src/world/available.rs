@@ -8,7 +8,6 @@ mod activity;
 mod causes;
 mod clocks;
 mod failures;
-mod fallbacks;
 mod pubsub;
 mod quorums;
 mod sites;
@@ -18,7 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_node::{
     Command, Consistency, Input, Level, NoSpace, Node, NotReady, PeerRequest, PeerResponse,
-    Refusal, Rejection, Reply, Scope, internal::HistoryResponse, internal::ReadyFor,
+    Refusal, Rejection, Reply, RequestOptions, Scope, internal::HistoryResponse,
+    internal::ReadyFor,
 };
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId, Version};
@@ -69,8 +69,6 @@ struct Request {
     is_atomic: bool,
     /// Whether it may need disk space. Reads and deletes never do.
     may_grow: bool,
-    /// Whether it is atomic unless it falls back.
-    is_default: bool,
     /// Whether its node has sent a plain write of its key since it began.
     has_plain_write: bool,
     /// Whether it is an update or a conditional write.
@@ -99,7 +97,7 @@ impl Request {
         self.start_us.saturating_sub(LEAD_US)
     }
 
-    /// Whether it is a write that has not been atomic, or has given that up.
+    /// Whether it is a write that is not atomic.
     const fn is_plain_write(&self) -> bool {
         self.is_write && !self.is_atomic && (self.has_plain_write || self.has_context)
     }
@@ -206,9 +204,13 @@ impl World {
         let mut nodes = (0..self.machines.len()).filter_map(|it| self.node(it));
         let earlier = self.availability.open.values().filter(|it| it.key.as_ref() == key);
         let at_node = self.availability.open.values().filter(|it| it.node == number);
-        let is_atomic = is_update || options.consistency == Some(Consistency::Atomic);
         let is_write = matches!(command.scope(), Scope::WriteKey(_));
         let needed = if is_write { quorum.w() } else { quorum.r() };
+        let is_default = !has_context
+            && key.is_some()
+            && !matches!(command, Command::Read(read) if read.siblings)
+            && self.is_default(node, options, needed);
+        let is_atomic = is_update || is_default || options.consistency == Some(Consistency::Atomic);
         let request = Request {
             node: number,
             key: key.cloned(),
@@ -225,10 +227,6 @@ impl World {
                 _ => is_update,
             },
             is_update,
-            is_default: !is_atomic
-                && !has_context
-                && key.is_some()
-                && self.is_default(node, options, needed),
             has_plain_write: false,
             meets_locks: key.map_or(is_update, |key| {
                 is_atomic && (self.availability.has_transactions(key) || collections::is_key(key))
@@ -248,6 +246,21 @@ impl World {
         }
         self.availability.open.insert(id, request);
         self.availability.note_transaction(id, command);
+    }
+
+    /// Whether a read or an unconditional write with these options, which needs this many replicas, is atomic by default.
+    fn is_default(&self, node: &Node, options: &RequestOptions, needed: usize) -> bool {
+        let asks_for_it = match options.consistency {
+            None => !self.config.requests.is_plain_by_default && options.sloppy != Some(true),
+            consistency => consistency == Some(Consistency::Quorum),
+        };
+        asks_for_it
+            && needed > node.rules().settings().quorum.n() / 2
+            && node.level() >= Level::PENDING_WRITES
+    }
+
+    fn is_half_over(&self, request: &Request) -> bool {
+        self.now_us - request.start_us >= self.timeout_us() / 2
     }
 
     /// Checks the end of a command.
@@ -344,9 +357,7 @@ impl World {
         } else if reached == Reached::WithFallbacks {
             self.coverage.count("available: writes among them that need a fallback");
         }
-        let Some(failure) = self.failure(request, reached, reply) else {
-            return self.check_fallback(id, request, reached, reply);
-        };
+        let Some(failure) = self.failure(request, reached, reply) else { return };
         let exception = failure.exception().or_else(|| self.exception_behind_locks(request, reply));
         self.excuse_or_break(exception, || {
             let (node, reply) = (name(request.node), describe_reply(reply));

@@ -139,6 +139,9 @@ fn requests_with_a_majority_are_atomic_from_level_7_unless_they_are_plain() {
         (with(None, 1), [false, false, false]),
         (with(None, 2), [true, false, false]),
         (with(Some(Consistency::Plain), 3), [false, false, false]),
+        (with(Some(Consistency::Eventual), 2), [false, false, false]),
+        (RequestOptions { sloppy: Some(true), ..with(None, 2) }, [false, false, false]),
+        (RequestOptions { sloppy: Some(false), ..with(None, 2) }, [true, false, false]),
         (with(Some(Consistency::Quorum), 2), [true, true, false]),
         (with(Some(Consistency::Atomic), 2), [true, true, true]),
     ] {
@@ -206,7 +209,6 @@ fn an_atomic_default_applies_at_every_level_unless_a_request_names_a_weaker_mode
                 let expected = (mode, Quorum::new(3, r, w, sloppy).unwrap());
                 assert_eq!((request.mode, request.quorum), expected, "{options:?}");
             }
-            assert!(!rules.may_read_fall_back(&options));
         }
     }
 }

@@ -510,32 +510,23 @@ fn a_plain_write_overtakes_rounds_whose_versions_are_ahead_of_the_time() {
 }
 
 #[test]
-fn a_default_write_without_a_majority_waits_for_a_second_holder_but_does_not_need_it() {
-    for (mode, holders) in [
-        (Mode::Plain, vec![("n1", stored())]),
-        (Mode::Fallback, vec![("n1", stored()), ("n3", stored())]),
-        (Mode::Fallback, vec![("n1", stored()), ("n3", Err(Failure::Unknown))]),
-    ] {
-        let mut surroundings = Surroundings::new(5);
-        surroundings.enable_pending_writes();
-        let quorum = Quorum::new(5, 2, 2, true).unwrap();
-        let body = KeyRequest { quorum, mode, ..request(Action::Delete) };
-        let mut coordinator = start(&mut surroundings, body);
-        let (write, _) = (only(coordinator.direct.write_ids()), surroundings.requests());
-        for from in ["n3", "n4"].map(id) {
-            let cx = &mut surroundings.context();
-            coordinator.write_responded(write, from, Round::First, stored(), cx);
-        }
-        for (holder, response) in holders {
-            let requests = surroundings.requests();
-            let [(to, PeerRequest::Put { hint_for, .. })] = requests[..] else {
-                panic!("{requests:?}")
-            };
-            assert_eq!((to, hint_for), (id(holder), Some(NodeId::of_pending_writes())));
-            let waiter = Waiter::Direct(DirectCall::PendingWrite { id: write });
-            coordinator.respond(waiter, to, response, &mut surroundings.context());
-        }
-        assert!(matches!(reply(&mut surroundings), Some(Reply::Written(_))));
-        assert_eq!(coordinator.pending_write_counts(surroundings.now.instant).unprotected, 0);
+fn a_write_without_a_majority_waits_until_a_node_holds_it_as_a_pending_write() {
+    let mut surroundings = Surroundings::new(5);
+    surroundings.enable_pending_writes();
+    let quorum = Quorum::new(5, 2, 2, true).unwrap();
+    let mut coordinator =
+        start(&mut surroundings, KeyRequest { quorum, ..request(Action::Delete) });
+    let write = only(coordinator.direct.write_ids());
+    surroundings.requests();
+    for from in ["n3", "n4"].map(id) {
+        let cx = &mut surroundings.context();
+        coordinator.write_responded(write, from, Round::First, stored(), cx);
     }
+    let requests = surroundings.requests();
+    let [(to, PeerRequest::Put { hint_for, .. })] = requests[..] else { panic!("{requests:?}") };
+    assert_eq!((to, hint_for), (id("n1"), Some(NodeId::of_pending_writes())));
+    let waiter = Waiter::Direct(DirectCall::PendingWrite { id: write });
+    coordinator.respond(waiter, to, stored(), &mut surroundings.context());
+    assert!(matches!(reply(&mut surroundings), Some(Reply::Written(_))));
+    assert_eq!(coordinator.pending_write_counts(surroundings.now.instant).unprotected, 0);
 }

@@ -11,7 +11,7 @@ use crate::{
     KeyAction, KeyOperation, PeerRequest, PeerResponse,
     context::{Context, waiters::DirectCall},
     request::{
-        header::{ClientOperation, Earlier, Header, Mode},
+        header::{ClientOperation, Earlier},
         participants::exceeds_majority,
     },
 };
@@ -85,7 +85,7 @@ impl Write {
                 PeerRequest::Announce { key, timestamp: self.record.version.timestamp }
             }
             Entry::MaybeContended => PeerRequest::VersionOrContended { key },
-            Entry::New | Entry::Declined | Entry::Repeated { .. } => PeerRequest::Version { key },
+            Entry::New | Entry::Declined | Entry::Repeated => PeerRequest::Version { key },
         }
     }
 
@@ -93,11 +93,8 @@ impl Write {
         let (written, media_type) = self.record.into_written();
         let action =
             written.value.map_or(KeyAction::Delete, |value| KeyAction::Put { value, media_type });
-        // Whether a default write falls back depends on its whole timeout.
-        let began =
-            if self.header.mode == Mode::Default { self.first_began } else { self.header.began };
         Box::new(ClientOperation {
-            header: Header { began, ..self.header },
+            header: self.header,
             operation: KeyOperation { expires_ms: written.expires_ms, ..KeyOperation::new(action) },
             wait_for_owners: self.wait_for_owners,
         })

@@ -2,8 +2,6 @@
 //!
 //! A round that does not see the write can store the previous value again, under a greater version. The pending write outlasts that,
 //! and is [delivered](crate::rounds::delivery) once a majority is up. Usually further owners respond first, and it is dropped.
-//!
-//! A default write gets a second holder in another failure domain, if one is available.
 
 use std::{collections::BTreeSet, time::Instant};
 
@@ -17,7 +15,6 @@ use crate::{
     context::{Context, waiters::DirectCall},
     direct::max_wait_for_node,
     request::{
-        header::{Header, Mode},
         participants::{majorities, participants},
         report::Report,
     },
@@ -34,8 +31,6 @@ pub(super) struct Unconfirmed {
     receipt: Option<PutReceipt<NodeId, Version>>,
     /// The nodes that were asked to hold it.
     holders: Vec<NodeId>,
-    /// Whether one of them holds it, and the last was asked for a second copy.
-    is_held: bool,
 }
 
 /// The writes that were acknowledged without a majority, and that no node keeps.
@@ -78,11 +73,8 @@ impl Direct {
         if is_safe {
             return self.write_succeeded(id, write, receipt, cx);
         }
-        write.unconfirmed = Some(Box::new(Unconfirmed {
-            receipt: Some(receipt),
-            holders: Vec::new(),
-            is_held: false,
-        }));
+        write.unconfirmed =
+            Some(Box::new(Unconfirmed { receipt: Some(receipt), holders: Vec::new() }));
         self.ask_next_holder(id, write, cx);
     }
 
@@ -102,23 +94,16 @@ impl Direct {
             return;
         }
         let mut write = self.writes.remove(&id).expect("it was found");
-        let unconfirmed = write.unconfirmed.as_mut().expect("it awaits a holder");
         match response.as_ref().map(PeerResponse::counted) {
-            _ if unconfirmed.is_held => self.release_reply(id, &mut write, cx),
             Some(PeerResponse::Put(PutOutcome::Stored | PutOutcome::Superseded(_))) => {
-                unconfirmed.is_held = true;
-                match unconfirmed.second_holder(from, &write.header, cx) {
-                    Some(holder) => write.ask_holder(id, holder, cx),
-                    None => self.release_reply(id, &mut write, cx),
-                }
+                self.release_reply(id, &mut write, cx);
             }
             // The holder has promised that no older write can appear, so tombstones above this one may already be purged.
             Some(&PeerResponse::Put(PutOutcome::Below(floor)))
                 if cx.observe_version(floor).is_ok() =>
             {
                 write.release(id, cx);
-                let write = write.into_operation();
-                return self.events.push_back(Event::Repeat { write, is_in_doubt: true });
+                return self.events.push_back(Event::Repeat(write.into_operation()));
             }
             _ => self.ask_next_holder(id, &mut write, cx),
         }
@@ -133,7 +118,7 @@ impl Direct {
         cx: &mut Context<'_>,
     ) {
         if let Some(unconfirmed) = write.unconfirmed.as_mut().filter(|it| it.receipt.is_some()) {
-            (unconfirmed.holders, unconfirmed.is_held) = (Vec::new(), false);
+            unconfirmed.holders.clear();
             self.ask_next_holder(id, write, cx);
         }
     }
@@ -191,17 +176,6 @@ impl Unconfirmed {
         self.candidates(cx).min_by_key(|it| {
             (is_stalled(*it), *it != cx.id, !acks.contains(it), cx.distances.to(*it), *it)
         })
-    }
-
-    /// A node that has acknowledged a default write, and does not fail together with its `first` holder. The copies that count toward
-    /// W are not enough to survive the loss of that holder, because a round can supersede them all.
-    fn second_holder(&self, first: NodeId, header: &Header, cx: &Context<'_>) -> Option<NodeId> {
-        let is_default = matches!(header.mode, Mode::Default | Mode::Fallback);
-        let acks = &self.receipt.as_ref().filter(|_| is_default)?.acks;
-        self.candidates(cx)
-            .filter(|it| acks.contains(it) && cx.ring.count_domains([first, *it]) == 2)
-            // A fallback needs its room for hints.
-            .min_by_key(|it| (!cx.owns(*it, &header.key), cx.distances.to(*it), *it))
     }
 
     /// The nodes that can hold the write, and have not been asked to.

@@ -1,7 +1,7 @@
 //! Sends the outcome of an operation to its sender.
 
 use quorate_quorum::{GetError, GetReceipt, Outcome, PutError, PutReceipt, Round};
-use quorate_record::{Key, NodeId, Record, Version};
+use quorate_record::{NodeId, Record, Version};
 
 use super::{Event, Forwarder, in_doubt::may_learn_more, take_back::SLOW_ROUND_TRIPS};
 use crate::{
@@ -10,10 +10,7 @@ use crate::{
     context::{Context, pages::PageFault},
     direct::{ExtraOwners, PlainRetry, WrittenInRound},
     request::{
-        fallback::Fallback,
-        header::{ClientOperation, Mode},
-        report::Report,
-        steps::outcome_of_round,
+        header::ClientOperation, plain_rounds::BeforeRound, report::Report, steps::outcome_of_round,
     },
     rounds::{
         pending::{PendingOperation, Sender},
@@ -37,11 +34,11 @@ impl Forwarder {
         let has_less_doubt = self.taken_back.clear_doubts(&mut pending.retry);
         let may_retry = may_learn_more(&outcome, pending.retry.commit_time.unwrap_or_default());
         let outcome = pending.final_outcome(outcome, cx);
-        let is_default =
-            pending.client_request().is_some_and(|it| self.fallbacks.contains_key(&it));
+        let before = pending.client_request().and_then(|it| self.before_rounds.get(&it));
+        let is_plain_write = matches!(before, Some(BeforeRound::PlainWrite { .. }));
         let pending = match &outcome {
             Ok(OperationOutcome::Failed { failure, .. })
-                if is_default
+                if is_plain_write
                     && failure.lacks_only_version()
                     && cx.now.instant < pending.deadline =>
             {
@@ -68,7 +65,7 @@ impl Forwarder {
         }
     }
 
-    /// Replies to a client, or lets a default request fall back.
+    /// Replies to a client, or lets a plain request continue without its round.
     fn reply(
         &mut self,
         request: u64,
@@ -76,14 +73,18 @@ impl Forwarder {
         outcome: Result<OperationOutcome, Refusal>,
         cx: &mut Context<'_>,
     ) {
-        let (fallback, extra) =
-            (self.fallbacks.remove(&request), self.extra_owners.remove(&request));
+        let extra = self.extra_owners.remove(&request);
         let is_decided = matches!(outcome, Ok(OperationOutcome::Decided { .. }));
-        let fallback = match fallback {
-            Some(fallback) if !is_decided => {
-                return self.events.push_back(fall_back(request, fallback, pending, &outcome));
+        let before = match self.before_rounds.remove(&request) {
+            Some(BeforeRound::Read { first, is_plain: true }) if !is_decided => {
+                return self.events.push_back(Event::ReadUnrepaired { request, reply: first });
             }
-            fallback => fallback,
+            Some(BeforeRound::PlainWrite { header, wait_for_owners }) if !is_decided => {
+                let write =
+                    ClientOperation { header, operation: pending.operation, wait_for_owners };
+                return self.events.push_back(Event::RepeatWrite(Box::new(write)));
+            }
+            before => before,
         };
         self.report_latency(&pending, &outcome, cx);
         let mut reply = match (outcome, pending.retry.obstacle) {
@@ -96,12 +97,15 @@ impl Forwarder {
             (Err(why), _) => why.into(),
         };
         let repair = extra.as_ref().and_then(|_| as_repair(&reply));
-        if let Some(fallback) = &fallback {
-            self.complete_receipt(&mut reply, fallback, &pending.key, cx);
+        if let Reply::Read(read) = &mut reply
+            && let Some(BeforeRound::Read { first, .. }) = &before
+            && let Reply::Read(first) = &**first
+        {
+            add_responses(&mut read.receipt, &first.receipt, |it| cx.owns(it, &pending.key));
         }
         match (reply, extra) {
             (Reply::Written(written), Some(extra)) => {
-                let write = written_in_round(request, pending, written, extra, fallback);
+                let write = written_in_round(request, pending, written, extra, before);
                 self.events.push_back(Event::NeedsMoreOwners(Box::new(write)));
             }
             (Reply::Read(read), Some(extra)) => match repair.filter(|_| !read.receipt.sloppy) {
@@ -136,48 +140,6 @@ impl Forwarder {
             _ => {}
         }
     }
-
-    /// Adds what has happened before the round to the receipt of a default request.
-    fn complete_receipt(
-        &mut self,
-        reply: &mut Reply,
-        fallback: &Fallback,
-        key: &Key,
-        cx: &Context<'_>,
-    ) {
-        match (reply, fallback) {
-            (Reply::Read(read), Fallback::Read(first)) => {
-                if let Reply::Read(first) = &**first {
-                    add_responses(&mut read.receipt, &first.receipt, |it| cx.owns(it, key));
-                }
-            }
-            (Reply::Written(written), Fallback::Write { header, .. })
-                if header.mode == Mode::Fallback =>
-            {
-                written.receipt.sloppy = true;
-                self.fallbacks_in_rounds += 1;
-            }
-            _ => {}
-        }
-    }
-}
-
-/// Continues a default request whose round has failed.
-fn fall_back(
-    request: u64,
-    fallback: Fallback,
-    pending: PendingOperation,
-    outcome: &Result<OperationOutcome, Refusal>,
-) -> Event {
-    match fallback {
-        Fallback::Read(reply) => Event::ReadFallsBack { request, reply },
-        Fallback::Write { header, wait_for_owners } => {
-            // A write that is not atomic was sent before its round.
-            let is_in_doubt = !header.mode.is_atomic() || is_indeterminate(outcome);
-            let write = ClientOperation { header, operation: pending.operation, wait_for_owners };
-            Event::WriteFallsBack { write: Box::new(write), is_in_doubt }
-        }
-    }
 }
 
 /// A write that needs more owners than the majority of its round.
@@ -186,24 +148,24 @@ fn written_in_round(
     pending: PendingOperation,
     written: WriteReply,
     extra: ExtraOwners,
-    fallback: Option<Fallback>,
+    before: Option<BeforeRound>,
 ) -> WrittenInRound {
     let PendingOperation { key, operation, deadline: at, .. } = pending;
-    let Some(Fallback::Write { header, wait_for_owners }) = fallback else {
+    let Some(BeforeRound::PlainWrite { header, wait_for_owners }) = before else {
         return WrittenInRound {
             request,
             key,
             written,
             extra,
             deadline: at,
-            fallback: None,
+            retry: None,
             read: None,
         };
     };
     let (deadline, may_retry) = (header.deadline, extra.is_unmet() && header.quorum.sloppy());
     let write = ClientOperation { header, operation, wait_for_owners };
-    let fallback = may_retry.then(|| PlainRetry { at, write: Box::new(write) });
-    WrittenInRound { request, key, written, extra, deadline, fallback, read: None }
+    let retry = may_retry.then(|| PlainRetry { at, write: Box::new(write) });
+    WrittenInRound { request, key, written, extra, deadline, retry, read: None }
 }
 
 /// The record that a round has read, as a write that its majority has acknowledged. A round cannot store a sibling set again.
@@ -222,10 +184,6 @@ fn round_receipt(
 ) -> PutReceipt<NodeId, Version> {
     let (hinted, lacking) = (Vec::new(), Vec::new());
     PutReceipt { version, w, n, acks, hinted, sloppy: false, lacking, round: Round::First }
-}
-
-fn is_indeterminate(outcome: &Result<OperationOutcome, Refusal>) -> bool {
-    matches!(outcome, Ok(OperationOutcome::Failed { failure, .. }) if failure.error.outcome() == Outcome::Indeterminate)
 }
 
 /// Adds the nodes that have responded to a read before its round, if it needs more than the round's majority.

@@ -1,23 +1,23 @@
 //! Requests in all modes on the keys of transactions, and the guarantee that holds between them (`docs/design/rounds.md`).
 //!
-//! 1. A default request is linearizable together with atomic ones, unless its receipt is sloppy. The [search](super::search) checks
+//! 1. A default request is linearizable together with atomic ones. The [search](super::search) checks
 //!    that, and lets a plain write take effect late, twice or never.
 //! 2. An acknowledged write is replaced only by a write with a later version: [`check_versions_rise`] and [`check_last_writes`].
 //! 3. No write loses to one that was acknowledged before it began. [`check_real_time`] uses only values and times for that.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use quorate_node::{Consistency, Replicas, Reply, RequestOptions};
+use quorate_node::{Consistency, Replicas, RequestOptions};
 use quorate_record::Version;
 
 use super::history::{Call, Expected, Item, KEYS, Op, Seen, Told};
-use crate::{NoReply, Random, World, options, world::dates::UPDATE_BACKDATING_US};
+use crate::{Random, World, options, world::dates::UPDATE_BACKDATING_US};
 
 /// What a client may expect of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     Atomic,
-    /// Atomic, unless the reply says otherwise.
+    /// Atomic, without asking for it.
     Default,
     Plain,
     /// A node may not keep the write until a majority has it, because the upgrade is not finished.
@@ -40,7 +40,11 @@ impl Mode {
                 quorum(Replicas::Count(1));
                 Self::Plain
             }
-            (true, 4..6) => {
+            (true, 4) => {
+                options.sloppy = Some(true);
+                Self::Plain
+            }
+            (true, 5) => {
                 options.consistency = Some(Consistency::Plain);
                 Self::Plain
             }
@@ -59,17 +63,11 @@ impl Mode {
             }
             (false, _) => Self::Default,
         };
+        // It would make the request plain.
+        if mode == Self::Default {
+            options.sloppy.take_if(|sloppy| *sloppy);
+        }
         (mode, options)
-    }
-
-    /// The mode in which a request has run, as far as its client can tell.
-    pub(super) fn after(self, reply: &Result<Reply, NoReply>) -> Self {
-        let is_strict = match reply {
-            Ok(Reply::Read(read)) => !read.receipt.sloppy,
-            Ok(Reply::Written(written)) => !written.receipt.sloppy,
-            _ => false,
-        };
-        if self == Self::Default && !is_strict { Self::Plain } else { self }
     }
 
     pub(super) const fn is_linearizable(self) -> bool {

@@ -2,7 +2,7 @@
 
 use quorate_node::ClockStatus;
 
-use super::{Request, World, quorums::Reached};
+use super::{Request, World};
 use crate::{exceptions::Clocks, world::clocks::NOTICED_WITHIN_US};
 
 /// Smaller changes of a clock are not recorded.
@@ -80,15 +80,6 @@ impl World {
         move |node| self.rejects_version(node, highest_ms, since_us)
     }
 
-    /// Whether so many owners reject the versions of a request's own node that it needs fallbacks, which an atomic write cannot use.
-    pub(super) fn is_ahead_of_owners(&self, request: &Request) -> bool {
-        let since_us = request.start_us.saturating_sub(NOTICED_WITHIN_US);
-        self.range(request.node, |it| it.version_ms, since_us).is_some_and(|(_, version_ms)| {
-            let rejects = |node| self.rejects_version(node, version_ms, since_us);
-            needs_fallbacks(self.healthy_quorum(request, &rejects))
-        })
-    }
-
     /// Whether the recent versions of a node are too far ahead for any node.
     pub(super) fn has_rejected_versions(&self, node: usize) -> bool {
         let since_us = self.now_us.saturating_sub(NOTICED_WITHIN_US);
@@ -131,20 +122,5 @@ impl World {
         let readings = self.availability.nodes.get(&node)?.clock.0.iter().rev();
         let readings = readings.take_while(|it| it.until_us >= since_us).map(clock);
         readings.clone().min().zip(readings.max())
-    }
-}
-
-const fn needs_fallbacks(accepting: Option<Reached>) -> bool {
-    matches!(accepting, Some(Reached::WithFallbacks))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn clocks_excuse_no_fallback_while_enough_owners_accept_the_versions() {
-        assert!(!needs_fallbacks(Some(Reached::Owners)));
-        assert!(needs_fallbacks(Some(Reached::WithFallbacks)));
     }
 }

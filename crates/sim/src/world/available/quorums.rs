@@ -72,7 +72,9 @@ impl World {
         // Only an owner can add a value to a sibling set, and no fallback stands in for one that is suspended or lost.
         let is_sloppy = request.is_write && quorum.sloppy() && (usable > 0 || !request.has_context);
         let document = self.epoch(epoch);
+        // Fallbacks count only above the majority of an atomic write.
         (is_sloppy
+            && (!request.is_atomic || usable > owners.len() / 2)
             && self.is_healthy(request.node, request.since_us())
             && owners.iter().filter(|it| has_place(document, **it)).count() >= needed
             && usable + self.fallbacks(epoch, key, &owners, is_usable) >= needed)

@@ -1,23 +1,14 @@
-//! Decides when a default request gives up atomicity, so that it succeeds wherever a plain one would (`docs/design/rounds.md`).
+//! Limits the time that a plain request spends in a round (`docs/design/rounds.md`).
 //!
-//! | The atomic attempt | The request |
-//! |---|---|
-//! | cannot succeed, because owners are down or the timeout allows only one round trip | starts as a plain write |
-//! | gets too few versions | starts again as a plain write |
-//! | has sent its record, and too few owners store it | counts the hints of fallbacks |
-//! | is a write that fails in a round, or is still waiting when only the time for a plain write is left | starts again as a plain write |
-//! | is a read whose write-back or round fails, or has too little time | returns what its first responses have shown |
+//! A plain request joins the rounds of its key if their promises keep rejecting its write, or its blocking read repair. It must not
+//! fail because of them. So its round ends early enough for a write to start again, and for a read to return its first responses.
 
 use std::time::{Duration, Instant};
 
 use quorate_quorum::Quorum;
 use quorate_record::Key;
 
-use super::{
-    KeyRequest,
-    header::{Header, Mode},
-    participants::participants,
-};
+use super::header::Header;
 use crate::{
     Reply,
     context::{Context, quorums::Resize},
@@ -35,36 +26,24 @@ const SLOW_ROUND: f64 = 5.5;
 /// With a shorter timeout, a write would often get through neither its round nor the plain write that follows.
 const MIN_TIMEOUT_FOR_ROUND: f64 = 7.0;
 
-/// How a default request continues if its round fails.
+/// What a client's request needs again once its round has ended.
 #[derive(Debug)]
-pub(crate) enum Fallback {
-    /// With this reply.
-    Read(Box<Reply>),
-    /// As a plain write with this header.
-    Write { header: Header, wait_for_owners: bool },
+pub(crate) enum BeforeRound {
+    /// The reply from the first responses of a read. A plain read returns it if the round fails.
+    Read { first: Box<Reply>, is_plain: bool },
+    /// A plain write, which starts again if the round fails.
+    PlainWrite { header: Header, wait_for_owners: bool },
 }
 
-impl Fallback {
+impl BeforeRound {
     pub(crate) fn resize(&mut self, resize: Resize) {
-        if let Self::Write { header, .. } = self {
+        if let Self::PlainWrite { header, .. } = self {
             header.quorum = resize.quorum(header.quorum);
         }
     }
 }
 
-/// Whether a default write should not even try to be atomic.
-pub(crate) fn skips_atomic_write(header: &Header, cx: &Context<'_>) -> bool {
-    header.mode == Mode::Default
-        && (header.time_left(cx.now.instant) < two_round_trips(&header.key, header.quorum, cx)
-            || needs_fallbacks(header, cx))
-}
-
-/// Whether a default write has too little time for its two round trips.
-pub(crate) fn lacks_time(write: &KeyRequest, cx: &Context<'_>) -> bool {
-    write.mode == Mode::Default && write.timeout < two_round_trips(&write.key, write.quorum, cx)
-}
-
-/// When the round of a default write must have ended, so that a plain write can follow; `None` if it has no chance by then.
+/// When the round of a plain write must have ended, so that the write can start again; `None` if it has no chance by then.
 pub(crate) fn write_round_deadline(header: &Header, cx: &Context<'_>) -> Option<Instant> {
     let (timeout, round_trip) = (header.timeout(), round_trip(&header.key, header.quorum, cx));
     let time = |round_trips| round_trip.mul_f64(round_trips);
@@ -76,22 +55,12 @@ pub(crate) fn write_round_deadline(header: &Header, cx: &Context<'_>) -> Option<
         .then_some(deadline)
 }
 
-/// When the round of a default read must have ended, which leaves time for the way to the client; `None` if it has no chance by then.
+/// When the round of a plain read must have ended, which leaves time for the way to the client; `None` if it has no chance by then.
 /// Its promises would only reject the plain writes of the key.
 pub(crate) fn read_round_deadline(header: &Header, cx: &Context<'_>) -> Option<Instant> {
     let deadline = header.deadline - header.timeout() / 8;
     (cx.now.instant + two_round_trips(&header.key, header.quorum, cx) < deadline)
         .then_some(deadline)
-}
-
-/// Whether too many owners are marked down, and other nodes can stand in for them.
-fn needs_fallbacks(header: &Header, cx: &Context<'_>) -> bool {
-    if !header.quorum.sloppy() {
-        return false;
-    }
-    let nodes = participants(&header.key, header.quorum, true, cx);
-    let is_up = |node: &_| !cx.is_marked_down(*node);
-    !nodes.has_write_quorum(is_up) && nodes.fallbacks().iter().any(is_up)
 }
 
 fn two_round_trips(key: &Key, quorum: Quorum, cx: &Context<'_>) -> Duration {
