@@ -978,12 +978,13 @@ paths:
         - {name: add, in: query, description: Comma-separated ids of nodes to add., schema: {type: string}}
         - {name: remove, in: query, description: Comma-separated ids of nodes to remove., schema: {type: string}}
         - {name: lost, in: query, description: Comma-separated ids of nodes to remove whose data is lost., schema: {type: string}}
+        - {name: accept, in: query, description: Proceed although a node in `lost` still responds., schema: {type: string, enum: [running-node]}}
         - {name: weight, in: query, description: "New weights, like `n1=2,n4=1`.", schema: {type: string}}
         - {name: zone, in: query, description: "New zones, like `n1=a,n4=b`.", schema: {type: string}}
         - {name: spread_zones, in: query, description: Spread replicas evenly over the zones., schema: {$ref: "#/components/schemas/Flag"}}
         - {name: groups, in: query, description: Whether the new layout has replica groups., schema: {$ref: "#/components/schemas/Flag"}}
         - {name: group, in: query, description: "The groups of some nodes, like `n1=g1,n4=g2`.", schema: {type: string}}
-        - {name: n, in: query, description: The replication factor., schema: {type: integer, minimum: 1}}
+        - {name: n, in: query, description: "The replication factor. If every node has all keys, it rises with the number of nodes by default, up to 3.", schema: {type: integer, minimum: 1}}
         - {name: r, in: query, description: The read quorum., schema: {type: integer, minimum: 1}}
         - {name: w, in: query, description: The write quorum., schema: {type: integer, minimum: 1}}
         - {name: force, in: query, description: Proceed although a majority of the nodes or of some keys' owners is permanently lost., schema: {$ref: "#/components/schemas/Flag"}}

@@ -174,6 +174,8 @@ pub struct NodeChanges {
     pub remove: Vec<NodeId>,
     /// The nodes to remove whose data is permanently lost.
     pub lost: Vec<NodeId>,
+    /// Whether a node in `lost` may still respond. Otherwise such a change is rejected.
+    pub accepts_running_node: bool,
     /// The new weight of each node whose weight changes.
     pub weights: Vec<(NodeId, f64)>,
     /// The new zone of each node whose zone changes. An empty string clears the zone.
@@ -185,7 +187,7 @@ pub struct NodeChanges {
     /// The replica groups of these nodes. Those of the other nodes are chosen automatically.
     pub groups: Vec<(NodeId, String)>,
     /// The new replication factor: the number of nodes that own each key. `None` leaves it
-    /// unchanged.
+    /// unchanged, unless every node has all keys: then it rises with the number of nodes, up to 3.
     pub n: Option<usize>,
     /// The new read quorum. Defaults to a majority if only `n` changes.
     pub r: Option<usize>,

@@ -317,26 +317,42 @@ pub(super) async fn execute(service: &Service, command: Command) -> Result<Reply
 }
 
 fn node_changes(query: &str) -> Result<NodeChanges, Problem> {
-    let [epoch, add, remove, lost, weight, zone, spread, groups, group, n, r, w, force, plan] =
-        params::named(
-            query,
-            [
-                "epoch",
-                "add",
-                "remove",
-                "lost",
-                "weight",
-                "zone",
-                "spread_zones",
-                "groups",
-                "group",
-                "n",
-                "r",
-                "w",
-                "force",
-                "plan",
-            ],
-        )?;
+    let [
+        epoch,
+        add,
+        remove,
+        lost,
+        weight,
+        zone,
+        spread,
+        groups,
+        group,
+        n,
+        r,
+        w,
+        force,
+        plan,
+        accept,
+    ] = params::named(
+        query,
+        [
+            "epoch",
+            "add",
+            "remove",
+            "lost",
+            "weight",
+            "zone",
+            "spread_zones",
+            "groups",
+            "group",
+            "n",
+            "r",
+            "w",
+            "force",
+            "plan",
+            "accept",
+        ],
+    )?;
     let size = |name, value: Option<Vec<u8>>| {
         let size = |text: Vec<u8>| number(&text).and_then(|size| usize::try_from(size).ok());
         let size = value.map(|text| size(text).ok_or_else(|| Problem::bad(name, "not a number")));
@@ -370,11 +386,15 @@ fn node_changes(query: &str) -> Result<NodeChanges, Problem> {
             Problem::bad("epoch", "must be the epoch that the change was planned against")
         })
     });
+    if accept.as_deref().is_some_and(|doubt| doubt != b"running-node") {
+        return Err(Problem::bad("accept", "must be running-node"));
+    }
     Ok(NodeChanges {
         on_epoch: on_epoch.transpose()?,
         add: nodes("add", add)?,
         remove: nodes("remove", remove)?,
         lost: nodes("lost", lost)?,
+        accepts_running_node: accept.is_some(),
         weights: weights.collect::<Result<_, _>>()?,
         zones: pairs("zone", zone)?,
         spread_zones: spread.map(|text| params::flag("spread_zones", &text)).transpose()?,

@@ -31,7 +31,7 @@ impl LayoutChange {
         self.of_node(id.as_ref(), |changes, id| changes.remove.push(id))
     }
 
-    /// Removes a node whose data is permanently lost. The change does not wait for it.
+    /// Removes a node whose data is permanently lost. The change does not wait for it, and is rejected if the node still responds.
     pub fn remove_lost_node(self, id: impl AsRef<str>) -> Self {
         self.of_node(id.as_ref(), |changes, id| changes.lost.push(id))
     }
@@ -63,7 +63,9 @@ impl LayoutChange {
         self.of_node(id.as_ref(), |changes, id| changes.groups.push((id, group.into())))
     }
 
-    /// Sets the number of replicas of each key. Adding nodes does not change it. If it changes, R and W default to a majority.
+    /// Sets the number of replicas of each key. If it changes, R and W default to a majority.
+    ///
+    /// Without this call it stays the same, unless every node has all keys: then it rises with the number of nodes, up to 3.
     pub fn with_n(mut self, n: usize) -> Self {
         self.changes.n = Some(n);
         self
