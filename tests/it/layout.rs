@@ -456,7 +456,9 @@ fn two_of_five_nodes_are_given_up_by_force_although_a_majority_is_left() {
     cluster.kill("n3");
     let addr = cluster.node("n1").addr().to_string();
     let give_up = |how| run(&["layout", how, "--yes", "--lost", "n2,n3", "--node", &addr]);
-    assert!(give_up("change").stderr.contains("quorate layout force"));
+    eventually("a change needs force", PATIENCE, || {
+        give_up("change").stderr.contains("quorate layout force")
+    });
     eventually("the change is forced", PATIENCE, || give_up("force").code == Some(0));
     let ended = layout(cluster.node("n1"), &["wait", "--timeout", "1m"]);
     assert!(ended.contains("epoch 2: n1, n4, n5"), "{ended}");

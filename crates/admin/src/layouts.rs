@@ -19,6 +19,8 @@ use crate::{
     pages::View,
 };
 
+/// The replication factor that a growing cluster reaches by default.
+pub(super) const USUAL_COPIES: usize = 3;
 /// The maximum number of addresses listed in a message.
 const MAX_SHOWN: usize = 5;
 /// See [`wire::Vnodes::Notice`].
@@ -70,7 +72,7 @@ pub(crate) fn changed(changes: &NodeChanges, status: &LayoutStatus) -> Result<La
     }
     // After losing a majority, too few nodes may remain for the old replication factor.
     let most = if changes.is_forced { nodes.len().max(1) } else { usize::MAX };
-    let n = changes.n.unwrap_or(before.n()).min(most);
+    let n = changes.n.map_or_else(|| default_copies(before, nodes.len()), Ok)?.min(most);
     if n > nodes.len() {
         return Err(format!(
             "{n} copies of each key need {n} nodes, and there would be {}: add a node first, or lower --n",
@@ -83,6 +85,43 @@ pub(crate) fn changed(changes: &NodeChanges, status: &LayoutStatus) -> Result<La
     let layout = Layout::new(nodes, before.vnodes(), n, r, w).map_err(|error| error.to_string())?;
     let layout = layout.with_spread_zones(changes.spread_zones.unwrap_or(before.spreads_zones()));
     layout.regrouped(before, &grouping(changes)?).map_err(|error| error.to_string())
+}
+
+/// The replication factor for a change to `nodes` nodes that names none.
+///
+/// # Errors
+/// If the data would be spread over more disks with only one copy.
+fn default_copies(before: &Layout, nodes: usize) -> Result<usize, String> {
+    let wanted = nodes.min(USUAL_COPIES);
+    if nodes <= before.nodes().len() || before.n() >= wanted {
+        return Ok(before.n());
+    }
+    match before.n() {
+        // Only the size of the cluster has limited it.
+        n if n == before.nodes().len() => Ok(wanted),
+        1 => Err(format!(
+            "each key would have only one copy, which is lost with its node; add --n {wanted}, or --n 1 to keep one copy"
+        )),
+        n => Ok(n),
+    }
+}
+
+/// Rejects a change that declares a node lost although it responds.
+pub(crate) fn check_lost(
+    changes: &NodeChanges,
+    responds: impl Fn(NodeId) -> bool,
+) -> Result<(), String> {
+    // The node itself checks a forced change, with no exception.
+    if changes.accepts_running_node || changes.is_forced {
+        return Ok(());
+    }
+    match changes.lost.iter().find(|node| responds(**node)) {
+        Some(node) => Err(format!(
+            "{node} is running, and --lost would discard writes that no other node has; use --remove {node} to move its \
+             data instead, or to continue anyway, add --accept running-node"
+        )),
+        None => Ok(()),
+    }
 }
 
 fn grouping(changes: &NodeChanges) -> Result<Grouping, String> {

@@ -21,6 +21,7 @@ use quorate_layout::LayoutChange;
 use quorate_listener::internal::{
     ClientContext, Contention, RedisStatus, Report, SAMPLE_EVERY, merge_tops,
 };
+use quorate_membership::PeerState;
 use quorate_node::{
     Command, Node, NotReady, Refusal, Rejection, Reply, RequestRules, internal::ReadyFor,
 };
@@ -275,6 +276,9 @@ impl ServedNode {
         let (mut plan, moves) = layouts::plan(&status.epoch, &after, &changes.lost, &usages);
         let peers = self.handle.inspect(|node| node.peers().map(|it| (it.id, it.state)).collect());
         plan.warnings = warnings::of_change(&status.epoch, &after, &changes.lost, &peers);
+        // The only member that is not a peer is this node.
+        let responds = |node| peers.get(&node).is_none_or(|state| *state == PeerState::Up);
+        layouts::check_lost(changes, responds)?;
         plan.warnings.extend(warnings::lost_groups(&status.epoch.before, &after, changes));
         if self.config.is_sloppy_by_default() {
             plan.warnings

@@ -7,7 +7,7 @@ use quorate_layout::{Epoch, GroupingError, Layout, Placement};
 use quorate_membership::PeerState;
 use quorate_record::NodeId;
 
-use super::layouts::listed;
+use super::layouts::{USUAL_COPIES, listed};
 
 /// Returns the warnings for a change from `epoch` to `after`. `peers` has the state of every member
 /// except this node.
@@ -59,15 +59,15 @@ fn involved(epoch: &Epoch, after: &Layout, lost: &[NodeId]) -> BTreeSet<NodeId> 
     sources.chain(receivers.iter().copied()).collect()
 }
 
-/// Warns if the cluster grows, but keeps too few copies to survive the loss of a node.
+/// Warns if the cluster grows, but the operator has chosen too few copies to survive the loss of a node.
 fn few_copies(before: &Layout, after: &Layout) -> Option<String> {
-    let (nodes, wanted) = (after.nodes().len(), after.nodes().len().min(3));
+    let (nodes, wanted) = (after.nodes().len(), after.nodes().len().min(USUAL_COPIES));
     let consequence = match after.n() {
         1 => "only one copy, which is lost with its node",
         _ => "only two copies, and atomic requests need both",
     };
     (nodes > before.nodes().len() && after.n() < wanted).then(|| {
-        format!("each key will have {consequence}. Adding nodes does not add copies; use --n {wanted}, now or in a later change")
+        format!("each key will have {consequence}. For more copies, use --n {wanted}, now or in a later change")
     })
 }
 

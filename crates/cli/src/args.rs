@@ -296,7 +296,10 @@ pub(crate) mod tests {
                 .map_or("", |(_, options)| options)
                 .replace("OPERATOR", "NODE client-cert client-key operator-token cluster-secret")
                 .replace("NODE", "node config ca");
-            let expected = if WITHOUT_VARIABLE.contains(&option.to_string().as_str()) {
+            // A variable would accept a doubt for every later command.
+            let expected = if option.long == "accept"
+                || WITHOUT_VARIABLE.contains(&option.to_string().as_str())
+            {
                 None
             } else if general.split(' ').any(|long| long == option.long) {
                 Some(option.general_variable())

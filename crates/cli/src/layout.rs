@@ -22,6 +22,7 @@ use self::plan::{describe, shown};
 use crate::{
     Usage,
     args::{AbortArgs, ChangeArgs, LayoutArgs, LayoutCommand, OperatorArgs, SuspendArgs},
+    doubt::Doubt,
     nodes::{Contact, Finder, Nodes, block_on},
     terminal::{print, reads_yes},
 };
@@ -70,6 +71,9 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
     }
     if is_forced {
         changes += "&force=true";
+    }
+    if args.accept.accepts(Doubt::RunningNode) {
+        changes += "&accept=running-node";
     }
     block_on(async {
         let mut finder = Finder::new(&nodes);

@@ -7,6 +7,7 @@ use quorate_record::NodeId;
 use quorate_server::config::parse_duration;
 
 use super::OperatorArgs;
+use crate::doubt::AcceptArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct GoneArgs {
@@ -66,7 +67,7 @@ pub(crate) struct ChangeArgs {
     /// Nodes to remove. Keep them running until `quorate layout` reports that they can be stopped.
     #[arg(long, env = "QUORATE_REMOVE", value_delimiter = ',', value_name = "IDS")]
     pub(crate) remove: Vec<NodeId>,
-    /// Nodes to remove whose data is permanently lost.
+    /// Nodes to remove whose data is permanently lost. Fails if one of them still responds.
     #[arg(long, env = "QUORATE_LOST", value_delimiter = ',', value_name = "IDS")]
     pub(crate) lost: Vec<NodeId>,
     /// New weights, such as n1=2,n4=0.5.
@@ -90,6 +91,8 @@ pub(crate) struct ChangeArgs {
     #[arg(long, env = "QUORATE_LAYOUT_GROUP", value_delimiter = ',', value_name = "ID=NAME")]
     pub(crate) group: Vec<String>,
     /// The new replication factor. R and W become majorities of it unless they are also given.
+    ///
+    /// Default: unchanged. If every node has all keys, it rises with the number of nodes, up to 3.
     #[arg(long, env = "QUORATE_N", value_name = "COUNT")]
     pub(crate) n: Option<u16>,
     /// The new read quorum.
@@ -106,6 +109,8 @@ pub(crate) struct ChangeArgs {
     /// Each change advances the epoch by two.
     #[arg(long, env = "QUORATE_ON_EPOCH", value_name = "NUMBER")]
     pub(crate) on_epoch: Option<u64>,
+    #[command(flatten)]
+    pub(crate) accept: AcceptArgs,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
 }
