@@ -1,16 +1,10 @@
 //! Restoring one node or a whole cluster from node backups.
 
-use std::{
-    fs,
-    io::{BufRead, BufReader, Write},
-    net::TcpListener,
-    path::PathBuf,
-    process::Command,
-};
+use std::{fs, net::TcpListener, path::PathBuf};
 
 use quorate_tests::{
-    Cluster, Finished, PATIENCE, copy_folder, earlier_release, eventually, program, request_with,
-    run, run_in,
+    Cluster, Finished, PATIENCE, copy_folder, earlier_release, eventually, request_with, run,
+    run_in,
 };
 
 use crate::{
@@ -306,7 +300,7 @@ fn backups_restore_from_and_to_an_earlier_release() {
 
     let lacks_layout = newest_level(cluster.node("n1")) < 4;
     cluster.stop("n1");
-    let warning = restore_with(&cluster, "n1", "monday", &[]).stderr;
+    let warning = restore_with(&cluster, "n1", "monday", &["--cluster=unknown"]).stderr;
     assert_eq!(
         warning.contains("neither the cluster's level nor its layout"),
         lacks_layout,
@@ -402,7 +396,7 @@ fn a_cluster_resumes_after_all_directories_were_replaced() {
 }
 
 #[test]
-fn a_backup_of_an_unexpected_cluster_is_not_restored_and_one_of_an_unknown_cluster_is_questioned() {
+fn a_backup_of_an_unexpected_or_unknown_cluster_is_not_restored() {
     let mut cluster = Cluster::of(3).flag("--new-cluster").lay_out();
     ["n1", "n2"].into_iter().for_each(|id| cluster.spawn(id));
     eventually("n1 is ready", PATIENCE, || cluster.node("n1").is_ready());
@@ -412,23 +406,11 @@ fn a_backup_of_an_unexpected_cluster_is_not_restored_and_one_of_an_unknown_clust
     back_up(&cluster, "n1", "late");
     let id = cluster.node("n1").json("/admin/status")["cluster_id"].take();
     let id = id.as_str().unwrap();
-    let warned = run_in(cluster.folder(), &["restore", "n1-early", "script"], &[]);
-    assert!(
-        warned.code == Some(0) && warned.stderr.contains("does not name its cluster"),
-        "{warned:?}"
-    );
-    for (answer, is_restored) in [("n", false), ("y", true)] {
-        let (mut terminal, inner) = crate::outputs::open_terminal();
-        writeln!(terminal, "{answer}").unwrap();
-        let mut command = Command::new(program());
-        command.env("TERM", "xterm").stderr(inner.try_clone().unwrap());
-        command.args(["restore", "n1-early", answer]).current_dir(cluster.folder()).stdin(inner);
-        let is_success = command.output().unwrap().status.success();
-        assert_eq!([is_success, cluster.folder().join(answer).exists()], [is_restored; 2]);
-        let mut lines = BufReader::new(terminal).lines().map(Result::unwrap);
-        let warning = lines.find(|line| line.contains("warning")).unwrap();
-        assert!(!warning.contains("%warning"), "{warning}");
-    }
+    let restore = ["restore", "n1-early", "accepted", "--accept", "unknown-cluster"];
+    let stopped = run_in(cluster.folder(), &restore[..3], &[]);
+    assert!(stopped.stderr.contains("--accept unknown-cluster"), "{stopped:?}");
+    assert!(stopped.code == Some(1) && !cluster.folder().join("accepted").exists());
+    assert_eq!(run_in(cluster.folder(), &restore, &[]).code, Some(0));
     for (backup, expected, is_restored) in [
         ("n1-early", id, false),
         ("n1-early", "unknown", true),

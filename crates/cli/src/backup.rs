@@ -1,10 +1,6 @@
-use std::{
-    io::{self, IsTerminal},
-    process::ExitCode,
-    sync::Arc,
-};
+use std::{io, process::ExitCode, sync::Arc};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use quorate_client::internal::{BackupReport, from_json};
 use quorate_server::local::{self, RestoredNode};
 use quorate_storage::{RealFs, VerifiedBackup, doctor::ReadOnlyFs, lock_dir_unchanged};
@@ -14,8 +10,9 @@ use crate::{
     Usage,
     args::{BackupArgs, RestoreArgs},
     doctor::{check_new, problems_in, wall_ms},
+    doubt::{AcceptArgs, Doubt},
     nodes::{Nodes, block_on},
-    terminal::{can_rewrite_lines, clear_progress, note, print, reads_yes},
+    terminal::{can_rewrite_lines, clear_progress, note, print},
 };
 
 mod archive_name;
@@ -35,10 +32,6 @@ In a running cluster, the node gets both from its peers. If you are restoring ev
 const ONE_NODE: &str = "\
 note: without --all, this command copies only one node, into that node's own data directory. To back up the whole cluster to a
 local file, use `quorate backup --all FILE`.
-";
-
-const NO_CLUSTER: &str = "\
-warning: this backup does not name its cluster, so its values and deletes spread to any cluster that the node joins.
 ";
 
 const HAS_PAGES: &str = "\
@@ -104,7 +97,7 @@ const fn encryption(recipients: &Recipients) -> &'static str {
 
 /// Runs `quorate restore`: creates a data directory from a backup.
 pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
-    let RestoreArgs { backup_dir, data_dir, id, cluster } = args;
+    let RestoreArgs { backup_dir, data_dir, id, cluster, accept } = args;
     if backup_dir.is_file() {
         let file = backup_dir.display();
         bail!(
@@ -119,7 +112,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     let mut restore = || -> Result<RestoredNode> {
         let backup = VerifiedBackup::open(&ReadOnlyFs, backup_dir, &mut each)?;
         clear_progress();
-        check_cluster(local::internal::cluster_of(&backup), cluster.as_deref())?;
+        check_cluster(local::internal::cluster_of(&backup), cluster.as_deref(), accept)?;
         Ok(local::restore(backup, Arc::new(RealFs), data_dir, *id, wall_ms())?)
     };
     let RestoredNode { store: restored, epoch, cluster_id, .. } =
@@ -154,28 +147,17 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
 }
 
 /// Nodes accept a backup without an id in any cluster, so only the operator can tell that it is the right one.
-fn check_cluster(id: Option<u64>, expected: Option<&str>) -> Result<()> {
+fn check_cluster(id: Option<u64>, expected: Option<&str>, accept: &AcceptArgs) -> Result<()> {
     match (id, expected) {
         (_, Some("unknown")) | (Some(_), None) => Ok(()),
         (Some(id), Some(expected)) if u64::from_str_radix(expected, 16) == Ok(id) => Ok(()),
         (Some(id), Some(expected)) => {
             bail!("it is a backup of cluster {id:016x}, not of {expected}")
         }
-        (None, Some(_)) => bail!(
-            "it does not name its cluster, and its values and deletes would spread to any cluster that the node joins; \
-             if it is the right backup, use `--cluster unknown`"
+        (None, _) => accept.check(
+            Doubt::UnknownCluster,
+            "it does not name its cluster, and its values and deletes would spread to any cluster that the node joins",
         ),
-        (None, None) => {
-            note(NO_CLUSTER);
-            if io::stdin().is_terminal() {
-                note("restore it? [y/N] ");
-                ensure!(
-                    reads_yes()?,
-                    "it was not confirmed; `--cluster unknown` skips the question"
-                );
-            }
-            Ok(())
-        }
     }
 }
 

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_record::NodeId;
 
+use crate::doubt::AcceptArgs;
+
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     /// The backup directory. It is not modified.
@@ -16,8 +18,9 @@ pub(crate) struct RestoreArgs {
     pub(crate) id: Option<NodeId>,
     /// Fail unless the backup is of the cluster with this id.
     ///
-    /// `unknown` accepts any backup, without a question or a warning. Without this option, a backup that names no
-    /// cluster causes a warning, and a question on a terminal.
+    /// `unknown` accepts any backup. A backup that names no cluster needs that value, or --accept unknown-cluster.
     #[arg(long, env = "QUORATE_RESTORE_CLUSTER", value_name = "ID")]
     pub(crate) cluster: Option<String>,
+    #[command(flatten)]
+    pub(crate) accept: AcceptArgs,
 }
