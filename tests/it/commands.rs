@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_tests::{Cluster, Finished, Relay, now, program, root, run, run_in};
+use quorate_tests::{Cluster, Finished, now, program, root, run, run_in};
 
 #[test]
 fn put_get_and_delete_work_at_any_node() {
@@ -46,28 +46,88 @@ fn the_environment_can_name_the_node() {
 }
 
 #[test]
-fn commands_on_many_keys_reject_a_variable_that_contradicts_their_configuration() {
-    let (production, mut rehearsal) = (Cluster::of(1).start(), Cluster::of(1).start());
-    let proxy = Relay::start();
-    proxy.forward_to(production.node("n1").addr());
-    let addr = proxy.addr().to_string();
-    let quorate = |cluster: &Cluster, line: &str| {
-        let args: Vec<_> = line.split(' ').chain(["--config", "nodes.json"]).collect();
-        run_in(cluster.folder(), &args, &[("QUORATE_NODE", &addr)])
+fn the_option_config_beats_a_variable_with_the_nodes_of_another_cluster() {
+    let production = Cluster::of(1).start();
+    let mut staging = Cluster::of(1).start();
+    let addr = production.node("n1").addr().to_string();
+    let file = staging.folder().join("nodes.json");
+    let file = file.to_str().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let quorate = |line: &str, env: &[(&str, &str)]| {
+        let args: Vec<_> = line.split(' ').map(|it| if it == "FILE" { file } else { it }).collect();
+        run_in(folder.path(), &args, &[&[("QUORATE_NODE", addr.as_str())], env].concat())
     };
-    let delete = "delete --prefix cat --yes";
-    for line in [delete, "import --overwrite file", "undo archive --from now --to latest"] {
-        let done = quorate(&rehearsal, line);
-        assert!(done.code == Some(2) && done.stderr.contains("another cluster"), "{done:?}");
-    }
-    let done = quorate(&production, delete);
-    assert!(done.code == Some(0) && !done.stderr.contains("another cluster"), "{done:?}");
-    assert_eq!(quorate(&rehearsal, &format!("{delete} --node {addr}")).code, Some(0));
+    production.node("n1").put("cat", "real").expect_status(204);
+    assert_eq!(quorate("put cat test --config FILE", &[]).code, Some(0));
+    assert_eq!(staging.node("n1").get("cat").text(), "test");
+    assert_eq!(quorate("get cat", &[("QUORATE_GET_CONFIG", file)]).stdout, "test");
+    assert_eq!(quorate("get cat", &[("QUORATE_CONFIG", file)]).stdout, "real");
+    assert_eq!(quorate(&format!("get cat --config FILE --node {addr}"), &[]).stdout, "real");
 
-    // This looks like a cluster that can be reached only through its proxy.
-    rehearsal.kill("n1");
-    let done = quorate(&rehearsal, delete);
-    assert!(done.code == Some(0) && done.stderr.contains("may name another cluster"), "{done:?}");
+    staging.kill("n1");
+    for line in [
+        "delete --prefix cat --yes",
+        "delete cat",
+        "put cat test",
+        "status",
+        "layout change --weight n1=2 --yes",
+        "bench --secs 100ms --keys 1",
+    ] {
+        let done = quorate(&format!("{line} --config FILE"), &[]);
+        assert!(matches!(done.code, Some(1 | 2)), "{line}: {done:?}");
+    }
+    let probe = quorate("probe --config FILE --ca missing.crt", &[]);
+    assert!(probe.code == Some(2) && probe.stderr.contains("--node"), "{probe:?}");
+    let local = staging.folder().to_str().unwrap();
+    let done = quorate(&format!("cluster remove n1 --data-dir {local}"), &[]);
+    assert!(done.stderr.contains("no node answers"), "{done:?}");
+    assert_eq!(quorate("list --values", &[]).stdout, "cat\treal\n");
+    assert_eq!(quorate("bench --secs 500ms --keys 1 --mix put", &[]).code, Some(0));
+    assert_eq!(quorate("list", &[]).stdout.lines().count(), 2);
+}
+
+#[test]
+fn an_invalid_default_configuration_stops_a_command() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("nodes.json"), "{ broken").unwrap();
+    // Without a change to make, this command would not connect to the default addresses either.
+    let done = run_in(folder.path(), &["layout", "change"], &[]);
+    assert!(done.code == Some(2) && done.stderr.contains("nodes.json"), "{done:?}");
+    assert!(!done.stderr.contains("say what to change"), "{done:?}");
+}
+
+#[test]
+fn an_empty_variable_that_guards_a_command_stops_it() {
+    let cluster = Cluster::of(1).start();
+    cluster.node("n1").put("k", "1").expect_status(204);
+    let quorate = |line: &str, env: &[(&str, &str)]| {
+        run_in(cluster.folder(), &line.split(' ').collect::<Vec<_>>(), env)
+    };
+    for (line, name) in [
+        ("put k 2", "QUORATE_NODE"),
+        ("put k 2", "QUORATE_CONFIG"),
+        ("put k 2", "QUORATE_IF_MATCH"),
+        ("put k 2", "QUORATE_IF_ABSENT"),
+        ("put k 2", "QUORATE_PUT_CONTEXT"),
+        ("put k 2", "QUORATE_PUT_DB"),
+        ("delete k", "QUORATE_DELETE_IF_MATCH"),
+        ("add k 5", "QUORATE_ADD_MAX"),
+        ("export", "QUORATE_PREFIX"),
+        ("import", "QUORATE_IMPORT_PREFIX"),
+        ("import", "QUORATE_IMPORT_AS_OF"),
+        ("backup --all file", "QUORATE_BACKUP_RECIPIENT"),
+        ("restore old new", "QUORATE_RESTORE_CLUSTER"),
+        ("layout change --weight n1=2 --yes", "QUORATE_ON_EPOCH"),
+        ("bench --secs 100ms", "QUORATE_NODE"),
+    ] {
+        let done = quorate(line, &[(name, "")]);
+        let is_named = done.stderr.contains(&format!("{name} is empty"));
+        assert!(done.code == Some(2) && is_named, "{line}: {done:?}");
+    }
+    // These are overridden, belong to another command, or guard nothing.
+    let unused = ["QUORATE_NODE", "QUORATE_IF_MATCH", "QUORATE_TOKEN"].map(|name| (name, ""));
+    assert_eq!(quorate("get k --config nodes.json", &unused).stdout, "1");
+    assert_eq!(quorate("get k --db 0", &[("QUORATE_GET_DB", "")]).stdout, "1");
 }
 
 #[test]
@@ -133,7 +193,7 @@ fn the_error_for_an_unreachable_node_has_its_address() {
 fn commands_use_nodes_json_and_try_the_next_node_if_one_is_down() {
     let mut cluster = Cluster::of(3).start();
     cluster.kill("n1");
-    let quorate = |args: &[&str]| run_in(cluster.folder(), args, &[("QUORATE_NODE", "")]);
+    let quorate = |args: &[&str]| run_in(cluster.folder(), args, &[]);
     assert_eq!(quorate(&["put", "cat", "meow"]).code, Some(0));
     assert_eq!(quorate(&["get", "cat"]).stdout, "meow");
     let status = quorate(&["status"]);

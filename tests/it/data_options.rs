@@ -59,7 +59,6 @@ fn new_options_read_only_their_command_specific_variable() {
         ("QUORATE_PREFIX", "k"),
         ("QUORATE_GET_GET_JSON", "true"),
         ("QUORATE_PUT_W", ""),
-        ("QUORATE_DELETE_PREFIX", ""),
     ];
     for (line, stdout) in [("put k v", ""), ("get k", "v"), ("list", "k\n"), ("delete other", "")] {
         assert_eq!(succeeded(quorate(&cluster, line, &ignored)).stdout, stdout, "{line}");

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate_tests::{Cluster, Node, PATIENCE, eventually, run, run_in, signal};
+use quorate_tests::{Cluster, Node, PATIENCE, eventually, run, signal};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -77,21 +77,6 @@ fn all_nodes_remember_the_last_backup() {
     );
     cluster.running().for_each(|node| await_no_warning(node, "backup_old"));
     eventually("the time is saved", PATIENCE, || fs::read(&file).unwrap().len() > 10);
-}
-
-#[test]
-fn a_write_warns_of_an_empty_condition_in_a_variable() {
-    let cluster = Cluster::of(1).start();
-    for (args, name) in [
-        (&["put", "k", "v"][..], "QUORATE_IF_MATCH"),
-        (&["delete", "k"], "QUORATE_DELETE_IF_MATCH"),
-    ] {
-        let done = run_in(cluster.folder(), args, &[(name, "")]);
-        assert!(
-            done.code == Some(0) && done.stderr.contains(&format!("{name} is empty")),
-            "{done:?}"
-        );
-    }
 }
 
 #[test]

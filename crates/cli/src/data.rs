@@ -23,10 +23,6 @@ use crate::{
 
 /// Stores a value.
 pub(crate) fn put(args: PutArgs) -> Result<ExitCode> {
-    warn_of_empty_condition(
-        args.if_absent || args.if_match.is_some(),
-        &["QUORATE_PUT_IF_MATCH", "QUORATE_IF_MATCH"],
-    );
     check_local(args.consistency, args.if_absent || args.if_match.is_some(), "a condition")?;
     let key = key(&args.key)?;
     let value = match args.value {
@@ -109,10 +105,6 @@ pub(crate) fn get(args: &KeyArgs) -> Result<ExitCode> {
 
 /// Deletes a value.
 pub(crate) fn delete(args: &DeleteArgs) -> Result<ExitCode> {
-    warn_of_empty_condition(
-        args.if_match.is_some(),
-        &["QUORATE_DELETE_IF_MATCH", "QUORATE_IF_MATCH"],
-    );
     let key = key(args.key.as_deref().unwrap_or_default())?;
     check_local(args.consistency, args.if_match.is_some(), "a condition")?;
     let if_match = &args.if_match;
@@ -212,16 +204,5 @@ impl PutArgs {
             (self.value, self.verbose) = (Some("-v".into()), false);
         }
         self
-    }
-}
-
-/// An empty variable counts as unset, but in a script it is usually the result of a failed read.
-pub(crate) fn warn_of_empty_condition(has_condition: bool, variables: &[&str]) {
-    let empty =
-        variables.iter().find(|name| std::env::var_os(name).is_some_and(|it| it.is_empty()));
-    if let Some(name) = empty.filter(|_| !has_condition) {
-        note(&format!(
-            "warning: {name} is empty, so this write is unconditional; --if-match rejects an empty value\n"
-        ));
     }
 }

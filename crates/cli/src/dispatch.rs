@@ -9,8 +9,8 @@ use quorate_server::config::ConfigErrors;
 use crate::{
     args::{Cli, Command, ServeArgs, UpgradeCommand},
     backup, bench, cluster, converge, data, doctor, environment, gone, history, keys, layout, log,
-    manual, nodes, ok_to_stop, probe, redact, signals, spelling, status, terminal, top,
-    transaction, transfer, update, upgrade, watch,
+    manual, ok_to_stop, probe, redact, signals, spelling, status, terminal, top, transaction,
+    transfer, update, upgrade, watch,
 };
 
 /// The implementation of `quorate serve`.
@@ -34,7 +34,7 @@ impl std::fmt::Display for Usage {
 /// Runs the command that the arguments of the process name.
 pub fn main(serve: Serve) -> ExitCode {
     let line = spelling::normalise(env::args_os());
-    let matches = environment::apply(Cli::command()).try_get_matches_from(&line);
+    let matches = environment::parse(&Cli::command(), &line);
     let matches = matches.unwrap_or_else(|error| redact::exit(&error, &line));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let has_several_nodes = matches!(&cli.command, Command::Serve(args) if args.id.len() > 1);
@@ -43,9 +43,7 @@ pub fn main(serve: Serve) -> ExitCode {
         return ExitCode::FAILURE;
     };
     crate::misspelled::warn(matches.subcommand_name().unwrap_or_default(), &line);
-    let outcome =
-        nodes::check_unambiguous(&cli.command, &matches).and_then(|()| run(cli, &line, serve));
-    outcome.unwrap_or_else(|error| {
+    run(cli, &line, serve).unwrap_or_else(|error| {
         log::say(&redact::passwords(&format!("quorate: {error:#}"), &line));
         let bad_usage = error.is::<Usage>() || error.is::<ConfigErrors>();
         ExitCode::from(if bad_usage { BAD_USAGE } else { 1 })

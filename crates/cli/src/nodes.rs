@@ -1,7 +1,6 @@
 //! Selects the nodes that a command connects to.
 
 mod config_file;
-mod conflict;
 mod credentials;
 mod dead_host;
 mod discovery;
@@ -21,12 +20,11 @@ use quorate_record::NodeId;
 use quorate_server::config::ClusterConfig;
 use tokio::{runtime, time::timeout};
 
-pub use self::config_file::usual_config;
 #[cfg(feature = "redis")]
 pub(crate) use self::credentials::is_credential;
+pub use self::config_file::usual_config;
 pub(crate) use self::{
     config_file::{ConfigFile, client_addrs, is_loopback, known_config},
-    conflict::check_unambiguous,
     credentials::token,
     dead_host::unless_dead,
     discovery::{

@@ -7,7 +7,7 @@ use quorate_client::{AddOutcome, Bounds, Conditional, Expires, PutOptions, Writt
 
 use crate::{
     args::{AddArgs, ExpireArgs},
-    data::{done, key, show, warn_of_empty_condition},
+    data::{done, key, show},
     nodes::{Nodes, block_on},
     terminal::print,
 };
@@ -38,7 +38,6 @@ pub(crate) fn add(args: &AddArgs) -> Result<ExitCode> {
 
 /// Changes when a value expires.
 pub(crate) fn expire(args: &ExpireArgs) -> Result<ExitCode> {
-    warn_of_empty_condition(args.if_match.is_some(), &["QUORATE_EXPIRE_IF_MATCH"]);
     let key = key(&args.key)?;
     let nodes = Nodes::for_clients(&args.client)?.with_retries(&args.retries);
     let options = PutOptions { timeout: args.timeout, ..PutOptions::default() };

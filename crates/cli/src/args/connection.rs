@@ -21,6 +21,8 @@ pub(crate) struct NodeArgs {
     pub(crate) node: Option<Vec<String>>,
     /// The nodes.json with the cluster's addresses, secret and certificates. Default: ./nodes.json, then
     /// data/nodes.json, then /etc/quorate/nodes.json.
+    ///
+    /// With this option, QUORATE_NODE is ignored.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]

@@ -51,8 +51,8 @@ pub(super) fn run(args: &OperatorArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Loads the operator's own file. Other commands ignore an invalid default file, but here that would drop its
-/// settings from the output.
+/// Loads the operator's own file. With `--node`, other commands ignore an invalid default file, but here that
+/// would drop its settings from the output.
 fn own_file(args: &OperatorArgs) -> Result<Option<ConfigFile>> {
     let Some(path) = args.node.config.clone().or_else(usual_config) else { return Ok(None) };
     let has_addresses = args.node.node.is_some();

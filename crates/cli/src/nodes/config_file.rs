@@ -25,9 +25,9 @@ pub(crate) struct ConfigFile {
 }
 
 impl ConfigFile {
-    /// Loads the file given with `--config`, or else the default one. An invalid default file is ignored with a
-    /// warning.
-    pub(super) fn find(args: &NodeArgs) -> Result<Option<Self>> {
+    /// Loads the file given with `--config`, or else the default one. An invalid default file is an error, unless
+    /// `--node` names the cluster.
+    pub(crate) fn find(args: &NodeArgs) -> Result<Option<Self>> {
         if let Some(path) = &args.config {
             return Ok(Some(Self::load(path, args.node.is_some())?));
         }
@@ -38,6 +38,10 @@ impl ConfigFile {
             // Its credentials must not go to another cluster.
             (None, path) => Ok(Self::load(path, true).ok().filter(|file| file.has_any(args))),
         };
+        if args.node.is_none() {
+            // The default addresses may belong to another cluster than the file.
+            return Ok(found?);
+        }
         Ok(found.unwrap_or_else(|error| {
             tracing::warn!(
                 "ignoring the configuration, including its addresses, secret and certificates: {error}"
