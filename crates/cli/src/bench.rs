@@ -5,15 +5,14 @@ use quorate_client::ClientOptions;
 use quorate_load::{
     LoadError, LoadProgress, LoadReport, Mix, Pace, Plan, Requests, RunOptions, Workload, Writes,
 };
-use quorate_server::config::ConfigErrors;
 use tokio::{runtime, signal::unix::SignalKind};
 
 use crate::{
     Usage,
-    args::{BenchArgs, BenchMix},
+    args::{BenchArgs, BenchMix, NodeArgs},
     data::check_local,
     files,
-    nodes::{ConfigFile, authority_of, client_addrs, token, usual_config},
+    nodes::{ConfigFile, authority_of, client_addrs, token},
     signals::signal,
     terminal::{can_rewrite_lines, is_dumb, note, print},
     tls::{self, Speaking},
@@ -118,12 +117,12 @@ fn plan(args: &BenchArgs) -> Result<Plan> {
 
 /// Loads the file given with `--config`. Without that option, loads the default configuration unless `--nodes` is
 /// given.
-fn config(args: &BenchArgs) -> Result<Option<ConfigFile>, ConfigErrors> {
-    let path = match &args.config {
-        None if args.nodes.is_empty() => usual_config(),
-        path => path.clone(),
-    };
-    path.map(|path| ConfigFile::load(&path, !args.nodes.is_empty())).transpose()
+fn config(args: &BenchArgs) -> Result<Option<ConfigFile>> {
+    if args.nodes.is_empty() {
+        let authority = args.authority.clone();
+        return ConfigFile::find(&NodeArgs { node: None, config: args.config.clone(), authority });
+    }
+    Ok(args.config.as_ref().map(|path| ConfigFile::load(path, true)).transpose()?)
 }
 
 /// Returns the addresses from `--nodes`, or else from the configuration, or else those of the default local cluster.

@@ -90,7 +90,7 @@ pub(crate) struct BenchArgs {
     pub(crate) warm_up: Duration,
     /// Node addresses, separated by commas. Default: the nodes in the configuration.
     ///
-    /// --node is an alias, but QUORATE_NODE does not apply.
+    /// --node is an alias, and QUORATE_NODE applies if QUORATE_NODES has no addresses.
     #[arg(
         long,
         visible_alias = "node",
@@ -101,7 +101,7 @@ pub(crate) struct BenchArgs {
     pub(crate) nodes: Vec<String>,
     /// The cluster's nodes.json.
     ///
-    /// Default: ./nodes.json, then data/nodes.json. Without either, the nodes are 127.0.0.1:9001 to 9003.
+    /// Default: ./nodes.json, then data/nodes.json, then /etc/quorate/nodes.json. Without any, the nodes are 127.0.0.1:9001 to 9003.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
