@@ -86,6 +86,7 @@ fn p8_two_of_three_nodes_create_more_keys_than_their_promise_tables_hold() {
     assert!((1..=LIMIT).contains(&count.unwrap().parse().unwrap()), "{count:?}");
 
     fs::remove_dir_all(cluster.node("n3").data_dir()).unwrap();
+    cluster.drop_flag("n3", "--new-cluster");
     cluster.start("n3");
     eventually("the rebuilt node is ready", PATIENCE, || cluster.node("n3").is_ready());
 }

@@ -53,6 +53,25 @@ fn a_node_that_ended_before_the_cluster_began_needs_the_option_only_once() {
 }
 
 #[test]
+fn a_node_that_has_lost_its_disk_does_not_start_with_the_option_if_a_peer_can_tell() {
+    let secret = "0123456789abcdef0123456789abcdef";
+    let mut cluster = Cluster::of(3).secret(secret).flag("--new-cluster").start();
+    cluster.node("n1").put("cat", "meow").expect_status(204);
+    eventually("the cluster id is confirmed", PATIENCE, || {
+        cluster.running().all(|node| node.json("/admin/status")["cluster_id_confirmed"] == true)
+    });
+    cluster.kill("n1");
+    fs::remove_dir_all(cluster.node("n1").data_dir()).unwrap();
+    cluster.spawn("n1");
+    eventually("n1 exits", PATIENCE, || cluster.ended("n1").is_some());
+    assert!(cluster.node("n1").log().contains("the cluster is not new"));
+    assert!(!cluster.node("n1").data_dir().join("new-cluster").exists());
+    cluster.drop_flag("n1", "--new-cluster");
+    cluster.start("n1");
+    assert_eq!(cluster.node("n1").get("cat").text(), "meow");
+}
+
+#[test]
 fn p1_a_lost_disk_is_filled_although_the_option_for_new_clusters_is_still_there() {
     let mut cluster = Cluster::of(3).flag("--new-cluster").field("timeout_ms", 1_000).start();
     cluster.kill("n3");

@@ -185,6 +185,11 @@ impl Cluster {
         self.node_mut(id).give_options(options);
     }
 
+    /// Omits a [flag](Builder::flag) from a node's future starts.
+    pub fn drop_flag(&mut self, id: &str, flag: &str) {
+        self.node_mut(id).drop_flag(flag);
+    }
+
     /// Sets the address on which a node listens after its next start.
     pub fn move_to(&mut self, id: &str, addr: SocketAddr) {
         self.give_options(id, &["--listen".to_owned(), addr.to_string()]);

@@ -160,6 +160,10 @@ impl Node {
         self.secret = Some(secret.to_owned());
     }
 
+    pub(crate) fn drop_flag(&mut self, flag: &str) {
+        self.options.retain(|option| option != flag);
+    }
+
     /// Sets command-line options for this node only.
     pub(crate) fn give_options(&mut self, options: &[String]) {
         self.own_options = options.to_vec();

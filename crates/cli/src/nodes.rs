@@ -4,6 +4,7 @@ mod config_file;
 mod credentials;
 mod dead_host;
 mod discovery;
+mod earlier_run;
 mod long_poll;
 mod one_cluster;
 mod renewal;
@@ -22,7 +23,7 @@ use tokio::{runtime, time::timeout};
 
 #[cfg(feature = "redis")]
 pub(crate) use self::credentials::is_credential;
-pub use self::config_file::usual_config;
+pub use self::{config_file::usual_config, earlier_run::witness_of_earlier_run};
 pub(crate) use self::{
     config_file::{ConfigFile, client_addrs, is_loopback, known_config},
     credentials::token,

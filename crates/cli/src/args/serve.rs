@@ -28,6 +28,8 @@ pub struct ServeArgs {
     pub data_dir: Option<PathBuf>,
     /// Start a new cluster as soon as a quorum of nodes is up, without waiting for all of them. Takes effect only if
     /// the data directory is empty. Remove this option after the first start.
+    ///
+    /// With an empty data directory, the node exits if a peer knows that it has run before.
     #[arg(long, env = "QUORATE_NEW_CLUSTER", value_parser = clap::builder::FalseyValueParser::new())]
     pub new_cluster: bool,
     /// Listen on this address instead of the configured one.
