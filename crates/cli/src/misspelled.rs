@@ -13,8 +13,9 @@ use crate::{
     environment::{general_variable, specific_variable},
 };
 
-/// These belong to no option. The systemd units pass the first as an argument, and Kubernetes sets the second.
-const OTHER_VARIABLES: [&str; 2] = ["QUORATE_ARCHIVE", "QUORATE_PORT"];
+/// No option declares these. The systemd units pass the first as an argument, Kubernetes sets the second, and `bench`
+/// reads the third like `QUORATE_BENCH_NODES`.
+const OTHER_VARIABLES: [&str; 3] = ["QUORATE_ARCHIVE", "QUORATE_PORT", "QUORATE_BENCH_NODE"];
 /// The variables that decide where a bucket's data goes, under which identity, and how it is protected.
 const BUCKET_VARIABLES: [&str; 18] = [
     "AWS_ACCESS_KEY_ID",
