@@ -4,6 +4,7 @@
 
 mod access;
 mod collections;
+mod expiry;
 mod keys;
 mod overview;
 mod redis;
@@ -31,6 +32,13 @@ impl Console {
 
     fn open(&mut self, path: &str) {
         self.browser.open(&format!("{}{path}", self.origin));
+    }
+
+    /// Opens a key, and waits until its changes are watched.
+    fn open_key(&mut self, key: &str) {
+        self.open(&format!("/ui#/key/{key}"));
+        self.wait_for("h1", key);
+        self.wait_until_visible("#live .ok");
     }
 
     /// Evaluates `member` on the first matching element. Returns null if there is none.

@@ -57,6 +57,64 @@ fn the_console_works_with_tls_and_tokens_and_never_needs_the_secret() {
 }
 
 #[test]
+fn each_token_is_judged_alone_and_can_be_replaced_or_forgotten() {
+    let limited = json!({ "token": READER, "key_prefix": "shop/" });
+    let cluster = Cluster::of(1)
+        .field("client_auth", "token")
+        .field("client_tokens", json!([WRITER, limited]))
+        .field("operator_tokens", json!([MONITOR]))
+        .start();
+    let addr = cluster.node("n1").addr();
+    let Some(mut console) = Console::start(format!("http://{addr}")) else { return };
+    let put = |value: &str| {
+        let token = format!("Authorization: Bearer {WRITER}");
+        let reply = request_with(addr, "PUT", "/kv/session-7", &[&token], value.as_bytes());
+        reply.unwrap().expect_status(204);
+    };
+    let replace_token = |console: &mut Console, field, token| {
+        console.click("#show-tokens");
+        enter_token(console, field, token);
+        console.wait_for("#served", "via n1");
+    };
+
+    console.open("/ui");
+    enter_token(&mut console, "#monitor-token", "wrong");
+    console.wait_for("#token-prompt", "operator token was rejected");
+    enter_token(&mut console, "#client-token", "wrong");
+    console.wait_for("#token-prompt", "client token was rejected");
+    enter_token(&mut console, "#monitor-token", MONITOR);
+    console.wait_for("#nodes", "n1");
+    console.wait_until("#token-prompt", "names only the client token", |text| {
+        text == "The client token was rejected."
+    });
+    enter_token(&mut console, "#client-token", WRITER);
+    console.wait_for("#served", "via n1");
+
+    // The page outlives its token while the editor is open.
+    put("first");
+    console.open_key("session-7");
+    console.click("#edit");
+    replace_token(&mut console, "#client-token", READER);
+    console.wait_for("main", "This token may not read here");
+    console.wait_for("#live", "not live");
+    replace_token(&mut console, "#client-token", WRITER);
+    console.wait_until_visible("#live .ok");
+    put("second");
+    console.wait_for(".value", "second");
+
+    replace_token(&mut console, "#monitor-token", "wrong");
+    console.wait_for("#token-prompt", "operator token was rejected");
+
+    console.fill("#text", "my-draft");
+    console.click("#forget-tokens");
+    console.wait_for("main", "A valid client token is required");
+    assert!(console.get("#editor", "id").is_null());
+    let page = console.browser.evaluate("location.href + document.body.innerHTML").to_string();
+    assert!(!page.contains("session-7") && !page.contains("second"), "{page}");
+    console.assert_clean();
+}
+
+#[test]
 fn figures_are_served_at_the_admin_address_and_replicas_only_within_a_tokens_prefix() {
     let cluster = Cluster::of(2)
         .separate_addrs()

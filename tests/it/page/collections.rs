@@ -15,13 +15,6 @@ use crate::redis::large::add;
 const MARKUP: &str = "<img/src=x/onerror=alert(1)>";
 
 impl Console {
-    /// Opens a key, and waits until its changes are watched.
-    fn open_key(&mut self, key: &str) {
-        self.open(&format!("/ui#/key/{key}"));
-        self.wait_for("h1", key);
-        self.wait_until_visible("#live .ok");
-    }
-
     fn press(&mut self, table: &str, action: &str) {
         self.click(&format!("{table} [data-action={action}]:not([aria-disabled])"));
     }

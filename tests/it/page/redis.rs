@@ -28,6 +28,9 @@ fn top_names_the_hot_key_the_large_hash_and_the_slow_script_with_their_clients()
         let row = console.get("#hot_keys tbody tr", "innerText").to_string();
         if row.contains("celebrity") && row.contains("hot") { Ok(()) } else { Err(row) }
     });
+    console.click("#show-tokens");
+    console.click("#forget-tokens");
+    assert!(console.get("#hot_keys", "id").is_null());
     console.assert_clean();
 }
 
@@ -69,7 +72,7 @@ fn an_operator_finds_the_load_and_a_client_the_keys_of_another_database() {
 }
 
 #[test]
-fn a_large_collection_shows_its_size_cannot_be_edited_and_is_deleted_only_after_a_warning() {
+fn a_large_collection_shows_its_size_and_is_deleted_only_after_a_warning() {
     let cluster = Cluster::of(1).redis().field("timeout_ms", 5_000).start();
     let mut redis = cluster.node("n1").redis();
     crate::redis::large::add(&mut redis, "RPUSH jobs", 0..1_200);
@@ -82,7 +85,7 @@ fn a_large_collection_shows_its_size_cannot_be_edited_and_is_deleted_only_after_
     console.wait_for("#keys", "Redis list");
     console.click("#keys .entry");
     console.wait_for("#value", "in 1,200 elements");
-    assert_eq!(console.get("#edit", "hidden"), true);
+    assert_eq!(console.get("#edit", "innerText"), "Edit expiry");
     console.browser.accept_dialogs(true);
     console.click("#delete");
     console.wait_for("#message", "Deleted");

@@ -1,6 +1,7 @@
 // Requests to the node that served the page.
 
 import { percentEncode, toArray } from './bytes.js';
+import { collectionName } from './collection.js';
 
 const TIMEOUT_MS = 30e3;
 /** The URL of the node, which has a path behind some proxies. */
@@ -9,6 +10,16 @@ export const UNTYPED = 'application/octet-stream';
 
 /** The bearer token of each role. Tokens are sent only in the `Authorization` header, and are never stored. */
 export const tokens = { client: '', monitor: '' };
+
+const tokenChanges = new EventTarget();
+
+export function setTokens(next) {
+  Object.assign(tokens, next);
+  tokenChanges.dispatchEvent(new Event('change'));
+}
+
+/** Calls `listener` after the tokens have changed. `options` are those of `addEventListener`. */
+export const onTokenChange = (listener, options) => tokenChanges.addEventListener('change', () => listener(), options);
 
 /** A request that failed. `status` is 0 if there was no response, and `problem` is the body of the response. */
 export class RequestError extends Error {
@@ -107,6 +118,40 @@ export const versionsOf = (read) => read?.values.map((value) => value.version).j
 /** Whether a key was last written with a context. The incarnation in its version then has its top bit set. */
 const usesContexts = (read) => /\.[89a-f][0-9a-f]{15}$/.test(read.exchange.headers.get('Quorate-Version'));
 
+/** Whether a result of `readKey` is one Redis collection. */
+export const isCollection = (read) => read.values.length === 1 && Boolean(collectionName(read.values[0].type)) && !usesContexts(read);
+
+/** The error for a change that the console does not send. */
+const notSent = (detail) => new RequestError(409, { detail });
+
+/** The `Date` header is rounded down to a second, so this is the latest time that the node can have had at a read. */
+const nodeTimeMs = (read) => Date.parse(read.exchange.headers.get('Date')) + 1000 || Date.now();
+
+/** Reads a key before a write, from all owners if they respond. */
+async function readBeforeWrite(key) {
+  const complete = await readKey(key, { fromAllOwners: true }).catch(() => null);
+  return { current: complete ?? await readKey(key), isComplete: complete !== null };
+}
+
+function checkUnchanged(current, seen) {
+  if (versionsOf(current) !== versionsOf(seen)) throw new RequestError(412);
+}
+
+function checkNoHiddenSiblings(current, isComplete) {
+  if (!isComplete && usesContexts(current)) throw notSent('an expiry would replace any siblings on the owners that are not responding');
+}
+
+/**
+ * Fails with 412 if another type of value has replaced the collection in `seen`. Versions are not compared, because a busy
+ * collection has a new one before any request arrives. A queue that has run empty has no value, and passes.
+ */
+async function checkSameCollection(key, seen) {
+  const current = await describeKey(key);
+  if (current && (current.type !== seen.values[0].type || current.siblings > 1)) throw new RequestError(412);
+}
+
+const ifMatch = (seen) => (seen.values.length ? { 'If-Match': `"${seen.values[0].version}"` } : { 'If-None-Match': '*' });
+
 /**
  * Replaces the values that `seen`, a result of `readKey`, contains, and fails with 412 or keeps any others. `value` is
  * `{ data, type, expiresMs, ttlMs }`, or `null` to delete.
@@ -119,19 +164,20 @@ export async function writeKey(key, seen, value) {
   const write = (query, headers) =>
     exchange(keyPath(key, query), { method: value ? 'PUT' : 'DELETE', headers: { ...headers, ...type }, body: value?.data });
   const writeWithContext = ({ context }) => write('siblings=true', { 'Quorate-Context': context });
-  if (seen.values.length > 1) return writeWithContext(seen);
-
-  const complete = await readKey(key, { fromAllOwners: true }).catch(() => null);
-  const current = complete ?? await readKey(key);
-  if (versionsOf(current) !== versionsOf(seen)) throw new RequestError(412);
-
   let expiry = '';
   if (value?.ttlMs) expiry = `ttl_ms=${value.ttlMs}`;
   else if (value?.expiresMs) expiry = `copied_expires_ms=${value.expiresMs}`;
-  if (expiry && !complete && usesContexts(current)) {
-    throw new RequestError(503, { detail: 'an expiry would replace any siblings on the owners that are not responding' });
+  if (seen.values.length > 1) {
+    if (expiry) throw notSent('a value that replaces siblings cannot have an expiry');
+    return writeWithContext(seen);
   }
-  if (!expiry && current.context && (!complete || usesContexts(current))) {
+
+  const { current, isComplete } = await readBeforeWrite(key);
+  // The node would accept the write, which then only deletes the current value.
+  if (value?.expiresMs && value.expiresMs <= nodeTimeMs(current)) throw notSent('the kept expiry has passed. Choose another one');
+  checkUnchanged(current, seen);
+  if (expiry) checkNoHiddenSiblings(current, isComplete);
+  if (!expiry && current.context && (!isComplete || usesContexts(current))) {
     try {
       return await writeWithContext(current);
     } catch (error) {
@@ -140,7 +186,40 @@ export async function writeKey(key, seen, value) {
       if (usesContexts(current) || !(error.needsUpgrade || error.problem?.reason === 'large_collection')) throw error;
     }
   }
-  return write(expiry, seen.values.length ? { 'If-Match': `"${seen.values[0].version}"` } : { 'If-None-Match': '*' });
+  return write(expiry, ifMatch(seen));
+}
+
+/** Deletes the values in `seen`. A collection is deleted with the elements that it has by then. */
+export async function deleteKey(key, seen) {
+  if (!isCollection(seen)) return writeKey(key, seen, null);
+  await checkSameCollection(key, seen);
+  return exchange(keyPath(key, 'consistency=atomic'), { method: 'DELETE' });
+}
+
+/** Sets the TTL of the one value in `seen`, or removes it if `ttlMs` is `null`. No value is sent. */
+async function setTtl(key, seen, ttlMs) {
+  const update = (headers) => exchange(keyPath(key, `ttl_ms=${ttlMs ?? 'none'}`), { method: 'PATCH', headers });
+  if (isCollection(seen)) {
+    await checkSameCollection(key, seen);
+    return update({});
+  }
+  const { current, isComplete } = await readBeforeWrite(key);
+  checkUnchanged(current, seen);
+  checkNoHiddenSiblings(current, isComplete);
+  return update(ifMatch(seen));
+}
+
+/**
+ * Saves a draft of `editor` over the values in `seen`. If the user has left the content alone, the key keeps the content in
+ * `seen`, which can be newer than the one that the editor was opened with.
+ */
+export async function saveDraft(key, seen, draft) {
+  if (draft.isDataChanged) return writeKey(key, seen, draft);
+  if (seen.values.length === 0) throw notSent('this key has expired or was deleted');
+  if (seen.values.length > 1) throw notSent('this key has siblings now. Cancel, and resolve them first');
+  if (draft.isTypeChanged) return writeKey(key, seen, { ...draft, data: seen.values[0].data });
+  if (!draft.isExpiryChanged) throw notSent('the form has no changes');
+  return setTtl(key, seen, draft.ttlMs);
 }
 
 /** Explains a failed read. */

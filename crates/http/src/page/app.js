@@ -6,7 +6,7 @@ import { mountHeader } from './header.js';
 import { keyList } from './key-list.js';
 import { keyView, newKeyView } from './key-view.js';
 import { overviewView } from './overview.js';
-import { currentRoute } from './router.js';
+import { currentRoute, listUrl } from './router.js';
 import { startPolling } from './state.js';
 import { mountTokens } from './tokens.js';
 import { topView } from './top.js';
@@ -36,7 +36,14 @@ addEventListener('hashchange', () => {
 });
 
 mountHeader();
-// An open editor keeps its draft, so that it can be saved with the new token.
-mountTokens(() => byId('editor') || show());
+mountTokens({
+  // An open editor keeps its draft, so that it can be saved with the new token.
+  onEnter: () => byId('editor') || show(),
+  onForget() {
+    // The URL and the title name a key or a prefix, and keys are often session ids.
+    if (['keys', 'key', 'new'].includes(currentRoute().name)) history.replaceState(null, '', listUrl(''));
+    show();
+  },
+});
 show();
 startPolling();

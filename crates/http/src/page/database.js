@@ -27,7 +27,7 @@ export async function usedDatabases(signal) {
   const used = [];
   for (const number of NUMBERS) {
     if (signal.aborted) break;
-    const page = await getJson(`/keys?limit=200&prefix=${percentEncode(databasePrefix(number))}`).catch(() => null);
+    const page = await getJson(`/keys?consistency=plain&strict=false&limit=200&prefix=${percentEncode(databasePrefix(number))}`).catch(() => null);
     if (page?.keys.length) used.push(number);
   }
   return used;

@@ -27,23 +27,27 @@ const field = (label, control, note) => h('label', {}, label, control, note && h
 /**
  * Creates the form.
  *
- * - `value` is the value to start from. For a new key it is absent, and `keyPrefix` is the start of the key field.
+ * - `value` is the value to start from. For a new key it is absent, and `keyPrefix` is the start of the key field. A large
+ *   collection has no `data`, and only its expiry can be edited.
  * - `allowsExpiry` is false for siblings, because a write with a context cannot set an expiry.
- * - `onSave({ key, data, type, expiresMs, ttlMs })` and `onCancel()` are called for the two buttons.
+ * - `onSave(draft)` and `onCancel()` are called for the two buttons. A draft is
+ *   `{ key, data, type, expiresMs, ttlMs, isDataChanged, isTypeChanged, isExpiryChanged }`.
  */
 export function editor({ title, value, keyPrefix, allowsExpiry = true, onSave, onCancel }) {
-  const text = value ? editableText(value.data) : '';
+  const hasContent = !value || Boolean(value.data);
+  const text = value?.data ? editableText(value.data) : '';
   const plain = { autocomplete: 'off', spellcheck: 'false' };
   const key = !value && h('input', { id: 'key', required: true, autofocus: true, value: showKey(splitDatabase(keyPrefix).name), ...plain });
   const area = h('textarea', { id: 'text', rows: 10, ...plain }, text);
   const file = h('input', { id: 'file', type: 'file', onchange: chooseFile });
   const type = h('input', { id: 'type', value: value?.type === UNTYPED ? '' : value?.type, placeholder: 'None', maxlength: 255, pattern: '[ -~]*', ...plain });
   const expiry = h('select', { id: 'expiry', onchange: showFields },
-    value?.expiresMs && h('option', { value: 'keep' }, `Keep: ${dateTime(value.expiresMs)}`),
+    allowsExpiry && value?.expiresMs && h('option', { value: 'keep' }, `Keep: ${dateTime(value.expiresMs)}`),
     h('option', { value: 'never' }, 'Never'),
     h('option', { value: 'ttl' }, 'After a time to live'));
   const ttl = h('input', { id: 'ttl', type: 'number', min: 1, max: MAX_TTL_S, value: 3600, required: true });
   const [areaField, ttlField] = [field('Value', area), field('Time to live in seconds', ttl)];
+  const initial = { text: area.value, type: type.value.trim(), expiry: expiry.value };
   let isSaving = false;
 
   function showFields() {
@@ -72,6 +76,9 @@ export function editor({ title, value, keyPrefix, allowsExpiry = true, onSave, o
         type: type.value.trim(),
         expiresMs: expiry.value === 'keep' ? value.expiresMs : null,
         ttlMs: expiry.value === 'ttl' ? ttl.valueAsNumber * 1000 : null,
+        isDataChanged: file.files.length > 0 || area.value !== initial.text,
+        isTypeChanged: type.value.trim() !== initial.type,
+        isExpiryChanged: expiry.value !== initial.expiry,
       });
     } finally {
       isSaving = false;
@@ -90,10 +97,10 @@ export function editor({ title, value, keyPrefix, allowsExpiry = true, onSave, o
   h('h2', {}, title),
   h('div', { class: 'body' },
     key && field('Key', key, 'Slashes create folders. Write other bytes as \\xNN.'),
-    areaField,
+    hasContent && areaField,
     text === null && h('p', { class: 'note' }, `This value (${size(value.data.length)}) cannot be edited as text. It stays as it is unless you choose a file.`),
-    h('div', { class: 'fields' }, field('Content type', type), allowsExpiry && [field('Expires', expiry), ttlField]),
-    field('Or use the content of a file', file)),
+    h('div', { class: 'fields' }, hasContent && field('Content type', type), allowsExpiry && [field('Expires', expiry), ttlField]),
+    hasContent && field('Or use the content of a file', file)),
   h('div', { class: 'card-foot' }, h('button', { id: 'save', class: 'primary' }, 'Save'), button('Cancel', cancel, { id: 'cancel' })));
   showFields();
   for (const input of [key, area].filter(Boolean)) input.selectionStart = input.value.length;

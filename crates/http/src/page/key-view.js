@@ -1,6 +1,6 @@
 // The page of one key, and the page that creates a key.
 
-import { UNTYPED, explainRead, explainWrite, readKey, versionsOf, writeKey } from './api.js';
+import { UNTYPED, deleteKey, explainRead, explainWrite, isCollection, readKey, saveDraft, versionsOf, writeKey } from './api.js';
 import { showKey } from './bytes.js';
 import { collectionName, viewOf } from './collection.js';
 import { collectionView } from './collection-view.js';
@@ -72,16 +72,19 @@ export function keyView({ key }, signal) {
 
   function render() {
     const { values } = current;
-    const actions = base ? null : { edit, keep: (value) => write(current, value, 'Resolved.') };
+    const keep = ({ data, type }) => write(writeKey(key, current, { data, type }), 'Resolved.');
+    const actions = base ? null : { edit, keep };
     if (values.length > 1) fill(content, siblingsView(key, values, actions));
     else if (values.length === 0) fill(content, h('div', { class: 'card' }, h('p', { class: 'empty' }, 'This key has no value.')));
     else renderValue(values[0]);
     patch(details, values.length === 1 && attributes(values[0]));
-    editButton.textContent = values.length ? 'Edit' : 'Create';
-    editButton.hidden = base !== null || values.length > 1 || values.some(isLarge);
+    if (values.some(isLarge)) editButton.textContent = 'Edit expiry';
+    else editButton.textContent = values.length ? 'Edit' : 'Create';
+    editButton.hidden = base !== null || values.length > 1;
     deleteButton.hidden = base !== null || values.length === 0;
     fill(conflict, base && versionsOf(base) !== versionsOf(current) && notice('degraded',
-      h('p', {}, h('strong', {}, 'This key has changed since you started editing. '), 'Its current state is shown below the form.'),
+      h('p', {}, h('strong', {}, 'This key has changed since you started editing. '), 'Its current state is shown below the form.',
+        isCollection(base) && isCollection(current) && ' A change of only the expiry keeps its current elements.'),
       !values.some(isLarge) && button('Let my edit replace it', rebase, { id: 'rebase' })));
   }
 
@@ -106,17 +109,19 @@ export function keyView({ key }, signal) {
   function edit(value) {
     base = current;
     const isMerge = base.values.length > 1;
+    // A new value and a merge are written even if the form is left as it is.
+    const save = base.values.length === 1 ? saveDraft : writeKey;
     fill(message);
     fill(form, editor({
       title: isMerge ? 'Merge the siblings' : 'Edit', value, allowsExpiry: !isMerge,
-      onSave: (draft) => write(base, draft, isMerge ? 'Resolved.' : 'Saved.'),
+      onSave: (draft) => write(save(key, base, draft), isMerge ? 'Resolved.' : 'Saved.'),
       onCancel: () => {
         closeEditor();
         (editButton.hidden ? message : editButton).focus();
       },
     }));
     render();
-    form.querySelector('label:not([hidden]) > :is(textarea, input)').focus();
+    form.querySelector('label:not([hidden]) > :is(textarea, input, select)').focus();
   }
 
   function rebase() {
@@ -132,16 +137,20 @@ export function keyView({ key }, signal) {
     render();
   }
 
-  async function write(seen, value, success) {
+  /** Reports the outcome of `request`, the promise of a write. */
+  async function write(request, success) {
     let outcome;
+    let hasExpiry = false;
     try {
-      lastWrite = await writeKey(key, seen, value);
+      lastWrite = await request;
+      hasExpiry = lastWrite.headers.has('Quorate-Expires');
       outcome = notice('ok', success);
       closeEditor();
     } catch (error) {
       outcome = notice('failing', explainWrite(error));
     }
     await live.refresh();
+    if (hasExpiry && current.values.length === 0) outcome = notice('degraded', 'The value was written, but has already expired or been deleted.');
     fill(message, outcome);
     message.focus();
   }
@@ -150,7 +159,8 @@ export function keyView({ key }, signal) {
     const seen = current;
     let what = seen.values.length > 1 ? `all ${seen.values.length} values of ` : '';
     if (seen.values.some(isLarge)) what = `all ${plural(seen.values[0].elements, 'element')} (${size(seen.values[0].size)}) of `;
-    if (confirm(`Delete ${what}“${showKey(key)}”?`)) write(seen, null, 'Deleted.');
+    const note = isCollection(seen) ? ' Elements that are added in the meantime are deleted too.' : '';
+    if (confirm(`Delete ${what}“${showKey(key)}”?${note}`)) write(deleteKey(key, seen), 'Deleted.');
   }
 
   const live = keepLive({ prefix: key, signal, isRelevant: (changed) => changed === key, reload });

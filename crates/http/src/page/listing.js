@@ -28,7 +28,8 @@ export async function listPage(prefix, after, signal) {
   // One extra entry shows whether there is another page.
   while (position !== null && entries.length <= PAGE_ENTRIES && !signal.aborted) {
     const start = position && `&after_base64=${percentEncode(btoa(position))}`;
-    const page = await getJson(`/keys?limit=${KEYS_PER_REQUEST}&prefix=${percentEncode(prefix)}${start}`);
+    // During an outage, a partial list with a warning is more useful than an error.
+    const page = await getJson(`/keys?consistency=plain&strict=false&limit=${KEYS_PER_REQUEST}&prefix=${percentEncode(prefix)}${start}`);
     for (const item of page.keys) {
       const key = keyField(item, 'key');
       const folder = folderBelow(prefix, key);

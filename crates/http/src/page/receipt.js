@@ -17,7 +17,7 @@ function sentences(receipt) {
     fields.r && `${counts(fields.r)} replicas responded${list(fields.from)}`,
     ...hints.map(([target, holder]) => `${holder} holds a hint for ${target}, which missed the write`),
     fields.repaired && `Repaired${list(fields.repaired)}`,
-    fields.quorum === 'sloppy' && 'The quorum was sloppy: a fallback node counted, or the request could not be atomic',
+    fields.quorum === 'sloppy' && 'The quorum was sloppy: a fallback node counted',
   ].filter(Boolean);
 }
 

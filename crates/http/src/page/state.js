@@ -1,6 +1,6 @@
 // Polls the state of the cluster once per second while the tab is visible.
 
-import { getJson, tokens } from './api.js';
+import { getJson, onTokenChange, tokens } from './api.js';
 import { currentRoute } from './router.js';
 
 const INTERVAL_MS = 1000;
@@ -15,6 +15,8 @@ export const state = {
   clusterError: null,
   overviewError: null,
   topError: null,
+  /** Whether the node has rejected the client token. The other token may still load `cluster`. */
+  isClientRejected: false,
   /** When `cluster` was received, in Unix milliseconds. */
   updatedMs: null,
 };
@@ -36,25 +38,44 @@ async function load(name, path, role) {
   const error = state[`${name}Error`];
   // Retrying cannot help if the token is wrong, or if this address does not serve the path.
   if (needsToken(error) || error?.status === 404) return;
-  try {
-    state[name] = await getJson(path, { role, timeoutMs: TIMEOUT_MS });
+  const token = tokens[role];
+  const result = await getJson(path, { role, timeoutMs: TIMEOUT_MS }).catch((failure) => failure);
+  // The response is for a token that was replaced or forgotten in the meantime.
+  if (tokens[role] !== token) return;
+  if (result instanceof Error) {
+    state[`${name}Error`] = result;
+    if (needsToken(result)) state[name] = null;
+  } else {
+    state[name] = result;
     state[`${name}Error`] = null;
     if (name === 'cluster') state.updatedMs = Date.now();
-  } catch (failure) {
-    state[`${name}Error`] = failure;
-    if (needsToken(failure)) state[name] = null;
   }
 }
 
 /** The path and the role for the state of the cluster, which either token may see. */
-export const clusterSource = () => (tokens.monitor && !tokens.client && state.overview ? ['/admin/cluster', 'monitor'] : ['/cluster', 'client']);
+export function clusterSource() {
+  const hasClient = tokens.client && !state.isClientRejected;
+  return tokens.monitor && state.overview && !hasClient ? ['/admin/cluster', 'monitor'] : ['/cluster', 'client'];
+}
+
+/** Loads `cluster`, with the other token if the first one is rejected. */
+async function loadCluster(query) {
+  const [path, role] = clusterSource();
+  await load('cluster', path + query, role);
+  if (!needsToken(state.clusterError)) return;
+  if (role === 'client') state.isClientRejected = Boolean(tokens.client);
+  else Object.assign(state, { overview: null, overviewError: state.clusterError });
+  const [otherPath, otherRole] = clusterSource();
+  if (otherRole === role) return;
+  state.clusterError = null;
+  await load('cluster', otherPath + query, otherRole);
+}
 
 async function poll() {
   if (tokens.monitor && !state.overview) await load('overview', '/admin/overview', 'monitor');
-  const [path, role] = clusterSource();
   const isOverview = currentRoute().name === 'overview';
   await Promise.all([
-    load('cluster', isOverview ? `${path}?ring=true` : path, role),
+    loadCluster(isOverview ? '?ring=true' : ''),
     currentRoute().name === 'top' && load('top', '/admin/top', tokens.monitor ? 'monitor' : 'client'),
     // This request makes the node query its peers, so other views send it only once, for the addresses.
     (isOverview || !state.overview) && load('overview', '/admin/overview', 'monitor'),
@@ -71,12 +92,14 @@ function enqueue(task) {
   return queue;
 }
 
-/** Polls now, also the paths that have rejected a token. */
-export const refresh = () => enqueue(() => {
+/** Polls now. */
+export const refresh = () => enqueue(poll);
+
+// What one token was allowed to see, or was denied, does not apply to the next.
+onTokenChange(() => {
   if (!isOffline()) state.clusterError = null;
-  state.overviewError = null;
-  state.topError = null;
-  return poll();
+  Object.assign(state, { cluster: null, overview: null, top: null, overviewError: null, topError: null, isClientRejected: false });
+  updates.dispatchEvent(new Event('update'));
 });
 
 export function startPolling() {

@@ -1,6 +1,6 @@
 // Keeps a view up to date through `/watch`. `EventSource` cannot send a token in a header, so this reads the stream itself.
 
-import { send } from './api.js';
+import { onTokenChange, send } from './api.js';
 import { keyField, percentEncode } from './bytes.js';
 import { badge, h, patch } from './dom.js';
 
@@ -11,13 +11,14 @@ const MAX_SILENCE_MS = 12e3;
 
 const sleep = (ms) => new Promise((resolve) => { setTimeout(resolve, ms); });
 
-/** Calls `onEvent(name, data)` for each server-sent event, until the stream ends, stalls, or the tab is hidden. */
+/** Calls `onEvent(name, data)` for each server-sent event, until the stream ends or stalls, the tab is hidden, or the tokens change. */
 async function stream(prefix, signal, onEvent) {
   const controller = new AbortController();
   const stop = () => controller.abort();
   // Browsers open only six connections to a host, so hidden tabs must give theirs up.
   document.addEventListener('visibilitychange', stop, { signal: controller.signal });
   signal.addEventListener('abort', stop, { signal: controller.signal });
+  onTokenChange(stop, { signal: controller.signal });
   let timer = setTimeout(stop, MAX_SILENCE_MS);
   try {
     const response = await send(`/watch?prefix=${percentEncode(prefix)}`, { signal: controller.signal });
@@ -84,13 +85,16 @@ export function keepLive({ prefix, signal, isRelevant, reload }) {
       });
       isOpen = false;
       patch(indicator, badge('unknown', 'not live'));
-      if (status === 400 || status === 401 || status === 403) return;
-      await sleep(RETRY_MS);
+      if (status === 400) return;
+      // Only another token can help, and the view stays in place for it if its editor is open.
+      if (status === 401 || status === 403) await new Promise((resolve) => { onTokenChange(resolve, { signal, once: true }); });
+      else await sleep(RETRY_MS);
       // The node can serve reads but no watch, for example during an upgrade.
       if (status !== null) await refresh();
     }
   }
 
+  onTokenChange(refresh, { signal });
   refresh();
   follow();
   return { indicator, refresh, schedule };
