@@ -8,6 +8,7 @@ Usage: QUORATE_BIN=path/to/quorate scripts/check/docs.py [links] [design] [paths
 Each page's examples run in order, in a temporary directory and on free ports. Every command in a `sh` or `console`
 block must succeed. In a `console` block it must also print the lines that follow it, where `...` matches any number
 of lines. `cargo run` is replaced by QUORATE_BIN, and other cargo commands are left to .ci/run.
+In a `sh` block, a line that ends with `&&` continues on the next one.
 """
 
 from __future__ import annotations
@@ -205,7 +206,9 @@ def read_examples(page: str, base_port: int) -> list[Example]:
     examples: list[Example] = []
     for number, language, original in section_lines(page):
         text = re.sub(r"(?<=127\.0\.0\.1:)\d+", lambda port: ports[port[0]], original.strip())
-        if language == "sh" and text:
+        if language == "sh" and examples and examples[-1].command.endswith("&&"):
+            examples[-1].command += f" {text}"
+        elif language == "sh" and text:
             examples.append(Example(number, text))
         elif language == "console" and text.startswith("$ "):
             examples.append(Example(number, text.removeprefix("$ "), []))
