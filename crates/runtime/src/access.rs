@@ -1,6 +1,6 @@
 //! Bearer tokens, and the rights that each grants.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 use quorate_node::{
@@ -28,6 +28,9 @@ pub struct Access {
     /// The token of the application that embeds the node. It has the client and operator roles, and makes no caller need a token.
     #[doc(hidden)]
     pub own_token: Option<String>,
+    /// The credentials that were read from each file. A reload keeps those of a file that it cannot use.
+    #[doc(hidden)]
+    pub files: BTreeMap<PathBuf, Vec<String>>,
 }
 
 /// A client's bearer token, which may be read-only or restricted to a key prefix.
