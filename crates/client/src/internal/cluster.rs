@@ -218,7 +218,8 @@ impl WarningKind {
         matches!(self, Self::DiskFailed | Self::DiskHung)
     }
 
-    /// Whether it makes `status --check` fail: a node cannot store writes or accepts other tokens, or an archive does not advance.
+    /// Whether it makes `status --check` fail: a node cannot store writes, accepts other tokens or has failed to reload them,
+    /// or an archive does not advance.
     #[must_use]
     pub const fn is_failure(self) -> bool {
         matches!(
@@ -228,6 +229,7 @@ impl WarningKind {
                 | Self::DiskFull
                 | Self::MemoryFull
                 | Self::TokensDiffer
+                | Self::ReloadFailed
                 | Self::ArchiveStalled
                 | Self::ArchiveBaseFailing
         )
