@@ -88,6 +88,8 @@ impl Driver {
                     self.inspect(OversizedReport::of)
             {
                 let rejections = count - logged_count;
+                // The description has keys, which are often session ids.
+                let request = tracing::enabled!(tracing::Level::DEBUG).then_some(request);
                 tracing::warn!(rejections, request, "a Redis request is too large. {advice}");
                 logged_count = count;
                 next_log = now().instant + LOG_INTERVAL;
