@@ -1,6 +1,7 @@
 use std::{
     fs, io,
     net::SocketAddr,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::ExitStatus,
 };
@@ -376,6 +377,9 @@ impl Builder {
             None => tempfile::tempdir(),
         };
         let folder = folder.expect("a temporary folder can be created");
+        // A node rejects a configuration with credentials that other users can read.
+        let private = fs::Permissions::from_mode(0o700);
+        fs::set_permissions(folder.path(), private).expect("this process owns the directory");
         let free = || free_ports(self.nodes).into_iter().map(|port| ([127, 0, 0, 1], port).into());
         let addrs = self.addrs.clone().unwrap_or_else(|| free().collect());
         let mut nodes = Vec::new();
