@@ -11,6 +11,8 @@
 # To add a node, define a service with `--join-as n4:9001` and run `quorate layout change --add n4`. See
 # docs/operations/membership.md.
 #
+# Clients need no token (`"client_auth": "none"` in nodes.json), so the ports are published only on 127.0.0.1.
+#
 # To keep the secret in a file instead, see "Secrets in Compose" in docs/deploy.md. The file must belong to user 65532.
 #
 # `scripts/check/deploy` validates this file with `docker compose config`.

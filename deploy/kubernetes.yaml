@@ -73,6 +73,7 @@ data:
         "quorate.quorate.svc",
         "quorate.quorate.svc.cluster.local"
       ],
+      "client_auth": "none",
       "cluster_secret_file": "/etc/quorate-secret/secret",
       "nodes": [
         {
@@ -154,7 +155,7 @@ spec:
         app.kubernetes.io/name: quorate
         app.kubernetes.io/version: 0.1.6
       annotations:
-        checksum/config: b0f8da322b7f76778752891304e0b80e1a04dc8c2d5763f016660d40d5681870
+        checksum/config: 3466b25d8992a981b172312933657382f1ef82450b78f9af72e534c572557134
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
     spec:
       automountServiceAccountToken: false

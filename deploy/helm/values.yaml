@@ -50,6 +50,7 @@ secretName: ""
 
 tokens:
   # Requires the keys operator.token and monitoring.token in the Secret. The operator token is also a client token.
+  # With false, anyone who can reach a node can read and write all data.
   enabled: true
   # Each `file` is a key of the Secret. An entry can also have `read_only` and `key_prefix`.
   clients:

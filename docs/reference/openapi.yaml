@@ -1265,7 +1265,7 @@ security:
 
 components:
   securitySchemes:
-    clientToken: {type: http, scheme: bearer, description: 'One of `client_tokens`, with `client_auth: "token"`.'}
+    clientToken: {type: http, scheme: bearer, description: 'One of `client_tokens`.'}
     operatorToken: {type: http, scheme: bearer, description: 'One of `operator_tokens`, one of `monitoring_tokens` for monitoring, or the cluster secret.'}
     clusterSecret: {type: http, scheme: bearer, description: The cluster secret.}
 
@@ -1549,7 +1549,7 @@ components:
             outage: {description: "A sentence about requests that cannot be served, or `null`."}
             warnings: {description: "Conditions that need an operator, each with a `kind`, a `text` and a `node`, which is empty if the whole cluster is the cause."}
             archive: {description: "The archive that is furthest behind, or `null` until one has its first full export. `complete_s` is the Unix second up to which it is complete, `behind_s` the age of that second, and `is_stalled` whether that causes a warning."}
-            archives: {description: "The same for each archive, by its name. Omitted if there is none."}
+            archives: {description: "The same for each archive, by its name. Omitted if there is none, and for client tokens."}
             is_archive_starting: {description: Present if `archive_stalled` only means that a first full export is in progress.}
             groups: {description: "Only with replica groups: each group's `name`, `nodes` and `share` of the keys."}
             zones: {description: "If there are several: each zone's `name`, `nodes` and `rtt_ms` from this node. `is_essential` means that some keys would have no quorum without it."}

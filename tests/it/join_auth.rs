@@ -57,7 +57,7 @@ fn a_node_without_client_tokens_cannot_join_restart_or_reload_while_the_cluster_
     start_n4(&mut cluster);
     write(&config, &json!({}));
     assert!(signal(cluster.node("n4").pid(), Signal::HUP));
-    cluster.node("n4").wait_for_log("still using the old tokens");
+    cluster.node("n4").wait_for_log("client_tokens has none");
     cluster.node("n4").get("cat").expect_status(401);
 
     cluster.kill("n4");

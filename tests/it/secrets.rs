@@ -151,7 +151,7 @@ fn a_secret_can_be_replaced_by_a_rolling_restart() {
 fn with_a_secret_a_node_may_listen_on_a_public_address() {
     let port = free_ports(1)[0];
     let config = format!(
-        r#"{{"nodes": [{{"id": "n1", "addr": "127.0.0.1:{port}"}}, {{"id": "n2", "addr": "192.0.2.1:1"}}]}}"#
+        r#"{{"nodes": [{{"id": "n1", "addr": "127.0.0.1:{port}"}}, {{"id": "n2", "addr": "192.0.2.1:1"}}], "client_auth": "none"}}"#
     );
     let listen = format!("0.0.0.0:{port}");
     let mut cluster = Cluster::of(1).option("--listen", &listen).secret(A).lay_out();
@@ -280,7 +280,8 @@ fn sighup_reloads_secrets_and_tokens() {
         fs::set_permissions(folder.join(file), fs::Permissions::from_mode(0o600)).unwrap();
     };
     write("secret", A);
-    write("token", "old");
+    let [old, new] = ["the-old-client-token", "the-new-client-token"];
+    write("token", old);
     cluster.start_all();
 
     let mut reloads = 0;
@@ -296,20 +297,20 @@ fn sighup_reloads_secrets_and_tokens() {
     // Which of the two tokens and the two secrets are accepted.
     let accepted = |cluster: &Cluster| {
         let status = |line, credential| with_bearer(cluster, line, credential, "").status;
-        let [old, new] = ["old", "new"].map(|token| status("GET /kv/cat", token) != 401);
+        let [old, new] = [old, new].map(|token| status("GET /kv/cat", token) != 401);
         [old, new, status("GET /debug/hints", A) == 200, status("GET /debug/hints", B) == 200]
     };
     assert_eq!(accepted(&cluster), [true, false, true, false]);
 
     write("secret", &format!("{A}\n{B}\n"));
-    write("token", "old\nnew\n");
+    write("token", &format!("{old}\n{new}\n"));
     reload(&cluster);
     assert_eq!(accepted(&cluster), [true; 4]);
 
     write("secret", &format!("{B}\n{A}\n"));
     reload(&cluster);
     write("secret", B);
-    write("token", "new");
+    write("token", new);
     reload(&cluster);
     assert_eq!(accepted(&cluster), [false, true, false, true]);
 
@@ -318,7 +319,7 @@ fn sighup_reloads_secrets_and_tokens() {
     cluster.start("n3");
     eventually("n1 reaches all nodes", PATIENCE, || {
         let put = "PUT /kv/cat?w=3&sloppy=false";
-        with_bearer(&cluster, put, "new", "meow").status == 204
+        with_bearer(&cluster, put, new, "meow").status == 204
     });
 
     write("secret", "short");
@@ -393,4 +394,94 @@ fn a_swapped_token_file_is_reloaded_without_a_signal_and_an_edited_configuration
     assert_eq!(accepted(), [true, false]);
     mount("new");
     eventually("the token is replaced", PATIENCE, || accepted() == [false, true]);
+}
+
+#[test]
+fn a_public_client_address_needs_tokens_or_an_explicit_choice() {
+    let public = format!("0.0.0.0:{}", free_ports(1)[0]);
+    let cluster = Cluster::of(1).lay_out();
+    for option in ["--listen", "--redis-addr"] {
+        let args = ["serve", "--id", "n1", option, &public];
+        let refused = run_in(cluster.folder(), &args, &[("QUORATE_CLUSTER_SECRET", A)]);
+        assert!(refused.code == Some(2) && refused.stderr.contains("client_tokens"), "{refused:?}");
+    }
+    let builder = || Cluster::of(1).option("--listen", &public).secret(A);
+    for builder in [builder().flag("--insecure"), builder().field("client_tokens", json!([B]))] {
+        let mut cluster = builder.lay_out();
+        cluster.spawn("n1");
+        cluster.node("n1").wait_for_log("n1 listening on");
+    }
+}
+
+#[test]
+fn a_missing_token_file_fails_the_check_but_does_not_block_a_revocation() {
+    let mut cluster = Cluster::of(1)
+        .field("client_tokens", json!([{ "file": "reports" }, { "file": "shop" }]))
+        .lay_out();
+    let folder = cluster.folder().to_owned();
+    let write = |file: &str, text: &str| {
+        let new = folder.join("new");
+        fs::write(&new, text).unwrap();
+        fs::set_permissions(&new, fs::Permissions::from_mode(0o600)).unwrap();
+        fs::rename(new, folder.join(file)).unwrap();
+    };
+    write("reports", OTHER);
+    write("shop", A);
+    cluster.start_all();
+    let accepted =
+        || [OTHER, A, B].map(|it| with_bearer(&cluster, "GET /kv/k", it, "").status != 401);
+    let check = || run_in(&folder, &["status", "--check"], &[]);
+    request(cluster.node("n1").addr(), "GET", "/kv/k", b"").unwrap().expect_status(401);
+
+    fs::remove_file(folder.join("reports")).unwrap();
+    write("shop", B);
+    eventually("the token is replaced", PATIENCE, || accepted() == [true, false, true]);
+    eventually("the check fails", PATIENCE, || {
+        let checked = check();
+        checked.code == Some(1) && checked.stderr.contains("reload of n1")
+    });
+    write("reports", OTHER);
+    eventually("the check passes", PATIENCE, || check().code == Some(0));
+}
+
+#[test]
+fn an_error_does_not_repeat_the_password_in_the_address_of_a_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let addr = format!("127.0.0.1:{}", free_ports(1)[0]);
+    for node in [
+        format!("http://default:{A}@{addr}"),
+        format!("{A}@{addr}"),
+        format!("http://{A}@{addr},http://{A}@{addr}"),
+    ] {
+        for failed in [
+            run_in(folder.path(), &["get", "cat"], &[("QUORATE_NODE", &node)]),
+            run_in(folder.path(), &["get", "cat", "--node", &node], &[]),
+        ] {
+            assert!(failed.code != Some(0) && !failed.stderr.contains(A), "{failed:?}");
+        }
+    }
+}
+
+#[test]
+fn a_client_token_does_not_show_where_the_archives_are() {
+    let cluster = Cluster::of(1).secret(A).field("client_tokens", json!([B])).start();
+    for name in ["private-one", "private-two"] {
+        let report = format!("POST /admin/last-backup?complete_s=1000&follower=1&archive={name}");
+        assert!(with_bearer(&cluster, &report, A, "").status < 300);
+    }
+    let page = |line, token| with_bearer(&cluster, line, token, "").expect_status(200).text();
+    assert!(page("GET /admin/cluster", A).contains("The archive private-one"));
+    let for_clients = page("GET /cluster", B);
+    assert!(for_clients.contains("archive_stalled"), "{for_clients}");
+    assert!(!for_clients.contains("private-"), "{for_clients}");
+}
+
+#[test]
+fn a_failed_request_does_not_log_its_key() {
+    let mut cluster = Cluster::of(2).start();
+    cluster.kill("n2");
+    let node = cluster.node("n1");
+    assert!(node.request("PUT", "/kv/session-4711?w=2&sloppy=false", "meow").status >= 500);
+    node.wait_for_log("/kv/{key}");
+    assert!(!node.log().contains("session-4711"), "{}", node.log());
 }

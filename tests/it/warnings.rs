@@ -81,10 +81,13 @@ fn all_nodes_remember_the_last_backup() {
 
 #[test]
 fn a_token_that_only_one_node_accepts_causes_a_warning() {
-    let cluster = Cluster::of(2).start();
+    let cluster = Cluster::of(2).secret("a-secret-of-32-characters-or-more").start();
     set_field(&cluster, "monitoring_tokens", json!(["3f9a1c7e5b2d48606e1f0a9b8c7d6e5f"]));
     assert!(signal(cluster.node("n2").pid(), Signal::HUP));
-    await_warning(cluster.node("n1"), "settings_differ", "monitoring_tokens differs");
+    eventually("n1 warns", PATIENCE, || {
+        let text = warning(cluster.node("n1"), "settings_differ");
+        text.is_some_and(|it| it.contains("monitoring_tokens differs"))
+    });
     assert!(signal(cluster.node("n1").pid(), Signal::HUP));
     await_no_warning(cluster.node("n1"), "settings_differ");
 }

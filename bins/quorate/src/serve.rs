@@ -19,7 +19,7 @@ use quorate_cli::internal::{
     stricter, usual_config, witness_of_earlier_run,
 };
 use quorate_server::{
-    Address, Ended, JoinError, JoinInfo, LiveAccess, RequiredAuth, ServeConfig,
+    Address, Ended, JoinError, JoinInfo, LiveAccess, RequiredAuth, ServeConfig, ServeError,
     config::{ClusterConfig, ClusterNode, Overrides, ValueError, addr_beside},
     http::Access,
     internal::small_memory_limit,
@@ -254,6 +254,10 @@ fn serve(
         }
     };
     let ended = quorate_server::run(options, stop);
+    if let Err(ServeError::Exposed(error)) = &ended {
+        // Like any other invalid configuration, a restart does not correct it.
+        return Err(Usage(format!("node {id}: {error}")).into());
+    }
     failure
         .try_recv()
         .map_or(ended, |error| Err(error.into()))

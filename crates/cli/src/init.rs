@@ -211,11 +211,7 @@ fn verify_certificates(directory: &Directory, hosts: &Hosts) -> Result<()> {
 fn rotate(directory: &Directory, role: Role) -> Result<()> {
     // Commands use the first token, which all nodes know already.
     let text = format!("{}\n{}", directory.read(role.file())?.trim_end(), random_token()?);
-    ensure!(
-        credentials_in_file(&text).len() == directory.tokens(role)?.len() + 1,
-        "the token in {} starts with #, and would become a comment beside a second one; list the new token in nodes.json instead",
-        role.file()
-    );
+    credentials_in_file(&text).with_context(|| format!("cannot add a token to {}", role.file()))?;
     directory.write(role.file(), text)
 }
 

@@ -1,20 +1,34 @@
 //! Keeps the passwords of URLs, and private keys, out of error messages, which quote arguments that are mistyped or in the wrong place.
 
-use std::ffi::OsString;
+use std::{env, ffi::OsString};
 
-/// Hides in `message` the passwords that the command `line` may have.
+/// Hides in `message` the passwords that the command `line` or a `QUORATE_` variable may have.
 pub(crate) fn passwords(message: &str, line: &[OsString]) -> String {
+    let variables =
+        env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"QUORATE_"));
+    let variables: Vec<_> =
+        variables.map(|(_, value)| value.to_string_lossy().into_owned()).collect();
     let arguments: Vec<_> = line.iter().map(|argument| argument.to_string_lossy()).collect();
     // The keys of other commands may look like logins, and must be quoted as they are.
     let is_transfer = arguments.iter().any(|argument| argument == "import" || argument == "export");
     let keys = arguments
         .iter()
         .filter_map(|it| Some((&it[it.find("AGE-SECRET-KEY-")?..], "AGE-SECRET-KEY-***")));
-    let secrets = arguments
+    let is_node = |index: usize| {
+        arguments[index].starts_with("--node=") || (index > 0 && arguments[index - 1] == "--node")
+    };
+    let urls = arguments
         .iter()
-        .filter(|argument| is_transfer || argument.contains("://"))
-        .flat_map(|argument| secret_parts(argument))
-        .chain(keys);
+        .enumerate()
+        .filter(|(index, argument)| is_transfer || argument.contains("://") || is_node(*index))
+        .map(|(_, argument)| &**argument)
+        .chain(
+            variables
+                .iter()
+                .map(String::as_str)
+                .filter(|it| it.contains('@') || it.contains("://")),
+        );
+    let secrets = urls.clone().flat_map(secret_parts).chain(urls.flat_map(logins)).chain(keys);
     secrets.fold(message.to_owned(), |message, (secret, hidden)| message.replace(secret, hidden))
 }
 
@@ -27,6 +41,16 @@ pub(crate) fn exit(error: &clap::Error, line: &[OsString]) -> ! {
     }
     crate::terminal::note(&redacted);
     std::process::exit(error.exit_code())
+}
+
+/// The logins in a list of addresses, each with its replacement. A message may quote one address, without its scheme.
+fn logins(list: &str) -> impl Iterator<Item = (&str, &'static str)> {
+    list.split(',').filter_map(|url| {
+        let address = url.split_once("://").or(url.split_once("--node=")).map_or(url, |it| it.1);
+        let end = address.rfind('@').filter(|end| *end > 0)?;
+        // The name of a file may have an `@` too.
+        url.contains(':').then(|| (&address[..=end], "***@"))
+    })
 }
 
 /// The parts of an argument that may have a password, each with its replacement.

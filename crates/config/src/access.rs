@@ -1,4 +1,10 @@
-use std::{collections::BTreeMap, fs::File, io::ErrorKind, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::ErrorKind,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
 
 use quorate_runtime::{Access, ClientToken};
 use quorate_transport::is_private;
@@ -6,7 +12,7 @@ use rustix::process::geteuid;
 use serde_json::Value;
 
 use super::{
-    MAX_CONFIG_BYTES,
+    ClusterConfig, MAX_CONFIG_BYTES,
     checks::{check_secret, check_secrets, check_token},
     credentials,
     fields::{Fields, Problems, Read},
@@ -15,32 +21,44 @@ use super::{
 
 const TOKEN_FIELDS: &[&str] = &["token", "file", "read_only", "key_prefix", "name"];
 
-/// Reads the authentication settings. Also returns warnings about them. `current` has the node's credentials if it
-/// is already running.
+/// Reads the authentication settings into `config`, and returns warnings about them. `current` has the node's
+/// credentials if it is already running.
 pub(super) fn access(
     fields: &mut Fields,
     folder: &Path,
     current: Option<&Access>,
+    config: &mut ClusterConfig,
     problems: &mut Problems,
-) -> (Access, Vec<String>) {
+) -> Vec<String> {
     let is_asked = fields.take_checked("client_auth", problems, |auth: String| match &*auth {
         "none" => Ok(false),
         "token" => Ok(true),
-        _ => Err(format!("{auth:?} is not an authentication mode; use \"none\" or \"token\"")),
+        _ => Err("is not an authentication mode; use \"none\" or \"token\"".to_owned()),
     });
-    let is_asked = is_asked.unwrap_or(false);
-    let mut reader =
-        Reader { folder, problems, is_reload: current.is_some(), warnings: Vec::new() };
+    let mut reader = Reader {
+        folder,
+        problems,
+        current,
+        files: BTreeMap::new(),
+        stale_files: Vec::new(),
+        warnings: Vec::new(),
+    };
     let mut clients = reader.list(fields, "client_tokens", true, check_token);
     number_equal_names(&mut clients);
-    if is_asked && clients.is_empty() && !reader.problems.has("client_tokens[0]") {
-        let what = "is \"token\", but client_tokens is empty, so every client would be rejected; add a token";
-        reader.report_no_tokens("client_auth", what);
-    }
-    if !is_asked && !clients.is_empty() {
-        let what =
-            "client_tokens are listed, but client_auth is \"none\": clients do not need a token";
-        reader.warnings.push(what.to_owned());
+    let is_listed = reader.problems.has("client_tokens[0]");
+    let was_required = current.is_some_and(|it| it.clients.is_some());
+    // An empty list counts too: deleting the last token must not open the node.
+    let is_required = is_asked.unwrap_or(was_required || reader.problems.has("client_tokens"));
+    if is_required && !is_listed {
+        let field = if is_asked.is_some() { "client_auth" } else { "client_tokens" };
+        let what = "clients need a token, but client_tokens has none, so all of them are rejected; add a \
+                    token, or start the node with \"client_auth\": \"none\"";
+        reader.report_no_tokens(field, what);
+    } else if !is_required && is_listed {
+        let what = "is \"none\", but client_tokens lists tokens; remove one of the two fields";
+        reader.problems.add("client_auth", what);
+    } else if !is_required && was_required {
+        reader.problems.add("client_auth", "turning client tokens off requires a restart");
     }
     // These tokens grant access that otherwise needs the cluster secret, so they must be as hard to guess.
     let strong = |token: String| check_secret(&token).map(|_| token);
@@ -48,21 +66,28 @@ pub(super) fn access(
     let mut access = Access::default();
     access.monitors = plain(reader.list(fields, "monitoring_tokens", false, strong));
     access.operators = plain(reader.list(fields, "operator_tokens", false, strong));
-    // An empty list is also the default, so it revokes tokens only if there were some.
-    let had_operators = current.is_some_and(Access::requires_operator_token);
-    let listed = if had_operators { "operator_tokens" } else { "operator_tokens[0]" };
-    if access.operators.is_empty() && current.is_some() && reader.problems.has(listed) {
+    let needs_operators = current.is_some_and(|it| {
+        it.requires_operator_token() || reader.problems.has("operator_tokens[0]")
+    });
+    if access.operators.is_empty() && needs_operators {
         access.revoke_operator_tokens();
     }
-    access.clients = is_asked.then(|| clients.into_iter().map(Token::into_client).collect());
-    access.cluster_secrets = cluster_secrets(fields, folder, reader.problems, &mut reader.warnings);
-    (access, reader.warnings)
+    access.clients = is_required.then(|| clients.into_iter().map(Token::into_client).collect());
+    access.cluster_secrets = reader.cluster_secrets(fields);
+    access.files = reader.files;
+    config.access = access;
+    config.allows_anonymous_clients = is_asked == Some(false);
+    config.stale_files = reader.stale_files;
+    reader.warnings
 }
 
 struct Reader<'a> {
     folder: &'a Path,
     problems: &'a mut Problems,
-    is_reload: bool,
+    /// The credentials of the node, if it is already running.
+    current: Option<&'a Access>,
+    files: BTreeMap<PathBuf, Vec<String>>,
+    stale_files: Vec<String>,
     warnings: Vec<String>,
 }
 
@@ -120,7 +145,7 @@ impl Reader<'_> {
 
     /// Reports a role that has no token. That is a mistake at startup, and a revocation on a running node.
     fn report_no_tokens(&mut self, field: &str, what: &str) {
-        if self.is_reload {
+        if self.current.is_some() {
             self.warnings.push(format!("{field}: {what}"));
         } else {
             self.problems.add(field, what);
@@ -137,18 +162,18 @@ impl Reader<'_> {
     ) -> Option<Vec<Token>> {
         let plain =
             |text| Token { text, is_read_only: false, key_prefix: String::new(), name: None };
+        let folder = self.folder;
+        let literal =
+            |text: String| credentials::check_literal(&text, folder).and_then(|()| check(text));
         if !value.is_object() {
-            let token = String::read(value).and_then(check);
+            let token = String::read(value).and_then(literal);
             let token = token.inspect_err(|what| self.problems.add(path, what));
             return token.ok().map(|text| vec![plain(text)]);
         }
         let mut fields = Fields::of(value, path, self.problems);
-        let written = fields.take_checked("token", self.problems, check);
-        let folder = self.folder;
-        let read = fields.take_checked("file", self.problems, |file: String| {
-            let tokens = read_credentials(&folder.join(file), &mut self.warnings)?;
-            tokens.into_iter().map(check).collect::<Result<Vec<_>, _>>()
-        });
+        let written = fields.take_checked("token", self.problems, literal);
+        let read =
+            self.file(&mut fields, "file", |tokens| tokens.iter().cloned().map(check).collect());
         let [has_token, has_file] = ["token", "file"].map(|it| self.problems.has(&fields.path(it)));
         if has_token == has_file {
             self.problems
@@ -173,6 +198,59 @@ impl Reader<'_> {
                 })
                 .collect(),
         )
+    }
+
+    fn cluster_secrets(&mut self, fields: &mut Fields) -> Vec<String> {
+        if self.problems.has("cluster_secret") && self.problems.has("cluster_secret_file") {
+            let what = "cluster_secret is also set; use only one of them";
+            self.problems.add("cluster_secret_file", what);
+        }
+        let folder = self.folder;
+        let literal =
+            |text: &str| credentials::check_literal(text, folder).and_then(|()| check_secret(text));
+        let written =
+            fields.take_checked("cluster_secret", self.problems, |value: Value| match value {
+                Value::String(text) => Ok(vec![literal(&text)?]),
+                Value::Array(list) if (1..=2).contains(&list.len()) => {
+                    let texts =
+                        list.iter().map(|text| text.as_str().ok_or("must contain only strings"));
+                    texts.map(|text| literal(text?)).collect()
+                }
+                _ => Err("must be a string, or a list of one or two strings".to_owned()),
+            });
+        let read = self.file(fields, "cluster_secret_file", |secrets| {
+            check_secrets(secrets.iter().map(String::as_str).collect())
+        });
+        let secrets = written.or(read).unwrap_or_default();
+        secrets.iter().map(|secret| secret.reveal().to_owned()).collect()
+    }
+
+    /// Reads the file that `field` names, and validates its credentials with `check`. If that fails on a running
+    /// node, it keeps the previous contents of this file, so that a token in another file can still be revoked.
+    fn file<T>(
+        &mut self,
+        fields: &mut Fields,
+        field: &str,
+        check: impl Fn(&[String]) -> Result<Vec<T>, String>,
+    ) -> Option<Vec<T>> {
+        let name: String = fields.take(field, self.problems)?;
+        let field = fields.path(field);
+        let path = self.folder.join(&name);
+        let checked = |words: Vec<String>| check(&words).map(|found| (words, found));
+        let (words, found) = match read_credentials(&path, &name).and_then(checked) {
+            Ok(read) => read,
+            Err(what) => {
+                let previous = self.current.and_then(|it| it.files.get(&path));
+                let Some(Ok(kept)) = previous.cloned().map(checked) else {
+                    self.problems.add(&field, what);
+                    return None;
+                };
+                self.stale_files.push(format!("{field}: {what}"));
+                kept
+            }
+        };
+        self.files.insert(path, words);
+        Some(found)
     }
 }
 
@@ -200,37 +278,50 @@ fn check_name(name: String) -> Result<String, String> {
     }
 }
 
-fn cluster_secrets(
-    fields: &mut Fields,
-    folder: &Path,
-    problems: &mut Problems,
-    warnings: &mut Vec<String>,
-) -> Vec<String> {
-    if problems.has("cluster_secret") && problems.has("cluster_secret_file") {
-        problems.add("cluster_secret_file", "cluster_secret is also set; use only one of them");
+/// Reports a configuration file that contains credentials, if other users of the machine can read it.
+pub(super) fn check_private(path: &Path, problems: &mut Problems) {
+    let has_tokens = |list: &&str| {
+        let elements = (0..).map(|index| format!("{list}[{index}]"));
+        elements.take_while(|it| problems.has(it)).any(|it| !problems.has(&format!("{it}.file")))
+    };
+    let list =
+        ["client_tokens", "operator_tokens", "monitoring_tokens"].into_iter().find(has_tokens);
+    let secret = Some("cluster_secret").filter(|it| problems.has(it));
+    if let Some(field) = secret.or(list)
+        && is_exposed(path)
+    {
+        let what = format!(
+            "contains a credential, but other users of this machine can read the file; run chmod 600 {}, or \
+             move the credentials to files of their own",
+            path.display()
+        );
+        problems.add(field, what);
     }
-    let written = fields.take_checked("cluster_secret", problems, |value: Value| match value {
-        Value::String(text) => Ok(vec![check_secret(&text)?]),
-        Value::Array(list) if (1..=2).contains(&list.len()) => {
-            let texts = list.iter().map(|text| text.as_str().ok_or("must contain only strings"));
-            texts.map(|text| check_secret(text?)).collect()
-        }
-        _ => Err("must be a string, or a list of one or two strings".to_owned()),
-    });
-    let read = fields.take_checked("cluster_secret_file", problems, |file: String| {
-        let secrets = read_credentials(&folder.join(file), warnings)?;
-        check_secrets(secrets.iter().map(String::as_str).collect())
-    });
-    let secrets = written.or(read).unwrap_or_default();
-    secrets.iter().map(|secret| secret.reveal().to_owned()).collect()
 }
 
-/// Returns the tokens or secrets in a file.
-fn read_credentials(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<String>, String> {
+/// Whether other users have access to a regular file, and to all directories above it.
+fn is_exposed(path: &Path) -> bool {
+    let Ok(path) = path.canonicalize() else { return false };
+    let is_closed = |directory: &Path| directory.metadata().is_ok_and(|it| it.mode() & 0o011 == 0);
+    // Opening a pipe again would block.
+    path.is_file()
+        && !path.ancestors().skip(1).any(is_closed)
+        && !File::open(&path).and_then(|file| is_private(&file)).unwrap_or(false)
+}
+
+/// Returns the tokens or secrets in the file at `path`, which the configuration calls `name`.
+fn read_credentials(path: &Path, name: &str) -> Result<Vec<String>, String> {
+    if credentials::may_be_credential(name) && !path.exists() {
+        return Err(
+            "names no file that this user can find; the name is not shown, because it could be a \
+                    token or secret"
+                .to_owned(),
+        );
+    }
     let text = read_secret(path)?;
-    let found = credentials::in_file(&text);
-    warnings.extend(found.warnings.iter().map(|what| format!("{}: {what}", path.display())));
-    Ok(found.words.into_iter().map(str::to_owned).collect())
+    let words =
+        credentials::in_file(&text).map_err(|what| format!("{}: {what}", path.display()))?;
+    Ok(words.into_iter().map(str::to_owned).collect())
 }
 
 /// Reads a file of secrets. Fails if other users of the machine can read it.

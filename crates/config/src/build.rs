@@ -190,16 +190,17 @@ pub(super) fn build(
         String::read(value).and_then(parse_network).map_err(|what| problems.add(&path, what)).ok()
     });
     config.trusted_proxies = proxies.collect();
-    let (access, access_warnings) = access(&mut fields, folder, current, problems);
-    config.access = access;
+    let access_warnings = access(&mut fields, folder, current, &mut config, problems);
     config.tls = tls(&mut fields, &config.nodes, folder, problems);
     fields.set("tls_optional", &mut config.tls_optional, problems, Ok);
     fields.set("max_backup_age_s", &mut config.max_backup_age, problems, unless_zero);
     fields.take_checked("admin_auth", problems, |auth: String| {
         let known = auth == "peer";
-        known
-            .then_some(())
-            .ok_or(format!("{auth:?} is not supported; the only valid value is \"peer\""))
+        if known {
+            Ok(())
+        } else {
+            Err("is not supported; the only valid value is \"peer\"".to_owned())
+        }
     });
     fields.set("redis_allow_flush", &mut config.redis_allow_flush, problems, Ok);
     fields.set("redis_split_transactions", &mut config.redis_split_transactions, problems, Ok);
@@ -356,7 +357,13 @@ fn tls(
         if !problems.has(&fields.path(name)) {
             problems.add(&path, format!("has no {name:?}"));
         }
-        let file = fields.take::<String>(name, problems);
+        // Later errors quote the path, so it must not be a private key.
+        let file = fields.take_checked(name, problems, |file: String| {
+            if file.contains("-----BEGIN") {
+                return Err("must be the path of a PEM file, not its contents".to_owned());
+            }
+            Ok(file)
+        });
         folder.join(file.unwrap_or_default())
     });
     fields.finish(&TLS_FIELDS, problems);

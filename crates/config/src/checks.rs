@@ -112,5 +112,9 @@ pub(super) fn to_usize(limit: u64) -> usize {
 }
 
 pub(super) fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
-    text.parse().map_err(|error: T::Err| error.to_string())
+    // The message quotes the text, which may be a URL with a password.
+    text.parse().map_err(|error: T::Err| match text.rsplit_once('@') {
+        Some((login, _)) => error.to_string().replace(&format!("{login}@"), "***@"),
+        None => error.to_string(),
+    })
 }

@@ -25,8 +25,8 @@ pub const DEFAULT_MAX_CONNECTIONS: usize = 4096;
 /// Unlike a timeout that the operator has chosen, this one grows with the distance between the nodes.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_millis(800);
 
-const OPEN_TO_CLIENTS: &str = "anyone who can reach a node can read and write all data under /kv; to require client tokens, set client_auth \
-    to \"token\"";
+const OPEN_TO_CLIENTS: &str = "anyone who can reach a node can read and write all data under /kv; to prevent that, list \
+    client_tokens";
 
 /// The contents of a `nodes.json` configuration file, with defaults applied.
 #[derive(Clone, Debug, PartialEq)]
@@ -115,6 +115,12 @@ pub struct ClusterConfig {
     pub max_backup_age: Option<Duration>,
     /// Whether to allow non-loopback addresses without a secret. Peers and operators are then not authenticated.
     pub insecure: bool,
+    /// Whether clients at non-loopback addresses may be served without a token, as with `"client_auth": "none"`. This has
+    /// no effect if there are client tokens.
+    pub allows_anonymous_clients: bool,
+    /// The errors of the credential files whose previous contents a reload has kept.
+    #[doc(hidden)]
+    pub stale_files: Vec<String>,
     /// Whether Redis clients may delete all keys with `FLUSHALL`, or with `FLUSHDB` in database 0, which is the key
     /// space of the HTTP API.
     pub redis_allow_flush: bool,
@@ -190,10 +196,12 @@ impl Secret {
 }
 
 /// Returns the tokens or secrets in the text of a file, without any comments.
+///
+/// # Errors
+/// If a word could be either a credential or a note.
 #[doc(hidden)]
-#[must_use]
-pub fn credentials_in_file(text: &str) -> Vec<&str> {
-    credentials::in_file(text).words
+pub fn credentials_in_file(text: &str) -> Result<Vec<&str>, ValueError> {
+    credentials::in_file(text).map_err(ValueError::new)
 }
 
 impl fmt::Debug for Secret {
@@ -268,6 +276,8 @@ impl ClusterConfig {
             tls_optional: false,
             max_backup_age: None,
             insecure: false,
+            allows_anonymous_clients: false,
+            stale_files: Vec::new(),
             redis_allow_flush: false,
             redis_split_transactions: false,
             redis_ordered_pipelines: false,
@@ -342,7 +352,7 @@ impl ClusterConfig {
     pub fn load_with(path: impl AsRef<Path>, overrides: &Overrides) -> Result<Self, ConfigErrors> {
         let mut config = load::load(path.as_ref(), Purpose::of_node(overrides))?;
         config.apply(overrides)?;
-        if config.is_open_to_clients(&config.access) {
+        if config.allows_anonymous_clients && config.is_open_to_clients(&config.access) {
             config.warnings.push(OPEN_TO_CLIENTS.to_owned());
         }
         Ok(config)
@@ -422,6 +432,22 @@ impl ClusterConfig {
             return Ok(());
         }
         values::check_local(addr)
+    }
+
+    /// Checks that a node with the credentials `access` may serve clients at an address.
+    ///
+    /// # Errors
+    /// If other machines could read and write all data, and the operator has not allowed that.
+    #[doc(hidden)]
+    pub fn check_client_addr(&self, addr: &Address, access: &Access) -> Result<(), ValueError> {
+        let is_allowed = self.allows_anonymous_clients || self.insecure;
+        if is_allowed || access.clients.is_some() || values::check_local(addr).is_ok() {
+            return Ok(());
+        }
+        Err(ValueError::new(format!(
+            "{addr} is not a loopback address, and anyone who can reach it could read and write all data; list \
+             client_tokens in nodes.json, or allow that with \"client_auth\": \"none\" or --insecure"
+        )))
     }
 
     /// Checks a new cluster's configuration for mistakes that cannot be corrected once the cluster

@@ -1,55 +1,46 @@
-//! The syntax of files that contain tokens or secrets.
+//! The syntax of files that contain tokens or secrets, and the texts that only look like one.
+
+use std::path::Path;
 
 use super::MIN_SECRET_CHARS;
 
-/// The tokens or secrets in a file.
-#[derive(Default)]
-pub(super) struct Credentials<'a> {
-    pub(super) words: Vec<&'a str>,
-    /// Descriptions of the lines that may not mean what their author intended. They never quote the file.
-    pub(super) warnings: Vec<String>,
-}
+/// Beside other tokens, a shorter word is more likely to be a heading or a note.
+const MIN_LISTED_CHARS: usize = 16;
 
 /// Splits the text of a file at whitespace, and skips its comments.
-pub(super) fn in_file(text: &str) -> Credentials<'_> {
-    let text = text.trim_end();
-    // A generated password may start with `#`.
-    if let [word] = text.split_whitespace().collect::<Vec<_>>()[..]
-        && is_ambiguous(word)
-    {
-        let warning = "its only word starts with #, and is accepted as a credential, including the #. \
-            To make it a comment, put a space after the #";
-        return Credentials { words: vec![word], warnings: vec![warning.to_owned()] };
-    }
-    let mut found = Credentials::default();
-    for (line, number) in text.lines().flat_map(|line| line.split('\r')).zip(1..) {
-        let words: Vec<_> = line.split_whitespace().collect();
-        let end = words.iter().position(|word| starts_comment(word)).unwrap_or(words.len());
-        let (words, comment) = words.split_at(end);
-        if words.len() > 1 && words.iter().any(|word| word.len() < MIN_SECRET_CHARS) {
-            found.warnings.push(format!(
-                "each of the {} words in line {number} is a credential. Start a comment with a space and #",
-                words.len()
+///
+/// # Errors
+/// If a word could be a note, which must not become a password. The message never quotes the file.
+pub(super) fn in_file(text: &str) -> Result<Vec<&str>, String> {
+    let words: Vec<_> = lines(text).flatten().collect();
+    for (line, number) in lines(text).zip(1..) {
+        let has_shorter = |chars| line.iter().any(|word| word.len() < chars);
+        if line.len() > 1 && has_shorter(MIN_SECRET_CHARS) {
+            return Err(format!(
+                "line {number} has several words; put each token on its own line, and start a comment with #"
             ));
         }
-        if matches!(comment, [word] if is_ambiguous(word)) {
-            found.warnings.push(format!(
-                "the word that starts with # in line {number} is a comment, not a credential. If that is \
-                 intended, put a space after the #"
+        if words.len() > 1 && has_shorter(MIN_LISTED_CHARS) {
+            return Err(format!(
+                "line {number} could be a note, because it has fewer than {MIN_LISTED_CHARS} characters; start a \
+                 comment with #, or give a short token a file of its own"
             ));
         }
-        found.words.extend(words);
     }
-    found
+    Ok(words)
 }
 
 /// Returns the credentials in an option or an environment variable, which is often set to the text of a file.
 pub(super) fn in_option(text: &str) -> Vec<&str> {
     let words: Vec<_> = text.split_whitespace().collect();
-    // In a list of secrets on one line, any of them may start with `#`.
-    let is_list = !text.trim().contains(['\n', '\r'])
-        && words.iter().all(|word| word.len() >= MIN_SECRET_CHARS);
-    if is_list { words } else { in_file(text).words }
+    // A token that is listed in `nodes.json` may start with `#`.
+    if words.len() == 1 { words } else { lines(text).flatten().collect() }
+}
+
+/// The words of each line, up to its comment.
+fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
+    let lines = text.lines().flat_map(|line| line.split('\r'));
+    lines.map(|line| line.split_whitespace().take_while(|word| !starts_comment(word)).collect())
 }
 
 /// The other markers must stand alone, because a token in base64 can start with `//` or `--`.
@@ -57,9 +48,35 @@ fn starts_comment(word: &str) -> bool {
     word.starts_with('#') || matches!(word, "//" | ";" | "--")
 }
 
-/// Whether a word could be either a credential or a comment.
-fn is_ambiguous(word: &str) -> bool {
-    word.starts_with('#') && word.bytes().any(|byte| byte != b'#')
+/// Rejects a token or secret that only refers to one, because anyone could guess it. File names are relative to
+/// `directory`.
+pub(super) fn check_literal(text: &str, directory: &Path) -> Result<(), String> {
+    if is_path(text) || directory.join(text).is_file() {
+        return Err(
+            "is the name of a file, which would become the password; to read the file, use \
+                    {\"file\": NAME} in a list of tokens, or cluster_secret_file"
+                .to_owned(),
+        );
+    }
+    let brackets = [("${", "}"), ("$(", ")"), ("{{", "}}")];
+    if brackets.iter().any(|(open, close)| text.starts_with(open) && text.ends_with(close)) {
+        return Err("is a placeholder, which would become the password; replace it with its value"
+            .to_owned());
+    }
+    Ok(())
+}
+
+/// Whether `text` is a path even if no such file exists. A slash is not enough, because base64 has slashes.
+fn is_path(text: &str) -> bool {
+    let directories = ["./", "../", "~/", "/etc/", "/home/", "/mnt/", "/opt/", "/run/", "/var/"];
+    let extensions = [".key", ".secret", ".token", ".tokens", ".txt"];
+    directories.iter().any(|it| text.starts_with(it))
+        || extensions.iter().any(|it| text.ends_with(it))
+}
+
+/// Whether the name of a file that does not exist could be a credential in the wrong field.
+pub(super) fn may_be_credential(name: &str) -> bool {
+    name.len() >= MIN_LISTED_CHARS && !is_path(name)
 }
 
 #[cfg(test)]
@@ -67,30 +84,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_are_skipped_and_ambiguous_lines_cause_warnings() {
-        for (text, words, warnings) in [
-            ("new\n# retired admin old\n", &["new"][..], 0),
-            ("  #retired admin\r\nnew\t# für den Shop\r\n", &["new"], 0),
-            ("# shop\rnew\r", &["new"], 0),
-            ("// one\n; two\nnew -- three\n//x\n", &["new", "//x"], 0),
-            ("a#b\nc#\n", &["a#b", "c#"], 0),
-            ("old new", &["old", "new"], 1),
-            ("#old\nnew", &["new"], 1),
-            ("\n#only\n", &["#only"], 1),
-            ("# old\n", &[], 0),
-            ("#\n", &[], 0),
-            ("", &[], 0),
+    fn comments_are_skipped() {
+        for (text, words) in [
+            ("new\n# retired admin old\n", &["new"][..]),
+            ("  #retired admin\r\nnew\t# für den Shop\r\n", &["new"]),
+            ("# shop\rnew\r", &["new"]),
+            ("// one\n; two\nnew -- three\n", &["new"]),
+            ("//3456789abcdefgh\n0#23456789abcdef#\n", &["//3456789abcdefgh", "0#23456789abcdef#"]),
+            ("#old\nnew", &["new"]),
+            ("\n#only\n", &[]),
+            ("#\n", &[]),
+            ("", &[]),
         ] {
-            let found = in_file(text);
-            assert_eq!((&found.words[..], found.warnings.len()), (words, warnings), "{text:?}");
+            assert_eq!(in_file(text).unwrap(), words, "{text:?}");
         }
     }
 
     #[test]
-    fn an_option_is_a_list_of_secrets_or_the_text_of_a_file() {
-        let (a, b) = (format!("#{}", "a".repeat(32)), "b".repeat(32));
-        assert_eq!(in_option(&format!("{a} {b}\n")), [&a, &b]);
-        assert_eq!(in_option(&format!("{a}\n{b}\n")), [&b]);
-        assert_eq!(in_option(&format!("{b} # since May")), [&b]);
+    fn a_word_that_could_be_a_note_is_rejected_and_not_quoted() {
+        let token = "a".repeat(32);
+        for text in ["T admin", "admin: T", "[admin]\nT", "T\n\nadmin", "T admin-of-the-web-shop"] {
+            let error = in_file(&text.replace('T', &token)).unwrap_err();
+            assert!(!error.contains("admin") && !error.contains(&token), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_option_is_one_word_or_the_text_of_a_file() {
+        let hashed = format!("#{}", "a".repeat(32));
+        let plain = "b".repeat(32);
+        assert_eq!(in_option(&format!("{hashed}\n")), [&hashed]);
+        assert_eq!(in_option(&format!("{plain} {hashed}")), [&plain]);
+        assert_eq!(in_option(&format!("{hashed}\n{plain}\n")), [&plain]);
+        assert_eq!(in_option(&format!("{plain} # since May")), [&plain]);
     }
 }

@@ -64,18 +64,27 @@ impl LiveAccess {
     }
 
     /// Replaces the tokens and secrets. The change applies to new requests, to long polls and
-    /// watches in progress, and to new peer connections.
+    /// watches in progress, and to new peer connections. A role that needs a token still needs one
+    /// afterwards, even if `access` has none for it.
     ///
     /// # Errors
     /// [`NeedsRestart`] if this would enable or disable the cluster secret. Nothing is changed in
     /// that case.
-    pub fn replace(&self, access: Access) -> Result<(), NeedsRestart> {
+    pub fn replace(&self, mut access: Access) -> Result<(), NeedsRestart> {
         match (&self.0.peers, secrets(&access)) {
             (Some(peers), Some((first, second))) => peers.replace(first, second),
             (None, None) => {}
             _ => return Err(NeedsRestart),
         }
-        *self.0.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(access);
+        let mut current = self.0.current.write().unwrap_or_else(PoisonError::into_inner);
+        if current.clients.is_some() {
+            access.clients.get_or_insert_default();
+        }
+        if current.requires_operator_token() && access.operators.is_empty() {
+            access.revoke_operator_tokens();
+        }
+        *current = Arc::new(access);
+        drop(current);
         self.0.replaced.notify_waiters();
         Ok(())
     }
@@ -143,6 +152,17 @@ mod tests {
         let mut access = Access::default();
         access.cluster_secrets = secrets.iter().map(|&secret| secret.to_owned()).collect();
         access
+    }
+
+    #[test]
+    fn a_replacement_without_tokens_keeps_the_roles_closed() {
+        let mut closed = Access::default();
+        closed.clients = Some(vec![quorate_runtime::ClientToken::new("a")]);
+        closed.operators = vec!["b".to_owned()];
+        let live = LiveAccess::new(closed);
+        live.replace(Access::default()).unwrap();
+        assert_eq!(live.current().clients, Some(Vec::new()));
+        assert!(live.current().requires_operator_token());
     }
 
     #[test]

@@ -5,6 +5,7 @@ use serde_json::{Map, Value};
 
 use super::{
     ClusterConfig, ConfigErrors, MAX_CONFIG_BYTES, Overrides, Place, Problem,
+    access::check_private,
     build::build,
     fields::Problems,
     syntax,
@@ -42,13 +43,13 @@ pub(super) fn load_replacing(
     current: Option<&Access>,
 ) -> Result<ClusterConfig, ConfigErrors> {
     let source = path.display().to_string();
-    read(
-        &text_of(path, &source)?,
-        &source,
-        path.parent().unwrap_or(Path::new("")),
-        purpose,
-        current,
-    )
+    let text = text_of(path, &source)?;
+    let (value, mut problems) = parse_json(&text, &source)?;
+    if purpose != Purpose::Client {
+        check_private(path, &mut problems);
+    }
+    let folder = path.parent().unwrap_or(Path::new(""));
+    validate(value, problems, &source, folder, purpose, current)
 }
 
 pub(super) fn fields(path: &Path) -> Result<Map<String, Value>, ConfigErrors> {
@@ -85,9 +86,24 @@ pub(super) fn read(
     purpose: Purpose,
     current: Option<&Access>,
 ) -> Result<ClusterConfig, ConfigErrors> {
+    let (value, problems) = parse_json(text, source)?;
+    validate(value, problems, source, folder, purpose, current)
+}
+
+fn parse_json(text: &str, source: &str) -> Result<(Value, Problems), ConfigErrors> {
     let (value, outline) =
         syntax::parse(text).map_err(|(place, what)| whole_file(source, place, what))?;
-    let mut problems = Problems::new(outline);
+    Ok((value, Problems::new(outline)))
+}
+
+fn validate(
+    value: Value,
+    mut problems: Problems,
+    source: &str,
+    folder: &Path,
+    purpose: Purpose,
+    current: Option<&Access>,
+) -> Result<ClusterConfig, ConfigErrors> {
     let mut config = build(value, folder, current, &mut problems);
     if config.nodes.is_empty() && purpose != Purpose::Joining {
         let what = "a cluster needs at least one node, like {\"id\": \"n1\", \"addr\": \"127.0.0.1:9001\"}";

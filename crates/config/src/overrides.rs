@@ -1,8 +1,9 @@
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use super::{
     ClusterConfig, ConfigErrors, Problem, Secret, SyncPolicy,
     checks::{check_ae_interval, check_ae_max, check_host, check_secrets, check_timeout},
+    credentials::check_literal,
 };
 
 const INSECURE: &str = "--insecure: every program that reaches this node can read and change all data, and can \
@@ -30,7 +31,7 @@ pub struct Overrides {
     pub allowed_hosts: Vec<String>,
     /// The secret shared by all nodes, or two secrets separated by whitespace.
     pub cluster_secret: Option<Secret>,
-    /// Whether to allow non-loopback addresses without a secret.
+    /// Whether to allow non-loopback addresses without a secret, and without client tokens.
     pub insecure: bool,
 }
 
@@ -42,7 +43,10 @@ impl Overrides {
         let max = checked.take("--anti-entropy-max", self.anti_entropy_max_per_tick, check_ae_max);
         let timeout = checked.take("--timeout", self.timeout, check_timeout);
         let secrets = self.cluster_secret.as_ref().map(Secret::credentials);
-        let secrets = checked.take("--cluster-secret", secrets, check_secrets);
+        let secrets = checked.take("--cluster-secret", secrets, |secrets| {
+            secrets.iter().try_for_each(|text| check_literal(text, Path::new("")))?;
+            check_secrets(secrets)
+        });
         let hosts: Vec<_> = self
             .allowed_hosts
             .iter()
@@ -59,6 +63,7 @@ impl Overrides {
         if let Some(secrets) = secrets {
             config.access.cluster_secrets = secrets.into_iter().map(|Secret(text)| text).collect();
         }
+        config.allows_anonymous_clients |= self.insecure;
         if self.insecure
             && config.access.cluster_secrets.is_empty()
             && config.required_tls().is_none()

@@ -53,16 +53,22 @@ impl RequiredAuth {
 
     /// Checks that a node's configuration meets these requirements: if the cluster requires clients
     /// or operators to authenticate, the node must too. `access` holds the node's tokens and
-    /// secrets.
+    /// secrets. Monitoring tokens always require that operators authenticate.
     ///
     /// # Errors
     /// [`ValueError`] names the missing setting.
     pub fn check(self, access: &Access, has_tls: bool) -> Result<(), ValueError> {
         let own = Self::of(access, has_tls);
         let (callers, settings) = if self.clients && !own.clients {
-            ("clients", "client_auth and client_tokens")
+            ("clients", "client_tokens")
         } else if self.operators && !own.operators {
             ("operators and monitoring", "operator_tokens, the cluster secret or tls")
+        } else if !access.monitors.is_empty() && !own.operators {
+            return Err(ValueError::new(
+                "monitoring_tokens would protect nothing, because operators need no credentials; also \
+                 configure operator_tokens, the cluster secret or tls"
+                    .to_owned(),
+            ));
         } else {
             return Ok(());
         };
@@ -108,6 +114,7 @@ mod tests {
         // Monitoring tokens alone do not enable authentication.
         access.monitors = vec!["b".to_owned()];
         assert!(error(&access).contains("operator_tokens"));
+        assert!(RequiredAuth::default().check(&access, false).is_err());
         assert_eq!(ALL.check(&access, true), Ok(()));
         access.operators = vec!["c".to_owned()];
         assert_eq!(ALL.check(&access, false), Ok(()));

@@ -1,5 +1,7 @@
 //! The tokens that an application gives to its embedded node.
 
+use std::path::Path;
+
 use base64::{Engine, engine::general_purpose::STANDARD};
 use quorate_runtime::Access;
 use ring::rand::{SystemRandom, generate};
@@ -7,6 +9,7 @@ use ring::rand::{SystemRandom, generate};
 use super::{
     ClusterConfig, ConfigErrors, Problem,
     checks::{check_secret, check_token},
+    credentials::check_literal,
 };
 
 #[doc(hidden)]
@@ -31,13 +34,17 @@ impl ClusterConfig {
             let is_repeated = clients.iter().any(|known| known.text() == token.text());
             report("client token", is_repeated.then(|| "is given twice".to_owned()));
             report("client token", check_token(token.text().to_owned()).err());
+            report("client token", check_literal(token.text(), Path::new("")).err());
             clients.push(token.clone());
         }
         for (role, tokens, known) in [
             ("operator token", &more.operators, &mut access.operators),
             ("monitoring token", &more.monitors, &mut access.monitors),
         ] {
-            tokens.iter().for_each(|token| report(role, check_secret(token).err()));
+            for token in tokens {
+                report(role, check_secret(token).err());
+                report(role, check_literal(token, Path::new("")).err());
+            }
             known.extend_from_slice(tokens);
         }
         if !problems.is_empty() {

@@ -40,6 +40,9 @@ pub(super) async fn call(
     };
     let page = service.node().cluster(key.as_ref(), max_arcs);
     let mut page = super::operator::with_warned_keys(page, service, parts);
+    if !super::operator::may_see_archives(service, parts) {
+        hide_archives(&mut page);
+    }
     if is_set("unfinished", unfinished)? {
         page["unfinished_records"] = service.node().unfinished_records().into();
     }
@@ -52,6 +55,22 @@ pub(super) async fn call(
         page["replicas"] = inspect(service, &key, &owners(&page)).await;
     }
     Ok(answer::json(&page))
+}
+
+/// Removes the names of the archives, which are their paths or URLs.
+fn hide_archives(page: &mut Value) {
+    let Some(summary) = page.get_mut("summary").and_then(Value::as_object_mut) else { return };
+    let Some(Value::Object(archives)) = summary.remove("archives") else { return };
+    let warnings = summary.get_mut("warnings").and_then(Value::as_array_mut);
+    for warning in warnings.into_iter().flatten() {
+        let is_about_archive =
+            warning["kind"].as_str().is_some_and(|it| it.starts_with("archive_"));
+        let text = warning["text"].as_str().unwrap_or_default();
+        if is_about_archive && archives.keys().any(|name| text.contains(name)) {
+            warning["text"] =
+                "An archive needs an operator. `quorate status` has the details.".into();
+        }
+    }
 }
 
 fn owners(page: &Value) -> Vec<NodeId> {

@@ -111,6 +111,17 @@ fn may_see_keys(service: &Service, parts: &Parts) -> bool {
     is_operator || service.client(parts).allows_key(b"", false)
 }
 
+/// Whether the sender may see where the archives are. A client token is not enough.
+pub(super) fn may_see_archives(service: &Service, parts: &Parts) -> bool {
+    let access = service.node().access();
+    let has_tls = service.settings().tls.is_some();
+    if needs_credentials(Class::Monitor, &access, has_tls) {
+        return admit(Class::Monitor, None, parts, &access, has_tls).is_ok();
+    }
+    // Operators need no credentials, but `admin_addr` may keep clients away from their paths.
+    access.clients.is_none() || parts.uri.path().starts_with("/admin/")
+}
+
 /// Adds the keys of the warnings in a status page to their texts, or drops them if the sender may not see them.
 pub(super) fn with_warned_keys(mut page: Value, service: &Service, parts: &Parts) -> Value {
     let warnings = page.pointer_mut("/summary/warnings").and_then(Value::as_array_mut);

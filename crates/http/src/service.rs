@@ -345,7 +345,7 @@ impl Service {
             && !matches!(path, "/ready" | "/")
             && let Some(left_out) = self.log.pass(self.started.elapsed().as_secs())
         {
-            let (status, path) = (status.as_u16(), ShownPath(path));
+            let (status, path) = (status.as_u16(), ShownPath::without_key(path));
             let (method, detail) = (&parts.method, problem.detail());
             let trace = trace::of(&parts.headers).map(tracing::field::display);
             tracing::warn!(status, %method, %path, detail, left_out, trace, "request failed");

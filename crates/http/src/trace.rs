@@ -25,6 +25,14 @@ pub(super) fn log(parts: &Parts, status: StatusCode, took: Duration) {
 /// Formats a request path for the log: escaped, and truncated to 128 bytes.
 pub(super) struct ShownPath<'a>(pub(super) &'a str);
 
+impl<'a> ShownPath<'a> {
+    /// Leaves out the key unless the log level is `debug`, because keys are often session ids.
+    pub(super) fn without_key(path: &'a str) -> Self {
+        let is_hidden = path.contains("/kv/") && !tracing::enabled!(tracing::Level::DEBUG);
+        Self(if is_hidden { "/kv/{key}" } else { path })
+    }
+}
+
 impl fmt::Display for ShownPath<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN_BYTES: usize = 128;

@@ -40,7 +40,7 @@ pub enum ServeError {
     #[error("the configuration has no node {0}")]
     UnknownNode(NodeId),
     /// The configuration is unsafe: the node would listen on a non-loopback address without a
-    /// secret, or would not require authentication where the rest of its cluster does.
+    /// secret or without client tokens, or would not require authentication where the rest of its cluster does.
     #[error(transparent)]
     Exposed(#[from] ValueError),
     /// The TLS certificates are missing or invalid.
@@ -161,10 +161,18 @@ async fn serve(
         loaded => loaded,
     };
     let reported_auth = options.required_auth.or_else(|| options.join.as_ref()?.required_auth());
-    if let Some(required) = reported_auth.or_else(|| RequiredAuth::stored(&data_dir)) {
-        required.check(&access.current(), tls.is_some())?;
-    }
+    let required = reported_auth.or_else(|| RequiredAuth::stored(&data_dir));
+    required.unwrap_or_default().check(&access.current(), tls.is_some())?;
     ring_without_groups(&founding)?;
+
+    if serves_clients {
+        let redis = place.redis_addr.as_ref().map(|own| place.listen_beside(own, listen));
+        for addr in redis.into_iter().chain([addr]) {
+            // The advice about the secret comes first, because tokens alone would not be enough.
+            config.check_addr(&addr.into())?;
+            config.check_client_addr(&addr.into(), &access.current())?;
+        }
+    }
 
     // Bind the ports first, so that a duplicate process fails before it touches the files.
     let bind = |addr: SocketAddr| {

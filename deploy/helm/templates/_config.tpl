@@ -55,6 +55,8 @@
 {{- $_ = set $config "client_tokens" $clients -}}
 {{- $_ = set $config "operator_tokens" (list (dict "file" "/etc/quorate-secret/operator.token")) -}}
 {{- $_ = set $config "monitoring_tokens" (list (dict "file" "/etc/quorate-secret/monitoring.token")) -}}
+{{- else -}}
+{{- $_ = set $config "client_auth" "none" -}}
 {{- end -}}
 
 {{- if and (or .Values.follower.enabled .Values.backup.enabled) (not (hasKey $config "max_backup_age_s")) -}}

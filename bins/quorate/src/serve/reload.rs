@@ -5,7 +5,7 @@ use std::{
     thread,
 };
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use quorate_cli::internal::{FileWatch, POLL_EVERY, Trigger};
 use quorate_record::NodeId;
 use quorate_server::{
@@ -80,6 +80,8 @@ impl Reload {
     /// Runs until the sender of `hangups` is dropped.
     fn run(mut self, hangups: &Receiver<()>) {
         let mut unapplied = UnappliedChanges::default();
+        // A new incarnation may have started with the previous contents of a file.
+        self.tokens.watch.has_failed = !self.running.stale_files.is_empty();
         loop {
             match hangups.recv_timeout(POLL_EVERY) {
                 Ok(()) => {
@@ -118,10 +120,13 @@ impl Reload {
         let Some(snapshot) = &self.tokens.config else { return };
         let ConfigSource { overrides, is_to_join, .. } = &self.source;
         let config = snapshot.load(overrides, *is_to_join, &self.access.current());
-        let outcome = config.map_err(Into::into).and_then(|config| self.replace_access(config));
+        let outcome = config.map_err(Into::into).and_then(|config| {
+            self.replace_access(&config, trigger)?;
+            check_all_files_read(&config)
+        });
         self.tokens.watch.has_failed = outcome.is_err();
         match outcome {
-            Ok(_) => tracing::info!("reloaded the changed tokens and secrets"),
+            Ok(()) => tracing::info!("reloaded the changed tokens and secrets"),
             Err(_) if trigger == Trigger::Retry => {}
             Err(error) => tracing::error!("still using the old tokens and secrets: {error:#}"),
         }
@@ -139,9 +144,12 @@ impl Reload {
         if !needing_restart.is_empty() {
             tracing::warn!("these changes need a restart: {}", needing_restart.join(", "));
         }
-        let replaced = config.and_then(|config| self.replace_access(config));
+        let replaced =
+            config.and_then(|config| Ok((self.replace_access(&config, Trigger::Change)?, config)));
         // If `nodes.json` is unchanged, the error is in a watched file, and ends when that is corrected.
         let is_rejected = replaced.is_err() && tokens.config != self.tokens.config;
+        let replaced =
+            replaced.and_then(|(has_any, config)| check_all_files_read(&config).map(|()| has_any));
         if !is_rejected {
             tokens.watch.has_failed = replaced.is_err();
             self.tokens = tokens;
@@ -160,13 +168,22 @@ impl Reload {
     }
 
     /// Reloads the tokens and secrets. Returns whether any were configured before or after the reload.
-    fn replace_access(&self, config: ClusterConfig) -> Result<bool> {
-        self.source.log_warnings(&config);
-        let access = config.access;
+    fn replace_access(&self, config: &ClusterConfig, trigger: Trigger) -> Result<bool> {
+        if trigger == Trigger::Change {
+            self.source.log_warnings(config);
+        }
+        let access = config.access.clone();
         self.required_auth.check(&access, self.tls.is_some())?;
         let none = Access::default();
         let has_any = access != none || *self.access.current() != none;
         self.access.replace(access)?;
         Ok(has_any)
     }
+}
+
+/// Fails if a reload has kept the previous contents of some files. It has still applied the others.
+fn check_all_files_read(config: &ClusterConfig) -> Result<()> {
+    let errors = config.stale_files.join("; ");
+    ensure!(errors.is_empty(), "{errors} (the other files have been reloaded)");
+    Ok(())
 }

@@ -119,8 +119,8 @@ pub struct OverrideArgs {
 pub(crate) struct TrustArgs {
     #[command(flatten)]
     pub(crate) secret: SecretArgs,
-    /// Allow addresses that other machines can reach, even without a cluster secret or TLS. Anyone who can reach the
-    /// node can then read and change all data.
+    /// Allow addresses that other machines can reach, even without a cluster secret, TLS or client tokens. Anyone who
+    /// can reach the node can then read and change all data.
     #[arg(long, env = "QUORATE_INSECURE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) insecure: bool,
 }

@@ -136,7 +136,9 @@ impl Directory {
 
     /// The tokens of a role, oldest first.
     pub(super) fn tokens(&self, role: Role) -> Result<Vec<String>> {
-        Ok(credentials_in_file(&self.read(role.file())?).into_iter().map(str::to_owned).collect())
+        let text = self.read(role.file())?;
+        let tokens = credentials_in_file(&text).with_context(|| role.file())?;
+        Ok(tokens.into_iter().map(str::to_owned).collect())
     }
 
     /// Writes the directories of the hosts, the clients and the proxies, apart from the nodes' certificates.

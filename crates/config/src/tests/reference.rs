@@ -58,6 +58,7 @@ fn the_example_of_the_reference_is_valid() {
     let example = text.split("```json\n").nth(1).and_then(|rest| rest.split("```").next());
     let secret = "\"cluster_secret\": \"0123456789abcdef0123456789abcdef\"";
     let example = example.unwrap().replace("\"cluster_secret_file\": \"secret\"", secret);
+    let example = example.replace(r#"{"file": "client.token"}"#, r#""sesame""#);
     let config = ClusterConfig::parse(&example).unwrap();
     assert_eq!((config.nodes.len(), config.max_value_bytes), (3, 1 << 20));
 }

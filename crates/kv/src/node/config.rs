@@ -20,8 +20,9 @@ use super::{StartError, error::Cause};
 /// A cluster's initial nodes must all be given the same list of nodes. Every node, including any
 /// that joins later, needs the same secret and certificate authority.
 ///
-/// **By default, anyone who can reach a node's address can read and write all keys.** A secret or TLS protects only the requests of
-/// peers and operators. Call [`without_client_api`](Self::without_client_api) or [`with_client_token`](Self::with_client_token) too.
+/// A secret or TLS protects only the requests of peers and operators. A node whose address is not a loopback address therefore starts
+/// only with [`without_client_api`](Self::without_client_api), [`with_client_token`](Self::with_client_token) or
+/// [`with_anonymous_clients`](Self::with_anonymous_clients).
 /// The application's own calls to its [`Node`](crate::Node) never need a token.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -31,6 +32,7 @@ pub struct Config {
     tokens: Access,
     tls: Option<TlsFiles>,
     serves_clients: bool,
+    allows_anonymous_clients: bool,
     is_plain_by_default: bool,
     is_atomic_by_default: bool,
     pub(super) consistency: Option<quorate_node::Consistency>,
@@ -138,6 +140,13 @@ impl Config {
         self
     }
 
+    /// Lets **anyone who can reach the node read and write all keys**, like `"client_auth": "none"` in `nodes.json`. The node does not
+    /// start if it also has client tokens.
+    #[must_use]
+    pub fn with_anonymous_clients(self) -> Self {
+        Self { allows_anonymous_clients: true, ..self }
+    }
+
     /// Adds a token for the operator endpoints, so that commands such as `quorate status` and `quorate layout` do not need the
     /// cluster secret. It must be at least 32 characters long.
     #[must_use]
@@ -146,8 +155,8 @@ impl Config {
         self
     }
 
-    /// Adds a token that can read only the metrics and the status. It must be at least 32 characters long. Those endpoints need
-    /// credentials only if the node has a secret, TLS or an operator token.
+    /// Adds a token that can read only the metrics and the status. It must be at least 32 characters long. The node also needs
+    /// a secret, TLS or an operator token, because those endpoints are open otherwise.
     #[must_use]
     pub fn with_monitoring_token(mut self, token: impl Into<String>) -> Self {
         self.tokens.monitors.push(token.into());
@@ -204,6 +213,7 @@ impl Config {
             tokens: Access::default(),
             tls: None,
             serves_clients: true,
+            allows_anonymous_clients: false,
             is_plain_by_default: false,
             is_atomic_by_default: false,
             consistency: None,
@@ -224,6 +234,12 @@ impl Config {
         let mut cluster = self.cluster_config().map_err(invalid)?;
         cluster.add_tokens(&self.tokens).map_err(invalid)?;
         cluster.add_own_token();
+        cluster.allows_anonymous_clients |= self.allows_anonymous_clients;
+        if cluster.allows_anonymous_clients && cluster.access.clients.is_some() {
+            return Err(invalid(
+                "a node cannot both have client tokens and allow anonymous clients",
+            ));
+        }
         cluster.is_plain_by_default |= self.is_plain_by_default;
         cluster.is_atomic_by_default |= self.is_atomic_by_default;
         if cluster.is_plain_by_default && cluster.is_atomic_by_default {
@@ -266,12 +282,12 @@ impl Config {
             (self.serves_clients, matches!(self.cluster, Cluster::Single));
         let addr = join_as.as_ref().or(cluster.node(id).map(|node| &node.addr));
         let is_exposed =
-            addr.is_some_and(|addr| !addr.ip().is_some_and(|it| it.ip().is_loopback()));
-        if is_exposed && serves_clients && cluster.access.clients.is_none() {
-            tracing::warn!(
-                "anyone who can reach this node can read and write all data; call Config::without_client_api or \
-                 Config::with_client_token"
-            );
+            addr.is_some_and(|addr| cluster.check_client_addr(addr, &cluster.access).is_err());
+        if is_exposed && serves_clients {
+            return Err(invalid(
+                "anyone who can reach this node could read and write all data; call Config::without_client_api or \
+                 Config::with_client_token, or allow that with Config::with_anonymous_clients",
+            ));
         }
         let (dir, shared_tls) = (dir.to_owned(), tls.clone());
         let options = move || {
@@ -311,7 +327,7 @@ fn parse(
     let nodes: Vec<_> = nodes.iter().map(|(id, addr)| json!({ "id": id, "addr": addr })).collect();
     let mut fields = json!({ "nodes": nodes });
     if let Some(secret) = secret {
-        fields["cluster_secret"] = secret.reveal().split_whitespace().collect();
+        fields["cluster_secret"] = secret.credentials().into();
     }
     if let Some(TlsFiles { cert, key, ca }) = tls {
         let [cert, key, ca] = [cert, key, ca].map(|path| path.to_string_lossy());
@@ -328,6 +344,21 @@ fn parse(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_public_address_needs_a_decision_about_clients() {
+        let public = || Config::new("n1", [("n1", "192.0.2.1:9001")]).with_secret("s".repeat(32));
+        let token = || ClientToken::new("sesame");
+        for (config, is_valid) in [
+            (public(), false),
+            (public().without_client_api(), true),
+            (public().with_client_token(token()), true),
+            (public().with_anonymous_clients(), true),
+            (public().with_anonymous_clients().with_client_token(token()), false),
+        ] {
+            assert_eq!(config.resolve(Path::new("unused")).await.is_ok(), is_valid, "{config:?}");
+        }
+    }
 
     #[tokio::test]
     async fn an_atomic_default_reaches_the_node_and_excludes_a_plain_one() {
