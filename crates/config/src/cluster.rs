@@ -326,6 +326,12 @@ impl ClusterConfig {
         load::load(path.as_ref(), Purpose::Client)
     }
 
+    /// Like [`load_for_client`](Self::load_for_client), but the file need not list nodes, like that of a node that has joined.
+    #[doc(hidden)]
+    pub fn load_for_client_with_addresses(path: &Path) -> Result<Self, ConfigErrors> {
+        load::load(path, Purpose::ClientWithAddresses)
+    }
+
     /// Returns the fields of a `nodes.json` file as they are written, for tools that rewrite the file. The fields
     /// are not validated, and no file that they refer to is read.
     ///

@@ -23,9 +23,15 @@ pub(super) enum Purpose {
     Joining,
     /// To connect to the nodes as a client.
     Client,
+    /// To connect to addresses that come from elsewhere, so that the file need not list nodes.
+    ClientWithAddresses,
 }
 
 impl Purpose {
+    const fn is_client(self) -> bool {
+        matches!(self, Self::Client | Self::ClientWithAddresses)
+    }
+
     pub(super) fn of_node(overrides: &Overrides) -> Self {
         let may_be_exposed = overrides.insecure || overrides.cluster_secret.is_some();
         if may_be_exposed { Self::ExposedNode } else { Self::Node }
@@ -45,7 +51,7 @@ pub(super) fn load_replacing(
     let source = path.display().to_string();
     let text = text_of(path, &source)?;
     let (value, mut problems) = parse_json(&text, &source)?;
-    if purpose != Purpose::Client {
+    if !purpose.is_client() {
         check_private(path, &mut problems);
     }
     let folder = path.parent().unwrap_or(Path::new(""));
@@ -105,7 +111,9 @@ fn validate(
     current: Option<&Access>,
 ) -> Result<ClusterConfig, ConfigErrors> {
     let mut config = build(value, folder, current, &mut problems);
-    if config.nodes.is_empty() && purpose != Purpose::Joining {
+    if config.nodes.is_empty()
+        && !matches!(purpose, Purpose::Joining | Purpose::ClientWithAddresses)
+    {
         let what = "a cluster needs at least one node, like {\"id\": \"n1\", \"addr\": \"127.0.0.1:9001\"}";
         problems.add("nodes", what);
     }
@@ -113,7 +121,7 @@ fn validate(
         check_exposure(&config, &mut problems);
     }
     let mut problems = problems.into_found();
-    if purpose == Purpose::Client {
+    if purpose.is_client() {
         let read_errors = problems.extract_if(.., |problem| is_file_of_secrets(&problem.field));
         config.warnings = read_errors.map(|problem| problem.to_string()).collect();
     }
