@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use quorate_server::config::{ClusterConfig, ClusterNode, ConfigErrors, Overrides};
+use quorate_server::config::{ClusterConfig, ClusterNode, ConfigErrors};
 
 use crate::{args::NodeArgs, cluster};
 
@@ -60,7 +60,7 @@ impl ConfigFile {
             return Ok(Self { path: path.to_owned(), config: config.clone() });
         }
         let of_joined = |error| match has_addresses {
-            true => ClusterConfig::load_to_join(Some(path), &Overrides::default()).or(Err(error)),
+            true => ClusterConfig::load_for_client_with_addresses(path).or(Err(error)),
             false => Err(error),
         };
         let config = ClusterConfig::load_for_client(path).or_else(of_joined)?;
