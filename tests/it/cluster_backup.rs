@@ -74,13 +74,17 @@ fn a_changed_value_in_a_kept_backup_is_neither_verified_nor_imported() {
     }
 
     fs::write(&path, original.replace("meow", "purring")).unwrap();
-    let edited = run(&["import", "--overwrite", &name]);
-    assert!(edited.code == Some(0) && edited.stderr.contains("was written with"), "{edited:?}");
+    let edited = run(&["import", "--overwrite", "--yes", &name]);
+    assert!(
+        edited.code == Some(1) && edited.stderr.contains("--accept edited-backup"),
+        "{edited:?}"
+    );
+    quorate(&cluster, &["import", "--overwrite", "--accept", "edited-backup", &name]);
     assert_eq!(cluster.node("n1").get("cat").text(), "purring");
 }
 
 #[test]
-fn a_backup_without_a_label_is_rejected_if_truncated_and_imported_with_a_warning_if_edited() {
+fn a_backup_without_a_label_is_rejected_if_truncated_and_needs_accept_if_edited() {
     let cluster = cluster_with_a_value();
     wait_for_newest_level(&cluster);
     let original = quorate(&cluster, &["backup", "--all", "--quick", "-"]);
@@ -88,7 +92,7 @@ fn a_backup_without_a_label_is_rejected_if_truncated_and_imported_with_a_warning
     let added = "{\"key\":\"dog\",\"value\":\"woof\"}\n";
     let (values, trailer) = original.trim_end().rsplit_once('\n').unwrap();
     let checksum = &serde_json::from_str::<Value>(trailer).unwrap()["checksum"];
-    for (text, verify_code, import_code, mentions_checksum, value) in [
+    for (text, verify_code, import_code, is_edited, value) in [
         (original.clone(), 0, 0, false, "meow"),
         (format!("{lines}}}\n"), 0, 0, false, "meow"),
         (original.replace("meow", "purr"), 1, 0, true, "purr"),
@@ -110,9 +114,19 @@ fn a_backup_without_a_label_is_rejected_if_truncated_and_imported_with_a_warning
                 )
             };
             assert_eq!(run(&["backup", "--verify"]).code, Some(verify_code), "{text}");
-            let imported = run(&["import", "--overwrite", "--log", "error"]);
+            if is_edited {
+                cluster.node("n1").delete("cat").expect_status(204);
+                for args in [&["import"][..], &["import", "--overwrite"], &["import", "--dry-run"]]
+                {
+                    let stopped = run(args);
+                    assert_eq!(stopped.code, Some(1), "{stopped:?}");
+                    assert!(stopped.stderr.contains("--accept edited-backup"), "{stopped:?}");
+                    cluster.node("n1").get("cat").expect_status(404);
+                }
+            }
+            let accept = if is_edited { &["--accept", "edited-backup"][..] } else { &[] };
+            let imported = run(&[&["import", "--overwrite"], accept].concat());
             assert_eq!(imported.code, Some(import_code), "{imported:?}");
-            assert_eq!(imported.stderr.contains("checksum"), mentions_checksum, "{imported:?}");
             assert_eq!(cluster.node("n1").get("cat").text(), value);
         }
     }

@@ -73,6 +73,8 @@ pub struct Import {
     probe: Option<Probe>,
     clock: ExpiryClock,
     is_restore: bool,
+    /// Whether the whole input is read first, although the options would allow writing meanwhile.
+    defers_writes: bool,
     /// Why a dry run has no `probe`.
     probe_error: Option<ClientError>,
     /// Whether the cluster is known to accept writes with a context.
@@ -171,6 +173,7 @@ impl Import {
             probe: None,
             clock: ExpiryClock::default(),
             is_restore: false,
+            defers_writes: false,
             probe_error: None,
             accepts_siblings: false,
             done,
@@ -286,7 +289,19 @@ impl Import {
     }
 
     const fn is_spooled(&self) -> bool {
-        self.options.overwrite || self.options.dry_run
+        self.options.overwrite || self.options.dry_run || self.defers_writes
+    }
+
+    /// Writes nothing more until the whole input has been added.
+    #[cfg(feature = "history")]
+    fn defer_writes(&mut self) -> Result<(), TransferError> {
+        self.defers_writes = true;
+        while !self.buffer.is_empty() {
+            for (_, entry) in self.buffer.take_batch() {
+                self.spool.insert(entry).map_err(TransferError::Spool)?;
+            }
+        }
+        Ok(())
     }
 
     /// Probes the cluster once. Returns `None` in a dry run that cannot write.

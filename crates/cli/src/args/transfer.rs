@@ -5,7 +5,7 @@ use std::{ffi::OsString, path::PathBuf};
 use clap::Args;
 
 use super::{ClientArgs, OperatorArgs, TokenArgs};
-use crate::database::Database;
+use crate::{database::Database, doubt::AcceptArgs};
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
@@ -161,6 +161,8 @@ pub(crate) struct ImportArgs {
     /// Decrypt with the private keys in this file of `age-keygen`. Can be repeated.
     #[arg(long, env = "QUORATE_IMPORT_IDENTITY", value_name = "FILE")]
     pub(crate) identity: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) accept: AcceptArgs,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

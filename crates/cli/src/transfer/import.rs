@@ -15,8 +15,8 @@ use quorate_client::Client;
 use quorate_transfer::{
     ImportOptions, Imported, Reference, TransferError,
     internal::{
-        FileHold, Identities, ImportError, ImportPlan, ImportRun, InputFile, Integrity, Lease,
-        Restore, check_location, directory_advice, verify_checksum, wait_for_transactions,
+        FileHold, Identities, ImportError, ImportPlan, ImportRun, InputFile, Lease, Restore,
+        check_location, directory_advice, verify_checksum, wait_for_transactions,
     },
 };
 
@@ -26,9 +26,10 @@ use super::{confirmation::Confirmation, once, progress::Progress, task_name};
 use crate::{
     Usage,
     args::ImportArgs,
+    doubt::{AcceptArgs, Doubt},
     history::{OpenArchive, read_progress},
     nodes::{Nodes, block_on},
-    terminal::{clear_progress, note, print},
+    terminal::{note, print},
 };
 
 /// Runs `quorate import`: loads JSON lines, a Redis server or mini-dynamo data directories into the cluster.
@@ -106,7 +107,16 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         let client = Arc::new(nodes.client);
         let (database, once) =
             (args.db.map(|it| it.0), args.once.as_ref().map(|name| once::marker(name, args)));
-        let plan = ImportPlan { options, database, once, identities, needs_backups: false, lease };
+        let accepts_edited = args.accept.accepts(Doubt::EditedBackup);
+        let plan = ImportPlan {
+            options,
+            database,
+            once,
+            identities,
+            needs_backups: false,
+            accepts_edited,
+            lease,
+        };
         let run = ImportRun::new(Arc::clone(&client), plan, show_progress(args));
         let mut sources = Sources { args, run, confirmation, expired: 0 };
         let has_only_servers = files.is_empty() && !args.sources.is_empty();
@@ -316,6 +326,9 @@ impl Sources<'_> {
             directories if self.args.from_reference => self.add_reference(directories).await?,
             [] => self.add_file(Path::new("-")).await?,
             paths => {
+                if paths.len() > 1 {
+                    self.run.defer_writes()?;
+                }
                 for path in paths {
                     self.add_file(path).await?;
                 }
@@ -342,28 +355,30 @@ impl Sources<'_> {
     }
 
     async fn add_file(&mut self, path: &Path) -> Result<()> {
-        let mut by_label = Integrity::Unchecked;
         let (input, name) = match is_stdin(path) {
             true => (
                 InputFile::of(File::from(io::stdin().as_fd().try_clone_to_owned()?))?,
                 "stdin".to_owned(),
             ),
             false => {
-                by_label = verify_checksum(path)?;
-                (InputFile::open(path)?, path.display().to_string())
+                let name = path.display().to_string();
+                let checked = self.run.check_integrity(verify_checksum(path)?, &name);
+                checked.map_err(explain_doubt)?;
+                (InputFile::open(path)?, name)
             }
         };
-        if !self.run.add_input(input, &name).await? {
+        if !self.run.add_input(input, &name).await.map_err(explain_doubt)? {
             note(&format!("warning: {name} is empty\n"));
-        }
-        if by_label.max(self.run.integrity) == Integrity::Edited {
-            clear_progress();
-            note(&format!(
-                "warning: {name} does not match its checksum, so it was edited or is damaged; its values are imported as they are\n"
-            ));
         }
         Ok(())
     }
+}
+
+/// Adds the option that overrides `error`, if there is one.
+fn explain_doubt(error: ImportError) -> anyhow::Error {
+    let doubt = matches!(error, ImportError::Edited(_)).then_some(Doubt::EditedBackup);
+    let explained = doubt.and_then(|it| AcceptArgs::default().check(it, &error.to_string()).err());
+    explained.unwrap_or_else(|| error.into())
 }
 
 fn show_progress(args: &ImportArgs) -> impl FnMut(Imported) {

@@ -5,7 +5,7 @@ use std::{fs::File, path::Path};
 use quorate_transfer::{
     Entry, Import, ImportOptions, Imported,
     internal::{
-        ImportError, ImportPlan, ImportRun, InputError, InputFile, Integrity, Lease, task_name,
+        ImportError, ImportPlan, ImportRun, InputError, InputFile, Lease, task_name,
         verify_checksum,
     },
 };
@@ -15,7 +15,8 @@ use crate::{Store, store::is_store};
 
 impl Node {
     /// Loads a file from [`backup`](Self::backup) or `quorate backup --all` into the cluster, like `quorate import`. The whole file is
-    /// checked before anything is written.
+    /// checked before anything is written. One that does not match its checksum is a [`TransferError::File`]. If you have edited it, use
+    /// `quorate import --accept edited-backup`.
     ///
     /// By default, a key keeps its value if that is newer than the one in the backup. [`ImportOptions::overwrite`] rolls such keys back.
     /// Keys that the backup lacks are never deleted. It waits for any other import or undo in the cluster.
@@ -30,18 +31,14 @@ impl Node {
         let (path, options) = (path.as_ref().to_owned(), options.clone());
         let lease = self.lease(&path, &options);
         self.transfer(async move |client| {
-            verify_checksum(&path).map_err(|error| TransferError::file(&path, error))?;
+            let by_label =
+                verify_checksum(&path).map_err(|error| TransferError::file(&path, error))?;
             let file = File::open(&path).map_err(|error| TransferError::file(&path, error))?;
             let plan = ImportPlan { options, needs_backups: true, lease, ..ImportPlan::default() };
             let mut run = ImportRun::new(client, plan, |_| {});
             let failed = |error| import_error(&path, error);
+            run.check_integrity(by_label, "the backup").map_err(failed)?;
             run.add_input(InputFile::Regular(file, 0), "the backup").await.map_err(failed)?;
-            if run.integrity == Integrity::Edited {
-                let path = path.display();
-                tracing::warn!(
-                    "{path} does not match its checksum, so it was edited or is damaged"
-                );
-            }
             let imported = run.finish().await.map_err(failed)?;
             run.lease().finish().await;
             Ok(imported)
@@ -124,6 +121,7 @@ fn import_error(path: &Path, error: ImportError) -> TransferError {
         ImportError::Input(InputError::Invalid { line, reason, .. }) => {
             TransferError::InvalidBackup { path: path.to_owned(), line: line as u64, reason }
         }
+        ImportError::Edited(_) => TransferError::file(path, error),
         ImportError::Transfer(error) => TransferError::cluster(error),
         error => TransferError::cluster(error),
     }

@@ -102,6 +102,10 @@ async fn nothing_is_imported_from_an_incomplete_backup() {
             "{text}: {error}"
         );
     }
+    let trailer = r#"{"backup_values":1,"checksum":"00000000"}"#;
+    fs::write(&path, format!("{header}{cat}{trailer}")).unwrap();
+    let error = node.import_backup(&path, &ImportOptions::default()).await.unwrap_err();
+    assert!(error.source().unwrap().to_string().contains("checksum"), "{error:?}");
     assert_eq!(node.get("cat").await.unwrap(), None);
     assert_eq!(node.get(UNFINISHED_TASKS).await.unwrap().unwrap_or_default(), "");
 }

@@ -1,9 +1,6 @@
 //! The file that `--keep` writes beside each backup.
 
-use std::{
-    io::{self, ErrorKind},
-    path::Path,
-};
+use std::{io, path::Path};
 
 use flate2::CrcWriter;
 use serde::{Deserialize, Serialize};
@@ -40,9 +37,6 @@ pub(super) fn labeled_name(name: &str) -> Option<&str> {
 }
 
 /// Compares the file or object at `path` with the checksum in its label, if it has one.
-///
-/// # Errors
-/// [`ErrorKind::InvalidData`] if they differ. A file of another size causes only a warning, because people edit backups.
 pub fn verify_checksum(path: &Path) -> io::Result<Integrity> {
     let Some(name) = path.file_name().and_then(|it| it.to_str()) else {
         return Ok(Integrity::Unchecked);
@@ -54,18 +48,8 @@ pub fn verify_checksum(path: &Path) -> io::Result<Integrity> {
     let (shown, mut content) = (path.display(), CrcWriter::new(io::sink()));
     let found_bytes = io::copy(&mut InputFile::open(path)?.reader()?, &mut content)
         .with_context(|| format!("cannot read {shown}"))?;
-    if found_bytes != bytes {
-        tracing::warn!("{shown} has {found_bytes} bytes, but was written with {bytes}");
-        return Ok(Integrity::Edited);
-    }
-    if content.crc().sum() != checksum {
-        let label = label_path.display();
-        let reason = format!(
-            "{shown} does not match its checksum, so it is damaged or was edited; to use it anyway, delete {label}"
-        );
-        return Err(io::Error::new(ErrorKind::InvalidData, reason));
-    }
-    Ok(Integrity::Intact)
+    let is_intact = found_bytes == bytes && content.crc().sum() == checksum;
+    Ok(if is_intact { Integrity::Intact } else { Integrity::Edited })
 }
 
 fn read(path: &Path) -> Option<Label> {

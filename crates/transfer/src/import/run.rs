@@ -27,6 +27,8 @@ pub struct ImportPlan {
     pub identities: Identities,
     /// Whether each input must be a single unencrypted backup.
     pub needs_backups: bool,
+    /// Whether to import a backup that does not match its checksum.
+    pub accepts_edited: bool,
     /// It is held from the first entry on.
     pub lease: Lease,
 }
@@ -40,6 +42,9 @@ pub enum ImportError {
     /// The named input of an import that overwrites is empty, as after a failed download.
     #[error("{0} is empty")]
     Empty(String),
+    /// The named input was changed after it was written.
+    #[error("{0} does not match its checksum, so it is damaged or was edited")]
+    Edited(String),
     /// The entries cannot be written.
     #[error(transparent)]
     Transfer(#[from] TransferError),
@@ -61,8 +66,6 @@ pub struct ImportRun<'a> {
     pub in_databases: u64,
     /// The number of selected entries that delete their key.
     pub deletes: u64,
-    /// What the checksums of the latest input show. An edited one is imported, so the caller should warn of it.
-    pub integrity: Integrity,
     plan: ImportPlan,
     marker: Option<OnceMarker>,
     is_claimed: bool,
@@ -78,7 +81,6 @@ impl<'a> ImportRun<'a> {
             selection: Selection::of_prefix(plan.database, &plan.options.prefix),
             in_databases: 0,
             deletes: 0,
-            integrity: Integrity::Intact,
             marker: plan.once.clone().filter(|_| !plan.options.dry_run),
             plan,
             is_claimed: false,
@@ -90,6 +92,19 @@ impl<'a> ImportRun<'a> {
     /// The lease that keeps other imports, undos and the pruning of backups out.
     pub const fn lease(&mut self) -> &mut Lease {
         &mut self.plan.lease
+    }
+
+    /// Writes nothing before [`finish`](Self::finish), so that a damaged input also stops the inputs before it.
+    pub fn defer_writes(&mut self) -> Result<(), ImportError> {
+        Ok(self.import.defer_writes()?)
+    }
+
+    /// Fails for an input that has been edited, unless the plan accepts that.
+    pub fn check_integrity(&self, integrity: Integrity, name: &str) -> Result<(), ImportError> {
+        if integrity == Integrity::Edited && !self.plan.accepts_edited {
+            return Err(ImportError::Edited(name.to_owned()));
+        }
+        Ok(())
     }
 
     /// Adds all entries of an input, which errors call `name`. Returns `false` if it has nothing but whitespace.
@@ -104,12 +119,17 @@ impl<'a> ImportRun<'a> {
             input = input.stored().map_err(InputError::Read)?;
             let mut entries = self.entries(&input, name)?;
             while entries.read()?.is_some() {}
+            self.check_integrity(entries.integrity(), name)?;
         }
         let mut entries = self.entries(&input, name)?;
         while let Some(entry) = entries.read()? {
+            // The checksum of a backup is in its last line.
+            if is_streamed && entries.has_backup() {
+                self.defer_writes()?;
+            }
             self.add(entry).await?;
         }
-        self.integrity = entries.integrity();
+        self.check_integrity(entries.integrity(), name)?;
         if entries.is_empty() && self.plan.options.overwrite {
             return Err(ImportError::Empty(name.to_owned()));
         }
@@ -131,8 +151,7 @@ impl<'a> ImportRun<'a> {
         }
         self.deletes +=
             u64::from(entry.value.is_none() && !entry.is_partial && key.starts_with(prefix));
-        // An import that overwrites reads its whole input before it writes.
-        if self.plan.options.overwrite {
+        if self.import.is_spooled() {
             self.lease().reserve().await;
         } else {
             self.lease().hold().await;
