@@ -163,8 +163,24 @@ fn an_export_does_not_pass_for_an_encrypted_file() {
     let cluster = cluster_with_a_value();
     for name in ["a.jsonl.age", "a.gpg", "a.AGE.gz"] {
         let done = run_in(cluster.folder(), &["export", "--output", name], &[]);
-        assert!(done.code == Some(0) && done.stderr.contains("not encrypted"), "{done:?}");
+        assert!(done.code == Some(1) && done.stderr.contains("--accept not-encrypted"), "{done:?}");
+        assert!(!cluster.folder().join(name).exists());
+        quorate(&cluster, &["export", "--output", name, "--accept", "not-encrypted"]);
     }
+}
+
+#[test]
+fn a_plain_backup_that_is_named_as_encrypted_is_reported_and_not_trusted() {
+    let cluster = cluster_with_a_value();
+    let run = |args: &[&str]| run_in(cluster.folder(), args, &[]);
+    let saved = run(&["backup", "--all", "--quick", "a.gpg"]);
+    assert!(saved.code == Some(0) && saved.stderr.contains("despite its name"), "{saved:?}");
+    fs::rename(cluster.folder().join("a.gpg"), cluster.folder().join("a.age")).unwrap();
+    for args in [&["import", "a.age"][..], &["backup", "--verify", "a.age"]] {
+        let failed = run(args);
+        assert!(failed.code == Some(1) && failed.stderr.contains("despite its name"), "{failed:?}");
+    }
+    quorate(&cluster, &["import", "--accept", "not-encrypted", "a.age"]);
 }
 
 #[test]

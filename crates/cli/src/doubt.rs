@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 pub(crate) enum Doubt {
     /// A backup does not match its checksum.
     EditedBackup,
-    /// A file whose name ends in `.age` is not encrypted.
+    /// A file with a name such as `*.age` is not encrypted.
     NotEncrypted,
     /// A copy to or from Redis would drop or replace data.
     LossyCopy,

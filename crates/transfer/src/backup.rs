@@ -17,10 +17,22 @@ use std::path::Path;
 
 const ENCRYPTED_EXTENSIONS: [&str; 5] = ["age", "asc", "enc", "gpg", "pgp"];
 
-/// Warns if a file that gets plain text is named like an encrypted one of any program.
-pub fn warn_of_misleading_name(path: &Path) {
+/// Whether a file is named like an encrypted one of any program.
+#[must_use]
+pub fn is_named_as_encrypted(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-    if name.split('.').skip(1).any(|it| ENCRYPTED_EXTENSIONS.contains(&it)) {
+    name.split('.').skip(1).any(|it| ENCRYPTED_EXTENSIONS.contains(&it))
+}
+
+/// Whether the name of a file ends in `.age`, and so promises the encryption that Quorate writes and reads.
+#[must_use]
+pub fn has_age_suffix(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it.eq_ignore_ascii_case("age"))
+}
+
+/// Reports a plain backup that is named like the output of another encryption program. The backup is still worth having.
+pub fn warn_of_misleading_name(path: &Path) {
+    if is_named_as_encrypted(path) {
         tracing::warn!("{} is not encrypted, despite its name", path.display());
     }
 }

@@ -81,6 +81,7 @@ pub mod internal {
         archive::*,
         backup::{
             destination::{BackupDestination, StoredBackup},
+            has_age_suffix, is_named_as_encrypted,
             label::verify_checksum,
             output::Output,
             retention::Retention,

@@ -75,7 +75,7 @@ pub(crate) struct ExportArgs {
     pub(crate) prefix: OsString,
     /// The output file, or - for stdout.
     ///
-    /// The file is not encrypted, so a name such as `*.age` causes a warning. Only its owner can read the file.
+    /// The file is not encrypted, so a name such as `*.age` needs `--accept not-encrypted`. Only its owner can read the file.
     #[arg(long, env = "QUORATE_OUTPUT", default_value = "-", value_name = "FILE")]
     pub(crate) output: PathBuf,
     /// Compress the output with gzip. `import` detects this.
@@ -89,6 +89,8 @@ pub(crate) struct ExportArgs {
     /// N is the database in Quorate. If a Redis URL names a database too, that is the one on the Redis server.
     #[arg(long, env = "QUORATE_EXPORT_DB", value_name = "N")]
     pub(crate) db: Option<Database>,
+    #[command(flatten)]
+    pub(crate) accept: AcceptArgs,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
     #[command(flatten)]

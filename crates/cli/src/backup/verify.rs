@@ -5,7 +5,7 @@ use std::{io, path::Path, process::ExitCode};
 use anyhow::{Context, Result, bail, ensure};
 use quorate_transfer::internal::{
     Entries, Identities, InputFile, Integrity, Rehearsed, Retention, Span, decrypted,
-    detect_encryption, is_url, rehearse_ends, verify_checksum,
+    detect_encryption, has_age_suffix, is_url, rehearse_ends, verify_checksum,
 };
 
 use crate::{
@@ -93,6 +93,7 @@ fn verify_backup(path: &Path, identities: &Identities) -> Result<ExitCode> {
     };
     let cannot_read = || format!("cannot read {name}");
     let (is_encrypted, input) = detect_encryption(input).with_context(cannot_read)?;
+    ensure!(is_encrypted || !has_age_suffix(path), "{name} is not encrypted, despite its name");
     if !is_encrypted && !identities.is_empty() {
         note(&format!("warning: {name} is not encrypted\n"));
     }

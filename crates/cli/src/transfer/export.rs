@@ -14,7 +14,7 @@ use flate2::{Compression, write::GzEncoder};
 use quorate_record::Key;
 use quorate_transfer::{
     Exported, TransferError,
-    internal::{Output, warn_of_misleading_name},
+    internal::{Output, is_named_as_encrypted},
 };
 use tokio::signal::unix::SignalKind;
 
@@ -22,6 +22,7 @@ use super::{members::Cluster, progress::Progress};
 use crate::{
     args::{ExportArgs, OperatorArgs, TokenArgs},
     database::Database,
+    doubt::Doubt,
     nodes::block_on,
     signals::{limit_cleanup, signal},
     terminal::note,
@@ -43,8 +44,9 @@ pub(crate) fn export(args: &ExportArgs) -> Result<ExitCode> {
     let mut output = Output::replacing(&args.output)?;
     let (prefix, is_file) = (args.prefix.as_bytes(), output.is_file());
     // A FIFO with such a name can lead to a process that encrypts.
-    if is_file {
-        warn_of_misleading_name(&args.output);
+    if is_file && is_named_as_encrypted(&args.output) {
+        let problem = format!("{} would not be encrypted, despite its name", args.output.display());
+        args.accept.check(Doubt::NotEncrypted, &problem)?;
     }
     let write = |output: &mut dyn Write| {
         write_values(&args.operator, &args.token, args.db, prefix, output, is_file)

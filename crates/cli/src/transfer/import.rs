@@ -16,7 +16,8 @@ use quorate_transfer::{
     ImportOptions, Imported, Reference, TransferError,
     internal::{
         FileHold, Identities, ImportError, ImportPlan, ImportRun, InputFile, Lease, Restore,
-        check_location, directory_advice, verify_checksum, wait_for_transactions,
+        check_location, detect_encryption, directory_advice, has_age_suffix, verify_checksum,
+        wait_for_transactions,
     },
 };
 
@@ -367,6 +368,14 @@ impl Sources<'_> {
                 (InputFile::open(path)?, name)
             }
         };
+        // A pipe can be read only once, and may come from a process that decrypts.
+        if has_age_suffix(path) && !matches!(input, InputFile::Pipe(_)) {
+            let detected = input.reader().and_then(detect_encryption);
+            if !detected.with_context(|| format!("cannot read {name}"))?.0 {
+                let problem = format!("{name} is not encrypted, despite its name");
+                self.args.accept.check(Doubt::NotEncrypted, &problem)?;
+            }
+        }
         if !self.run.add_input(input, &name).await.map_err(explain_doubt)? {
             note(&format!("warning: {name} is empty\n"));
         }

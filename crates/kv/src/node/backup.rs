@@ -19,7 +19,8 @@ use quorate_transfer::{
     Exported,
     internal::{
         BackedUp, BackupError, BackupPlan, BackupSource, BackupWriter, Export, Output,
-        SnapshotError, Source, SourceError, spare_for_listings, warn_of_misleading_name,
+        SnapshotError, Source, SourceError, has_age_suffix, spare_for_listings,
+        warn_of_misleading_name,
     },
 };
 
@@ -53,8 +54,8 @@ impl Node {
     /// Writes all keys of the cluster to the file `path`, like `quorate backup --all`. Load it with
     /// [`import_backup`](Self::import_backup) or `quorate import`.
     ///
-    /// The file is readable only by its owner, and gets its name only when it is complete and synced. The cluster records the time of
-    /// the backup for its status and metrics.
+    /// The file is readable only by its owner, and gets its name only when it is complete and synced. It is not encrypted, so its name
+    /// cannot end in `.age`. The cluster records the time of the backup for its status and metrics.
     ///
     /// It has the state of [one second](Backup::as_of) after the call, with all or none of each transaction. Meanwhile, the directory
     /// needs room for a second copy of the data.
@@ -78,6 +79,12 @@ async fn write_file(
     options: &BackupOptions,
 ) -> Result<Backup, TransferError> {
     let failed = |error: io::Error| TransferError::file(path, error);
+    if has_age_suffix(path) {
+        return Err(TransferError::file(
+            path,
+            "the backup is not encrypted, so its name cannot end in .age",
+        ));
+    }
     let mut output = Output::regular_file(path, options.replace).map_err(failed)?;
     warn_of_misleading_name(path);
     let dir = output.directory().expect("it is a regular file").to_owned();

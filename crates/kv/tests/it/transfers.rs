@@ -65,7 +65,7 @@ async fn files_are_replaced_and_keys_are_rolled_back_only_on_request() {
     node.put("cat", "meow").await.unwrap();
     fs::write(&path, "other").unwrap();
     let mut options = BackupOptions::default();
-    for path in [&path, &dir.path().join("missing/backup")] {
+    for path in [&path, &dir.path().join("missing/backup"), &dir.path().join("backup.age")] {
         assert!(matches!(node.backup(path, &options).await, Err(TransferError::File { .. })));
     }
     assert_eq!(fs::read(&path).unwrap(), b"other");

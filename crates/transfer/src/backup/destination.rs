@@ -8,7 +8,7 @@ use std::{
 
 use flate2::Crc;
 
-use super::{object::NewObject, output::Output};
+use super::{has_age_suffix, object::NewObject, output::Output, warn_of_misleading_name};
 use crate::{
     io_context::IoContext,
     store::{Encrypting, Recipients, is_url},
@@ -48,7 +48,7 @@ enum Sink {
 impl BackupDestination {
     /// An existing file or object is an error.
     pub fn new(path: &Path, recipients: &Recipients) -> io::Result<Self> {
-        if recipients.is_empty() && path.to_string_lossy().ends_with(ENCRYPTED_SUFFIX) {
+        if recipients.is_empty() && has_age_suffix(path) {
             let path = path.display();
             return Err(io::Error::other(format!(
                 "{path} is named like an encrypted file, so it needs --recipient"
@@ -68,6 +68,9 @@ impl BackupDestination {
             let cannot_write = output.cannot_write();
             (Sink::Local(output), is_file, directory, cannot_write)
         };
+        if is_named && recipients.is_empty() {
+            warn_of_misleading_name(path);
+        }
         let writer = recipients.encrypt(sink).with_context(|| cannot_write.clone())?;
         let crc = recipients.is_empty().then(Crc::new);
         Ok(Self { writer, is_named, directory, cannot_write, crc })
