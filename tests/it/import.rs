@@ -357,19 +357,22 @@ fn a_prefix_that_misses_a_redis_database_shows_how_to_select_it() {
 }
 
 #[test]
-fn an_unfinished_upgrade_allows_plain_values_and_never_drops_a_content_type() {
+fn an_import_stops_if_the_level_of_the_cluster_has_no_locks() {
     let mut cluster = Cluster::of(1).start();
     cluster.stop("n1");
     // A data directory without this file is at the oldest level.
     fs::remove_file(cluster.node("n1").data_dir().join("level")).unwrap();
     cluster.start("n1");
-    assert_eq!(import(&cluster, &[], &line("cat", "meow", 1, None)), "1 created");
-    for options in [&[][..], &["--overwrite"], &["--dry-run"]] {
-        let typed = r#"{"key": "dog", "value": "woof", "content_type": "text/plain"}"#;
-        let finished = try_import(&cluster, options, typed);
-        assert!(finished.stderr.contains("dog has an expiry or a content type"), "{finished:?}");
+    let stopped = try_import(&cluster, &[], &line("cat", "meow", 1, None));
+    assert_eq!(stopped.code, Some(1), "{stopped:?}");
+    for part in ["nothing was imported", "cannot take the cluster's lock", "upgrade finish"] {
+        assert!(stopped.stderr.contains(part), "{stopped:?}");
     }
-    cluster.node("n1").get("dog").expect_status(404);
+    cluster.node("n1").get("cat").expect_status(404);
+
+    let typed = r#"{"key": "dog", "value": "woof", "content_type": "text/plain"}"#;
+    let finished = try_import(&cluster, &["--dry-run"], typed);
+    assert!(finished.stderr.contains("dog has an expiry or a content type"), "{finished:?}");
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! The lease that keeps imports, undos and the pruning of backups apart (`docs/design/archives.md`).
 //!
-//! Nothing may delay a recovery, so a command that cannot store the lease warns and continues. `import --follow` takes none, because
-//! it runs for days.
+//! An import or an undo that cannot store the lease stops. `import --follow` takes none, because it runs for days.
 
 use std::{
     error::Error,
@@ -16,7 +15,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::{
     ledger::{LAST_CHANGE_KEY, LEASE_KEY},
-    patience::{strict_get, write_options},
+    patience::{patiently, strict_get, write_options},
     retry::Retry,
 };
 
@@ -49,6 +48,15 @@ pub struct Lease {
     LAST_CHANGE_KEY.escape_ascii()
 )]
 pub struct UnfinishedTasks(Vec<String>);
+
+/// The lease, or the list of unfinished commands, cannot be written.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot take the cluster's lock for imports and undos, which is in the keys `quorate-import/...`"
+)]
+pub struct LeaseError(#[source] Cause);
+
+type Cause = Box<dyn Error + Send + Sync>;
 
 /// An import or an undo overlaps with a backup.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -105,36 +113,50 @@ impl Lease {
     }
 
     /// Waits for the lease in order to read. A running backup stays valid.
-    pub async fn reserve(&mut self) {
-        if self.client.is_none() || self.lock.as_ref().is_some_and(Lock::is_held) {
-            return;
+    pub async fn reserve(&mut self) -> Result<(), LeaseError> {
+        if self.lock.as_ref().is_some_and(Lock::is_held) {
+            return Ok(());
         }
-        if !self.take(true).await {
-            tracing::warn!("waiting until another import or undo in this cluster has finished");
-            while !self.take(true).await {
-                tokio::time::sleep(POLL_INTERVAL).await;
+        let mut retry = Retry::start(TTL, POLL_INTERVAL);
+        let mut has_warned = false;
+        loop {
+            match self.take().await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        tracing::warn!(
+                            "waiting until another import or undo in this cluster has finished"
+                        );
+                    }
+                    retry = Retry::start(TTL, POLL_INTERVAL);
+                }
+                Err(cause) if retry.is_over() => return Err(LeaseError(cause)),
+                // A brief outage must not end a long import.
+                Err(_) => {}
             }
+            retry.pause().await;
         }
     }
 
     /// Waits until this command may change keys. Call it before each batch, because a lease that was lost is taken again.
-    pub async fn hold(&mut self) {
-        self.reserve().await;
-        if self.client.is_some() && !std::mem::replace(&mut self.is_announced, true) {
-            match self.record(true).await {
-                Ok(was_listed) => self.was_listed = self.was_listed.or(Some(was_listed)),
-                Err(error) => tracing::warn!(
-                    "a `backup --keep` may save the partial result of this command: {error}"
-                ),
-            }
+    pub async fn hold(&mut self) -> Result<(), LeaseError> {
+        self.reserve().await?;
+        if self.client.is_some() && !self.is_announced {
+            let was_listed = self.record(true).await.map_err(LeaseError)?;
+            self.was_listed = self.was_listed.or(Some(was_listed));
+            self.is_announced = true;
         }
+        Ok(())
     }
 
     /// Records that the task is complete.
     pub async fn finish(&mut self) {
         if self.was_listed.take().is_some() {
-            self.reserve().await;
-            if let Err(error) = self.record(false).await {
+            let recorded = match self.reserve().await {
+                Ok(()) => self.record(false).await,
+                Err(LeaseError(cause)) => Err(cause),
+            };
+            if let Err(error) = recorded {
                 tracing::warn!(
                     "cannot record the end of this command, so `backup --keep` deletes nothing: {error}"
                 );
@@ -159,16 +181,18 @@ impl Lease {
     }
 
     /// Adds the task to the unfinished ones, or removes it. Returns whether it was among them.
-    async fn record(&self, is_unfinished: bool) -> Result<bool, Box<dyn Error>> {
+    async fn record(&self, is_unfinished: bool) -> Result<bool, Cause> {
         let (client, runtime) =
             self.client.clone().zip(self.runtime.as_ref()).ok_or("the lease was lost")?;
         let task = self.task.clone();
         let update = async move {
-            let mut tasks = read_tasks(&client).await?;
+            let mut tasks = patiently(|| read_tasks(&client)).await?;
             let was_listed = tasks.extract_if(.., |it| Some(&*it) == task.as_ref()).count() > 0;
             tasks.extend(task.filter(|_| is_unfinished));
             let options = write_options(Consistency::Atomic);
-            client.put(LAST_CHANGE_KEY, tasks.join("\n"), &options).await.map(|_| was_listed)
+            patiently(|| client.put(LAST_CHANGE_KEY, tasks.join("\n"), &options))
+                .await
+                .map(|_| was_listed)
         };
         Ok(runtime.spawn(update).await??)
     }
@@ -180,34 +204,22 @@ impl Lease {
 
     /// Takes the lease for deleting or reading backups. Returns `false` if another command has it.
     pub async fn try_hold(&mut self) -> bool {
-        self.take(false).await
+        // The token of a backup is often read-only.
+        self.take().await.unwrap_or(true)
     }
 
-    /// Returns `false` if another command has the lease. A recovery must also work if nobody can store it, as on full disks.
-    async fn take(&mut self, changes_keys: bool) -> bool {
-        let Some(client) = self.client.clone() else { return true };
-        let taken = async {
-            let runtime = match &mut self.runtime {
-                Some(runtime) => runtime,
-                none => {
-                    none.insert(Builder::new_multi_thread().worker_threads(1).enable_all().build()?)
-                }
-            };
-            Ok::<_, Box<dyn Error>>(runtime.spawn(acquire(client)).await??)
-        };
-        match taken.await {
-            Ok(lock) => (self.lock, self.is_announced) = (lock, false),
-            Err(error) => {
-                // The token of a backup is often read-only.
-                if changes_keys {
-                    tracing::warn!(
-                        "continuing without the cluster's lease, so start no other import, undo or `backup --keep` meanwhile: {error}"
-                    );
-                }
-                self.client = None;
+    /// Returns `false` if another command has the lease.
+    async fn take(&mut self) -> Result<bool, Cause> {
+        let Some(client) = self.client.clone() else { return Ok(true) };
+        let runtime = match &mut self.runtime {
+            Some(runtime) => runtime,
+            none => {
+                none.insert(Builder::new_multi_thread().worker_threads(1).enable_all().build()?)
             }
-        }
-        self.lock.is_some() || self.client.is_none()
+        };
+        self.lock = runtime.spawn(acquire(client)).await??;
+        self.is_announced = false;
+        Ok(self.lock.is_some())
     }
 }
 

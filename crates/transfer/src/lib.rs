@@ -89,7 +89,7 @@ pub mod internal {
             writer::*,
         },
         import::{input::*, run::*},
-        lease::{BulkChangeError, Lease, QuietPeriod, UnfinishedTasks, task_name},
+        lease::{BulkChangeError, Lease, LeaseError, QuietPeriod, UnfinishedTasks, task_name},
         store::*,
         unfinished::wait_for_transactions,
     };

@@ -174,7 +174,10 @@ async fn run_steps(
             let caught_up = catch_up(undo, archive, client, args, at_s).await;
             caught_up.context("the undo is incomplete; run it again")?;
         }
-        lease.hold().await;
+        lease.hold().await.context(match done {
+            0 => "nothing was changed",
+            _ => "the undo is incomplete; run it again",
+        })?;
         let outcomes = undo.step(client, mode).await;
         let outcomes = outcomes.context(if args.dry_run {
             "the dry run has failed"

@@ -121,14 +121,14 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         let run = ImportRun::new(Arc::clone(&client), plan, show_progress(args));
         let mut sources = Sources { args, run, confirmation, expired: 0 };
         let has_only_servers = files.is_empty() && !args.sources.is_empty();
-        let outcome = match &mut archive {
+        let mut outcome = match &mut archive {
             Some((archive, at_s)) => sources.restore(archive, *at_s, &client).await,
             None if has_only_servers => Ok(()),
             None => sources.files(&files).await,
         };
         let Sources { mut run, expired, .. } = sources;
         if outcome.is_ok() && files.len() < args.sources.len() {
-            run.lease().hold().await;
+            outcome = run.lease().hold().await.map_err(Into::into);
         }
         let mut done = run.import.done();
         (done.expired, done.left) = (done.expired + expired, done.left + expired);
@@ -267,19 +267,13 @@ impl Sources<'_> {
         self.run.import.start().await?;
         // A backup must not be pruned while it is being checked.
         if self.args.sources.iter().any(|it| !is_stdin(it)) {
-            self.run.lease().reserve().await;
+            self.run.lease().reserve().await?;
         }
         if let Some(reason) = self.run.import.unchecked_reason() {
             note(&format!(
                 "warning: this dry run does not check whether the cluster accepts the entries' sizes, expiry times, \
                  content types and siblings, because its test write failed: {reason}\n"
             ));
-        }
-        if self.run.import.is_degraded() && !self.args.overwrite {
-            note(
-                "warning: until `quorate upgrade finish`, the import may replace a value that a client writes at the \
-                 same moment\n",
-            );
         }
         Ok(())
     }

@@ -93,7 +93,7 @@ impl Node {
             }
             let (mut records, mut import) = (store.iter(), Import::with_options(client, options));
             while let Some(record) = records.next_record() {
-                lease.hold().await;
+                lease.hold().await.map_err(TransferError::cluster)?;
                 let (key, value, at) = record.map_err(|error| TransferError::file(&dir, error))?;
                 import
                     .add(Entry::new(key, Some(value), at))

@@ -28,13 +28,14 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(900);
 pub struct FileHold(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl FileHold {
-    /// Only warns if the archive is read-only, because a recovery must still work.
+    /// Only warns if the archive is read-only, because a recovery must still work. A restore fails before it writes if a file that it
+    /// needs disappears.
     #[must_use]
     pub fn take(archive: &Archive) -> Self {
         Self::renewed_at(&archive.store, RENEWAL_INTERVAL).unwrap_or_else(|error| {
             if archive.may_have_follower() {
                 tracing::warn!(
-                    "cannot mark the archive as in use, so the --keep of its follower may delete the files of an old time: {error}"
+                    "cannot mark the archive as in use, so this restore fails if the --keep of its follower deletes a file that it needs: {error}"
                 );
             }
             Self(None)

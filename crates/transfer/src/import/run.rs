@@ -10,7 +10,10 @@ use super::{
     once::OnceMarker,
 };
 use crate::{
-    Entry, TransferError, archive::Selection, io_context::IoContext, lease::Lease,
+    Entry, TransferError,
+    archive::Selection,
+    io_context::IoContext,
+    lease::{Lease, LeaseError},
     store::Identities,
 };
 
@@ -48,6 +51,9 @@ pub enum ImportError {
     /// The entries cannot be written.
     #[error(transparent)]
     Transfer(#[from] TransferError),
+    /// The import cannot keep other imports, undos and the pruning of backups out.
+    #[error(transparent)]
+    Lease(#[from] LeaseError),
     /// The marker of a named import cannot be written.
     #[error("cannot record the {0} of the import")]
     Marker(&'static str, #[source] ClientError),
@@ -152,9 +158,9 @@ impl<'a> ImportRun<'a> {
         self.deletes +=
             u64::from(entry.value.is_none() && !entry.is_partial && key.starts_with(prefix));
         if self.import.is_spooled() {
-            self.lease().reserve().await;
+            self.lease().reserve().await?;
         } else {
-            self.lease().hold().await;
+            self.lease().hold().await?;
             self.claim().await?;
         }
         self.has_entries = true;
@@ -168,11 +174,11 @@ impl<'a> ImportRun<'a> {
         // An empty input, as after a failed download, does not use up the name. An empty second of an archive can delete keys.
         self.marker.take_if(|_| !self.has_entries && !self.import.is_restore);
         if self.has_entries {
-            self.lease().hold().await;
+            self.lease().hold().await?;
         }
         self.claim().await?;
         while self.import.write_some().await? {
-            self.lease().hold().await;
+            self.lease().hold().await?;
             (self.progress)(self.import.done());
         }
         if let Some(marker) = &self.marker {

@@ -160,6 +160,19 @@ fn pruning_waits_for_a_restore_into_another_cluster() {
 }
 
 #[test]
+fn a_restore_without_a_hold_fails_if_its_files_are_pruned() {
+    let fixture = Fixture::new();
+    let mut writer = fixture.writer(1);
+    save_base(&mut writer, 100);
+    let mut archive = fixture.open();
+    save_base(&mut writer, 200);
+    save(&mut writer, 201..203);
+    settle(&mut writer);
+    assert_eq!(fixture.count("base"), 1);
+    assert!(rehearse(&mut archive, 100, &mut drop).is_err());
+}
+
+#[test]
 fn nothing_is_pruned_while_a_restore_cannot_be_ruled_out() {
     let (fixture, _) = with_two_bases();
     let mut writer = fixture.writer(1);
