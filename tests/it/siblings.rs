@@ -1,6 +1,6 @@
 //! Siblings in the HTTP API and on the command line.
 
-mod transfer;
+pub(crate) mod transfer;
 
 use std::thread;
 

@@ -9,7 +9,7 @@ use super::{add, context, read, send, start, values, write};
 use crate::import::{import, interrupt::import_until, quorate};
 
 /// A line of an export with these values, newest first. `age` orders the lines of one key.
-pub(super) fn line(key: &str, values: &[&str], age: usize) -> String {
+pub(crate) fn line(key: &str, values: &[&str], age: usize) -> String {
     let sibling =
         |(at, value)| json!({"value": value, "version": format!("{:016x}-old.1", 100 * age - at)});
     let siblings: Vec<_> = values.iter().enumerate().map(sibling).collect();

@@ -86,9 +86,10 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     };
     let nodes = Nodes::for_clients(&args.client)?;
     #[cfg(feature = "redis")]
-    if args.follow || args.verify {
-        let command = if args.follow { redis::follow } else { redis::verify };
-        return command(nodes, remotes.remove(0));
+    if args.follow {
+        return redis::follow(nodes, remotes.remove(0), args.accept.accepts(Doubt::LossyCopy));
+    } else if args.verify {
+        return redis::verify(nodes, remotes.remove(0));
     }
     let mut options = ImportOptions::default();
     (options.overwrite, options.dry_run) = (args.overwrite, args.dry_run);
@@ -240,10 +241,12 @@ impl Tally {
     ) -> Self {
         let mode =
             quorate_transfer::internal::Mode { overwrite: args.overwrite, dry_run: args.dry_run };
+        let accepts_loss = args.accept.accepts(Doubt::LossyCopy);
         for remote in remotes {
             if self.outcome.is_ok() {
                 let totals;
-                (totals, self.outcome) = redis::copy(Arc::clone(client), remote, mode).await;
+                (totals, self.outcome) =
+                    redis::copy(Arc::clone(client), remote, mode, accepts_loss).await;
                 totals.add_to(&mut self.done);
                 self.in_databases += totals.near_misses;
                 self.not_copied += totals.differing;

@@ -27,6 +27,9 @@ const OVERHEAD_BYTES: u64 = 128;
 /// The memory that stays free for the server's own allocations. Redis 7 takes 24 KiB for the statistics of each command that it first runs.
 const RESERVE_BYTES: u64 = 1 << 20;
 const WOULD_EVICT: &str = "Redis would evict keys to make room; raise its maxmemory";
+const NO_INFO: &str = "Redis does not allow INFO, so the export cannot check that it evicts no keys at maxmemory; to continue anyway, add --accept lossy-copy";
+const SIBLINGS: &str =
+    "it has siblings; merge them, or add --accept lossy-copy to copy only the newest";
 
 /// A server that is being written.
 pub struct Target<'a> {
@@ -36,6 +39,8 @@ pub struct Target<'a> {
     /// How far the server's clock is ahead of the cluster's, if that is beyond doubt.
     skew_ms: i64,
     has_one_database: bool,
+    /// Whether to write keys of which Redis can store only a part.
+    accepts_loss: bool,
     /// The server's count of evicted keys at the start.
     evicted_keys: u64,
     /// The number of keys in databases that are not selected.
@@ -58,6 +63,7 @@ impl<'a> Target<'a> {
         client: &Client,
         url: &RedisUrl,
         scope: Scope,
+        accepts_loss: bool,
         observer: impl FnMut(Event<'_>) + 'a,
     ) -> Result<Self> {
         let mut report = Report::new(observer);
@@ -72,8 +78,8 @@ impl<'a> Target<'a> {
             report.warn("the clocks of Redis and the cluster differ, so keys keep their remaining time to live");
         }
         let stats = server.info(&["stats"])?;
-        if stats.is_none() {
-            report.warn("Redis does not allow INFO, so the export cannot check that it evicts no keys at maxmemory");
+        if stats.is_none() && !accepts_loss {
+            return Err(MigrationError::Refused(NO_INFO.into()));
         }
         // The export itself needs no permission to list keys, so it goes on without the count.
         match count_near_misses(client, &scope).await {
@@ -88,6 +94,7 @@ impl<'a> Target<'a> {
             scope,
             report,
             skew_ms,
+            accepts_loss,
             evicted_keys,
             unselected: 0,
         })
@@ -102,6 +109,10 @@ impl<'a> Target<'a> {
         // A collection that has lost all of its pages has no value.
         for entry in entries.into_iter().filter(|it| it.value.is_some()) {
             let Some(key) = self.remote_key(&entry) else { continue };
+            if !entry.older.is_empty() && !self.accepts_loss {
+                self.report.differs(&key, Outcome::Rejected, SIBLINGS);
+                continue;
+            }
             let expires_ms =
                 entry.expires_ms.map(|ms| ms.saturating_add_signed(self.skew_ms).max(1));
             match &entry.collection {

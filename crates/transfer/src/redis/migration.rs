@@ -35,6 +35,8 @@ pub struct Migration<'a> {
     pub(super) url: RedisUrl,
     pub(super) scope: Scope,
     pub(super) report: Report<'a>,
+    /// Whether to write keys that replace those of another server, or that have changed while they were read.
+    accepts_loss: bool,
 }
 
 /// The cluster, ready to be written.
@@ -53,9 +55,10 @@ impl<'a> Migration<'a> {
         client: Arc<Client>,
         url: RedisUrl,
         scope: Scope,
+        accepts_loss: bool,
         observer: impl FnMut(Event<'_>) + 'a,
     ) -> Self {
-        Self { client, url, scope, report: Report::new(observer) }
+        Self { client, url, scope, report: Report::new(observer), accepts_loss }
     }
 
     /// The totals so far.
@@ -108,7 +111,9 @@ impl<'a> Migration<'a> {
         }
         let limits = Limits::new(Arc::clone(&client));
         let (markers, url, lease) = (Arc::new(markers), self.url.clone(), Lease::default());
-        let writer = Writer { client, markers, url, lease, clock, policy, is_dry_run };
+        let replaces_foreign = self.accepts_loss || policy == Policy::All;
+        let writer =
+            Writer { client, markers, url, lease, clock, policy, replaces_foreign, is_dry_run };
         Ok(Destination { writer, limits, probe, is_following: mode.is_none() })
     }
 
@@ -192,6 +197,13 @@ impl<'a> Migration<'a> {
     ) -> Result<Vec<Job>> {
         let mut jobs = Vec::new();
         for (remote, reading) in readings {
+            // A follower reads the key again, and a dry run usually precedes one.
+            let is_final = !to.is_following && !to.writer.is_dry_run;
+            if is_final && !self.accepts_loss && reading.iter().flatten().any(|it| it.has_changed) {
+                let cause = "it has changed while it was read in parts; stop its writers, or add --accept lossy-copy";
+                self.report.differs(&remote, Outcome::Rejected, cause);
+                continue;
+            }
             let Some(job) = self.job(remote, reading) else { continue };
             if let (Some(wanted), Some(probe)) = (&job.wanted, to.probe)
                 && let Err(error) = to.limits.check(&wanted.entry, probe).await?

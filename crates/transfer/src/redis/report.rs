@@ -93,7 +93,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Warns that a key replaces the value of another source. That is no error: the server may have a new address.
+    /// Warns that a key replaces the value of another source, which the operator has allowed.
     pub(super) fn warn_of_collision(&mut self, key: &RemoteKey) {
         self.collisions += 1;
         let subject = match self.collisions {

@@ -1,6 +1,7 @@
 //! The way back.
 
 use super::server::{assert_has, pair, quorate};
+use crate::{import::import, siblings::transfer::line};
 
 #[test]
 fn an_export_writes_only_the_database_of_the_url() {
@@ -104,4 +105,20 @@ fn a_large_stream_without_entries_is_exported_and_a_forbidden_command_is_named()
     assert_eq!(target.run("XINFO GROUPS jobs"), source.run("XINFO GROUPS jobs"));
     target.expect("ACL SETUSER default -xgroup|create", "+OK");
     assert_has(&quorate(&cluster, &export, 1), &["rejected XGROUP"]);
+}
+
+#[test]
+fn an_export_drops_siblings_or_risks_evictions_only_on_request() {
+    let Some((redis, cluster)) = pair("") else { return };
+    import(&cluster, &[], &line("cart", &["milk", "eggs"], 1));
+    cluster.node("n1").redis().expect("SET other 1", "+OK");
+    let export = format!("export {}", redis.url());
+    let mut target = redis.connect();
+    assert_has(&quorate(&cluster, &export, 1), &["cannot copy cart", "--accept lossy-copy"]);
+    target.expect("KEYS *", "*1 $other");
+
+    target.expect("ACL SETUSER default -info", "+OK");
+    assert_has(&quorate(&cluster, &export, 1), &["does not allow INFO", "--accept lossy-copy"]);
+    quorate(&cluster, &format!("{export} --accept lossy-copy"), 0);
+    target.expect("GET cart", "$milk");
 }

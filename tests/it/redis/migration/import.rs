@@ -145,11 +145,18 @@ fn a_value_without_a_marker_is_kept_if_it_is_newer_than_the_first_import() {
 }
 
 #[test]
-fn a_key_that_two_servers_have_is_named() {
+fn a_key_that_two_servers_have_is_replaced_only_on_request() {
     let Some((redis, cluster)) = pair("") else { return };
     let other = Redis::start("").unwrap();
     redis.connect().expect("SET counter 100", "+OK");
     other.connect().expect("SET counter 7", "+OK");
-    let output = quorate(&cluster, &format!("import {} {}", redis.url(), other.url()), 0);
+    let output = quorate(&cluster, &format!("import {} {}", redis.url(), other.url()), 1);
+    assert_has(&output, &["cannot copy counter in database 0", "--accept lossy-copy"]);
+    let mut client = cluster.node("n1").redis();
+    client.expect("GET counter", "$100");
+    let output = quorate(&cluster, &format!("import --accept lossy-copy {}", other.url()), 0);
     assert_has(&output, &["another address or database: counter in database 0"]);
+    client.expect("GET counter", "$7");
+    quorate(&cluster, &format!("import --overwrite {}", redis.url()), 0);
+    client.expect("GET counter", "$100");
 }

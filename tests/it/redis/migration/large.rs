@@ -136,6 +136,25 @@ fn a_rotating_list_of_mostly_equal_elements_is_copied_at_one_point_in_time() {
 }
 
 #[test]
+fn a_collection_that_changes_while_it_is_read_in_parts_is_left_out() {
+    let Some(source) = Redis::start("") else { return };
+    let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
+    source.repeat(1_500, "redis.call('HSET', 'hash', i, string.rep('v', 1000))");
+    let (addr, reached, open) = gate(source.addr, "HSCAN");
+    let output = thread::scope(|scope| {
+        let mut app = source.connect();
+        scope.spawn(move || {
+            reached.recv().unwrap();
+            app.expect("HSET hash 1 changed", ":0");
+            drop(open);
+        });
+        quorate(&cluster, &format!("import redis://{addr}"), 1)
+    });
+    assert_has(&output, &["cannot copy hash", "--accept lossy-copy"]);
+    cluster.node("n1").redis().expect("EXISTS hash", ":0");
+}
+
+#[test]
 fn streams_move_in_and_out_with_their_groups() {
     let Some((source, target)) = Redis::start("").zip(Redis::start("")) else { return };
     let (cluster, mut app) = (cluster_of(1).field("timeout_ms", 5_000).start(), source.connect());
@@ -156,7 +175,13 @@ fn streams_move_in_and_out_with_their_groups() {
     }
 
     cluster.node("n1").redis().expect("XDEL large 1", ":1");
-    let output = quorate(&cluster, &format!("export {}", target.url()), 0);
+    let output = quorate(&cluster, &format!("export {}", target.url()), 1);
+    assert_has(&output, &["cannot copy large in database 0: Redis would drop 1 pending entries"]);
+    assert!(
+        streams::content(&mut target.connect(), "large") == streams::content(&mut app, "large")
+    );
+    target.connect().expect("DBSIZE", ":2");
+    let output = quorate(&cluster, &format!("export --accept lossy-copy {}", target.url()), 0);
     assert_has(&output, &["large in database 0 loses 1 pending entries"]);
 }
 

@@ -91,7 +91,7 @@ fn a_stream_is_copied_while_its_groups_are_destroyed() {
         "local n = redis.call('INCR', 'n') redis.call('XGROUP', 'DESTROY', 'jobs', 'z' .. n - 1) {}",
         create("'z' .. n")
     );
-    let import = format!("import --prefix jobs {}", redis.url());
+    let import = format!("import --accept lossy-copy --prefix jobs {}", redis.url());
     let line = format!("EVAL {} 0", script.replace(' ', "\t"));
     redis.while_running(&line, || quorate(&cluster, &import, 0));
     cluster.node("n1").redis().expect("XLEN jobs", ":1");

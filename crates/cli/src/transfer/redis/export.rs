@@ -15,6 +15,7 @@ use quorate_transfer::{
 use super::{Remote, screen::screen};
 use crate::{
     args::ExportArgs,
+    doubt::Doubt,
     nodes::{Nodes, block_on},
     terminal::note,
     transfer::export::write_values,
@@ -47,7 +48,8 @@ pub(in crate::transfer) fn export(url: &str, args: &ExportArgs) -> Result<ExitCo
     let (nodes, _) = Nodes::for_peers(operator, &args.token)?;
     let target = block_on(async {
         nodes.first_alive().await?;
-        Ok(Target::open(&nodes.client, &url, scope, screen(false)).await?)
+        let accepts_loss = args.accept.accepts(Doubt::LossyCopy);
+        Ok(Target::open(&nodes.client, &url, scope, accepts_loss, screen(false)).await?)
     })?;
     // Without `--db`, the prefix is not that of the stored keys if the URL names a database.
     let prefix =

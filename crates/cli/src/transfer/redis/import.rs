@@ -28,20 +28,26 @@ pub(in crate::transfer) async fn copy(
     client: Arc<Client>,
     remote: Remote,
     mode: Mode,
+    accepts_loss: bool,
 ) -> (Totals, Result<()>) {
-    let mut migration = Migration::new(client, remote.url, remote.scope, screen(false));
+    let mut migration =
+        Migration::new(client, remote.url, remote.scope, accepts_loss, screen(false));
     let outcome = migration.copy(mode).await;
     explain_conflicts(migration.totals());
     (migration.totals(), outcome.map_err(Into::into))
 }
 
-pub(in crate::transfer) fn follow(nodes: Nodes, remote: Remote) -> Result<ExitCode> {
+pub(in crate::transfer) fn follow(
+    nodes: Nodes,
+    remote: Remote,
+    accepts_loss: bool,
+) -> Result<ExitCode> {
     let stop = stop_on_signal().context("cannot handle signals")?;
     let screen = follower_screen().context("cannot start a thread")?;
     let totals = block_on(async {
         nodes.first_alive().await?;
         let mut migration =
-            Migration::new(Arc::new(nodes.client), remote.url, remote.scope, screen);
+            Migration::new(Arc::new(nodes.client), remote.url, remote.scope, accepts_loss, screen);
         migration.follow(&stop).await.context("the cluster has not caught up")?;
         Ok(migration.totals())
     })?;
@@ -55,7 +61,7 @@ pub(in crate::transfer) fn verify(nodes: Nodes, remote: Remote) -> Result<ExitCo
     let totals = block_on(async {
         nodes.first_alive().await?;
         let mut migration =
-            Migration::new(Arc::new(nodes.client), remote.url, remote.scope, screen(true));
+            Migration::new(Arc::new(nodes.client), remote.url, remote.scope, false, screen(true));
         migration.verify().await.context("the comparison is incomplete")?;
         Ok(migration.totals())
     })?;

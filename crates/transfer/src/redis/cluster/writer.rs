@@ -29,6 +29,7 @@ use crate::{
 const ATTEMPTS: u32 = 16;
 const PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const FOREIGN: &str = "its value was imported from another address or database; to replace it, add --accept lossy-copy";
 
 /// A key, and the value that it should have.
 pub(in crate::redis) struct Job {
@@ -45,6 +46,8 @@ pub(in crate::redis) struct Writer {
     pub(in crate::redis) lease: Lease,
     pub(in crate::redis) clock: ClusterClock,
     pub(in crate::redis) policy: Policy,
+    /// Whether a value that was imported from another address or database may be replaced.
+    pub(in crate::redis) replaces_foreign: bool,
     pub(in crate::redis) is_dry_run: bool,
 }
 
@@ -139,7 +142,10 @@ impl Writer {
                 now_ms,
             };
             let policy = self.policy.since(self.markers.first_start(&job.key));
-            let (verdict, change) = facts.decide(policy);
+            let (mut verdict, change) = facts.decide(policy);
+            if verdict == Verdict::ReplacedForeign && !self.replaces_foreign {
+                verdict = Verdict::Rejected(FOREIGN.into());
+            }
             let is_in_doubt = marker.as_ref().is_some_and(|it| !it.pending.is_empty())
                 || matches!(verdict, Verdict::WrittenByClient if change != MarkerChange::None);
             if self.is_dry_run {

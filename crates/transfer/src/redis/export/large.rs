@@ -36,6 +36,9 @@ impl Target<'_> {
         self.check_database(key.database)?;
         let temporary = RemoteKey { name: self.temporary_name(&key.name)?.into(), ..key.clone() };
         let written = match self.fill(&temporary, collection) {
+            Ok(Ok(dropped @ 1..)) if !self.accepts_loss => Ok(Err(format!(
+                "Redis would drop {dropped} pending entries, which were deleted or trimmed from the stream; acknowledge them, or add --accept lossy-copy"
+            ))),
             Ok(Ok(dropped)) => {
                 let mut commands = vec![
                     command("RENAME", &[&temporary.name, &key.name]),
