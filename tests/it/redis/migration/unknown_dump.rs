@@ -2,7 +2,7 @@
 
 use super::{
     follow::Follower,
-    server::{assert_has, pair, quorate},
+    server::{Redis, assert_has, pair, quorate},
 };
 use crate::redis::streams;
 
@@ -49,6 +49,26 @@ fn a_hash_with_expiring_fields_is_still_left_out() {
         return; // that needs Redis 7.4
     }
     assert_has(&quorate(&cluster, &format!("import {}", redis.url()), 1), &["expiring fields"]);
+}
+
+#[test]
+fn a_set_with_expiring_members_is_left_out() {
+    let Some(plain) = Redis::start("") else { return };
+    let mut probe = plain.connect();
+    let has_command = |reply: String| reply.contains("wrong number");
+    if has_command(probe.run("SPTTL").to_string())
+        || !has_command(probe.run("SMISMEMBER").to_string())
+    {
+        return; // the stand-in needs Redis 6.2 to 8.10
+    }
+    // Like `SPTTL` for expiring members, `SMISMEMBER` replies with an array of numbers that are not negative.
+    let options = format!("{UNKNOWN_DUMP} --rename-command SMISMEMBER SPTTL");
+    let Some((redis, cluster)) = pair(&options) else { return };
+    let mut app = redis.connect();
+    app.expect("SADD access guest", ":1");
+    let output = quorate(&cluster, &format!("import {}", redis.url()), 1);
+    assert_has(&output, &["cannot copy access", "expiring members"]);
+    cluster.node("n1").redis().expect("EXISTS access", ":0");
 }
 
 #[test]

@@ -12,7 +12,10 @@ use quorate_redis::{ValueType, internal::ENVELOPE_BYTES};
 use quorate_tree::internal::{Item, Kind, MAX_ELEMENT_BYTES, MAX_LARGE_ELEMENT_BYTES};
 use redis::{Cmd, Value, cmd};
 
-use self::stride::{Room, Stride, reply_bytes};
+use self::{
+    scan::ItemExpiry,
+    stride::{Room, Stride, reply_bytes},
+};
 use super::{ABSENT, Reading, RemoteValue, Source, WOULD_EVICT, expiry};
 use crate::{
     TransferError,
@@ -61,8 +64,8 @@ struct Reader<'a> {
     /// The memory that the collection takes in the server, if that allows `MEMORY USAGE`.
     usage: Option<u64>,
     items: ItemSorter,
-    /// Whether the server may have fields that expire.
-    has_field_expiry: bool,
+    /// How to find the items that expire, if the server may have such items.
+    item_expiry: Option<ItemExpiry>,
 }
 
 impl From<MigrationError> for Failure {
@@ -145,14 +148,15 @@ impl Source {
         }
 
         // The error for an unknown command repeats its arguments, and cannot be parsed unless those are UTF-8.
-        let probe = (kind == Kind::Hash).then(|| self.server.call("HPTTL", &[])).transpose()?;
-        let has_field_expiry =
+        let probe = ItemExpiry::of(kind).map(|it| self.server.call(it.command, &[])).transpose()?;
+        let has_command =
             probe.is_some_and(|it| error_code(&it) == Some("NOPERM") || !is_unavailable(&it));
+        let item_expiry = ItemExpiry::of(kind).filter(|_| has_command);
 
         let mut assembler = std::mem::take(&mut self.assembler);
         assembler.discard();
         let items = ItemSorter::new(kind);
-        let mut reader = Reader { source: self, key, kind, len, usage, items, has_field_expiry };
+        let mut reader = Reader { source: self, key, kind, len, usage, items, item_expiry };
         let read = match (kind, pace) {
             (Kind::List, Pace::InParts) => reader.read_list(&mut assembler),
             (Kind::List, Pace::AtOnce) => reader.read_whole_list(&mut assembler),

@@ -26,6 +26,35 @@ struct Page {
     reply_bytes: u64,
 }
 
+/// The command that returns the times to live of a collection's items.
+#[derive(Clone, Copy)]
+pub(super) struct ItemExpiry {
+    pub(super) command: &'static str,
+    /// The argument before the number of items.
+    keyword: &'static str,
+    /// A collection with such items, for errors.
+    description: &'static str,
+}
+
+impl ItemExpiry {
+    /// Fields can expire from Redis 7.4 on, and the members of a set from 8.12 on.
+    pub(super) const fn of(kind: Kind) -> Option<Self> {
+        match kind {
+            Kind::Hash => Some(Self {
+                command: "HPTTL",
+                keyword: "FIELDS",
+                description: "a hash with expiring fields",
+            }),
+            Kind::Set => Some(Self {
+                command: "SPTTL",
+                keyword: "MEMBERS",
+                description: "a set with expiring members",
+            }),
+            Kind::List | Kind::SortedSet | Kind::Stream => None,
+        }
+    }
+}
+
 impl Reader<'_> {
     pub(super) fn scan(&mut self, assembler: &mut Assembler) -> Step<()> {
         if self.must_split_buckets()? {
@@ -139,7 +168,7 @@ impl Reader<'_> {
     }
 
     fn add_found(&mut self, found: &[Vec<u8>], assembler: &mut Assembler) -> Step<()> {
-        self.check_fields(found)?;
+        self.check_expiry(found)?;
         for item in found.chunks(self.strings_per_item()) {
             let item = match (self.kind, item) {
                 (Kind::Set, [member]) => Item::Member(member),
@@ -154,22 +183,19 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Fails if one of these fields expires, which Redis allows from 7.4 on. They alternate with their values.
-    fn check_fields(&mut self, found: &[Vec<u8>]) -> Step<()> {
-        if !self.has_field_expiry || found.is_empty() {
-            return Ok(());
-        }
-        let mut ttls = command("HPTTL", &[&self.key.name, b"FIELDS"]);
-        ttls.arg(found.len() / 2);
-        found.iter().step_by(2).for_each(|field| _ = ttls.arg(&field[..]));
+    /// Fails if one of these items expires.
+    fn check_expiry(&mut self, found: &[Vec<u8>]) -> Step<()> {
+        let Some(expiry) = self.item_expiry.filter(|_| !found.is_empty()) else { return Ok(()) };
+        let ItemExpiry { command: name, keyword, description } = expiry;
+        let mut ttls = command(name, &[&self.key.name, keyword.as_bytes()]);
+        ttls.arg(found.len() / self.strings_per_item());
+        found.iter().step_by(self.strings_per_item()).for_each(|item| _ = ttls.arg(&item[..]));
         let reply = self.source.server.request(Some(self.key.database), &[ttls])?.remove(0);
         if error_code(&reply) == Some("NOPERM") {
-            return Err(Failure::Key(
-                "a large hash may have fields that expire; allow HPTTL".into(),
-            ));
+            return Err(Failure::Key(format!("it may be {description}; allow {name}")));
         }
         match reply.as_sequence().is_some_and(|ttls| ttls.iter().any(|it| number(it).is_some())) {
-            true => Err(Failure::Key("Quorate cannot store a hash with expiring fields".into())),
+            true => Err(Failure::Key(format!("Quorate cannot store {description}"))),
             false => Ok(()),
         }
     }
