@@ -228,6 +228,8 @@ restore:
   dryRun: false
   prefix: ""
   db: null
+  # The doubts about the data to continue despite, such as [edited-backup].
+  accept: []
   resources:
     requests: {cpu: 500m}
     limits: {memory: 2Gi}

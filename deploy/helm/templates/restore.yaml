@@ -15,6 +15,7 @@
 {{- $args := list "import" (printf "--once=restore-%s" (toJson $request | sha256sum | trunc 16)) -}}
 {{- if $restore.overwrite }}{{ $args = append $args "--overwrite" }}{{ end -}}
 {{- if $restore.dryRun }}{{ $args = append $args "--dry-run" }}{{ end -}}
+{{- range $restore.accept }}{{ $args = append $args (printf "--accept=%s" .) }}{{ end -}}
 {{- with $restore.prefix }}{{ $args = append $args (printf "--prefix=%s" .) }}{{ end -}}
 {{- if not (kindIs "invalid" $restore.db) }}{{ $args = append $args (printf "--db=%d" (int $restore.db)) }}{{ end -}}
 {{- $claim := "" -}}
