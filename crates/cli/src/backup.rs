@@ -17,7 +17,7 @@ use crate::{
 
 mod archive_name;
 mod follow;
-mod logs;
+pub(crate) mod logs;
 mod report;
 mod verify;
 mod whole_cluster;
