@@ -515,7 +515,7 @@ def manifests(guide: Guide) -> None:
     guide.wait_for_nodes(3)
     shell(f"""
         quorate() {{ {KUBECTL} exec quorate-2 -- /quorate "$@"; }}
-        quorate export >export.jsonl
+        quorate export --quick >export.jsonl
         quorate put cat purr --timeout 10s
         quorate import --overwrite <export.jsonl
         quorate get cat >value""")

@@ -143,7 +143,7 @@ def choose_seconds(seconds: range, count: int, faults: Sequence[float]) -> list[
 def restore(target: ArchivedCluster, archive: Path | str, second: int) -> dict[str, str]:
     """Replace the contents of a cluster with one second of an archive, and return them."""
     target.run("import", "--as-of", str(second), "--overwrite", "--yes", str(archive))
-    return {entry["key"]: entry["value"] for entry in map(json.loads, target.run("export").splitlines())}
+    return {entry["key"]: entry["value"] for entry in map(json.loads, target.run("export", "--quick").splitlines())}
 
 
 def unnoticed_mistakes(clients: TimedWrites, second: int, state: dict[str, str], seconds: range) -> list[str]:

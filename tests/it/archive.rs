@@ -102,7 +102,7 @@ fn values(lines: &str) -> BTreeMap<String, String> {
 }
 
 fn exported(cluster: &Cluster) -> Vec<String> {
-    let finished = run(cluster, &["export"]);
+    let finished = run(cluster, &["export", "--quick"]);
     assert_eq!(finished.code, Some(0), "{finished:?}");
     values(&finished.stdout).iter().map(|(key, value)| format!("{key}={value}")).collect()
 }

@@ -46,8 +46,11 @@ fn the_commands_work_and_status_shows_the_default() {
         done.stdout
     };
     quorate("put old meow");
-    fs::write(cluster.folder().join("keys"), quorate("export").replace("\"old\"", "\"new\""))
-        .unwrap();
+    fs::write(
+        cluster.folder().join("keys"),
+        quorate("export --quick").replace("\"old\"", "\"new\""),
+    )
+    .unwrap();
     quorate("import keys");
     quorate("delete old");
     assert_eq!(quorate("list"), "new\n");

@@ -162,10 +162,10 @@ fn a_backup_of_one_node_names_the_option_for_the_whole_cluster() {
 fn an_export_does_not_pass_for_an_encrypted_file() {
     let cluster = cluster_with_a_value();
     for name in ["a.jsonl.age", "a.gpg", "a.AGE.gz"] {
-        let done = run_in(cluster.folder(), &["export", "--output", name], &[]);
+        let done = run_in(cluster.folder(), &["export", "--quick", "--output", name], &[]);
         assert!(done.code == Some(1) && done.stderr.contains("--accept not-encrypted"), "{done:?}");
         assert!(!cluster.folder().join(name).exists());
-        quorate(&cluster, &["export", "--output", name, "--accept", "not-encrypted"]);
+        quorate(&cluster, &["export", "--quick", "--output", name, "--accept", "not-encrypted"]);
     }
 }
 
@@ -188,7 +188,9 @@ fn fifos_and_dev_stdout_are_written_in_place() {
     let cluster = cluster_with_a_value();
     let (fifo, log) = (cluster.folder().join("fifo"), cluster.folder().join("appended"));
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
-    for (args, lines) in [(&["export", "--output"][..], 1), (&["backup", "--all", "--quick"], 3)] {
+    for (args, lines) in
+        [(&["export", "--quick", "--output"][..], 1), (&["backup", "--all", "--quick"], 3)]
+    {
         let reader = thread::spawn({
             let fifo = fifo.clone();
             move || fs::read_to_string(fifo).unwrap()
@@ -211,7 +213,11 @@ fn a_broken_pipe_fails_a_backup_but_not_an_export() {
     let cluster = Cluster::of(1).flag("--timeout=30s").start();
     // More than a pipe holds, so that the command cannot finish before the pipe is closed.
     cluster.node("n1").put("large", vec![b'x'; 2 << 20]).expect_status(204);
-    for (args, code) in [(&["backup", "--all", "--quick", "-"][..], 1), (&["export"], 0)] {
+    for (args, code) in [
+        (&["backup", "--all", "--quick", "-"][..], 1),
+        (&["export", "--quick"], 0),
+        (&["export"], 0),
+    ] {
         let mut child = spawn(&cluster, args);
         drop(child.stdout.take());
         assert_eq!(child.wait().unwrap().code(), Some(code), "{args:?}");
@@ -278,7 +284,7 @@ fn an_export_needs_the_secret_or_an_operator_token() {
     let (elsewhere, addr) = (tempfile::tempdir().unwrap(), node.addr().to_string());
     for (token, lines) in [("", 0), ("wrong", 0), (OPERATOR, 1)] {
         let env = [("QUORATE_OPERATOR_TOKEN", token)];
-        let finished = run_in(elsewhere.path(), &["export", "--node", &addr], &env);
+        let finished = run_in(elsewhere.path(), &["export", "--quick", "--node", &addr], &env);
         let outcome = (finished.code == Some(0), finished.stdout.lines().count());
         assert_eq!(outcome, (lines == 1, lines), "{finished:?}");
     }
@@ -321,7 +327,9 @@ fn a_backup_that_could_have_parts_of_transactions_needs_quick() {
     cluster.kill("n2");
     cluster.kill("n6");
     let run = |args: &[&str]| run_in(cluster.folder(), args, &[]);
-    for args in [&daily[..], &["backup", "--all", "daily/other"], &["backup", "--all", "-"]] {
+    for args in
+        [&daily[..], &["backup", "--all", "daily/other"], &["backup", "--all", "-"], &["export"]]
+    {
         let failed = run(args);
         assert!(failed.code == Some(1) && !failed.stdout.contains("backup_values"), "{failed:?}");
         assert!(["n2", "n6", "--quick"].iter().all(|it| failed.stderr.contains(it)), "{failed:?}");
@@ -332,6 +340,34 @@ fn a_backup_that_could_have_parts_of_transactions_needs_quick() {
     eventually("a quick backup", PATIENCE, || {
         values_in(&run(&["backup", "--all", "--quick", "-"]).stdout) == Some(1)
     });
+}
+
+#[test]
+fn an_export_has_whole_transactions_of_its_prefix_and_is_rejected_if_truncated() {
+    let cluster = Cluster::of(3).brief_write_grace().start();
+    wait_for_newest_level(&cluster);
+    let node = cluster.node("n1");
+    let transfer = |from: u64| {
+        let add = |key: String, by: i64| json!({"op": "add", "key": key, "by": by});
+        let account = |number: u64| format!("account{}", number % 40);
+        let items = [add(account(from), -7), add(account(from + 17), 7), add("other".into(), 1)];
+        node.request("POST", "/transaction", json!({"items": items}).to_string()).status
+    };
+    (0..40).for_each(|from| eventually("a transfer", PATIENCE, || transfer(from) == 200));
+    let export = thread::scope(|scope| {
+        let export = scope.spawn(|| quorate(&cluster, &["export", "--prefix", "account"]));
+        (0..).take_while(|_| !export.is_finished()).for_each(|from| _ = transfer(from));
+        export.join().unwrap()
+    });
+    let lines = export.lines().map(|it| serde_json::from_str::<Value>(it).unwrap());
+    let total: i64 = lines.filter_map(|it| it["value"].as_str()?.parse::<i64>().ok()).sum();
+    assert_eq!((values_in(&export), total), (Some(40), 0), "{export}");
+
+    let target = Cluster::of(1).start();
+    let start: String = export.split_inclusive('\n').take(20).collect();
+    let truncated = finish(spawn(&target, &["import"]), &start);
+    assert!(truncated.code == Some(1) && truncated.stderr.contains("truncated"), "{truncated:?}");
+    assert!(finish(spawn(&target, &["import"]), &export).stdout.contains("40 created"));
 }
 
 #[test]

@@ -67,6 +67,7 @@ fn every_command_tries_all_addresses_of_the_option_node() {
         &["get", "cat", "--wait"],
         &["list"],
         &["export"],
+        &["export", "--quick"],
         &["import"],
         &["delete", "cat"],
         &["status"],

@@ -127,7 +127,7 @@ fn an_export_has_types_and_expiries_and_an_import_brings_what_is_left() {
     quorate(&from, &["put", "--ttl", "1h", "--type", "text/plain", "cat", "meow"]);
     eventually("the export has a value that is about to expire", PATIENCE, || {
         quorate(&from, &["put", "--ttl", "2s", "fly", "buzz"]);
-        quorate(&from, &["export", "--output", file]);
+        quorate(&from, &["export", "--quick", "--output", file]);
         fs::read_to_string(file).unwrap().lines().count() == 2
     });
     let is_gone = || from.node("n1").get("fly").status == 404;

@@ -156,7 +156,7 @@ fn an_export_has_each_key_once_if_a_node_of_each_group_fails_meanwhile() {
     assert_eq!(imported.code, Some(0), "{imported:?}");
 
     let mut command = Command::new(program());
-    command.args(["export", "--prefix", "k"]).current_dir(cluster.folder());
+    command.args(["export", "--quick", "--prefix", "k"]).current_dir(cluster.folder());
     let mut export = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut output = BufReader::new(export.stdout.take().unwrap());
     assert!(!output.fill_buf().unwrap().is_empty());

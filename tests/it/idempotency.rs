@@ -172,7 +172,7 @@ fn markers_are_in_no_listing_and_no_export() {
         assert_eq!(node.json(&format!("/keys?prefix={prefix}"))["keys"], json!([]));
     }
     node.request("GET", "/kv/%FFquorate/idempotency/0/a", "").expect_status(400);
-    let export = run(&["export", "--node", &addr]).stdout;
+    let export = run(&["export", "--quick", "--node", &addr]).stdout;
     let lines = export.lines().map(|it| serde_json::from_str::<Value>(it).unwrap());
     assert_eq!(lines.filter(|it| it.get("value").is_some()).count(), 1, "{export}");
     node.redis().expect("DBSIZE", ":1");

@@ -338,14 +338,14 @@ fn the_ledger_makes_room_for_the_values_of_clients() {
     quorate(&cluster, &["delete", "dog"]);
     assert_eq!(import(&cluster, &[], &input), "2 skipped as deleted");
     assert_eq!(keys.map(|key| node.get(key).text()), ["client"; 3]);
-    assert_eq!(quorate(&cluster, &["export"]).lines().count(), 3);
+    assert_eq!(quorate(&cluster, &["export", "--quick"]).lines().count(), 3);
 }
 
 #[test]
 fn a_prefix_that_misses_a_redis_database_shows_how_to_select_it() {
     let (cluster, key) = (crate::expiry::cluster(1), r"\xffquorate/db1/user:\x00");
     quorate(&cluster, &["put", "--escaped", key, "meow"]);
-    let backup = quorate(&cluster, &["export"]);
+    let backup = quorate(&cluster, &["export", "--quick"]);
     quorate(&cluster, &["delete", "--escaped", key]);
     let missed = try_import(&cluster, &["--prefix", "user:"], &backup);
     assert!(missed.stderr.contains("with --db N"), "{missed:?}");
@@ -353,7 +353,10 @@ fn a_prefix_that_misses_a_redis_database_shows_how_to_select_it() {
     assert!(missed.stderr.contains("no selected key is in this Redis database"), "{missed:?}");
     import(&cluster, &["--escaped", "--prefix", r"\xffquorate/db1/user:"], &backup);
     assert_eq!(cluster.node("n1").get(b"\xffquorate/db1/user:\0").text(), "meow");
-    assert_eq!(quorate(&cluster, &["export", "--db", "0", "--escaped", "--prefix", r"\xff"]), "");
+    assert_eq!(
+        quorate(&cluster, &["export", "--quick", "--db", "0", "--escaped", "--prefix", r"\xff"]),
+        ""
+    );
 }
 
 #[test]

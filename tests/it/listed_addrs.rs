@@ -26,10 +26,10 @@ fn exports_backups_and_restores_use_the_cluster_that_has_most_of_the_addresses()
     let addrs = nodes.map(|node| node.addr().to_string());
     let (all, tied) = (addrs.join(","), addrs[..2].join(","));
 
-    let exported = output(&cluster, &["export", "--node", &all]);
+    let exported = output(&cluster, &["export", "--quick", "--node", &all]);
     assert!(exported.contains("meow") && !exported.contains("woof"), "{exported}");
     eventually("an export fails on a tie", PATIENCE, || {
-        let tie = run_in(cluster.folder(), &["export", "--node", &tied], &[]);
+        let tie = run_in(cluster.folder(), &["export", "--quick", "--node", &tied], &[]);
         tie.code == Some(1) && tie.stderr.contains("belong to different clusters")
     });
 
@@ -71,8 +71,10 @@ fn an_export_passes_over_a_first_node_that_is_cut_off_from_its_peers() {
     cluster.spawn("n1");
     eventually("n1 responds", PATIENCE, || cluster.node("n1").answers());
 
-    let exported =
-        output(&cluster, &["export", "--config", "listed.json", "--operator-token", OPERATOR]);
+    let exported = output(
+        &cluster,
+        &["export", "--quick", "--config", "listed.json", "--operator-token", OPERATOR],
+    );
     assert!(exported.contains("meow"), "{exported}");
     assert!(!cluster.node("n1").is_ready());
 }

@@ -67,7 +67,7 @@ fn no_command_panics_if_its_output_is_closed_or_on_a_full_disk() {
         &["layout"],
         &["upgrade", "finish"],
         &["probe"],
-        &["export"],
+        &["export", "--quick"],
         &["import"],
         &["doctor", "nowhere"],
         &["bench", "--secs", "100ms", "--warm-up", "0", "--nodes", &addr, "--progress"],

@@ -62,7 +62,7 @@ fn commands_send_the_client_token() {
     assert_eq!(run(put, &[("QUORATE_TOKEN", A)]).code, Some(0));
     let got = run(&["get", "cat", "--token", &format!("{A}\n")], &[]);
     assert_eq!((got.code, got.stdout.as_str()), (Some(0), "meow"));
-    let exported = run(&["export", "--token", A], &[]);
+    let exported = run(&["export", "--quick", "--token", A], &[]);
     assert_eq!((exported.code, exported.stdout.lines().count()), (Some(0), 1), "{exported:?}");
     let commented = format!("# for the shop\n{A}\n");
     assert_eq!(run(put, &[("QUORATE_TOKEN", &commented)]).code, Some(0));

@@ -79,7 +79,7 @@ fn items_run_in_order_and_a_failed_one_is_named_and_undoes_the_others() {
     // Clients see neither the journals nor the absent key that was locked.
     let addr = n3.addr().to_string();
     assert_eq!(run(&["list", "--node", &addr]).stdout, "cart\nn\ntext\n");
-    let export = run(&["export", "--node", &addr]);
+    let export = run(&["export", "--quick", "--node", &addr]);
     assert_eq!((export.code, export.stdout.lines().count()), (Some(0), 3), "{export:?}");
     let metrics = n2.request("GET", "/metrics", b"").text();
     assert!(metrics.contains("quorate_transactions_item_failed_total 4\n"), "{metrics}");

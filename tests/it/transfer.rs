@@ -25,9 +25,9 @@ fn values_move_into_a_cluster_of_another_size_and_a_second_import_changes_nothin
     }
     from.node("n2").put(b"\xff", "\0").expect_status(204);
     from.node("n3").delete("user/7").expect_status(204);
-    quorate(&from, &["export", "--output", file]);
+    quorate(&from, &["export", "--quick", "--output", file]);
     assert_eq!(fs::read_to_string(file).unwrap().lines().count(), 301);
-    assert_eq!(quorate(&from, &["export", "--prefix", "user/1"]).lines().count(), 111);
+    assert_eq!(quorate(&from, &["export", "--quick", "--prefix", "user/1"]).lines().count(), 111);
 
     let to = Cluster::of(1).start();
     let node = to.node("n1");
@@ -48,7 +48,11 @@ fn values_move_into_a_cluster_of_another_size_and_a_second_import_changes_nothin
     assert!(said.starts_with("imported 0 entries; 301 were"), "{said}");
     node.get("user/1").expect_status(404);
     assert_eq!(node.get("user/2").body, b"changed");
-    assert_eq!(quorate(&to, &["export"]).lines().count(), 300, "what imports note is left out");
+    assert_eq!(
+        quorate(&to, &["export", "--quick"]).lines().count(),
+        300,
+        "what imports note is left out"
+    );
 }
 
 #[test]
@@ -132,7 +136,7 @@ fn types_and_expiries_are_the_same_after_a_compact_export_and_a_cut_one_is_notic
     let (addr, value) = (from.node("n1").addr(), [b'a'; 10_000]);
     let put = request_with(addr, "PUT", "/kv/a?ttl_ms=600000", &["Content-Type: text/csv"], &value);
     let put = put.unwrap().expect_status(204);
-    quorate(&from, &["export", "--compact", "--output", name]);
+    quorate(&from, &["export", "--quick", "--compact", "--output", name]);
     let whole = fs::read(&file).unwrap();
     assert!(whole.len() < 1_000);
     quorate(&to, &["import", name]);
@@ -152,7 +156,7 @@ fn values_that_are_too_long_for_one_batch_move_as_well() {
     let [from, to] = [1, 1].map(|nodes| Cluster::of(nodes).flag("--timeout=30s").start());
     let value = vec![b'a'; 1 << 20];
     (0..9).for_each(|key| drop(from.node("n1").put(key.to_string(), &value).expect_status(204)));
-    quorate(&from, &["export", "--output", file.to_str().unwrap()]);
+    quorate(&from, &["export", "--quick", "--output", file.to_str().unwrap()]);
     quorate(&to, &["import", file.to_str().unwrap()]);
     (0..9).for_each(|key| assert!(to.node("n1").get(key.to_string()).body == value, "{key}"));
 }

@@ -21,7 +21,7 @@ fn a_damaged_collection_of_any_type_is_rejected_also_by_a_dry_run() {
     );
     redis.expect("XGROUP CREATE stream g 0; XGROUP CREATE empty g 0 MKSTREAM", "+OK");
     redis.run("XREADGROUP GROUP g ann STREAMS stream >");
-    let before = quorate(&cluster, &["export"]);
+    let before = quorate(&cluster, &["export", "--quick"]);
     assert_eq!(import(&cluster, &["--dry-run"], &before), "6 kept");
 
     let truncated = "\x01\x01\0\0\0\x09\0\0\0a";
@@ -43,7 +43,7 @@ fn a_damaged_collection_of_any_type_is_rejected_also_by_a_dry_run() {
             );
         }
     }
-    assert_eq!(quorate(&cluster, &["export"]), before);
+    assert_eq!(quorate(&cluster, &["export", "--quick"]), before);
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_damaged_value_that_a_client_has_stored_does_not_block_the_rest_of_an_export
     let list_type = ["Content-Type: application/vnd.quorate.list"];
     request_with(node.addr(), "PUT", "/kv/junk", &list_type, b"junk").unwrap().expect_status(204);
     node.put("cat", "meow").expect_status(204);
-    let exported = quorate(&source, &["export"]);
+    let exported = quorate(&source, &["export", "--quick"]);
     assert_eq!(import(&source, &["--overwrite"], &exported), "2 kept");
 
     let finished = predicted(&target, &[], &exported);

@@ -36,7 +36,7 @@ fn an_import_that_blocks_for_longer_than_its_lease_keeps_backups_and_other_impor
     let backup = run_in(cluster.folder(), BACKUP, &[]);
     assert!(backup.code == Some(1) && backup.stderr.contains("an import or an undo"), "{backup:?}");
     assert!(fs::exists(cluster.folder().join(saved.trim())).unwrap());
-    assert!(!quorate(&cluster, &["export"]).contains("key_base64"));
+    assert!(!quorate(&cluster, &["export", "--quick"]).contains("key_base64"));
 
     assert_eq!(finish(first, "").code, Some(0));
     assert!(second.wait().unwrap().success());

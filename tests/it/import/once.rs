@@ -22,7 +22,7 @@ fn a_named_import_runs_once_in_each_cluster() {
     node.put("cat", "purr").expect_status(204);
     let again = quorate(&cluster, &[&["import", "--as-of", "latest", "deleted"], ONCE].concat());
     assert!(again.contains("has already run"), "{again}");
-    let backup = quorate(&cluster, &["export"]);
+    let backup = quorate(&cluster, &["export", "--quick"]);
     assert_eq!(backup.lines().count(), 1, "{backup}");
 
     let mut new = Cluster::of(1).lay_out();
@@ -62,5 +62,5 @@ fn a_named_import_fails_if_it_has_run_from_another_source() {
     assert_eq!([import("wrong").code, import("./wrong").code], [Some(0); 2]);
     let corrected = import("right");
     assert!(corrected.code == Some(1) && corrected.stderr.contains("/wrong;"), "{corrected:?}");
-    assert_eq!(quorate(&cluster, &["export"]).lines().count(), 1);
+    assert_eq!(quorate(&cluster, &["export", "--quick"]).lines().count(), 1);
 }

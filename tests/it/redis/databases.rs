@@ -16,7 +16,8 @@ fn commands_and_restores_keep_to_one_database() {
     assert_eq!(run("add --db 11 user:1 5").trim(), "16");
     assert_eq!(run("list --db 1 --values"), "user:1\t1\n");
     assert_eq!(
-        ["export", "export --db 0", "export --db 1"].map(|it| run(it).lines().count()),
+        ["export --quick", "export --quick --db 0", "export --quick --db 1"]
+            .map(|it| run(it).lines().count()),
         [3, 1, 1]
     );
     run("backup --all --quick file");

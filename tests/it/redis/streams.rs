@@ -89,7 +89,7 @@ fn streams_of_any_size_survive_a_crash_and_an_export_and_a_group_reads_them_in_p
     source.start_all();
 
     let path = source.folder().join("export").display().to_string();
-    quorate(&source, &format!("export --output {path}"), 0);
+    quorate(&source, &format!("export --quick --output {path}"), 0);
     assert!(quorate(&target, &format!("import {path}"), 0).stdout.contains("4 created"));
     let mut redis = target.node("n1").redis();
     assert!(contents(&mut redis) == original);

@@ -273,7 +273,7 @@ fn a_hash_value_and_a_stream_entry_of_8_mib_are_exported_and_imported() {
     });
 
     let path = source.folder().join("export").display().to_string();
-    quorate(&source, &format!("export --output {path}"), 0);
+    quorate(&source, &format!("export --quick --output {path}"), 0);
     let target = cluster(1, "8MiB").start();
     quorate(&target, &format!("import {path}"), 0);
     let mut redis = target.node("n1").redis();

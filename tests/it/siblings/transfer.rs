@@ -55,7 +55,7 @@ fn an_export_carries_all_siblings_and_a_second_import_adds_none() {
     add(source, "single", &["meow"]);
     let version = source.get("single").header("quorate-version").to_owned();
     let single = format!("{{\"key\":\"single\",\"value\":\"meow\",\"version\":\"{version}\"}}\n");
-    assert_eq!(quorate(&from, &["export", "--prefix", "single"]), single);
+    assert_eq!(quorate(&from, &["export", "--quick", "--prefix", "single"]), single);
 
     let backup = quorate(&from, &["backup", "--all", "-"]);
     assert_eq!(import(&to, &[], &backup), "2 created");
@@ -66,7 +66,7 @@ fn an_export_carries_all_siblings_and_a_second_import_adds_none() {
 
     // A newer export replaces the imported siblings, although no condition matches them.
     write(source, "PUT", "cart", &context(source, "cart"), "merged").expect_status(204);
-    assert_eq!(import(&to, &[], &quorate(&from, &["export"])), "1 replaced, 1 kept");
+    assert_eq!(import(&to, &[], &quorate(&from, &["export", "--quick"])), "1 replaced, 1 kept");
     assert_eq!(values(target, "cart"), ["merged"]);
     assert_eq!(import(&to, &["--overwrite"], &backup), "1 replaced, 1 kept");
     assert_eq!(values(target, "cart"), ["b", "a", "expires"]);

@@ -152,7 +152,7 @@ fn each_release_exports_the_cluster_of_the_other() {
         KEYS.iter().for_each(|key| drop(cluster.node("n1").put(key, "meow").expect_status(204)));
         cluster.node("n1").addr().to_string()
     });
-    let by_new = run(&["export", "--node", &old_addr]);
+    let by_new = run(&["export", "--quick", "--node", &old_addr]);
     assert_eq!(by_new.stdout.matches("meow").count(), KEYS.len(), "{by_new:?}");
     let by_old = std::process::Command::new(earlier).args(["export", "--node", &new_addr]).output();
     let by_old = String::from_utf8(by_old.unwrap().stdout).unwrap();

@@ -78,6 +78,11 @@ pub(crate) struct ExportArgs {
     /// The file is not encrypted, so a name such as `*.age` needs `--accept not-encrypted`. Only its owner can read the file.
     #[arg(long, env = "QUORATE_OUTPUT", default_value = "-", value_name = "FILE")]
     pub(crate) output: PathBuf,
+    /// Do not wait for a consistent second. Concurrent writes, and parts of transactions, may or may not be included.
+    ///
+    /// The output has only the entries, without the header and the checksum that show whether it is complete.
+    #[arg(long, env = "QUORATE_EXPORT_QUICK", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) quick: bool,
     /// Compress the output with gzip. `import` detects this.
     #[arg(long, env = "QUORATE_COMPACT", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) compact: bool,

@@ -41,7 +41,7 @@ pub(super) fn run(args: &BackupArgs, recipients: Recipients) -> Result<ExitCode>
         Destination { store, keep: args.keep, recipients, is_recovering: recovery_check(args) };
     let renewal = Renewal::new(&args.operator, &args.token);
     let nodes = Nodes::for_followers(&args.operator, &args.token)?;
-    let (logs, mut log) = (ClusterLogs::new(args, &nodes), Log::default());
+    let (logs, mut log) = (ClusterLogs::new(&args.operator, &args.token, &nodes), Log::default());
     block_on(async {
         let stop = async { drop(interrupted().await) };
         tracing::info!("archiving the cluster's changes in {}", args.name.display());

@@ -1,4 +1,4 @@
-//! Reaches the logs of a cluster's members, for `backup --follow` and `--all`.
+//! Reaches the logs of a cluster's members, for `backup --follow`, `backup --all` and `export`.
 //!
 //! A request goes to its member's operator address. If that fails, another member relays it.
 
@@ -14,12 +14,13 @@ use quorate_node::Level;
 use quorate_record::NodeId;
 use quorate_transfer::{
     Exported,
-    internal::{BackupSource, Source, SourceError},
+    internal::{BackupSource, Selection, Source, SourceError},
 };
 use tokio::{sync::Mutex, time::Instant};
 
 use crate::{
-    args::BackupArgs,
+    args::{OperatorArgs, TokenArgs},
+    database::Database,
     nodes::{Finder, Nodes, Target, has_local_admin_addr, peers_of},
     transfer::Cluster,
 };
@@ -29,8 +30,11 @@ const ROUTES_LAST: Duration = Duration::from_secs(30);
 /// They are renewed after this long for a node that has joined since.
 const ROUTES_LAST_FOR_NEW_NODE: Duration = Duration::from_secs(1);
 
-pub(super) struct ClusterLogs<'a> {
-    args: &'a BackupArgs,
+pub(crate) struct ClusterLogs<'a> {
+    operator: &'a OperatorArgs,
+    token: &'a TokenArgs,
+    db: Option<Database>,
+    prefix: &'a [u8],
     nodes: &'a Nodes,
     /// Locked during a search, so that concurrent requests share it.
     search: Mutex<Search<'a>>,
@@ -60,9 +64,14 @@ pub(super) struct Route {
 
 impl<'a> ClusterLogs<'a> {
     /// `nodes` must come from [`Nodes::for_followers`].
-    pub(super) fn new(args: &'a BackupArgs, nodes: &'a Nodes) -> Self {
+    pub(crate) fn new(operator: &'a OperatorArgs, token: &'a TokenArgs, nodes: &'a Nodes) -> Self {
         let search = Mutex::new(Search { finder: Finder::new(nodes), failure: None });
-        Self { args, nodes, search, routes: RefCell::default() }
+        Self { operator, token, db: None, prefix: b"", nodes, search, routes: RefCell::default() }
+    }
+
+    /// Exports only the keys of `db` with this stored prefix.
+    pub(crate) fn selecting(self, db: Option<Database>, prefix: &'a [u8]) -> Self {
+        Self { db, prefix, ..self }
     }
 
     /// The addresses that have not failed recently.
@@ -160,19 +169,17 @@ impl Source for ClusterLogs<'_> {
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported, SourceError> {
         // The configured addresses may all be those of former members, or even of another cluster.
-        let (mut operator, relay) = (self.args.operator.clone(), self.route(None).await?);
+        let (mut operator, relay) = (self.operator.clone(), self.route(None).await?);
         operator.node.node = Some(vec![relay.addr.clone()]);
         let id = format!("{cluster:016x}");
         let export = async {
             let id = Some(&*id);
-            let configured = Cluster::find(&self.args.operator, &self.args.token, id).await;
+            let configured = Cluster::find(self.operator, self.token, id).await;
             let cluster = match configured {
                 Ok(cluster) => cluster,
-                Err(error) => {
-                    Cluster::find(&operator, &self.args.token, id).await.or(Err(error))?
-                }
+                Err(error) => Cluster::find(&operator, self.token, id).await.or(Err(error))?,
             };
-            cluster.export_base(sink).await
+            cluster.export_base(self.prefix, sink).await
         };
         export.await.map_err(transient)
     }
@@ -183,15 +190,24 @@ impl BackupSource for ClusterLogs<'_> {
         &self,
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<(Exported, Vec<quorate_record::Key>), SourceError> {
-        let cluster =
-            Cluster::find(&self.args.operator, &self.args.token, None).await.map_err(transient)?;
+        let cluster = Cluster::find(self.operator, self.token, None).await.map_err(transient)?;
         cluster.wait_for_transactions().await;
-        cluster.export(None, b"", sink).await.map_err(transient)
+        cluster.export(self.db, self.prefix, sink).await.map_err(transient)
+    }
+
+    fn selection(&self) -> Selection {
+        Selection {
+            prefix: self.prefix.to_vec(),
+            database: self.db.map(|it| it.0),
+            is_exact: false,
+        }
     }
 
     async fn level(&self) -> Result<Level, SourceError> {
         // A quick backup works without the operator addresses. Releases before 0.1.4 report the level only there.
-        if let Ok(ClusterView { level: level @ 1.., .. }) = cluster_view(self.args).await {
+        if let Ok(ClusterView { level: level @ 1.., .. }) =
+            cluster_view(self.operator, self.token).await
+        {
             return Ok(Level::new(level));
         }
         let member = Finder::new(self.nodes).member_of_one_cluster().await.map_err(transient)?;
@@ -200,8 +216,8 @@ impl BackupSource for ClusterLogs<'_> {
 }
 
 /// Reads `/cluster` from a client address.
-async fn cluster_view(args: &BackupArgs) -> Result<ClusterView> {
-    let (nodes, _) = Nodes::for_peers(&args.operator, &args.token)?;
+async fn cluster_view(operator: &OperatorArgs, token: &TokenArgs) -> Result<ClusterView> {
+    let (nodes, _) = Nodes::for_peers(operator, token)?;
     let nodes = nodes.of_one_cluster(None).await?;
     Ok(get_json(&nodes.client, nodes.first_alive().await?, "/cluster").await?)
 }

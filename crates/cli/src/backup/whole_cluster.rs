@@ -125,7 +125,8 @@ fn write_lines(args: &BackupArgs, output: &mut BackupDestination) -> Result<Back
         BackupPlan { is_quick: args.quick, scratch: &scratch, other_scratch: beside.as_deref() };
     let writer = BackupWriter::begin(output)?;
     let nodes = Nodes::for_followers(&args.operator, &args.token)?;
-    let (logs, mut progress) = (ClusterLogs::new(args, &nodes), Progress::new());
+    let (logs, mut progress) =
+        (ClusterLogs::new(&args.operator, &args.token, &nodes), Progress::new());
     let mut show = |done: Exported| {
         progress.show(|| format!("{} values, {} MB", done.values, done.bytes / 1_000_000))
     };

@@ -1,29 +1,30 @@
 //! `quorate export`.
 
 use std::{
-    fs,
+    env, fs,
     future::{pending, poll_fn},
     io::{self, Write},
     os::unix::ffi::OsStrExt,
+    path::Path,
     process::ExitCode,
     task::Poll,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use flate2::{Compression, write::GzEncoder};
 use quorate_record::Key;
 use quorate_transfer::{
     Exported, TransferError,
-    internal::{Output, is_named_as_encrypted},
+    internal::{BackupError, BackupPlan, BackupWriter, Output, is_named_as_encrypted},
 };
 use tokio::signal::unix::SignalKind;
 
 use super::{members::Cluster, progress::Progress};
 use crate::{
-    args::{ExportArgs, OperatorArgs, TokenArgs},
-    database::Database,
+    args::ExportArgs,
+    backup::logs::ClusterLogs,
     doubt::Doubt,
-    nodes::block_on,
+    nodes::{Nodes, block_on},
     signals::{limit_cleanup, signal},
     terminal::note,
 };
@@ -48,9 +49,8 @@ pub(crate) fn export(args: &ExportArgs) -> Result<ExitCode> {
         let problem = format!("{} would not be encrypted, despite its name", args.output.display());
         args.accept.check(Doubt::NotEncrypted, &problem)?;
     }
-    let write = |output: &mut dyn Write| {
-        write_values(&args.operator, &args.token, args.db, prefix, output, is_file)
-    };
+    let scratch = output.directory().map(Path::to_owned);
+    let write = |output: &mut dyn Write| write_values(args, prefix, output, scratch.as_deref());
     let done = if args.compact { compressed(&mut output, write) } else { write(&mut output) };
     match done {
         // The reader closed the pipe, as `head` does.
@@ -102,30 +102,56 @@ impl Write for Detachable<'_> {
 }
 
 /// Writes the values of all keys with `prefix` to `output` as JSON lines, and shows progress. Also returns the keys of the collections
-/// that have lost pages.
+/// that have lost pages. Without `--quick`, the lines are those of a backup.
 ///
-/// With `has_temporary_file`, SIGINT, SIGTERM and SIGHUP cause an error, so that the caller removes the file. Otherwise
-/// they keep their default action, which also ends a write to a stalled pipe.
+/// `directory` is that of an output file. With it, SIGINT, SIGTERM and SIGHUP cause an error, so that the caller removes the
+/// temporary file. Otherwise they keep their default action, which also ends a write to a stalled pipe.
 pub(super) fn write_values(
-    operator: &OperatorArgs,
-    token: &TokenArgs,
-    db: Option<Database>,
+    args: &ExportArgs,
     prefix: &[u8],
     output: &mut dyn Write,
-    has_temporary_file: bool,
+    directory: Option<&Path>,
 ) -> Result<(Exported, Vec<Key>)> {
     let mut progress = Progress::new();
-    let sink = |lines: &[u8], done: Exported| {
-        output.write_all(lines)?;
+    let mut show = |done: Exported| {
         progress.show(|| format!("{} values, {} MB", done.values, done.bytes / 1_000_000));
-        Ok(())
     };
     let export = async {
-        let cluster = Cluster::find(operator, token, None).await?;
+        if !args.quick {
+            return write_snapshot(args, prefix, output, directory, &mut show).await;
+        }
+        let cluster = Cluster::find(&args.operator, &args.token, None).await?;
         cluster.wait_for_transactions().await;
-        cluster.export(db, prefix, sink).await
+        let sink = |lines: &[u8], done| output.write_all(lines).map(|()| show(done));
+        cluster.export(args.db, prefix, sink).await
     };
-    block_on(interruptible(has_temporary_file, export))
+    block_on(interruptible(directory.is_some(), export))
+}
+
+async fn write_snapshot(
+    args: &ExportArgs,
+    prefix: &[u8],
+    output: &mut dyn Write,
+    other_scratch: Option<&Path>,
+    show: &mut dyn FnMut(Exported),
+) -> Result<(Exported, Vec<Key>)> {
+    let writer = BackupWriter::begin(output)?;
+    let nodes = Nodes::for_followers(&args.operator, &args.token)?;
+    let logs = ClusterLogs::new(&args.operator, &args.token, &nodes).selecting(args.db, prefix);
+    let scratch = env::temp_dir();
+    let plan = BackupPlan { is_quick: false, scratch: &scratch, other_scratch };
+    let written = writer.finish(&logs, plan, show).await.map_err(|error| match error {
+        BackupError::Output(error) => error.into(),
+        BackupError::Inconsistent(cause) => anyhow!(
+            "cannot take a consistent snapshot: {:#}\nTo export the keys as they are, possibly with parts of transactions, use --quick.",
+            anyhow!(cause)
+        ),
+        error => anyhow!(error),
+    })?;
+    let mut done = Exported::default();
+    done.values = written.values;
+    done.bytes = written.bytes;
+    Ok((done, written.partial))
 }
 
 /// Runs `work`. With `has_temporary_file`, a signal ends it with an error.

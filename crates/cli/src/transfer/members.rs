@@ -117,12 +117,14 @@ impl Cluster {
         Ok((self.read_keys(&mut export).await?, export.partial_keys().to_vec()))
     }
 
-    /// Exports the base of an archive.
+    /// Exports the base of an archive or a snapshot.
     pub(crate) async fn export_base(
         &self,
+        prefix: &[u8],
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported> {
-        let (mut export, nodes) = (Export::new(&self.client, b"", sink), self.members.nodes.len());
+        let (mut export, nodes) =
+            (Export::new(&self.client, prefix, sink), self.members.nodes.len());
         let spare = spare_for_listings(nodes, &self.members.quorum);
         let done = export.read_base(nodes, spare, async |it| self.read_keys(it).await).await?;
         // The other keys must still get a base.

@@ -19,7 +19,7 @@ use quorate_tree::internal::Cursor;
 use tokio::time::timeout;
 
 use super::{
-    ArchiveError, Source,
+    ArchiveError, Selection, Source,
     replay::{KeyValues, Replay, States, is_live, scratch},
     session::{BaseWriter, Event, ExportError, Session, now},
     sorter::decode,
@@ -57,13 +57,14 @@ pub enum SnapshotError {
     Scratch(#[from] ArchiveError),
 }
 
-/// All values of a cluster at one second.
+/// The selected values of a cluster at one second.
 pub struct Snapshot {
     /// The second, in Unix time. It is later than the start of [`take`](Self::take).
     pub at_s: u64,
     /// The keys of the collections so far that have lost pages.
     pub partial: Vec<Key>,
     states: States,
+    selection: Selection,
     /// The large collection whose lines have begun, with its root.
     open: Option<(PartLines, Cursor, Key, Sibling)>,
 }
@@ -101,6 +102,7 @@ impl Snapshot {
     /// [`SnapshotError`].
     pub async fn take(
         source: &impl Source,
+        selection: &Selection,
         directory: &Path,
         mut progress: impl FnMut(Exported),
     ) -> Result<Self, SnapshotError> {
@@ -176,6 +178,7 @@ impl Snapshot {
                     at_s,
                     partial: Vec::new(),
                     states: replay.finish()?,
+                    selection: selection.clone(),
                     open: None,
                 });
             }
@@ -192,6 +195,7 @@ impl Snapshot {
             let next = match self.open.is_some() {
                 true => self.continue_collection(done),
                 false => match self.states.next()? {
+                    Some(values) if !self.selection.contains(&values.key) => continue,
                     Some(values) => self.begin_key(values, done),
                     None => break,
                 },

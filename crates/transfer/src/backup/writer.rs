@@ -1,4 +1,4 @@
-//! Writes a backup with the values of one second, for `quorate backup --all` and `Node::backup`.
+//! Writes a backup with the values of one second, for `quorate backup --all`, `quorate export` and `Node::backup`.
 //!
 //! A file does not show whether its transactions are whole. Only a quick backup may therefore be one in which they are not.
 
@@ -13,7 +13,7 @@ use quorate_record::Key;
 
 use crate::{
     Exported,
-    archive::{ArchiveError, Snapshot, SnapshotError, Source, SourceError},
+    archive::{ArchiveError, Selection, Snapshot, SnapshotError, Source, SourceError},
     backup_format::{BackupLine, Trailer, checksum::Checksum, json_line},
     entry::now_ms,
 };
@@ -30,6 +30,11 @@ pub trait BackupSource: Source {
         &self,
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<(Exported, Vec<Key>), SourceError>;
+
+    /// The keys that the source exports. Its logs also have the changes of other keys.
+    fn selection(&self) -> Selection {
+        Selection::default()
+    }
 
     /// The cluster's upgrade level.
     async fn level(&self) -> Result<Level, SourceError>;
@@ -176,9 +181,9 @@ async fn snapshot(
     plan: BackupPlan<'_>,
     progress: &mut dyn FnMut(Exported),
 ) -> Result<Option<Snapshot>, BackupError> {
-    let mut taken = Snapshot::take(source, plan.scratch, &mut *progress).await;
+    let mut taken = Snapshot::take(source, &source.selection(), plan.scratch, &mut *progress).await;
     if let (Err(SnapshotError::Scratch(_)), Some(other)) = (&taken, plan.other_scratch) {
-        taken = Snapshot::take(source, other, progress).await;
+        taken = Snapshot::take(source, &source.selection(), other, progress).await;
     }
     match taken {
         Ok(snapshot) => Ok(Some(snapshot)),

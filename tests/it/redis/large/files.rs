@@ -26,7 +26,7 @@ fn an_export_restores_every_type_and_an_import_keeps_its_usual_conditions() {
     source.kill("n3");
     let path = source.folder().join("export").display().to_string();
     assert!(
-        quorate(&source, &format!("export --output {path}"), 0)
+        quorate(&source, &format!("export --quick --output {path}"), 0)
             .stderr
             .contains("exported 5 values")
     );
@@ -75,7 +75,7 @@ fn an_export_omits_a_collection_under_a_key_that_is_reserved_for_imports() {
     let mut request = vec![b"RPUSH".to_vec(), b"quorate-import/\xffquorate/000".to_vec()];
     request.extend((0..1_500).map(|it| format!("{it:<1000}").into_bytes()));
     assert_eq!(source.node("n1").redis().call(&request).kind, b':');
-    assert!(quorate(&source, "export", 0).stderr.contains("exported 0 values"));
+    assert!(quorate(&source, "export --quick", 0).stderr.contains("exported 0 values"));
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn collections_and_siblings_replace_each_other_and_max_value_bytes_limits_no_col
     add(&mut original, "RPUSH paged", 0..200);
     add_siblings(&source, "cart");
     let path = source.folder().join("export").display().to_string();
-    quorate(&source, &format!("export --output {path}"), 0);
+    quorate(&source, &format!("export --quick --output {path}"), 0);
 
     for options in ["", "--overwrite "] {
         assert!(
@@ -122,11 +122,11 @@ fn a_slow_export_with_a_read_only_token_saves_a_list_that_is_deleted_meanwhile()
     let mut redis = source.node("n1").redis();
     redis.expect("AUTH writer", "+OK");
     add(&mut redis, "RPUSH list", 0..9_000);
-    let denied = quorate(&source, "export --token narrow --prefix l", 1).stderr;
+    let denied = quorate(&source, "export --quick --token narrow --prefix l", 1).stderr;
     assert!(denied.contains("requires a token for all keys"), "{denied}");
 
     let mut command = Command::new(program());
-    command.args(["export", "--token", "reader"]).current_dir(source.folder());
+    command.args(["export", "--quick", "--token", "reader"]).current_dir(source.folder());
     let mut export = command.stdout(Stdio::piped()).stderr(captured_output()).spawn().unwrap();
     let (mut output, mut lines) = (BufReader::new(export.stdout.take().unwrap()), String::new());
     output.read_line(&mut lines).unwrap();
@@ -150,7 +150,7 @@ fn a_slow_export_with_a_read_only_token_saves_a_list_that_is_deleted_meanwhile()
 fn the_rest_of_a_collection_with_a_lost_page_is_saved_and_every_tool_names_its_key() {
     let mut source = cluster(1).brief_write_grace().start();
     write_paged_list(&source, "queue");
-    quorate(&source, "export --output whole", 0);
+    quorate(&source, "export --quick --output whole", 0);
     lose_leaf(&mut source);
     let mut redis = source.node("n1").redis();
     assert!(redis.run("LRANGE queue 0 -1").text.starts_with(b"ERR a page of 'queue' is lost"));
@@ -159,7 +159,7 @@ fn the_rest_of_a_collection_with_a_lost_page_is_saved_and_every_tool_names_its_k
 
     redis.expect("SET other 1", "+OK");
     for line in [
-        "export --output export",
+        "export --quick --output export",
         "backup --all --quick quick",
         "backup --all backup",
         "backup --verify backup",
@@ -172,7 +172,7 @@ fn the_rest_of_a_collection_with_a_lost_page_is_saved_and_every_tool_names_its_k
     // It is small enough for one value now, but still cannot be read.
     redis.expect("LTRIM queue 0 999", "+OK");
     assert_eq!(source.node("n1").get("queue").expect_status(409).json()["reason"], "lost_page");
-    assert!(quorate(&source, "export", 1).stdout.contains("lost_elements"));
+    assert!(quorate(&source, "export --quick", 1).stdout.contains("lost_elements"));
 
     let imported = quorate(&source, "import --overwrite export", 1);
     assert!(imported.stdout.contains("1 replaced, 1 kept") && imported.stderr.contains("queue"));

@@ -22,7 +22,8 @@ fn an_export_writes_only_the_database_of_the_url() {
 #[test]
 fn an_export_stops_before_the_server_evicts_and_reports_a_full_server_once() {
     let Some((redis, cluster)) = pair("--maxmemory-policy allkeys-lru") else { return };
-    let (export, mut client) = (format!("export {}", redis.url()), cluster.node("n1").redis());
+    let (export, mut client) =
+        (format!("export --quick {}", redis.url()), cluster.node("n1").redis());
     for key in 0..40 {
         client.call(&["SET", &key.to_string(), &"x".repeat(50_000)]);
     }
@@ -49,7 +50,8 @@ fn an_export_of_a_large_collection_evicts_nothing_wherever_the_memory_ends() {
     // The set's table doubles to 2 MiB when the set has about 5 MiB.
     for (key, free_kib) in [("list", 1_200), ("list", 1_400), ("set", 5_500), ("set", 6_600)] {
         target.expect(&format!("CONFIG SET maxmemory {}", used + (free_kib << 10)), "+OK");
-        let output = quorate(&cluster, &format!("export {} --prefix {key}", redis.url()), 1);
+        let output =
+            quorate(&cluster, &format!("export --quick {} --prefix {key}", redis.url()), 1);
         assert_has(&output, &["would evict"]);
         target.expect("EXISTS theirs", ":1");
     }
@@ -60,7 +62,7 @@ fn an_export_of_a_large_collection_evicts_nothing_wherever_the_memory_ends() {
 fn a_comparison_after_an_export_ignores_the_order_of_fields() {
     let Some((redis, cluster)) = pair("--hash-max-ziplist-entries 0") else { return };
     cluster.node("n1").redis().expect("HSET user a 1 b 2 c 3 d 4 e 5 f 6 g 7 h 8", ":8");
-    quorate(&cluster, &format!("export {}", redis.url()), 0);
+    quorate(&cluster, &format!("export --quick {}", redis.url()), 0);
     quorate(&cluster, &format!("import --verify {}", redis.url()), 0);
 }
 
@@ -81,7 +83,7 @@ fn the_groups_of_small_and_large_streams_keep_their_lag() {
         source.run(&format!("XREADGROUP GROUP busy ann COUNT 38 NOACK STREAMS {key} >"));
         source.expect(&format!("XTRIM {key} MAXLEN 30"), ":10");
     }
-    quorate(&cluster, &format!("export {}", redis.url()), 0);
+    quorate(&cluster, &format!("export --quick {}", redis.url()), 0);
     for (key, _) in streams {
         let groups = format!("XINFO GROUPS {key}");
         assert_eq!(target.run(&groups), source.run(&groups), "{key}");
@@ -100,7 +102,7 @@ fn a_large_stream_without_entries_is_exported_and_a_forbidden_command_is_named()
     for index in 0..1_100 {
         source.expect(&format!("XGROUP CREATECONSUMER jobs g {index:01000}"), ":1");
     }
-    let export = format!("export {}", redis.url());
+    let export = format!("export --quick {}", redis.url());
     quorate(&cluster, &export, 0);
     assert_eq!(target.run("XINFO GROUPS jobs"), source.run("XINFO GROUPS jobs"));
     target.expect("ACL SETUSER default -xgroup|create", "+OK");
@@ -112,7 +114,7 @@ fn an_export_drops_siblings_or_risks_evictions_only_on_request() {
     let Some((redis, cluster)) = pair("") else { return };
     import(&cluster, &[], &line("cart", &["milk", "eggs"], 1));
     cluster.node("n1").redis().expect("SET other 1", "+OK");
-    let export = format!("export {}", redis.url());
+    let export = format!("export --quick {}", redis.url());
     let mut target = redis.connect();
     assert_has(&quorate(&cluster, &export, 1), &["cannot copy cart", "--accept lossy-copy"]);
     target.expect("KEYS *", "*1 $other");

@@ -32,7 +32,7 @@ fn each_key_is_counted_once_and_only_changed_ones_are_written_again() {
     assert_has(&quorate(&cluster, &format!("{import}/17"), 2), &["--db"]);
     quorate(&cluster, &format!("{import}/17 --db 5"), 0);
     node.redis().expect("SELECT 5; KEYS *", "*1 $far");
-    assert!(!quorate(&cluster, "export", 0).contains("quorate-import"));
+    assert!(!quorate(&cluster, "export --quick", 0).contains("quorate-import"));
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_comparison_lists_each_difference_and_writes_nothing() {
     quorate(&cluster, &format!("import {}", redis.url()), 0);
     assert_has(&quorate(&cluster, &verify, 0), &["4 keys are equal; 0 differ"]);
     node.redis().expect("SET value 2; EXPIRE ttl 999; DEL missing; SELECT 9; SET extra 1", "+OK");
-    let before = quorate(&cluster, "export", 0);
+    let before = quorate(&cluster, "export --quick", 0);
     let differences = [
         "value in database 0: the values differ",
         "ttl in database 0: the expiry times differ",
@@ -92,7 +92,7 @@ fn a_comparison_lists_each_difference_and_writes_nothing() {
         "1 keys are equal; 4 differ",
     ];
     assert_has(&quorate(&cluster, &verify, 1), &differences);
-    assert_eq!(quorate(&cluster, "export", 0), before);
+    assert_eq!(quorate(&cluster, "export --quick", 0), before);
 }
 
 #[test]

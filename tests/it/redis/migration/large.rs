@@ -167,7 +167,7 @@ fn streams_move_in_and_out_with_their_groups() {
     let import = format!("import redis://migration:pw@{}", source.addr);
     assert_has(&quorate(&cluster, &import, 0), &["2 created"]);
     quorate(&cluster, &format!("{import} --verify"), 0);
-    quorate(&cluster, &format!("export {}", target.url()), 0);
+    quorate(&cluster, &format!("export --quick {}", target.url()), 0);
     for (key, _) in keys {
         let original = streams::content(&mut app, key);
         assert!(streams::content(&mut cluster.node("n1").redis(), key) == original, "{key}");
@@ -175,13 +175,14 @@ fn streams_move_in_and_out_with_their_groups() {
     }
 
     cluster.node("n1").redis().expect("XDEL large 1", ":1");
-    let output = quorate(&cluster, &format!("export {}", target.url()), 1);
+    let output = quorate(&cluster, &format!("export --quick {}", target.url()), 1);
     assert_has(&output, &["cannot copy large in database 0: Redis would drop 1 pending entries"]);
     assert!(
         streams::content(&mut target.connect(), "large") == streams::content(&mut app, "large")
     );
     target.connect().expect("DBSIZE", ":2");
-    let output = quorate(&cluster, &format!("export --accept lossy-copy {}", target.url()), 0);
+    let output =
+        quorate(&cluster, &format!("export --quick --accept lossy-copy {}", target.url()), 0);
     assert_has(&output, &["large in database 0 loses 1 pending entries"]);
 }
 

@@ -74,7 +74,10 @@ fn a_server_that_accepts_every_select_is_copied_once() {
         &["imported 1 entries; 0 were left out"],
     );
     cluster.node("n1").redis().expect("SELECT 1; SET other 1", "+OK");
-    assert_has(&quorate(&cluster, &format!("export {}", redis.url()), 1), &["single key space"]);
+    assert_has(
+        &quorate(&cluster, &format!("export --quick --accept lossy-copy {}", redis.url()), 1),
+        &["single key space"],
+    );
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use quorate_transfer::{
-    EntryReader, TransferError,
+    BackupLine, EntryReader, TransferError,
     internal::{MigrationError, Target},
 };
 
@@ -56,7 +56,7 @@ pub(in crate::transfer) fn export(url: &str, args: &ExportArgs) -> Result<ExitCo
         if args.db.is_none() && url.database().is_some() { &[] } else { args.prefix.as_bytes() };
     let mut lines =
         Lines { target, pending: Vec::new(), reader: EntryReader::default(), error: None };
-    let written = write_values(operator, &args.token, args.db, prefix, &mut lines, false);
+    let written = write_values(args, prefix, &mut lines, None);
     let (_, partial) =
         lines.error.map_or(written, |error| Err(error.into())).context(INCOMPLETE)?;
     let totals = lines.target.finish()?;
@@ -71,6 +71,7 @@ impl Write for Lines<'_> {
         self.pending.extend_from_slice(bytes);
         if let Some(end) = self.pending.iter().rposition(|byte| *byte == b'\n') {
             let lines = self.pending[..end].split(|byte| *byte == b'\n');
+            let lines = lines.filter(|line| BackupLine::from_line(line).is_none());
             let entries = lines.filter_map(|line| self.reader.read_line(line).transpose());
             let entries = entries.collect::<Result<_, _>>().map_err(io::Error::other)?;
             self.pending.drain(..=end);
