@@ -223,8 +223,9 @@ restore:
   claim: ""
   # An existing Secret with the private keys of age-keygen in its key `identity`. Only this Job gets them.
   identitySecretName: ""
-  # These are the options of `quorate import`.
+  # These are the options of `quorate import`. A cluster that has keys needs overwrite or merge.
   overwrite: false
+  merge: false
   dryRun: false
   prefix: ""
   db: null

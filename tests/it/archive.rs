@@ -207,7 +207,7 @@ fn a_later_restore_removes_a_value_that_has_expired_and_warns_that_deletes_are_n
 
     let (target, archive) = (Cluster::of(1).start(), cluster.folder().join("archive"));
     let has_warned = |at_s: u64| {
-        let args = ["import", "--as-of", &at_s.to_string(), archive.to_str().unwrap()];
+        let args = ["import", "--merge", "--as-of", &at_s.to_string(), archive.to_str().unwrap()];
         let finished = run(&target, &args);
         assert_eq!(finished.code, Some(0), "{finished:?}");
         finished.stderr.contains("keeps 1 keys")

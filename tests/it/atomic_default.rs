@@ -51,7 +51,7 @@ fn the_commands_work_and_status_shows_the_default() {
         quorate("export --quick").replace("\"old\"", "\"new\""),
     )
     .unwrap();
-    quorate("import keys");
+    quorate("import --merge keys");
     quorate("delete old");
     assert_eq!(quorate("list"), "new\n");
     assert_eq!(quorate("get new"), "meow");

@@ -116,8 +116,11 @@ fn a_backup_without_a_label_is_rejected_if_truncated_and_needs_accept_if_edited(
             assert_eq!(run(&["backup", "--verify"]).code, Some(verify_code), "{text}");
             if is_edited {
                 cluster.node("n1").delete("cat").expect_status(204);
-                for args in [&["import"][..], &["import", "--overwrite"], &["import", "--dry-run"]]
-                {
+                for args in [
+                    &["import", "--merge"][..],
+                    &["import", "--overwrite"],
+                    &["import", "--dry-run"],
+                ] {
                     let stopped = run(args);
                     assert_eq!(stopped.code, Some(1), "{stopped:?}");
                     assert!(stopped.stderr.contains("--accept edited-backup"), "{stopped:?}");
@@ -180,7 +183,7 @@ fn a_plain_backup_that_is_named_as_encrypted_is_reported_and_not_trusted() {
         let failed = run(args);
         assert!(failed.code == Some(1) && failed.stderr.contains("despite its name"), "{failed:?}");
     }
-    quorate(&cluster, &["import", "--accept", "not-encrypted", "a.age"]);
+    quorate(&cluster, &["import", "--merge", "--accept", "not-encrypted", "a.age"]);
 }
 
 #[test]

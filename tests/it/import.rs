@@ -4,6 +4,7 @@ mod backups;
 mod damaged;
 pub(crate) mod interrupt;
 mod lease;
+mod occupied;
 mod once;
 mod round_trip;
 
@@ -32,8 +33,10 @@ pub(crate) fn finish(mut child: Child, input: &str) -> Finished {
     child.wait_with_output().unwrap().into()
 }
 
+/// Imports from a pipe. It merges, unless `options` has `--overwrite`.
 pub(crate) fn try_import(cluster: &Cluster, options: &[&str], input: &str) -> Finished {
-    finish(spawn(cluster, &[&["import", "-"], options].concat()), input)
+    let mode = if options.contains(&"--overwrite") { &[][..] } else { &["--merge"] };
+    finish(spawn(cluster, &[&["import", "-"], mode, options].concat()), input)
 }
 
 /// Imports after a dry run, and checks that both have the same exit code, counts and error.
@@ -113,7 +116,7 @@ fn a_second_pass_renews_expired_values_and_reports_deleted_ones() {
 fn a_write_during_an_import_is_kept_even_if_the_entry_is_from_the_future() {
     let cluster = crate::expiry::cluster(1);
     let node = cluster.node("n1");
-    let child = spawn(&cluster, &["import"]);
+    let child = spawn(&cluster, &["import", "--merge"]);
     eventually("the import has started", PATIENCE, || node.held("quorate-import/probe").is_some());
     node.put("cat", "client").expect_status(204);
     let finished = finish(child, &line("cat", "import", now_ms(&cluster) + 3_600_000, None));
@@ -126,7 +129,7 @@ fn a_delete_during_an_import_is_kept() {
     cluster.kill("n3"); // so that no tombstone is purged
     let node = cluster.node("n1");
     node.put("cat", "newer").expect_status(204);
-    let child = spawn(&cluster, &["import"]);
+    let child = spawn(&cluster, &["import", "--merge"]);
     eventually("the import has started", PATIENCE, || node.held("quorate-import/probe").is_some());
     node.delete("cat").expect_status(204);
     assert_eq!(counts(&finish(child, &line("cat", "old", 1, None))), "1 skipped as deleted");
@@ -215,7 +218,7 @@ fn writes_that_race_with_an_import_are_kept() {
     let cluster = crate::expiry::cluster(1);
     let node = cluster.node("n1");
     let input: String = (0..2_000).map(|key| line(&key.to_string(), "import", 1, None)).collect();
-    let mut child = spawn(&cluster, &["import"]);
+    let mut child = spawn(&cluster, &["import", "--merge"]);
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let mut written = 0;
     while written < 2_000 && child.try_wait().unwrap().is_none() {

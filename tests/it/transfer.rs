@@ -32,7 +32,7 @@ fn values_move_into_a_cluster_of_another_size_and_a_second_import_changes_nothin
     let to = Cluster::of(1).start();
     let node = to.node("n1");
     node.put("user/8", "newer").expect_status(204);
-    quorate(&to, &["import", file]);
+    quorate(&to, &["import", "--merge", file]);
     for key in &keys {
         match key.as_str() {
             "user/7" => _ = node.get(key).expect_status(404),
@@ -44,7 +44,7 @@ fn values_move_into_a_cluster_of_another_size_and_a_second_import_changes_nothin
 
     node.delete("user/1").expect_status(204);
     node.put("user/2", "changed").expect_status(204);
-    let said = quorate(&to, &["import", file]);
+    let said = quorate(&to, &["import", "--merge", file]);
     assert!(said.starts_with("imported 0 entries; 301 were"), "{said}");
     node.get("user/1").expect_status(404);
     assert_eq!(node.get("user/2").body, b"changed");
@@ -88,7 +88,7 @@ fn folders_of_the_go_store_can_come_in_any_order() {
     for folders in [[&old, &new], [&new, &old]] {
         let cluster = Cluster::of(1).start();
         for folder in folders.into_iter().chain(folders) {
-            quorate(&cluster, &["import", "--from-reference", folder]);
+            quorate(&cluster, &["import", "--merge", "--from-reference", folder]);
         }
         let node = cluster.node("n1");
         assert_eq!(node.get("cat").body, b"meow");

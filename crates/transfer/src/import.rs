@@ -5,12 +5,15 @@
 //! | `input`, `reference` | read entries from files and objects, and from the data directories of mini-dynamo |
 //! | `buffer`, `spool` | sort them by token, in batches or as a whole |
 //! | `decision`, `writer` | decide what to do with each key, and do it |
+//! | `occupancy` | finds the keys that the target already has |
 //! | `run`, `once` | import whole inputs, and run a named import at most once |
 
 mod buffer;
 pub(crate) mod decision;
 #[cfg(feature = "history")]
 pub(crate) mod input;
+#[cfg(feature = "history")]
+mod occupancy;
 pub(crate) mod once;
 pub(crate) mod reference;
 #[cfg(feature = "history")]

@@ -149,6 +149,13 @@ impl Lease {
         Ok(())
     }
 
+    /// Whether an earlier run of this task has not finished. Call this before [`hold`](Self::hold).
+    pub async fn is_resuming(&self, client: &Client) -> Result<bool, LeaseError> {
+        let tasks =
+            patiently(|| read_tasks(client)).await.map_err(|error| LeaseError(error.into()))?;
+        Ok(self.task.as_ref().is_some_and(|task| tasks.contains(task)))
+    }
+
     /// Records that the task is complete.
     pub async fn finish(&mut self) {
         if self.was_listed.take().is_some() {

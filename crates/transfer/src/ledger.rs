@@ -204,7 +204,7 @@ impl Part {
         Some(if is_same { Noted { at, ..noted } } else { noted })
     }
 
-    #[cfg(feature = "redis")]
+    #[cfg(any(feature = "redis", feature = "history"))]
     pub(crate) fn records(&self) -> impl Iterator<Item = (&Id, &Noted)> {
         self.0.iter()
     }

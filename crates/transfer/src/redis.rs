@@ -17,6 +17,8 @@ mod server;
 mod verify;
 
 use self::clock::ClusterClock;
+#[cfg(feature = "history")]
+pub(crate) use self::cluster::without_marked;
 pub use self::{
     error::MigrationError,
     export::Target,

@@ -14,6 +14,7 @@
 {{- $request := list ($restore.id | default "" | toJson | trimAll "\"") $time ($restore.file | default "") ($restore.prefix | default "") $restore.db (not $restore.overwrite) -}}
 {{- $args := list "import" (printf "--once=restore-%s" (toJson $request | sha256sum | trunc 16)) -}}
 {{- if $restore.overwrite }}{{ $args = append $args "--overwrite" }}{{ end -}}
+{{- if $restore.merge }}{{ $args = append $args "--merge" }}{{ end -}}
 {{- if $restore.dryRun }}{{ $args = append $args "--dry-run" }}{{ end -}}
 {{- range $restore.accept }}{{ $args = append $args (printf "--accept=%s" .) }}{{ end -}}
 {{- with $restore.prefix }}{{ $args = append $args (printf "--prefix=%s" .) }}{{ end -}}

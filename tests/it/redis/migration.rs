@@ -30,10 +30,13 @@ fn all_types_and_databases_move_in_and_out_with_their_expiries() {
     original.expect("SET s 1 EX 999; RPUSH l a b; SELECT 3; HSET h f v; SADD t a; ZADD z 1.5 a; PFADD p a; EXPIRE z 999", ":1");
     assert_eq!(copy(&["import", "--dry-run"], &cluster, &source).code, Some(0));
     cluster.node("n2").redis().expect("DBSIZE", ":0");
-    for (command, other) in
-        [("import", &source), ("import", &source), ("export", &target), ("export", &target)]
-    {
-        let copied = copy(&[command], &cluster, other);
+    for (command, other) in [
+        (&["import"][..], &source),
+        (&["import", "--merge"], &source),
+        (&["export"], &target),
+        (&["export", "--quick"], &target),
+    ] {
+        let copied = copy(command, &cluster, other);
         assert_eq!(copied.code, Some(0), "{}", copied.stderr);
     }
     let mut copied = target.node("n1").redis();

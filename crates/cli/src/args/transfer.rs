@@ -119,6 +119,12 @@ pub(crate) struct ImportArgs {
     /// The whole input is validated before anything is written.
     #[arg(long)]
     pub(crate) overwrite: bool,
+    /// Import into a cluster that already has keys, and keep the values that are newer than those of the input.
+    ///
+    /// This can bring back keys that clients have deleted. Without --merge or --overwrite, an import stops if the cluster has
+    /// selected keys other than those of its own interrupted run.
+    #[arg(long, conflicts_with = "overwrite")]
+    pub(crate) merge: bool,
     /// Do not ask for confirmation on a terminal before --overwrite deletes keys.
     #[arg(long, env = "QUORATE_IMPORT_YES", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) yes: bool,

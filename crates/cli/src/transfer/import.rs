@@ -16,8 +16,8 @@ use quorate_transfer::{
     ImportOptions, Imported, Reference, TransferError,
     internal::{
         FileHold, Identities, ImportError, ImportPlan, ImportRun, InputFile, Lease, Restore,
-        check_location, detect_encryption, directory_advice, has_age_suffix, verify_checksum,
-        wait_for_transactions,
+        Selection, check_location, detect_encryption, directory_advice, has_age_suffix,
+        verify_checksum, wait_for_transactions,
     },
 };
 
@@ -94,6 +94,14 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     let mut options = ImportOptions::default();
     (options.overwrite, options.dry_run) = (args.overwrite, args.dry_run);
     options.prefix = args.prefix.as_bytes().to_vec().into();
+    let has_only_servers = files.is_empty() && !args.sources.is_empty();
+    let mut must_be_empty = Vec::new();
+    if !(args.overwrite || args.merge || args.dry_run) {
+        let of_files = Selection::of_prefix(args.db.map(|it| it.0), &options.prefix);
+        must_be_empty.extend((!has_only_servers).then_some(of_files));
+        #[cfg(feature = "redis")]
+        must_be_empty.extend(remotes.iter().flat_map(redis::Remote::selections));
+    }
     let Tally { outcome, done, in_databases, not_copied } = block_on(async {
         let nodes = if args.overwrite { nodes.of_one_cluster(None).await? } else { nodes };
         let first = nodes.first_alive().await?;
@@ -117,11 +125,11 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
             identities,
             needs_backups: false,
             accepts_edited,
+            must_be_empty,
             lease,
         };
         let run = ImportRun::new(Arc::clone(&client), plan, show_progress(args));
         let mut sources = Sources { args, run, confirmation, expired: 0 };
-        let has_only_servers = files.is_empty() && !args.sources.is_empty();
         let mut outcome = match &mut archive {
             Some((archive, at_s)) => sources.restore(archive, *at_s, &client).await,
             None if has_only_servers => Ok(()),
@@ -129,7 +137,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         };
         let Sources { mut run, expired, .. } = sources;
         if outcome.is_ok() && files.len() < args.sources.len() {
-            outcome = run.lease().hold().await.map_err(Into::into);
+            outcome = run.begin_writes().await.map_err(Into::into);
         }
         let mut done = run.import.done();
         (done.expired, done.left) = (done.expired + expired, done.left + expired);

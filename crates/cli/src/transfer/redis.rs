@@ -8,7 +8,7 @@ use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
 
 use anyhow::Result;
 use quorate_server::config::Secret;
-use quorate_transfer::internal::{PASSWORD_VARIABLE, RedisUrl, Scope, UrlError};
+use quorate_transfer::internal::{PASSWORD_VARIABLE, RedisUrl, Scope, Selection, UrlError};
 
 pub(super) use self::{
     export::export,
@@ -41,5 +41,10 @@ impl Remote {
         let url = RedisUrl::parse(url, password.as_deref().map(OsStr::as_bytes)).map_err(usage)?;
         let scope = Scope::new(&url, db.map(Database::number), prefix.as_bytes()).map_err(usage)?;
         Ok(Self { url, scope })
+    }
+
+    /// The cluster's keys that the command covers.
+    pub(super) fn selections(&self) -> Vec<Selection> {
+        self.scope.stored_selections()
     }
 }

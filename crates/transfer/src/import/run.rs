@@ -7,6 +7,7 @@ use quorate_client::{Client, ClientError, internal::split_database};
 use super::{
     Import, ImportOptions, Imported,
     input::{Entries, InputError, InputFile, Integrity, decrypted},
+    occupancy::find_other_key,
     once::OnceMarker,
 };
 use crate::{
@@ -32,6 +33,8 @@ pub struct ImportPlan {
     pub needs_backups: bool,
     /// Whether to import a backup that does not match its checksum.
     pub accepts_edited: bool,
+    /// The keys of which the cluster must have none, apart from those of an interrupted run of this import.
+    pub must_be_empty: Vec<Selection>,
     /// It is held from the first entry on.
     pub lease: Lease,
 }
@@ -51,6 +54,14 @@ pub enum ImportError {
     /// The entries cannot be written.
     #[error(transparent)]
     Transfer(#[from] TransferError),
+    /// The target has the named key, and the operator has not chosen what happens to such keys.
+    #[error(
+        "the cluster already has keys, such as {0}; add --overwrite to give keys the values of the input, or --merge to keep newer values, which can also bring back deleted keys"
+    )]
+    Occupied(String),
+    /// The keys of the target cannot be listed.
+    #[error("cannot check that the cluster has no keys; --merge and --overwrite skip this check")]
+    Unlisted(#[source] TransferError),
     /// The import cannot keep other imports, undos and the pruning of backups out.
     #[error(transparent)]
     Lease(#[from] LeaseError),
@@ -160,7 +171,7 @@ impl<'a> ImportRun<'a> {
         if self.import.is_spooled() {
             self.lease().reserve().await?;
         } else {
-            self.lease().hold().await?;
+            self.begin_writes().await?;
             self.claim().await?;
         }
         self.has_entries = true;
@@ -169,12 +180,28 @@ impl<'a> ImportRun<'a> {
         Ok(())
     }
 
+    /// Takes the lease for writing. The first call fails if the cluster has keys that the plan does not allow.
+    pub async fn begin_writes(&mut self) -> Result<(), ImportError> {
+        let selections = std::mem::take(&mut self.plan.must_be_empty);
+        if !selections.is_empty() {
+            // Otherwise, two imports could both find the cluster empty.
+            self.lease().reserve().await?;
+            let client = &self.import.client;
+            let is_resumed = self.plan.lease.is_resuming(client).await?;
+            let found = find_other_key(client, &selections, is_resumed).await;
+            if let Some(key) = found.map_err(ImportError::Unlisted)? {
+                return Err(ImportError::Occupied(key.to_string()));
+            }
+        }
+        Ok(self.lease().hold().await?)
+    }
+
     /// Writes the remaining entries, and returns the totals.
     pub async fn finish(&mut self) -> Result<Imported, ImportError> {
         // An empty input, as after a failed download, does not use up the name. An empty second of an archive can delete keys.
         self.marker.take_if(|_| !self.has_entries && !self.import.is_restore);
         if self.has_entries {
-            self.lease().hold().await?;
+            self.begin_writes().await?;
         }
         self.claim().await?;
         while self.import.write_some().await? {

@@ -24,3 +24,26 @@ pub(super) use self::{
 /// How many writes of one group are sent individually at a time. Batches fail when the cluster is overloaded, and the
 /// retries of all groups must not add much to that.
 const SINGLES_AT_ONCE: usize = 4;
+
+/// Removes the keys that have the marker of an import.
+#[cfg(feature = "history")]
+pub(crate) async fn without_marked(
+    client: &quorate_client::Client,
+    keys: Vec<quorate_record::Key>,
+) -> Result<Vec<quorate_record::Key>, crate::TransferError> {
+    let mut unmarked = Vec::new();
+    let (keys, outside): (Vec<_>, Vec<_>) =
+        keys.into_iter().partition(|key| quorate_redis::Database::of_stored(key).is_some());
+    for group in crate::patience::groups(keys) {
+        let markers: Vec<_> = group.iter().map(marker::key_of).collect();
+        let consistency = quorate_client::Consistency::Quorum;
+        let absent =
+            state::read(client, &markers, consistency, |_, values, _| Ok(values.is_empty()))
+                .await?;
+        unmarked.extend(
+            group.into_iter().zip(absent).filter_map(|(key, is_absent)| is_absent.then_some(key)),
+        );
+    }
+    unmarked.extend(outside);
+    Ok(unmarked)
+}

@@ -62,6 +62,22 @@ impl Scope {
         Ok(Self { selections, only, prefix })
     }
 
+    /// The cluster's keys that are in the scope.
+    #[cfg(feature = "history")]
+    #[must_use]
+    pub fn stored_selections(&self) -> Vec<crate::archive::Selection> {
+        let stored = |Selection { local, prefix }: &Selection| {
+            let ranges = local.ranges(prefix).into_iter();
+            let database = u8::try_from(local.index()).ok();
+            ranges.map(move |it| crate::archive::Selection {
+                prefix: it.prefix().to_vec(),
+                database,
+                is_exact: false,
+            })
+        };
+        self.selections.values().flat_map(stored).collect()
+    }
+
     pub(super) fn selections(&self) -> impl Iterator<Item = (u32, &Selection)> {
         self.selections.iter().map(|(remote, selection)| (*remote, selection))
     }

@@ -42,7 +42,7 @@ fn an_export_restores_every_type_and_an_import_keeps_its_usual_conditions() {
     assert_eq!(internal_keys(target.node("n1"), "staging/").len(), 0);
 
     redis.expect("DEL set; LSET list 7 changed", "+OK");
-    assert!(import("").contains("0 created, 0 replaced, 4 kept, 1 skipped as deleted"));
+    assert!(import("--merge ").contains("0 created, 0 replaced, 4 kept, 1 skipped as deleted"));
     assert!(import("--overwrite ").contains("1 created, 1 replaced, 3 kept"));
     assert_eq!(contents(&mut redis), original);
     redis.expect("RPUSH list next; HSET hash new 1; ZSCORE zset low", "$-inf");
@@ -99,7 +99,7 @@ fn collections_and_siblings_replace_each_other_and_max_value_bytes_limits_no_col
     let path = source.folder().join("export").display().to_string();
     quorate(&source, &format!("export --quick --output {path}"), 0);
 
-    for options in ["", "--overwrite "] {
+    for options in ["--merge ", "--overwrite "] {
         assert!(
             quorate(&target, &format!("import {options}{path}"), 0)
                 .stdout
@@ -183,7 +183,7 @@ fn the_rest_of_a_collection_with_a_lost_page_is_saved_and_every_tool_names_its_k
     let target = cluster(1).start();
     for (command, file, code, is_whole) in [
         ("import", "export", 1, false),
-        ("import", "whole", 0, true),
+        ("import --merge", "whole", 0, true),
         ("import --overwrite", "export", 1, true),
     ] {
         quorate(&target, &format!("{command} {}", source.folder().join(file).display()), code);

@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use quorate_tests::{program, skip};
+use quorate_tests::{program, run_in, skip};
 
 use super::server::{Redis, assert_has, pair, quorate};
 use crate::redis::cluster_of;
@@ -159,4 +159,28 @@ fn a_key_that_two_servers_have_is_replaced_only_on_request() {
     client.expect("GET counter", "$7");
     quorate(&cluster, &format!("import --overwrite {}", redis.url()), 0);
     client.expect("GET counter", "$100");
+}
+
+#[test]
+fn an_import_needs_a_mode_if_its_databases_have_keys_other_than_those_of_its_unfinished_run() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let import = |more: &[&str]| run_in(cluster.folder(), &[&["import"], more].concat(), &[]);
+    redis.connect().expect("SELECT 3; SET theirs 1", "+OK");
+    let mut client = cluster.node("n1").redis();
+    client.expect("SELECT 2; SET ours 1", "+OK");
+    let stopped = import(&[&redis.url()]);
+    assert!(stopped.code == Some(1) && stopped.stderr.contains("--merge"), "{stopped:?}");
+    client.expect("SELECT 3; DBSIZE", ":0");
+
+    // The second server rejects the connection, which leaves the import unfinished.
+    let other = Redis::start("").unwrap();
+    let mut admin = other.connect();
+    admin.expect("CONFIG SET requirepass secret", "+OK");
+    let [first, second] = [&redis, &other].map(|it| format!("{}/3", it.url()));
+    assert_eq!(import(&[&first, &second]).code, Some(1));
+    client.expect("DBSIZE", ":1");
+    assert_eq!(admin.call(&["CONFIG", "SET", "requirepass", ""]).code(), "");
+    let resumed = import(&[&first, &second]);
+    assert_eq!(resumed.code, Some(0), "{resumed:?}");
+    assert_has(&import(&[&first]).stderr, &["already has keys"]);
 }

@@ -102,7 +102,8 @@ pub(super) fn pair(options: &str) -> Option<(Redis, Cluster)> {
     Some((Redis::start(options)?, cluster_of(1).field("redis_allow_flush", true).start()))
 }
 
-/// Runs a command whose arguments are separated by spaces, and checks its exit code. Returns all of its output.
+/// Runs a command whose arguments are separated by spaces, and checks its exit code. Returns all of its output. An import without
+/// another mode merges.
 #[track_caller]
 pub(super) fn quorate(cluster: &Cluster, line: &str, code: i32) -> String {
     quorate_with(cluster, line, &[], code)
@@ -115,7 +116,10 @@ pub(super) fn quorate_with(
     variables: &[(&str, &str)],
     code: i32,
 ) -> String {
-    let line = format!("{line} --node {}", cluster.node("n1").addr());
+    let is_copy = line.starts_with("import ")
+        && !["--overwrite", "--follow", "--verify"].iter().any(|it| line.contains(it));
+    let mode = if is_copy { " --merge" } else { "" };
+    let line = format!("{line}{mode} --node {}", cluster.node("n1").addr());
     let Finished { code: actual, stdout, stderr } =
         run_in(root(), &line.split(' ').collect::<Vec<_>>(), variables);
     assert_eq!(actual, Some(code), "{line}: {stdout}{stderr}");
