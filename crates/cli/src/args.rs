@@ -128,7 +128,7 @@ pub(crate) enum Command {
     Export(ExportArgs),
     /// Import JSON lines from `quorate export`, one second of an archive, a Redis server, or mini-dynamo data directories.
     ///
-    /// Repeating an import keeps the writes, and most deletes, that clients have made since. To undo them, add --overwrite.
+    /// If the cluster already has keys, choose --merge or --overwrite. An interrupted import continues without them.
     Import(ImportArgs),
     /// Check every file of a stopped node, explain any problems, and optionally salvage the readable data.
     ///
