@@ -39,8 +39,8 @@ resources:
 # Further fields of nodes.json: see docs/reference/configuration.md. Those for addresses and credentials come from the chart.
 config:
   shutdown_delay_s: 5
-  # With `atomic`, a request that cannot be linearizable fails, instead of falling back to a sloppy quorum.
-  # consistency: atomic
+  # With `plain`, requests are last-write-wins, and can continue on a sloppy quorum. By default, they are linearizable or fail.
+  # consistency: plain
 
 redis:
   enabled: true

@@ -152,7 +152,7 @@ fn an_export_has_each_key_once_if_a_node_of_each_group_fails_meanwhile() {
     let keys: Vec<_> = (0..3_000).map(|it| format!("k{it:04}")).collect();
     let line = |key| format!("{}\n", json!({"key": key, "value": "v".repeat(1_000)}));
     fs::write(cluster.folder().join("input"), keys.iter().map(line).collect::<String>()).unwrap();
-    let imported = run_in(cluster.folder(), &["import", "input"], &[]);
+    let imported = run_in(cluster.folder(), &["import", "--merge", "input"], &[]);
     assert_eq!(imported.code, Some(0), "{imported:?}");
 
     let mut command = Command::new(program());

@@ -68,9 +68,9 @@ fn a_list_says_when_keys_may_be_missing() {
     assert_eq!(page["unreached"], json!(["n3"]));
     cluster.kill("n2");
     eventually("n1 knows that it is alone", PATIENCE, || {
-        list(&cluster, "n1", "prefix=cat&timeout_ms=500")["complete"] == false
+        list(&cluster, "n1", "prefix=cat&strict=false&timeout_ms=500")["complete"] == false
     });
-    let strict = cluster.node("n1").request("GET", "/keys?strict=true&timeout_ms=500", b"");
+    let strict = cluster.node("n1").request("GET", "/keys?timeout_ms=500", b"");
     assert_eq!(strict.expect_status(503).json()["unreached"], json!(["n2", "n3"]));
     let listed = quorate(&cluster, &["list", "cat"]);
     assert_eq!((listed.code, listed.stdout.as_str()), (Some(1), "cat\n"), "{listed:?}");
