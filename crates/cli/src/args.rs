@@ -218,6 +218,7 @@ pub(crate) mod tests {
     /// The options that are too dangerous to be set by a variable.
     const WITHOUT_VARIABLE: &[&str] = &[
         "import --overwrite",
+        "import --merge",
         "backup --unfollow",
         "put --safe-retries",
         "put --idempotency-key",

@@ -1,4 +1,4 @@
-use quorate_node::{Command, Consistency, ItemResult, Level, Reply};
+use quorate_node::{Command, ItemResult, Level, Reply};
 use quorate_record::Record;
 use serde_json::{Value, json};
 
@@ -74,7 +74,7 @@ async fn a_key_that_is_created_after_the_snapshot_stays_absent_in_it() {
 }
 
 #[tokio::test]
-async fn reads_do_not_wait_for_a_slow_transaction_and_late_ones_are_plain() {
+async fn reads_do_not_wait_for_a_slow_transaction_and_late_ones_stay_atomic() {
     let server = start().await;
     server.node.says_nothing();
     let (response, ()) = tokio::join!(get(&server, "timeout_ms=100", 33), async {
@@ -85,7 +85,7 @@ async fn reads_do_not_wait_for_a_slow_transaction_and_late_ones_are_plain() {
     });
     let last = &response["results"][32];
     assert_eq!(response["snapshot"], false);
-    assert_eq!((&last["status"], &last["sloppy"]), (&json!(200), &json!(true)));
+    assert_eq!((&last["status"], &last["sloppy"]), (&json!(200), &json!(null)));
     let commands = take_commands(&server);
-    assert_eq!(commands[33].options().unwrap().consistency, Some(Consistency::Plain));
+    assert_eq!(commands[33].options().unwrap().consistency, None);
 }
