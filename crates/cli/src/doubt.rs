@@ -15,6 +15,10 @@ pub(crate) enum Doubt {
     UnknownCluster,
     /// A node that is declared lost still responds.
     RunningNode,
+    /// Unfinished transactions could change keys after an import has restored them.
+    UnfinishedTransactions,
+    /// Records of a mini-dynamo data directory are unreadable.
+    DamagedSource,
 }
 
 /// The doubts that the user has accepted.
