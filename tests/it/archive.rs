@@ -427,3 +427,32 @@ fn a_follower_picks_up_a_replaced_token() {
     wait_for_archive(&cluster, next_second());
     follower.stop();
 }
+
+#[test]
+fn an_undo_that_cannot_take_its_lock_changes_nothing() {
+    let tokens = json!(["all", {"token": "shop", "key_prefix": "shop/"}]);
+    let builder = Cluster::of(1).brief_write_grace().field("client_auth", "token");
+    let cluster = builder.field("client_tokens", tokens).start();
+    let follower = Follower::with(&cluster, &["archive", "--token", "all"], &[]);
+    quorate(&cluster, &["put", "shop/cat", "meow", "--token", "all"]);
+    wait_for_archive(&cluster, 0);
+    let from = next_second().to_string();
+    quorate(&cluster, &["put", "shop/cat", "mistake", "--token", "all"]);
+    let to = next_second();
+    wait_for_archive(&cluster, to);
+
+    let to = to.to_string();
+    let undo = |token| {
+        let window = ["undo", "archive", "--from", &from, "--to", &to];
+        run(&cluster, &[&window[..], &["--prefix", "shop/", "--token", token]].concat())
+    };
+    let value = || quorate(&cluster, &["get", "shop/cat", "--token", "all"]);
+    // This token may write the key, but not the cluster's lock.
+    let stopped = undo("shop");
+    let message = "nothing was changed: cannot take the cluster's lock";
+    assert!(stopped.code == Some(1) && stopped.stderr.contains(message), "{stopped:?}");
+    assert_eq!(value(), "mistake");
+    assert_eq!(undo("all").code, Some(0));
+    assert_eq!(value(), "meow");
+    follower.stop();
+}

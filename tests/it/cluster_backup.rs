@@ -273,7 +273,7 @@ fn a_backup_finds_all_keys_with_tls_tokens_and_separate_addresses_after_layout_c
 }
 
 #[test]
-fn an_export_needs_the_secret_or_an_operator_token() {
+fn an_export_needs_no_more_rights_than_a_client_has() {
     const OPERATOR: &str = "operator-0123456789abcdef0123456789abcdef";
     let cluster = Cluster::of(1)
         .secret("secret-0123456789abcdef0123456789abcdef")
@@ -285,11 +285,10 @@ fn an_export_needs_the_secret_or_an_operator_token() {
         node.request("PUT", "/kv/cat?ttl_ms=3600000", b"meow").status == 204
     });
     let (elsewhere, addr) = (tempfile::tempdir().unwrap(), node.addr().to_string());
-    for (token, lines) in [("", 0), ("wrong", 0), (OPERATOR, 1)] {
+    for token in ["", "wrong", OPERATOR] {
         let env = [("QUORATE_OPERATOR_TOKEN", token)];
         let finished = run_in(elsewhere.path(), &["export", "--quick", "--node", &addr], &env);
-        let outcome = (finished.code == Some(0), finished.stdout.lines().count());
-        assert_eq!(outcome, (lines == 1, lines), "{finished:?}");
+        assert_eq!((finished.code, finished.stdout.lines().count()), (Some(0), 1), "{finished:?}");
     }
 }
 

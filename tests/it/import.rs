@@ -7,6 +7,7 @@ mod lease;
 mod occupied;
 mod once;
 mod round_trip;
+mod teams;
 
 use std::{
     fs,

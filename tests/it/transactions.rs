@@ -217,6 +217,12 @@ const KEYS: usize = 40;
 
 /// Restarts three nodes while each runs transactions that increment keys with its id as their prefix.
 fn crash_during_transactions() -> Cluster {
+    let mut cluster = kill_during_transactions();
+    cluster.start_all();
+    cluster
+}
+
+fn kill_during_transactions() -> Cluster {
     let mut cluster = start(Cluster::of(3));
     let writers = cluster.nodes().iter().map(|node| {
         let items: Vec<_> = (0..KEYS).map(|n| add(&format!("{}/{n}", node.id()), 1)).collect();
@@ -232,7 +238,6 @@ fn crash_during_transactions() -> Cluster {
     });
     cluster.kill_all();
     writers.into_iter().for_each(|writer| writer.join().unwrap());
-    cluster.start_all();
     cluster
 }
 
@@ -245,11 +250,25 @@ fn a_restore_after_a_crash_waits_for_unfinished_transactions() {
     let cluster = crash_during_transactions();
     let (file, addr) = (cluster.folder().join("backup"), cluster.node("n1").addr().to_string());
     std::fs::write(&file, r#"{"key": "other", "value": "1"}"#).unwrap();
-    eventually("a restore ends without a warning", PATIENCE, || {
-        let done = run(&["import", "--overwrite", file.to_str().unwrap(), "--node", &addr]);
-        done.code == Some(0) && !done.stderr.contains("unfinished")
+    eventually("a restore succeeds", PATIENCE, || {
+        run(&["import", "--overwrite", file.to_str().unwrap(), "--node", &addr]).code == Some(0)
     });
     assert!(cluster.nodes().iter().all(|node| unfinished(node) == Some(0)));
+}
+
+#[test]
+fn a_restore_stops_beside_transactions_that_stay_unfinished() {
+    // Without a majority, the node cannot finish them. It has none if the kill came between two transactions.
+    let cluster = eventually_some("a node has unfinished transactions", PATIENCE * 4, || {
+        let mut cluster = kill_during_transactions();
+        cluster.spawn("n1");
+        eventually("the node responds", PATIENCE, || cluster.node("n1").answers());
+        if unfinished(cluster.node("n1")) > Some(0) { Ok(cluster) } else { Err("it has none") }
+    });
+    let addr = cluster.node("n1").addr().to_string();
+    let done = run(&["import", "--overwrite", "--yes", "--node", &addr]);
+    assert!(done.code == Some(1) && done.stderr.contains("nothing was imported"), "{done:?}");
+    assert!(done.stderr.contains("--accept unfinished-transactions"), "{done:?}");
 }
 
 #[test]

@@ -98,6 +98,21 @@ fn folders_of_the_go_store_can_come_in_any_order() {
 }
 
 #[test]
+fn a_mini_dynamo_directory_with_an_unreadable_record_is_imported_only_if_that_is_accepted() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = "{\"key\":\"dog\",\"va\n{\"key\":\"cat\",\"value\":\"bWVvdw==\",\"ts\":1}\n";
+    fs::write(folder.path().join("kv_n1.wal"), log).unwrap();
+    let cluster = Cluster::of(1).start();
+    let node = cluster.node("n1");
+    let import = ["import", "--from-reference", folder.path().to_str().unwrap()];
+    let stopped = run(&[&import[..], &["--node", &node.addr().to_string()]].concat());
+    assert!(stopped.code == Some(1) && stopped.stderr.contains("damaged-source"), "{stopped:?}");
+    node.get("cat").expect_status(404);
+    quorate(&cluster, &[&import[..], &["--accept", "damaged-source"]].concat());
+    assert_eq!(node.get("cat").text(), "meow");
+}
+
+#[test]
 fn a_backup_of_all_nodes_is_restored_into_another_layout_and_a_cut_one_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("monday");

@@ -23,6 +23,11 @@ pub enum TransferError {
         /// The total number of nodes.
         nodes: usize,
     },
+    /// The token may not read all of the selected keys.
+    #[error(
+        "the token may not read all selected keys; use a client token for them, or select its key_prefix with --prefix"
+    )]
+    Forbidden,
     /// Writing the exported data failed.
     #[error("cannot write the output")]
     Output(#[source] io::Error),

@@ -2,6 +2,8 @@
 
 mod key;
 mod lines;
+#[cfg(feature = "history")]
+pub(crate) mod transaction;
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -264,6 +266,9 @@ pub(crate) struct Listed {
     pub(crate) keys: Vec<Key>,
     pub(crate) unreached: Vec<String>,
     pub(crate) is_complete: bool,
+    /// Whether keys that a transaction has created may be missing, because its outcome is unknown.
+    #[cfg(feature = "history")]
+    has_unresolved_locks: bool,
 }
 
 impl Listed {
@@ -290,7 +295,13 @@ pub(crate) async fn list_some(
         keys.push(listed?.key);
     }
     let unreached = stream.unreached().map(str::to_owned).collect();
-    Ok(Listed { keys, unreached, is_complete: stream.is_complete() })
+    Ok(Listed {
+        keys,
+        unreached,
+        is_complete: stream.is_complete(),
+        #[cfg(feature = "history")]
+        has_unresolved_locks: stream.unresolved_locks() > 0,
+    })
 }
 
 /// Sorts before every other key.

@@ -39,7 +39,7 @@ use crate::{
     entry::sibling_digest,
     error::failed,
     expiry_clock::ExpiryClock,
-    ledger::{self, Id, Noted, StoredPart},
+    ledger::{self, Id, Namespace, Noted, StoredPart},
     limits::Limits,
     patience::{at_once, groups, read_values},
     probe::{Probe, require_siblings},
@@ -54,6 +54,9 @@ const MAX_REPORTED: usize = 100;
 /// import does not restore values that clients have since overwritten or deleted. You can delete
 /// those keys once you no longer need to repeat an import. Run only one import at a time.
 ///
+/// With a token that has a `key_prefix`, [`ImportOptions::prefix`] must start with that prefix. The records
+/// are then under the token's prefix, followed by `\xffquorate-import/`.
+///
 /// Entries are sorted in a buffer of about 128 MiB. Input much larger than that is imported fastest
 /// in the order in which [`export`](crate::export) writes it.
 ///
@@ -62,6 +65,8 @@ const MAX_REPORTED: usize = 100;
 pub struct Import {
     client: Arc<Client>,
     options: ImportOptions,
+    /// It is known once the cluster has been probed.
+    namespace: Namespace,
     /// The entries of an import that writes while it reads.
     buffer: Buffer,
     /// The entries of an import that reads its whole input first.
@@ -165,7 +170,8 @@ impl Import {
     pub fn with_options(client: Arc<Client>, options: ImportOptions) -> Self {
         let (buffer, spool, done) = Default::default();
         Self {
-            limits: Limits::new(Arc::clone(&client)),
+            limits: Limits::new(Arc::clone(&client), Namespace::default()),
+            namespace: Namespace::default(),
             client,
             options,
             buffer,
@@ -310,7 +316,7 @@ impl Import {
     /// Probes the cluster once. Returns `None` in a dry run that cannot write.
     async fn probe(&mut self) -> Result<Option<Probe>, TransferError> {
         if self.probe.is_none() && self.probe_error.is_none() {
-            match Probe::run(&self.client).await {
+            match self.first_probe().await {
                 Ok(probe) => self.probe = Some(probe),
                 Err(TransferError::Client { source, .. }) if self.options.dry_run => {
                     self.probe_error = Some(source);
@@ -322,6 +328,12 @@ impl Import {
         Ok(self.probe)
     }
 
+    async fn first_probe(&mut self) -> Result<Probe, TransferError> {
+        self.namespace = Namespace::find(&self.client, &self.options.prefix).await?;
+        self.limits = Limits::new(Arc::clone(&self.client), self.namespace.clone());
+        Probe::run(&self.client, &self.namespace).await
+    }
+
     /// Checks that the cluster has the features that `entry` needs. An import that overwrites is all
     /// or nothing, so it also checks the limits before it writes.
     async fn validate(&mut self, entry: &Entry) -> Result<(), TransferError> {
@@ -329,7 +341,7 @@ impl Import {
             return Ok(());
         }
         if !entry.older.is_empty() && !self.accepts_siblings {
-            require_siblings(&self.client, &entry.key).await?;
+            require_siblings(&self.client, &self.namespace, &entry.key).await?;
             self.accepts_siblings = true;
         }
         if self.is_degraded() && entry.has_attributes() {
@@ -385,7 +397,7 @@ impl Import {
     /// Fails unless the upgrade has been finished since the import started. The cluster would
     /// otherwise accept `entry` and drop its content type.
     async fn require_upgrade(&mut self, entry: &Entry) -> Result<(), TransferError> {
-        if !Probe::run(&self.client).await?.is_upgraded {
+        if !Probe::run(&self.client, &self.namespace).await?.is_upgraded {
             return Err(TransferError::NeedsUpgrade(entry.key.to_string()));
         }
         self.probe = self.probe.map(|probe| Probe { is_upgraded: true, ..probe });
@@ -484,7 +496,8 @@ impl Import {
         let overwrite = self.options.overwrite;
         let read = at_once(numbers, |number| {
             let client = Arc::clone(&self.client);
-            async move { Ok((number, StoredPart::read(&client, number, overwrite).await?)) }
+            let namespace = self.namespace.clone();
+            async move { Ok((number, StoredPart::read(&client, &namespace, number, overwrite).await?)) }
         });
         Ok(read.await?.into_iter().collect())
     }

@@ -10,11 +10,11 @@ use std::{
 };
 
 use quorate_client::{Client, ClientError, Consistency, Lock, LockError, LockOptions};
-use quorate_record::Version;
+use quorate_record::{Key, Version};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::{
-    ledger::{LAST_CHANGE_KEY, LEASE_KEY},
+    ledger::{LAST_CHANGE_NAME, LEASE_NAME, Namespace},
     patience::{patiently, strict_get, write_options},
     retry::Retry,
 };
@@ -29,6 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub struct Lease {
     client: Option<Arc<Client>>,
+    pub(crate) namespace: Namespace,
     /// Renews the lease while the command blocks on a file or a pipe.
     runtime: Option<Runtime>,
     lock: Option<Lock>,
@@ -45,7 +46,7 @@ pub struct Lease {
 #[error(
     "no old backup is deleted, because this has not finished: {}. Run it again, or accept the cluster's data with `quorate delete --escaped '{}'`",
     .0.join("; "),
-    LAST_CHANGE_KEY.escape_ascii()
+    Namespace::default().key(LAST_CHANGE_NAME).as_bytes().escape_ascii()
 )]
 pub struct UnfinishedTasks(Vec<String>);
 
@@ -97,12 +98,20 @@ impl Lease {
     pub fn new(client: Client) -> Self {
         Self {
             client: Some(Arc::new(client)),
+            namespace: Namespace::default(),
             runtime: None,
             lock: None,
             is_announced: false,
             task: None,
             was_listed: None,
         }
+    }
+
+    /// Takes the lease of `namespace`. That of a team excludes only the team's other imports.
+    #[must_use]
+    pub fn within(mut self, namespace: Namespace) -> Self {
+        self.namespace = namespace;
+        self
     }
 
     /// Suspends the pruning of backups from the first [`hold`](Self::hold) until a run of the same `task` has finished.
@@ -151,8 +160,9 @@ impl Lease {
 
     /// Whether an earlier run of this task has not finished. Call this before [`hold`](Self::hold).
     pub async fn is_resuming(&self, client: &Client) -> Result<bool, LeaseError> {
-        let tasks =
-            patiently(|| read_tasks(client)).await.map_err(|error| LeaseError(error.into()))?;
+        let tasks = patiently(|| read_tasks(client, &self.namespace))
+            .await
+            .map_err(|error| LeaseError(error.into()))?;
         Ok(self.task.as_ref().is_some_and(|task| tasks.contains(task)))
     }
 
@@ -192,12 +202,14 @@ impl Lease {
         let (client, runtime) =
             self.client.clone().zip(self.runtime.as_ref()).ok_or("the lease was lost")?;
         let task = self.task.clone();
+        let namespace = self.namespace.clone();
         let update = async move {
-            let mut tasks = patiently(|| read_tasks(&client)).await?;
+            let mut tasks = patiently(|| read_tasks(&client, &namespace)).await?;
             let was_listed = tasks.extract_if(.., |it| Some(&*it) == task.as_ref()).count() > 0;
             tasks.extend(task.filter(|_| is_unfinished));
             let options = write_options(Consistency::Atomic);
-            patiently(|| client.put(LAST_CHANGE_KEY, tasks.join("\n"), &options))
+            let key = namespace.key(LAST_CHANGE_NAME);
+            patiently(|| client.put(key.as_bytes(), tasks.join("\n"), &options))
                 .await
                 .map(|_| was_listed)
         };
@@ -206,7 +218,7 @@ impl Lease {
 
     /// Whether any command has the lease.
     pub async fn is_taken(client: &Client) -> bool {
-        version_of(client, LEASE_KEY).await.is_some()
+        version_of(client, &Namespace::default().key(LEASE_NAME)).await.is_some()
     }
 
     /// Takes the lease for deleting or reading backups. Returns `false` if another command has it.
@@ -224,7 +236,7 @@ impl Lease {
                 none.insert(Builder::new_multi_thread().worker_threads(1).enable_all().build()?)
             }
         };
-        self.lock = runtime.spawn(acquire(client)).await??;
+        self.lock = runtime.spawn(acquire(client, self.namespace.key(LEASE_NAME))).await??;
         self.is_announced = false;
         Ok(self.lock.is_some())
     }
@@ -242,7 +254,7 @@ impl Drop for Lease {
 impl UnfinishedTasks {
     /// `None` also if they cannot be read, because a backup needs no client token.
     pub async fn find(client: &Client) -> Option<Self> {
-        read_tasks(client).await.ok().filter(|it| !it.is_empty()).map(Self)
+        read_tasks(client, &Namespace::default()).await.ok().filter(|it| !it.is_empty()).map(Self)
     }
 }
 
@@ -252,7 +264,7 @@ impl QuietPeriod {
         let retry = Retry::start(TTL + ATTEMPT_TIMEOUT, POLL_INTERVAL);
         loop {
             // A holder writes the two keys in the opposite order, so one of them shows it.
-            let last_change = version_of(client, LAST_CHANGE_KEY).await;
+            let last_change = last_change(client).await;
             if last_change.is_none() || !Lease::is_taken(client).await {
                 return Ok(Self { last_change });
             }
@@ -264,28 +276,33 @@ impl QuietPeriod {
 
     /// Fails if an import or an undo has begun since.
     pub async fn check(&self, client: &Client) -> Result<(), BulkChangeError> {
-        let has_changed = version_of(client, LAST_CHANGE_KEY).await > self.last_change;
+        let has_changed = last_change(client).await > self.last_change;
         if has_changed { Err(BulkChangeError) } else { Ok(()) }
     }
 }
 
 /// Returns `None` if another command has the lease.
-async fn acquire(client: Arc<Client>) -> Result<Option<Lock>, LockError> {
+async fn acquire(client: Arc<Client>, key: Key) -> Result<Option<Lock>, LockError> {
     let options = LockOptions::default().with_ttl(TTL).with_timeout(ATTEMPT_TIMEOUT);
-    match client.lock(LEASE_KEY, &options).await {
+    match client.lock(key.as_bytes(), &options).await {
         Ok(lock) => Ok(Some(lock)),
         Err(LockError::TimedOut) => Ok(None),
-        Err(error) => version_of(&client, LEASE_KEY).await.map(|_| None).ok_or(error),
+        Err(error) => version_of(&client, &key).await.map(|_| None).ok_or(error),
     }
 }
 
-async fn read_tasks(client: &Client) -> Result<Vec<String>, ClientError> {
+async fn last_change(client: &Client) -> Option<Version> {
+    version_of(client, &Namespace::default().key(LAST_CHANGE_NAME)).await
+}
+
+async fn read_tasks(client: &Client, namespace: &Namespace) -> Result<Vec<String>, ClientError> {
+    let key = namespace.key(LAST_CHANGE_NAME);
     let value =
-        client.get(LAST_CHANGE_KEY, &strict_get()).await?.map(|it| it.value).unwrap_or_default();
+        client.get(key.as_bytes(), &strict_get()).await?.map(|it| it.value).unwrap_or_default();
     Ok(String::from_utf8_lossy(&value).lines().map(str::to_owned).collect())
 }
 
 /// `None` also if the key cannot be read, because a backup needs neither a client token nor this key's majority.
-async fn version_of(client: &Client, key: &[u8]) -> Option<Version> {
-    Some(client.get(key, &strict_get()).await.ok()??.version)
+async fn version_of(client: &Client, key: &Key) -> Option<Version> {
+    Some(client.get(key.as_bytes(), &strict_get()).await.ok()??.version)
 }

@@ -2,6 +2,7 @@
 //! imports safe to repeat.
 
 mod keys;
+mod namespace;
 mod stored;
 
 use std::collections::BTreeMap;
@@ -12,9 +13,13 @@ use quorate_ring::token;
 use twox_hash::XxHash3_64;
 
 #[cfg(feature = "redis")]
-pub(crate) use self::keys::{MARKER_MAGIC, MARKER_PREFIX, part_of};
+pub(crate) use self::keys::{MARKER_MAGIC, MARKER_PREFIX, MARKERS, part_of};
+pub use self::namespace::Namespace;
+#[cfg(any(feature = "redis", feature = "history"))]
+pub(crate) use self::namespace::is_user_key;
 pub(crate) use self::{
     keys::{Location, is_ledger_data, is_used_by_imports},
+    namespace::is_team_record,
     stored::{StoredPart, vacate},
 };
 use crate::entry::WrittenAt;
@@ -25,10 +30,10 @@ pub const PREFIX: &str = "quorate-import/";
 pub(crate) const ONCE_PREFIX: &[u8] = b"\xffquorate/once/";
 /// The prefix of the announcements of `ok-to-stop --pre-stop`. Like the ledger, they are neither backed up nor restored.
 pub const STOPPING_PREFIX: &[u8] = b"\xffquorate/stopping/";
-/// The lock that an import, an undo or the pruning of backups holds.
-pub(crate) const LEASE_KEY: &[u8] = b"quorate-import/\xffquorate/lease";
-/// An import or an undo writes this key before it changes keys. The value has a line for each unfinished one.
-pub(crate) const LAST_CHANGE_KEY: &[u8] = b"quorate-import/\xffquorate/last-change";
+/// The name in a [`Namespace`] of the lock that an import, an undo or the pruning of backups holds.
+pub(crate) const LEASE_NAME: &[u8] = b"\xffquorate/lease";
+/// The name of the key that an import or an undo writes before it changes keys. The value has a line for each unfinished one.
+pub(crate) const LAST_CHANGE_NAME: &[u8] = b"\xffquorate/last-change";
 
 /// The number of leading token bits that select a key's part of the ledger. Each of a part's two
 /// values has at most [`ENTRY_BYTES`] per key, which is about 8 MiB for 200 million keys.

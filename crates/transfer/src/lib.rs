@@ -88,6 +88,7 @@ pub mod internal {
             warn_of_misleading_name,
             writer::*,
         },
+        export::transaction::TransactionReadError,
         import::{input::*, run::*},
         lease::{BulkChangeError, Lease, LeaseError, QuietPeriod, UnfinishedTasks, task_name},
         store::*,
@@ -96,7 +97,7 @@ pub mod internal {
     pub use crate::{
         export::{Export, spare_for_listings},
         import::once::{OnceMarker, OnceState},
-        ledger::STOPPING_PREFIX,
+        ledger::{Namespace, STOPPING_PREFIX},
         retry::Retry,
     };
 }

@@ -13,6 +13,7 @@ use crate::{
     collection::{Collection, staging::Staged},
     entry::{content, is_distant},
     error::failed,
+    ledger::Namespace,
     patience::{patiently, write_options},
     probe::{Probe, probe_key},
 };
@@ -26,6 +27,7 @@ pub(crate) type Verdict = Result<(), ClientError>;
 /// The limits of a cluster, as far as test writes have shown them.
 pub(crate) struct Limits {
     client: Arc<Client>,
+    namespace: Namespace,
     /// The largest size of a value that is known to be accepted.
     value_bytes: usize,
     /// The response to a larger value, once `value_bytes` is the exact limit.
@@ -50,9 +52,10 @@ enum TestWrite {
 }
 
 impl Limits {
-    pub(crate) const fn new(client: Arc<Client>) -> Self {
+    pub(crate) const fn new(client: Arc<Client>, namespace: Namespace) -> Self {
         Self {
             client,
+            namespace,
             value_bytes: 0,
             too_large: None,
             sibling_bytes: 0,
@@ -70,7 +73,9 @@ impl Limits {
     ) -> Result<Verdict, TransferError> {
         let mut verdict = self.check_size(entry.value_bytes(), probe).await?;
         let is_stream = ValueType::of(entry.media_type.as_ref()) == ValueType::Stream;
-        if entry.collection.is_some() || (is_stream && verdict.is_ok()) {
+        // A team cannot stage a collection, and a small stream needs that only as a test of the cluster's level.
+        let tests_stream = is_stream && verdict.is_ok() && !self.namespace.is_of_team();
+        if entry.collection.is_some() || tests_stream {
             verdict = self.check_large_collections(entry).await?;
         } else if verdict.is_err()
             && entry.older.is_empty()
@@ -121,6 +126,10 @@ impl Limits {
     }
 
     async fn check_large_collections(&mut self, entry: &Entry) -> Result<Verdict, TransferError> {
+        if self.namespace.is_of_team() {
+            let detail = "a collection of more than 1 MiB needs a token for all keys".into();
+            return Ok(Err(ClientError::Rejected { detail, acks: None }));
+        }
         if let Some(verdict) = &self.large_collections {
             return Ok(verdict.clone());
         }
@@ -173,7 +182,7 @@ impl Limits {
     }
 
     async fn test(&self, write: TestWrite) -> Result<Verdict, TransferError> {
-        let key = probe_key(&self.client).await?;
+        let key = probe_key(&self.client, &self.namespace).await?;
         match patiently(|| write.send(&self.client, &key)).await {
             Err(error) if !is_rejection(&error) => Err(failed("write", &key, error)),
             verdict => Ok(verdict),

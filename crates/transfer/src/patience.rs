@@ -188,7 +188,7 @@ pub(crate) async fn read_stored(
 }
 
 /// The values of a key that has at most one.
-fn only_value(
+pub(crate) fn only_value(
     found: Option<(Version, Bytes)>,
     media_type: Option<MediaType>,
     expires_ms: Option<u64>,

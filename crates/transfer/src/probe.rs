@@ -8,7 +8,7 @@ use quorate_record::{CausalContext, Key, Timestamp};
 use crate::{
     TransferError,
     error::failed,
-    ledger::Location,
+    ledger::{Location, Namespace},
     patience::{patiently, strict_get, write_options},
 };
 
@@ -21,18 +21,22 @@ pub(crate) struct Probe {
 }
 
 /// Returns an internal key for test writes, in which no client has stored a value.
-pub(crate) async fn probe_key(client: &Client) -> Result<Key, TransferError> {
-    let (key, options) = (Location::Usual.probe_key(), strict_get());
+pub(crate) async fn probe_key(
+    client: &Client,
+    namespace: &Namespace,
+) -> Result<Key, TransferError> {
+    let (key, options) = (Location::Usual.probe_key(namespace), strict_get());
     let found = patiently(|| client.get(key.as_bytes(), &options)).await;
     let is_taken = found.map_err(|source| failed("read", &key, source))?.is_some();
-    Ok(if is_taken { Location::Alternate.probe_key() } else { key })
+    Ok(if is_taken { Location::Alternate.probe_key(namespace) } else { key })
 }
 
 impl Probe {
     /// Writes a value that expires at once. Only an upgraded cluster accepts that, and the version
     /// is the cluster's time.
-    pub(crate) async fn run(client: &Client) -> Result<Self, TransferError> {
-        let (key, options) = (probe_key(client).await?, write_options(Consistency::Quorum));
+    pub(crate) async fn run(client: &Client, namespace: &Namespace) -> Result<Self, TransferError> {
+        let (key, options) =
+            (probe_key(client, namespace).await?, write_options(Consistency::Quorum));
         let content = Content::new("").with_ttl(Duration::from_millis(1));
         // The client retries a rejection until the timeout, which covers the moment between a new
         // cluster's nodes becoming ready and enabling their features.
@@ -50,8 +54,13 @@ impl Probe {
 }
 
 /// Checks that the cluster accepts writes with a context. `key` is an entry that needs them.
-pub(crate) async fn require_siblings(client: &Client, key: &Key) -> Result<(), TransferError> {
-    let (target, options) = (probe_key(client).await?, write_options(Consistency::Quorum));
+pub(crate) async fn require_siblings(
+    client: &Client,
+    namespace: &Namespace,
+    key: &Key,
+) -> Result<(), TransferError> {
+    let (target, options) =
+        (probe_key(client, namespace).await?, write_options(Consistency::Quorum));
     let none = CausalContext::default();
     let needs_siblings = || TransferError::SiblingsNeedUpgrade(key.to_string());
     match patiently(|| client.delete_with_context(target.as_bytes(), &none, &options)).await {

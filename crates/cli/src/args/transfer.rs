@@ -64,7 +64,7 @@ pub(crate) struct ExportArgs {
     /// A Redis or Valkey server to copy to instead of a file, such as `redis://HOST:6379`, whose password is in QUORATE_REDIS_PASSWORD.
     #[arg(value_name = "URL")]
     pub(crate) url: Option<PathBuf>,
-    /// Export only keys with this prefix.
+    /// Export only keys with this prefix. A token that has a `key_prefix` requires it.
     #[arg(
         long,
         env = "QUORATE_PREFIX",
@@ -133,7 +133,7 @@ pub(crate) struct ImportArgs {
     /// Waits up to 10 minutes for the cluster.
     #[arg(long, env = "QUORATE_IMPORT_ONCE", value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) once: Option<String>,
-    /// Import only keys with this prefix.
+    /// Import only keys with this prefix. A token that has a `key_prefix` requires it.
     #[arg(
         long,
         env = "QUORATE_IMPORT_PREFIX",

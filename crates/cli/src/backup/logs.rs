@@ -74,6 +74,11 @@ impl<'a> ClusterLogs<'a> {
         Self { db, prefix, ..self }
     }
 
+    /// Fails unless a member serves operator requests with these credentials.
+    pub(crate) async fn connect(&self) -> Result<(), SourceError> {
+        self.route(None).await.map(drop)
+    }
+
     /// The addresses that have not failed recently.
     pub(super) fn routes(&self) -> Vec<Rc<Route>> {
         self.routes.borrow().iter().flat_map(|routes| routes.direct.values().cloned()).collect()

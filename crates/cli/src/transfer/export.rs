@@ -15,7 +15,10 @@ use flate2::{Compression, write::GzEncoder};
 use quorate_record::Key;
 use quorate_transfer::{
     Exported, TransferError,
-    internal::{BackupError, BackupPlan, BackupWriter, Output, is_named_as_encrypted},
+    internal::{
+        BackupError, BackupPlan, BackupSource, BackupWriter, Namespace, Output,
+        is_named_as_encrypted,
+    },
 };
 use tokio::signal::unix::SignalKind;
 
@@ -28,6 +31,9 @@ use crate::{
     signals::{limit_cleanup, signal},
     terminal::note,
 };
+
+const QUICK_ADVICE: &str =
+    "To export the keys as they are, possibly with parts of transactions, use --quick.";
 
 /// Runs `quorate export`: writes all values as JSON lines, or to a Redis server.
 pub(crate) fn export(args: &ExportArgs) -> Result<ExitCode> {
@@ -120,6 +126,8 @@ pub(super) fn write_values(
         if !args.quick {
             return write_snapshot(args, prefix, output, directory, &mut show).await;
         }
+        let (clients, _) = Nodes::for_peers(&args.operator, &args.token)?;
+        has_team_token(&clients, prefix).await?;
         let cluster = Cluster::find(&args.operator, &args.token, None).await?;
         cluster.wait_for_transactions().await;
         let sink = |lines: &[u8], done| output.write_all(lines).map(|()| show(done));
@@ -138,12 +146,29 @@ async fn write_snapshot(
     let writer = BackupWriter::begin(output)?;
     let nodes = Nodes::for_followers(&args.operator, &args.token)?;
     let logs = ClusterLogs::new(&args.operator, &args.token, &nodes).selecting(args.db, prefix);
-    let scratch = env::temp_dir();
-    let plan = BackupPlan { is_quick: false, scratch: &scratch, other_scratch };
-    let written = writer.finish(&logs, plan, show).await.map_err(|error| match error {
+    let (clients, _) = Nodes::for_peers(&args.operator, &args.token)?;
+    let obstacle = if has_team_token(&clients, prefix).await? {
+        Some("the token has a key_prefix".to_owned())
+    } else {
+        logs.connect().await.err().map(|error| error.reason)
+    };
+    let written = if obstacle.is_some() {
+        let clients = clients.of_one_cluster(None).await?;
+        clients.first_alive().await?;
+        writer.finish_as_client(&clients.client, &logs.selection()).await
+    } else {
+        let scratch = env::temp_dir();
+        let plan = BackupPlan { is_quick: false, scratch: &scratch, other_scratch };
+        writer.finish(&logs, plan, show).await
+    };
+    let written = written.map_err(|error| match error {
         BackupError::Output(error) => error.into(),
-        BackupError::Inconsistent(cause) => anyhow!(
-            "cannot take a consistent snapshot: {:#}\nTo export the keys as they are, possibly with parts of transactions, use --quick.",
+        BackupError::Inconsistent(cause) => {
+            anyhow!("cannot take a consistent snapshot: {:#}\n{QUICK_ADVICE}", anyhow!(cause))
+        }
+        BackupError::Transaction(cause) => anyhow!(
+            "cannot take a consistent snapshot without operator rights ({}): {:#}\n{QUICK_ADVICE}",
+            obstacle.unwrap_or_default(),
             anyhow!(cause)
         ),
         error => anyhow!(error),
@@ -152,6 +177,12 @@ async fn write_snapshot(
     done.values = written.values;
     done.bytes = written.bytes;
     Ok((done, written.partial))
+}
+
+/// Whether the client token has a `key_prefix`. Fails if `prefix` selects other keys too.
+async fn has_team_token(clients: &Nodes, prefix: &[u8]) -> Result<bool> {
+    Ok(Namespace::is_limited(&clients.client).await
+        && Namespace::find(&clients.client, prefix).await?.is_of_team())
 }
 
 /// Runs `work`. With `has_temporary_file`, a signal ends it with an error.

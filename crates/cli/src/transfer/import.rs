@@ -11,12 +11,12 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_client::Client;
+use quorate_client::{Client, ClientError};
 use quorate_transfer::{
     ImportOptions, Imported, Reference, TransferError,
     internal::{
-        FileHold, Identities, ImportError, ImportPlan, ImportRun, InputFile, Lease, Restore,
-        Selection, check_location, detect_encryption, directory_advice, has_age_suffix,
+        FileHold, Identities, ImportError, ImportPlan, ImportRun, InputFile, Lease, Namespace,
+        Restore, Selection, check_location, detect_encryption, directory_advice, has_age_suffix,
         verify_checksum, wait_for_transactions,
     },
 };
@@ -32,6 +32,8 @@ use crate::{
     nodes::{Nodes, block_on},
     terminal::{note, print},
 };
+
+const NOTHING_IMPORTED: &str = "nothing was imported";
 
 /// Runs `quorate import`: loads JSON lines, a Redis server or mini-dynamo data directories into the cluster.
 pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
@@ -102,21 +104,29 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         #[cfg(feature = "redis")]
         must_be_empty.extend(remotes.iter().flat_map(redis::Remote::selections));
     }
+    let mut namespace = Namespace::default();
     let Tally { outcome, done, in_databases, not_copied } = block_on(async {
         let nodes = if args.overwrite { nodes.of_one_cluster(None).await? } else { nodes };
         let first = nodes.first_alive().await?;
-        if args.overwrite && !wait_for_transactions(&nodes.client, first).await {
-            note(
-                "warning: transactions are running or unfinished, so their writes may appear after the import\n",
-            );
+        let is_restore = args.overwrite || args.as_of.is_some();
+        if is_restore && !wait_for_transactions(&nodes.client, first).await {
+            let problem = "transactions are running or unfinished, so their writes could appear after the import; stop their clients";
+            args.accept.check(Doubt::UnfinishedTransactions, problem).context(NOTHING_IMPORTED)?;
+        }
+        if !args.dry_run {
+            let found = Namespace::find(&nodes.client, args.prefix.as_bytes()).await;
+            namespace = found.context(NOTHING_IMPORTED)?;
         }
         let confirmation = Confirmation::new(args, &nodes.client, first).await;
         let lease =
             if args.dry_run { Lease::default() } else { Lease::new(nodes.separate_client()?) };
-        let lease = lease.with_task(&task_name("import", &args.sources, args.db, &args.prefix));
+        let task = task_name("import", &args.sources, args.db, &args.prefix);
+        let lease = lease.within(namespace.clone()).with_task(&task);
         let client = Arc::new(nodes.client);
-        let (database, once) =
-            (args.db.map(|it| it.0), args.once.as_ref().map(|name| once::marker(name, args)));
+        let (database, once) = (
+            args.db.map(|it| it.0),
+            args.once.as_ref().map(|name| once::marker(&namespace, name, args)),
+        );
         let accepts_edited = args.accept.accepts(Doubt::EditedBackup);
         let plan = ImportPlan {
             options,
@@ -165,7 +175,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         }
         Err(error) if args.dry_run => return Err(error),
         Err(error) if done.written == 0 && !may_have_written(&error) => {
-            return Err(error.context("nothing was imported"));
+            return Err(error.context(NOTHING_IMPORTED));
         }
         Err(error) if args.once.is_some() => {
             return Err(error.context(format!("the import is incomplete; {}", once::REMEDY)));
@@ -173,6 +183,12 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         Err(error) => return Err(error.context("the import is incomplete; run it again")),
     };
     print(summary(&done, args.dry_run))?;
+    if namespace.is_of_team() {
+        note(&format!(
+            "the records of this import are among your keys; once you need no further import, delete them with `quorate delete --escaped --prefix '{}'`\n",
+            namespace.prefix().escape_ascii()
+        ));
+    }
     if done.skipped_as_deleted > 0 && not_copied == 0 {
         note("keys that clients have deleted stay deleted; --overwrite brings them back\n");
     }
@@ -275,7 +291,16 @@ struct Sources<'a> {
 
 impl Sources<'_> {
     async fn start(&mut self) -> Result<()> {
-        self.run.import.start().await?;
+        match self.run.import.start().await {
+            // Unlike other failed writes, this one has changed nothing, and running the import again does not help.
+            Err(TransferError::Client {
+                source: source @ ClientError::BadRequest { status: 403, .. },
+                ..
+            }) => {
+                bail!("an import needs a token that may write: {source}")
+            }
+            started => started?,
+        }
         // A backup must not be pruned while it is being checked.
         if self.args.sources.iter().any(|it| !is_stdin(it)) {
             self.run.lease().reserve().await?;
@@ -353,6 +378,10 @@ impl Sources<'_> {
         }
         for what in reference.left_out() {
             note(&format!("left out: {what}\n"));
+        }
+        if reference.has_lost_records() {
+            let problem = "records cannot be imported, so their keys may be missing or outdated";
+            self.args.accept.check(Doubt::DamagedSource, problem)?;
         }
         for entry in reference.into_entries() {
             self.run.add(entry).await?;

@@ -1,12 +1,12 @@
 //! Finds the current members of a cluster, and chooses how to enumerate their keys.
 //!
 //! Reading each node's own keys at its peer address works at every feature level, and yields the order that is fastest
-//! to import. It needs a settled layout and a route to those addresses. Otherwise, the keys come from key listings.
+//! to import. It needs a settled layout and access to those addresses. Otherwise, the keys come from key listings.
 //! So do the remaining keys if W nodes fail meanwhile, because a listing counts failures per key instead of per cluster.
 
 use std::{collections::BTreeSet, io, sync::Arc};
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use quorate_client::{
     Client, ClientError, GetOptions,
     internal::{ClusterView, LayoutView, MemberState, MemberView, Quorum, get_json},
@@ -80,19 +80,8 @@ impl Cluster {
             members.source
         );
         let layout = fetch_layout(operator, &members.source, config.as_ref()).await?;
-        let addrs = members.peer_addrs(layout.as_ref().ok(), config.as_ref());
+        let addrs = members.peer_addrs(layout.as_ref(), config.as_ref());
         let (peers, errors) = probe(&client, addrs.unwrap_or_default()).await;
-
-        // Key listings would need no more than a client token, but an export is an operator's command.
-        let has_operator_token = operator.operator_token.is_some()
-            || config.is_some_and(|config| !config.access.operators.is_empty());
-        let is_operator = layout.map_or_else(|it| has_operator_token && !is_denied(&it), |_| true);
-        if let Some((addr, error)) = errors.iter().find(|(_, error)| is_denied(error))
-            && peers.is_empty()
-            && !is_operator
-        {
-            bail!("{addr} requires the cluster secret or an operator token: {error}");
-        }
         let problems = errors.iter().map(|(addr, error)| format!("{addr}: {error}")).collect();
         Ok(Self { client, members, peers, problems })
     }
@@ -140,7 +129,7 @@ impl Cluster {
     ) -> Result<Exported> {
         let (Self { client, members, peers, .. }, mut problems) = (self, self.problems.clone());
         let (nodes, spare) = (members.nodes.len(), members.quorum.w - 1);
-        if let Some(spare) = spare.checked_sub(nodes - peers.len()) {
+        if let Some(spare) = spare.checked_sub(nodes - peers.len()).filter(|_| !peers.is_empty()) {
             let done = match export.read_nodes(peers, spare).await {
                 Err(TransferError::Incomplete { silent, .. }) => {
                     problems.extend(silent);
@@ -262,25 +251,23 @@ impl Members {
     }
 }
 
-/// Requests `/admin/layout` from `member`, and then from the configured operator addresses. The inner error is a
-/// denial if any node rejected the credentials.
+/// Requests `/admin/layout` from `member`, and then from the configured operator addresses.
 async fn fetch_layout(
     args: &OperatorArgs,
     member: &str,
     config: Option<&ClusterConfig>,
-) -> Result<Result<LayoutView, ClientError>> {
+) -> Result<Option<LayoutView>> {
     let nodes = Nodes::for_operators(args)?;
-    let mut failure = ClientError::BadAnswer { detail: "no member returned its layout".into() };
     let configured = config.iter().flat_map(|config| &config.nodes);
     let configured = configured.map(|node| node.operated_at().to_string());
     for addr in [member.to_owned()].into_iter().chain(configured) {
-        match get_json::<LayoutView>(&nodes.client, &addr, "/admin/layout").await {
-            Ok(layout) if layout.member => return Ok(Ok(layout)),
-            Err(error) if is_denied(&error) => failure = error,
-            Ok(_) | Err(_) => {}
+        if let Ok(layout) = get_json::<LayoutView>(&nodes.client, &addr, "/admin/layout").await
+            && layout.member
+        {
+            return Ok(Some(layout));
         }
     }
-    Ok(Err(failure))
+    Ok(None)
 }
 
 /// Requests a page of keys from each address. Returns those that responded, and the errors of the others.

@@ -1,13 +1,17 @@
 //! `import --once`: an import that a deployment tool may start any number of times.
 
 use std::{
+    os::unix::ffi::OsStrExt,
     path::{self, PathBuf},
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
 use quorate_client::{ClientError, internal::needs_upgrade};
-use quorate_transfer::internal::{OnceMarker, OnceState, Retry, is_url};
+use quorate_transfer::{
+    TransferError,
+    internal::{Namespace, OnceMarker, OnceState, Retry, is_url},
+};
 
 use crate::{
     args::ImportArgs,
@@ -23,7 +27,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub(super) const REMEDY: &str = "to run it again, give --once another name";
 
 /// The marker of the import `name`, with its files or its archive and time.
-pub(super) fn marker(name: &str, args: &ImportArgs) -> OnceMarker {
+pub(super) fn marker(namespace: &Namespace, name: &str, args: &ImportArgs) -> OnceMarker {
     let describe = |source: &PathBuf| {
         let is_pipe =
             ["-", "/dev/stdin", "/dev/fd", "/proc"].iter().any(|it| source.starts_with(it));
@@ -32,7 +36,11 @@ pub(super) fn marker(name: &str, args: &ImportArgs) -> OnceMarker {
     };
     let sources: Option<Vec<_>> = args.sources.iter().map(describe).collect();
     let time = args.as_of.as_ref().map(|time| format!(" as of {time}")).unwrap_or_default();
-    OnceMarker::new(name, sources.filter(|it| !it.is_empty()).map(|it| it.join(", ") + &time))
+    OnceMarker::new(
+        namespace,
+        name,
+        sources.filter(|it| !it.is_empty()).map(|it| it.join(", ") + &time),
+    )
 }
 
 /// Waits for the cluster, and returns whether it has finished the import `name`.
@@ -41,23 +49,37 @@ pub(super) fn marker(name: &str, args: &ImportArgs) -> OnceMarker {
 /// If that import has begun and not finished, or had another source. Repeating it could overwrite what clients have written since.
 pub(super) fn is_finished(name: &str, args: &ImportArgs) -> Result<bool> {
     let state = block_on(async {
-        let (marker, mut is_first) = (marker(name, args), true);
+        let mut is_first = true;
         let retry = Retry::start(CLUSTER_PATIENCE, RETRY_AFTER);
         loop {
             let nodes = Nodes::for_clients(&args.client)?.of_one_cluster(None).await?;
-            match marker.state(&nodes.client).await {
+            let state = match Namespace::find(&nodes.client, args.prefix.as_bytes()).await {
+                Ok(namespace) => {
+                    let marker = marker(&namespace, name, args);
+                    marker.state(&nodes.client).await.map(|state| (state, marker))
+                }
+                Err(TransferError::Client { source, .. }) => Err(source),
+                Err(error) => return Err(error.into()),
+            };
+            match state {
                 Err(error) if is_transient(&error) && !retry.is_over() => {
                     if std::mem::take(&mut is_first) {
                         note(&format!("waiting for the cluster: {error}\n"));
                     }
                 }
-                Ok(OnceState::Finished) => match marker.other_source(&nodes.client).await? {
-                    Some(source) => bail!(
-                        "the import {name:?} has already run from another source, {source}; {REMEDY}"
-                    ),
-                    None => return Ok(OnceState::Finished),
-                },
-                outcome => return outcome.context("cannot check --once, so nothing was imported"),
+                Ok((OnceState::Finished, marker)) => {
+                    match marker.other_source(&nodes.client).await? {
+                        Some(source) => bail!(
+                            "the import {name:?} has already run from another source, {source}; {REMEDY}"
+                        ),
+                        None => return Ok(OnceState::Finished),
+                    }
+                }
+                outcome => {
+                    return outcome
+                        .map(|(state, _)| state)
+                        .context("cannot check --once, so nothing was imported");
+                }
             }
             retry.pause().await;
         }

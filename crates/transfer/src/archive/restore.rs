@@ -1,6 +1,6 @@
 //! Produces the entries that an import writes to restore one second of an archive.
 
-use quorate_client::{Client, internal::split_database};
+use quorate_client::Client;
 use quorate_record::Timestamp;
 
 use super::{
@@ -12,7 +12,7 @@ use crate::{
     Entry,
     expiry_clock::ExpiryClock,
     export::{KeyPages, Listed},
-    ledger,
+    ledger::is_user_key,
 };
 
 /// The state of the selected keys at one second, for an [`Import`](crate::Import).
@@ -44,7 +44,7 @@ impl Restore {
         let (mut replay, plan) = Replay::load(archive, &[at_s * 1_000], selection, progress)?;
         let mut pages = KeyPages::new(&selection.prefix);
         // Without `replaces`, the cluster's keys are only counted, so a listing that fails is no error.
-        while let Some(Listed { keys, unreached, is_complete }) = pages
+        while let Some(Listed { keys, unreached, is_complete, .. }) = pages
             .next(client)
             .await
             .or_else(|error| if replaces { Err(error) } else { Ok(None) })?
@@ -56,11 +56,7 @@ impl Restore {
                 )));
             }
             // Internal keys and the ledger of imports are not user data, so a restore must not delete them.
-            let is_data = |key: &[u8]| {
-                split_database(key).is_some() && !key.starts_with(ledger::PREFIX.as_bytes())
-            };
-            for key in keys.iter().filter(|key| selection.contains(key) && is_data(key.as_bytes()))
-            {
+            for key in keys.iter().filter(|key| selection.contains(key) && is_user_key(key)) {
                 replay.mark(key, 0).map_err(scratch(&replay.directory))?;
             }
         }

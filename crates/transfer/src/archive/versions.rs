@@ -12,7 +12,7 @@ use quorate_redis::{Value, ValueType, internal::CollectionSize};
 use super::{Archive, ArchiveError, ReadProgress, Selection, files::Name, inventory::Reader};
 use crate::{
     entry::BaseLine,
-    ledger::{LEASE_KEY, is_ledger_data},
+    ledger::{self, LEASE_NAME, is_ledger_data, is_team_record},
 };
 
 /// A write or a delete.
@@ -126,7 +126,8 @@ impl Window {
         let is_internal = record.expiry_ms() == Some(STRIPPED_EXPIRY_MS)
             || version.is_buried()
             || is_expiry(version)
-            || key.as_bytes() == LEASE_KEY;
+            || key.as_bytes().strip_prefix(ledger::PREFIX.as_bytes()) == Some(LEASE_NAME)
+            || is_team_record(key.as_bytes());
         if is_internal || version.timestamp < self.since {
             return;
         }

@@ -8,6 +8,7 @@ use std::{
     path::Path,
 };
 
+use quorate_client::Client;
 use quorate_node::Level;
 use quorate_record::Key;
 
@@ -16,6 +17,7 @@ use crate::{
     archive::{ArchiveError, Selection, Snapshot, SnapshotError, Source, SourceError},
     backup_format::{BackupLine, Trailer, checksum::Checksum, json_line},
     entry::now_ms,
+    export::transaction::{TransactionReadError, read_lines},
 };
 
 /// The first level whose backups have a checksum. Earlier releases cannot read it, and must restore a cluster that can be rolled back.
@@ -73,6 +75,9 @@ pub enum BackupError {
     /// There is no snapshot. A quick backup may still work.
     #[error("cannot take a consistent backup")]
     Inconsistent(#[source] SnapshotError),
+    /// The keys cannot be read in one transaction. A quick backup may still work.
+    #[error(transparent)]
+    Transaction(#[from] TransactionReadError),
     /// The backup began without a snapshot, and transactions have been enabled since.
     #[error(
         "the upgrade was finished during the backup, which could contain parts of transactions; run it again"
@@ -140,7 +145,7 @@ impl<'a> BackupWriter<'a> {
             Level::OLDEST
         });
         let trailer = if level >= CHECKSUMS {
-            json_line(&Trailer { backup_values: done.values, checksum: self.checksum.to_hex() })
+            self.trailer(done.values)
         } else {
             BackupLine::BackupValues(done.values).to_line()
         };
@@ -151,6 +156,23 @@ impl<'a> BackupWriter<'a> {
             at_s: snapshot.map(|it| it.at_s),
             partial,
         })
+    }
+
+    /// Like [`finish`](Self::finish), but needs only a client token for the selected keys, which must fit into one transaction.
+    pub async fn finish_as_client(
+        mut self,
+        client: &Client,
+        selection: &Selection,
+    ) -> Result<BackedUp, BackupError> {
+        let lines = read_lines(client, selection).await?;
+        self.write(&lines.concat())?;
+        let values = lines.len() as u64;
+        self.write(&self.trailer(values))?;
+        Ok(BackedUp { values, bytes: self.bytes, at_s: None, partial: Vec::new() })
+    }
+
+    fn trailer(&self, values: u64) -> Vec<u8> {
+        json_line(&Trailer { backup_values: values, checksum: self.checksum.to_hex() })
     }
 
     async fn export(

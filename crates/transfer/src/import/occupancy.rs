@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use quorate_client::{Client, internal::split_database};
+use quorate_client::Client;
 use quorate_record::Key;
 
 use crate::{
     TransferError,
     archive::Selection,
     export::KeyPages,
-    ledger::{self, Id, StoredPart},
+    ledger::{Id, Namespace, StoredPart, is_user_key},
     patience::at_once,
 };
 
@@ -24,6 +24,7 @@ struct Recorded {
 /// Returns a selected key that the cluster has. With `is_resumed`, the keys that an import has reached do not count.
 pub(super) async fn find_other_key(
     client: &Arc<Client>,
+    namespace: &Namespace,
     selections: &[Selection],
     is_resumed: bool,
 ) -> Result<Option<Key>, TransferError> {
@@ -32,9 +33,9 @@ pub(super) async fn find_other_key(
         let mut pages = KeyPages::new(&selection.prefix);
         while let Some(listed) = pages.next(client).await? {
             let mut keys = listed.keys;
-            keys.retain(|key| selection.contains(key) && is_data(key.as_bytes()));
+            keys.retain(|key| selection.contains(key) && is_user_key(key));
             if is_resumed {
-                keys = recorded.without_imported(client, keys).await?;
+                keys = recorded.without_imported(client, namespace, keys).await?;
             }
             if let Some(key) = keys.into_iter().next() {
                 return Ok(Some(key));
@@ -48,30 +49,28 @@ pub(super) async fn find_other_key(
     Ok(None)
 }
 
-fn is_data(key: &[u8]) -> bool {
-    split_database(key).is_some() && !key.starts_with(ledger::PREFIX.as_bytes())
-}
-
 impl Recorded {
     /// An import records a key before it writes it: in the ledger, or with a marker if it comes from Redis.
     async fn without_imported(
         &mut self,
         client: &Arc<Client>,
+        namespace: &Namespace,
         mut keys: Vec<Key>,
     ) -> Result<Vec<Key>, TransferError> {
         let numbers = keys.iter().map(|key| Id::of(key).part());
         let unread: Vec<_> = numbers.filter(|it| self.parts.insert(*it)).collect();
         let read = at_once(unread, |number| {
             let client = Arc::clone(client);
+            let namespace = namespace.clone();
             async move {
-                let stored = StoredPart::read(&client, number, true).await?;
+                let stored = StoredPart::read(&client, &namespace, number, true).await?;
                 Ok(stored.part.records().map(|(id, _)| id.check).collect::<Vec<_>>())
             }
         });
         self.checks.extend(read.await?.into_iter().flatten());
         keys.retain(|key| !self.checks.contains(&Id::of(key).check));
         #[cfg(feature = "redis")]
-        let keys = crate::redis::without_marked(client, keys).await?;
+        let keys = crate::redis::without_marked(client, namespace, keys).await?;
         Ok(keys)
     }
 }

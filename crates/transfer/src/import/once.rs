@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use quorate_client::{Client, ClientError, Conditional, Consistency};
 
 use crate::{
-    ledger::ONCE_PREFIX,
+    ledger::{Namespace, ONCE_PREFIX},
     patience::{patiently, read_options, write_options},
 };
 
@@ -36,9 +36,14 @@ pub enum OnceState {
 impl OnceMarker {
     /// The marker of the import with this name. `source` describes its input, unless that is a pipe.
     #[must_use]
-    pub fn new(name: &str, source: Option<String>) -> Self {
+    pub fn new(namespace: &Namespace, name: &str, source: Option<String>) -> Self {
         let claim = format!("started {:016x}", RandomState::new().hash_one(0));
-        Self { key: [ONCE_PREFIX, name.as_bytes()].concat(), claim, source }
+        let prefix = if namespace.is_of_team() {
+            namespace.key("once/").as_bytes().to_vec()
+        } else {
+            ONCE_PREFIX.to_vec()
+        };
+        Self { key: [&prefix[..], name.as_bytes()].concat(), claim, source }
     }
 
     /// Reads the marker.

@@ -25,6 +25,7 @@ use crate::Entry;
 pub struct Reference {
     newest: BTreeMap<String, Record>,
     left_out: Vec<String>,
+    has_lost_records: bool,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -91,6 +92,13 @@ impl Reference {
         &self.left_out
     }
 
+    /// Whether a record that was [left out](Self::left_out) may have been acknowledged. A crash also leaves an unfinished last line or
+    /// temporary file, which loses no such record.
+    #[must_use]
+    pub const fn has_lost_records(&self) -> bool {
+        self.has_lost_records
+    }
+
     /// The newest entry of each key.
     pub fn into_entries(self) -> impl Iterator<Item = Entry> {
         self.newest.into_values().filter_map(Record::into_entry)
@@ -119,6 +127,7 @@ impl Reference {
         let records = Records(|record| self.add(record, path));
         let mut json = serde_json::Deserializer::from_reader(BufReader::new(fs::File::open(path)?));
         if let Err(error) = json.deserialize_map(records) {
+            self.has_lost_records = true;
             self.left_out.push(format!("the rest of {}: {error}", path.display()));
         }
         Ok(())
@@ -129,15 +138,18 @@ impl Reference {
         path: &Path,
         mut add: impl FnMut(&mut Self, T),
     ) -> io::Result<()> {
-        for (number, line) in BufReader::new(fs::File::open(path)?).split(b'\n').enumerate() {
+        let mut lines = BufReader::new(fs::File::open(path)?).split(b'\n').enumerate().peekable();
+        while let Some((number, line)) = lines.next() {
             let line = line?;
             if line.trim_ascii().is_empty() {
                 continue;
             }
             match serde_json::from_slice(&line) {
                 Ok(parsed) => add(self, parsed),
-                // The last line is truncated if the process was killed while writing it.
                 Err(error) => {
+                    // The last line is truncated if the process was killed while writing it.
+                    let is_torn = error.is_eof() && lines.peek().is_none();
+                    self.has_lost_records |= !is_torn;
                     let place = format!("{}, line {}", path.display(), number + 1);
                     self.left_out.push(format!("{place}: {error}"));
                 }
@@ -155,6 +167,7 @@ impl Reference {
             Ok(_) => None,
         };
         if let Some(problem) = problem {
+            self.has_lost_records = true;
             let key: String = record.key.chars().take(64).collect();
             return self.left_out.push(format!("{}, key {key:?}: {problem}", path.display()));
         }
@@ -255,6 +268,7 @@ mod tests {
                 reference.add_folder(folder.path()).unwrap();
             }
             assert_eq!(reference.left_out().len(), 1, "{:?}", reference.left_out());
+            assert!(!reference.has_lost_records());
             let expected = [
                 ("cat", Some("meow")),
                 ("cow", Some("moo")),

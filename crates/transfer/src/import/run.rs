@@ -188,7 +188,8 @@ impl<'a> ImportRun<'a> {
             self.lease().reserve().await?;
             let client = &self.import.client;
             let is_resumed = self.plan.lease.is_resuming(client).await?;
-            let found = find_other_key(client, &selections, is_resumed).await;
+            let found =
+                find_other_key(client, &self.plan.lease.namespace, &selections, is_resumed).await;
             if let Some(key) = found.map_err(ImportError::Unlisted)? {
                 return Err(ImportError::Occupied(key.to_string()));
             }

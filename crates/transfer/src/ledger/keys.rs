@@ -6,12 +6,15 @@
 use quorate_record::{Key, MAX_EXPIRY_MS, RESERVED_PREFIX};
 
 use super::{
-    ENTRY_BYTES, LAST_CHANGE_KEY, LEASE_KEY, NO_EXPIRY, ONCE_PREFIX, PARTS_BITS, PREFIX, Part,
-    STOPPING_PREFIX, number,
+    ENTRY_BYTES, LAST_CHANGE_NAME, LEASE_NAME, NO_EXPIRY, Namespace, ONCE_PREFIX, PARTS_BITS,
+    PREFIX, Part, STOPPING_PREFIX, is_team_record, number,
 };
 
 /// The prefix of the keys in which imports from Redis record what they have written.
 pub(crate) const MARKER_PREFIX: &str = "quorate-import/redis/";
+/// The prefix of their names within a [`Namespace`].
+#[cfg(feature = "redis")]
+pub(crate) const MARKERS: &str = "redis/";
 /// The beginning of their values. The last byte is the format version.
 pub(crate) const MARKER_MAGIC: &[u8] = b"\xffQRM\x01";
 const DETAILS_SUFFIX: &str = "-details";
@@ -28,44 +31,47 @@ pub(crate) enum Location {
 }
 
 impl Location {
-    pub(crate) fn probe_key(self) -> Key {
-        self.key(PROBE)
+    pub(crate) fn probe_key(self, namespace: &Namespace) -> Key {
+        self.key(namespace, PROBE)
     }
 
     /// The keys of a part's records and details.
-    pub(super) fn part_keys(self, part: u64) -> [Key; 2] {
-        ["", DETAILS_SUFFIX].map(|suffix| self.key(&format!("{part:03x}{suffix}")))
+    pub(super) fn part_keys(self, namespace: &Namespace, part: u64) -> [Key; 2] {
+        ["", DETAILS_SUFFIX].map(|suffix| self.key(namespace, &format!("{part:03x}{suffix}")))
     }
 
-    fn key(self, name: &str) -> Key {
+    fn key(self, namespace: &Namespace, name: &str) -> Key {
         let infix = if self == Self::Alternate { RESERVED_PREFIX } else { b"" };
-        Key::new([PREFIX.as_bytes(), infix, name.as_bytes()].concat()).expect("names are short")
+        namespace.key([infix, name.as_bytes()].concat())
     }
 }
 
 /// The location and the number of the part that has this key.
-pub(crate) fn part_of(key: &Key) -> Option<(Location, u64)> {
-    let name = key.as_bytes().strip_prefix(PREFIX.as_bytes())?;
+pub(crate) fn part_of(namespace: &Namespace, key: &Key) -> Option<(Location, u64)> {
+    let name = key.as_bytes().strip_prefix(&namespace.prefix()[..])?;
     let (location, name) = match name.strip_prefix(RESERVED_PREFIX) {
         Some(name) => (Location::Alternate, name),
         None => (Location::Usual, name),
     };
     let part = u64::from_str_radix(str::from_utf8(name.get(..3)?).ok()?, 16).ok()?;
-    (part < 1 << PARTS_BITS && location.part_keys(part).contains(key)).then_some((location, part))
+    (part < 1 << PARTS_BITS && location.part_keys(namespace, part).contains(key))
+        .then_some((location, part))
 }
 
 /// Whether imports write and delete this key, unless a client has a value in it.
 pub(crate) fn is_used_by_imports(key: &Key) -> bool {
-    part_of(key).is_some()
+    part_of(&Namespace::default(), key).is_some()
         || key.as_bytes().strip_prefix(PREFIX.as_bytes()) == Some(PROBE.as_bytes())
 }
 
 /// Whether a value belongs to the ledger, to a tree, or to another record of this cluster's operations, and not to a client.
 pub(crate) fn is_ledger_data(key: &Key, value: &[u8]) -> bool {
-    match part_of(key) {
+    let name = key.as_bytes().strip_prefix(PREFIX.as_bytes());
+    match name.and_then(|_| part_of(&Namespace::default(), key)) {
+        None if is_team_record(key.as_bytes()) => true,
         None if quorate_node::internal::serves_trees(key) => true,
         None if quorate_node::internal::is_marker(key) => true,
-        None if [LEASE_KEY, LAST_CHANGE_KEY].contains(&key.as_bytes()) => true,
+        None if matches!(name, Some(LEASE_NAME | LAST_CHANGE_NAME)) => true,
         None if [ONCE_PREFIX, STOPPING_PREFIX].iter().any(|it| key.as_bytes().starts_with(it)) => {
             true
         }
@@ -110,20 +116,25 @@ mod tests {
             id,
             Noted { expires_ms: Some(u64::MAX - 1), ..Noted::new(WrittenAt::UNKNOWN, State::Left) },
         );
-        let [records, details] = Location::Usual.part_keys(id.part());
+        let [records, details] = Location::Usual.part_keys(&Namespace::default(), id.part());
         assert!(is_ledger_data(&records, &part.to_bytes()));
         assert!(is_ledger_data(&details, &part.details()));
-        let [other, _] = Location::Usual.part_keys(id.part() ^ 1);
+        let [other, _] = Location::Usual.part_keys(&Namespace::default(), id.part() ^ 1);
         assert!(!is_ledger_data(&other, &part.to_bytes()));
 
-        for key in (0..1 << PARTS_BITS).flat_map(|part| Location::Usual.part_keys(part)) {
+        for key in (0..1 << PARTS_BITS)
+            .flat_map(|part| Location::Usual.part_keys(&Namespace::default(), part))
+        {
             assert!(is_used_by_imports(&key));
             for value in [&b""[..], b"\x02", &[b'a'; 160], &[0; 160], &[0xff; 160]] {
                 assert!(!is_ledger_data(&key, value), "{key} {value:?}");
             }
         }
         for name in ["", "job", "400", "0AB", "+01", "0000", "000-detail"] {
-            assert!(!is_used_by_imports(&Location::Usual.key(name)), "{name}");
+            assert!(
+                !is_used_by_imports(&Location::Usual.key(&Namespace::default(), name)),
+                "{name}"
+            );
         }
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_client::{Client, Consistency};
 use quorate_record::{Key, Sibling, Timestamp};
 
-use super::{Location, Part, is_ledger_data, keys::part_of};
+use super::{Location, Namespace, Part, is_ledger_data, keys::part_of};
 use crate::{
     TransferError,
     error::failed,
@@ -17,6 +17,7 @@ pub(crate) struct StoredPart {
     /// When the details that were read had been written, which is no earlier than any of their
     /// intents.
     pub(crate) details_written: Timestamp,
+    namespace: Namespace,
     number: u64,
     location: Location,
     records: Bytes,
@@ -27,15 +28,16 @@ impl StoredPart {
     /// Reads a part. With `ignores_damage`, a corrupt part counts as empty.
     pub(crate) async fn read(
         client: &Client,
+        namespace: &Namespace,
         number: u64,
         ignores_damage: bool,
     ) -> Result<Self, TransferError> {
-        let [usual, alternate] = read_locations(client, number).await?;
+        let [usual, alternate] = read_locations(client, namespace, number).await?;
         let (location, mut values) = match alternate {
             [Some(_), _] => (Location::Alternate, alternate),
             _ => (Location::Usual, usual),
         };
-        let (keys, mut has_client_value) = (location.part_keys(number), false);
+        let (keys, mut has_client_value) = (location.part_keys(namespace, number), false);
         for (key, value) in keys.iter().zip(&mut values) {
             has_client_value |= value.take_if(|it| !is_ledger_data(key, &it.value)).is_some();
         }
@@ -53,7 +55,8 @@ impl StoredPart {
             part => part.map_err(|key| TransferError::Ledger(key.to_string()))?,
         };
         let (records, details) = (part.to_bytes(), part.details());
-        let stored = Self { part, details_written, number, location, records, details };
+        let namespace = namespace.clone();
+        let stored = Self { part, details_written, namespace, number, location, records, details };
         Ok(if has_client_value { stored.moved() } else { stored })
     }
 
@@ -64,13 +67,14 @@ impl StoredPart {
 
     /// The key and the size of the records, if they have changed. The details are never larger.
     pub(crate) fn pending_write(&self) -> Option<(Key, usize)> {
-        let ([key, _], records) = (self.location.part_keys(self.number), self.part.to_bytes());
+        let ([key, _], records) =
+            (self.location.part_keys(&self.namespace, self.number), self.part.to_bytes());
         (records != self.records).then_some((key, records.len()))
     }
 
     /// Writes the values that have changed.
     pub(crate) async fn write(&mut self, client: &Client) -> Result<(), TransferError> {
-        let [records_key, details_key] = self.location.part_keys(self.number);
+        let [records_key, details_key] = self.location.part_keys(&self.namespace, self.number);
         // The records go first, so that an intent is not removed before its outcome is stored.
         update(client, &records_key, &mut self.records, self.part.to_bytes()).await?;
         update(client, &details_key, &mut self.details, self.part.details()).await
@@ -83,8 +87,14 @@ pub(crate) async fn vacate(
     key: &Key,
     ignores_damage: bool,
 ) -> Result<(), TransferError> {
-    let Some((Location::Usual, number)) = part_of(key) else { return Ok(()) };
-    StoredPart::read(client, number, ignores_damage).await?.moved().write(client).await?;
+    // The namespace of a team has no values of clients.
+    let namespace = Namespace::default();
+    let Some((Location::Usual, number)) = part_of(&namespace, key) else { return Ok(()) };
+    StoredPart::read(client, &namespace, number, ignores_damage)
+        .await?
+        .moved()
+        .write(client)
+        .await?;
     match read_values(client, key, None, Consistency::Quorum).await?.first_mut() {
         Some(old) if is_ledger_data(key, &old.value) => {
             update(client, key, &mut old.value, Bytes::new()).await
@@ -96,9 +106,10 @@ pub(crate) async fn vacate(
 /// Reads a part's records and details from the usual location, and from the alternate one.
 async fn read_locations(
     client: &Client,
+    namespace: &Namespace,
     number: u64,
 ) -> Result<[[Option<Sibling>; 2]; 2], TransferError> {
-    let keys = [Location::Usual, Location::Alternate].map(|it| it.part_keys(number));
+    let keys = [Location::Usual, Location::Alternate].map(|it| it.part_keys(namespace, number));
     let keys = keys.as_flattened();
     let mut values = [[None, None], [None, None]];
     let reads = keys.iter().zip(batch_read(client, keys).await);

@@ -29,13 +29,14 @@ const SINGLES_AT_ONCE: usize = 4;
 #[cfg(feature = "history")]
 pub(crate) async fn without_marked(
     client: &quorate_client::Client,
+    namespace: &crate::ledger::Namespace,
     keys: Vec<quorate_record::Key>,
 ) -> Result<Vec<quorate_record::Key>, crate::TransferError> {
     let mut unmarked = Vec::new();
     let (keys, outside): (Vec<_>, Vec<_>) =
         keys.into_iter().partition(|key| quorate_redis::Database::of_stored(key).is_some());
     for group in crate::patience::groups(keys) {
-        let markers: Vec<_> = group.iter().map(marker::key_of).collect();
+        let markers: Vec<_> = group.iter().map(|key| marker::key_of(namespace, key)).collect();
         let consistency = quorate_client::Consistency::Quorum;
         let absent =
             state::read(client, &markers, consistency, |_, values, _| Ok(values.is_empty()))

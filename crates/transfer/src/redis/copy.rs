@@ -25,7 +25,7 @@ impl Migration<'_> {
     /// [`MigrationError`] if either store fails. Keys that cannot be copied are only reported.
     pub async fn copy(&mut self, mode: Mode) -> Result<()> {
         let mut source = self.open_source()?;
-        ensure_distinct(&self.client, &mut source.server).await?;
+        ensure_distinct(&self.client, &self.scope, &mut source.server).await?;
         let mut to = self.open_destination(Some(mode)).await?;
         if mode.dry_run {
             let has_transactions = has_transactions(&self.client).await.unwrap_or_else(|error| {

@@ -68,7 +68,7 @@ impl<'a> Target<'a> {
     ) -> Result<Self> {
         let mut report = Report::new(observer);
         let mut server = Server::open(url, &mut report)?;
-        ensure_distinct(client, &mut server).await?;
+        ensure_distinct(client, &scope, &mut server).await?;
         let clock = ClusterClock::read(client).await?;
         let (sent_ms, time) = (clock.now_ms(), server.call("TIME", &[])?);
         let skew = |ms: u64| ms.cast_signed() - ms.clamp(sent_ms, clock.now_ms()).cast_signed();

@@ -79,7 +79,8 @@ impl Migration<'_> {
         let mut to = self.open_destination(None).await?;
         let (client, probe) =
             (Arc::clone(&self.client), to.probe.expect("only a dry run has no probe"));
-        let turn = Turn::take(&client, &self.url, &self.scope, probe.started).await?;
+        let turn =
+            Turn::take(&client, &to.namespace, &self.url, &self.scope, probe.started).await?;
         to.writer.lease = turn.lease();
         let mut last_cause = String::new();
         loop {
@@ -224,8 +225,9 @@ impl Session<'_, '_> {
                 checked_at = now();
             }
             if now() - clock_read_at >= CLOCK_INTERVAL {
-                self.to.writer.clock =
-                    ClusterClock::of_version(Probe::run(&self.migration.client).await?.started);
+                self.to.writer.clock = ClusterClock::of_version(
+                    Probe::run(&self.migration.client, &self.to.namespace).await?.started,
+                );
                 clock_read_at = now();
             }
             self.report_lag(applied_until.filter(|_| is_in_step));

@@ -9,22 +9,28 @@ use quorate_client::{Client, Consistency, Content};
 use redis::Value;
 
 use super::{
+    Scope,
     error::{MigrationError, Result},
     server::{Server, command},
 };
 use crate::{
-    ledger::{MARKER_MAGIC, MARKER_PREFIX},
+    ledger::{MARKER_MAGIC, MARKERS},
     patience::write_options,
 };
 
 const LIFETIME: Duration = Duration::from_secs(30);
 
 /// Fails if `server` is a node of the cluster. It may be one of another cluster, and only then a hidden key is written.
-pub(super) async fn ensure_distinct(client: &Client, server: &mut Server) -> Result<()> {
+pub(super) async fn ensure_distinct(
+    client: &Client,
+    scope: &Scope,
+    server: &mut Server,
+) -> Result<()> {
     if !server.is_quorate {
         return Ok(());
     }
-    let key = format!("{MARKER_PREFIX}identity/{:016x}", RandomState::new().hash_one(0));
+    let name = format!("{MARKERS}identity/{:016x}", RandomState::new().hash_one(0));
+    let key = scope.namespace(client).await?.key(name);
     let content = Content::new(MARKER_MAGIC).with_ttl(LIFETIME);
     // A token that may not write can still compare and export.
     let is_written =

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     Entry, TransferError,
     import::decision::Outcome,
-    ledger::{self, MARKER_PREFIX},
+    ledger::{self, MARKER_PREFIX, Namespace, is_team_record},
     limits::Limits,
     probe::Probe,
 };
@@ -35,13 +35,14 @@ pub struct Migration<'a> {
     pub(super) url: RedisUrl,
     pub(super) scope: Scope,
     pub(super) report: Report<'a>,
-    /// Whether to write keys that replace those of another server, or that have changed while they were read.
+    /// Whether to write keys that replace those of another server, that have changed while they were read, or that lose state.
     accepts_loss: bool,
 }
 
 /// The cluster, ready to be written.
 pub(super) struct Destination {
     pub(super) writer: Writer,
+    pub(super) namespace: Namespace,
     limits: Limits,
     /// `None` in a dry run that cannot write.
     pub(super) probe: Option<Probe>,
@@ -75,7 +76,8 @@ impl<'a> Migration<'a> {
     pub(super) async fn open_destination(&mut self, mode: Option<Mode>) -> Result<Destination> {
         let (client, is_dry_run) =
             (Arc::clone(&self.client), mode.is_some_and(|mode| mode.dry_run));
-        let probe = match Probe::run(&client).await {
+        let namespace = self.scope.namespace(&client).await?;
+        let probe = match Probe::run(&client, &namespace).await {
             Ok(probe) if probe.is_upgraded => Some(probe),
             Ok(_) => {
                 return Err(MigrationError::Refused(
@@ -101,7 +103,7 @@ impl<'a> Migration<'a> {
                 started: probe.map_or(Timestamp::from_bits(u64::MAX), |probe| probe.started),
             },
         };
-        let mut markers = Markers::open(&client).await?;
+        let mut markers = Markers::open(&client, &namespace).await?;
         for (_, selection) in self.scope.selections() {
             markers.forget_if_emptied(selection, is_dry_run).await?;
         }
@@ -109,12 +111,12 @@ impl<'a> Migration<'a> {
             let databases = self.scope.selections().map(|(_, selection)| selection.local);
             markers.record_start(databases, probe.started).await?;
         }
-        let limits = Limits::new(Arc::clone(&client));
+        let limits = Limits::new(Arc::clone(&client), namespace.clone());
         let (markers, url, lease) = (Arc::new(markers), self.url.clone(), Lease::default());
         let replaces_foreign = self.accepts_loss || policy == Policy::All;
         let writer =
             Writer { client, markers, url, lease, clock, policy, replaces_foreign, is_dry_run };
-        Ok(Destination { writer, limits, probe, is_following: mode.is_none() })
+        Ok(Destination { writer, namespace, limits, probe, is_following: mode.is_none() })
     }
 
     /// Removes and counts the scanned keys that are outside the scope.
@@ -138,6 +140,8 @@ impl<'a> Migration<'a> {
             let is_reserved = key.as_bytes().starts_with(MARKER_PREFIX.as_bytes());
             if is_reserved {
                 Err(format!("Quorate reserves the prefix {MARKER_PREFIX}"))
+            } else if is_team_record(key.as_bytes()) {
+                Err("Quorate reserves this name for the records of imports".into())
             } else {
                 Ok(key)
             }
@@ -201,6 +205,11 @@ impl<'a> Migration<'a> {
             let is_final = !to.is_following && !to.writer.is_dry_run;
             if is_final && !self.accepts_loss && reading.iter().flatten().any(|it| it.has_changed) {
                 let cause = "it has changed while it was read in parts; stop its writers, or add --accept lossy-copy";
+                self.report.differs(&remote, Outcome::Rejected, cause);
+                continue;
+            }
+            if !self.accepts_loss && reading.iter().flatten().any(|it| it.has_producer_state) {
+                let cause = "Quorate does not keep the ids and settings of the stream's idempotent producers; to copy it without them, add --accept lossy-copy";
                 self.report.differs(&remote, Outcome::Rejected, cause);
                 continue;
             }

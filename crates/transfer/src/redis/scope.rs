@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_client::Client;
 use quorate_record::Key;
 use quorate_redis::Database;
 
 use super::{RedisUrl, UrlError, server::message};
+use crate::{TransferError, ledger::Namespace};
 
 /// A key as the clients of the other server know it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,6 +82,12 @@ impl Scope {
 
     pub(super) fn selections(&self) -> impl Iterator<Item = (u32, &Selection)> {
         self.selections.iter().map(|(remote, selection)| (*remote, selection))
+    }
+
+    /// Where the client's token keeps its records. A token with a prefix can use only database 0, where names are the stored keys.
+    pub(super) async fn namespace(&self, client: &Client) -> Result<Namespace, TransferError> {
+        let first = self.selections().find(|(_, it)| it.local.index() == 0);
+        Namespace::find(client, first.map_or(&[][..], |(_, it)| &it.prefix[..])).await
     }
 
     /// Whether it has all keys of all databases.

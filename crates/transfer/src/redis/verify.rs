@@ -15,7 +15,7 @@ impl Migration<'_> {
     /// [`MigrationError`](super::MigrationError) if either store fails.
     pub async fn verify(&mut self) -> Result<()> {
         let mut source = self.open_source()?;
-        ensure_distinct(&self.client, &mut source.server).await?;
+        ensure_distinct(&self.client, &self.scope, &mut source.server).await?;
         let clock = ClusterClock::read(&self.client).await?;
         let mut scan = source.start_scan()?;
         while let Some(keys) = source.scan(&mut scan)? {
@@ -31,8 +31,7 @@ impl Migration<'_> {
         while let Some(keys) = listing.next(&self.client).await? {
             let (remotes, keys): (Vec<RemoteKey>, Vec<_>) = keys
                 .into_iter()
-                // Nodes of release 0.1.0 list the keys of imports too.
-                .filter(|key| !key.as_bytes().starts_with(ledger::PREFIX.as_bytes()))
+                .filter(ledger::is_user_key)
                 .filter_map(|key| Some((self.scope.remote_key(&key)?, key)))
                 .unzip();
             let found = source.exist(&remotes)?.into_iter().zip(remotes).zip(keys);

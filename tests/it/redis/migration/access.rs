@@ -136,3 +136,27 @@ fn a_dry_run_warns_if_the_server_forbids_tracking() {
         assert_has(&dry_run(&redis), &warning);
     }
 }
+
+#[test]
+fn a_team_copies_its_prefix_from_a_server_and_back() {
+    let Some(redis) = super::server::Redis::start("") else { return };
+    let tokens = serde_json::json!([{"token": "shop-token", "key_prefix": "shop/"}]);
+    let builder = crate::redis::cluster_of(1).field("client_auth", "token");
+    let cluster = builder.field("client_tokens", tokens).start();
+    let mut app = redis.connect();
+    let long = format!("shop/{}", "k".repeat(1_000));
+    app.expect(&format!("XADD shop/jobs 1 f v; MSET shop/cat meow {long} 1 blog/dog woof"), "+OK");
+    let run = |command: &str| {
+        quorate(
+            &cluster,
+            &format!("{command} {} --prefix shop/ --token shop-token", redis.url()),
+            0,
+        )
+    };
+    assert_has(&run("import"), &["3 created"]);
+    assert_has(&run("import"), &["3 kept"]);
+    run("import --verify");
+    app.expect("FLUSHALL", "+OK");
+    run("export");
+    app.expect("DBSIZE", ":3");
+}

@@ -85,6 +85,25 @@ fn an_entry_that_its_consumer_has_released_can_be_claimed_at_once() {
 }
 
 #[test]
+fn a_stream_loses_the_state_of_idempotent_producers_only_if_that_is_accepted() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let mut app = redis.connect();
+    app.expect("XADD plain 1 f v; XADD tuned 1 f v", "$1-0");
+    if app.run("XCFGSET tuned IDMP-DURATION 999").code() == "ERR" {
+        return; // that needs Redis 8.6
+    }
+    app.run("XADD orders IDMP shop order-1 * f v");
+    let import = format!("import {}", redis.url());
+    let expected = ["cannot copy tuned", "cannot copy orders", "--accept lossy-copy"];
+    assert_has(&quorate(&cluster, &format!("{import} --dry-run"), 1), &expected);
+    assert_has(&quorate(&cluster, &import, 1), &expected);
+    Follower::start(&cluster, &redis.url()).stop(1);
+    cluster.node("n1").redis().expect("EXISTS plain tuned orders", ":1");
+    quorate(&cluster, &format!("{import} --accept lossy-copy"), 0);
+    cluster.node("n1").redis().expect("EXISTS plain tuned orders", ":3");
+}
+
+#[test]
 fn a_follower_ends_with_the_latest_idle_times() {
     let Some((redis, cluster)) = pair(UNKNOWN_DUMP) else { return };
     let mut app = redis.connect();

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     TransferError,
-    ledger::{Id, PREFIX, State, StoredPart, part_of},
+    ledger::{Id, Namespace, State, StoredPart, part_of},
     patience::at_once,
 };
 
@@ -26,11 +26,15 @@ struct Record {
 }
 
 impl Earlier {
-    pub(super) async fn read(client: &Arc<Client>) -> Result<Self, TransferError> {
-        let parts = at_once(stored_parts(client).await?, |number| {
+    pub(super) async fn read(
+        client: &Arc<Client>,
+        namespace: &Namespace,
+    ) -> Result<Self, TransferError> {
+        let parts = at_once(stored_parts(client, namespace).await?, |number| {
             let client = Arc::clone(client);
+            let namespace = namespace.clone();
             async move {
-                let stored = StoredPart::read(&client, number, true).await?;
+                let stored = StoredPart::read(&client, &namespace, number, true).await?;
                 let records = stored.part.records().filter_map(|(id, noted)| match noted.state {
                     State::Written(version) => Some(Record {
                         check: id.check,
@@ -63,12 +67,17 @@ impl Earlier {
 }
 
 /// The numbers of the parts that exist. Each begins with a digit up to 3, so the markers need not be listed.
-async fn stored_parts(client: &Client) -> Result<BTreeSet<u64>, TransferError> {
+async fn stored_parts(
+    client: &Client,
+    namespace: &Namespace,
+) -> Result<BTreeSet<u64>, TransferError> {
     let mut numbers = BTreeSet::new();
     for start in [&b"0"[..], b"1", b"2", b"3", RESERVED_PREFIX] {
-        let mut listing = Listing::of_prefix([PREFIX.as_bytes(), start].concat());
+        let mut listing = Listing::of_prefix([&namespace.prefix()[..], start].concat());
         while let Some(keys) = listing.next(client).await? {
-            numbers.extend(keys.iter().filter_map(part_of).map(|(_, number)| number));
+            numbers.extend(
+                keys.iter().filter_map(|key| part_of(namespace, key)).map(|(_, number)| number),
+            );
         }
     }
     Ok(numbers)

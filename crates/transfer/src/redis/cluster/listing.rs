@@ -36,7 +36,7 @@ impl Listing {
     ) -> Result<Option<Vec<Key>>, TransferError> {
         while let Some(prefix) = self.prefixes.last() {
             let listed = patiently(|| list_some(client, prefix, self.after.clone())).await;
-            let Listed { keys, unreached, is_complete } =
+            let Listed { keys, unreached, is_complete, .. } =
                 listed.map_err(|source| failed("list", &"the keys", source))?;
             if !is_complete {
                 let detail =

@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes};
 use quorate_record::{Key, MAX_KEY_BYTES, Timestamp};
 use quorate_redis::Database;
 
-use crate::ledger::{Id, MARKER_MAGIC, MARKER_PREFIX};
+use crate::ledger::{Id, MARKER_MAGIC, MARKER_PREFIX, MARKERS, Namespace, PREFIX};
 
 /// The digest of a pending delete.
 pub(super) const DELETE: u64 = 1;
@@ -78,11 +78,11 @@ impl Marker {
 }
 
 /// The key of the marker of a key in one of the databases.
-pub(super) fn key_of(stored: &Key) -> Key {
+pub(super) fn key_of(namespace: &Namespace, stored: &Key) -> Key {
     let (database, name) =
         Database::of_stored(stored).expect("migrations use only the keys of databases");
-    let mut key = prefix_of(database, name);
-    if name.len() > MAX_NAME_BYTES {
+    let mut key = prefix_of(namespace, database, name);
+    if name.len() > max_name_bytes(namespace) {
         let Id { token, check } = Id::of(stored);
         key.extend(format!("{token:016x}{check:016x}").bytes());
     }
@@ -90,17 +90,22 @@ pub(super) fn key_of(stored: &Key) -> Key {
 }
 
 /// The prefix of the markers of the keys whose names start with `name`.
-pub(super) fn prefix_of(database: Database, name: &[u8]) -> Vec<u8> {
+pub(super) fn prefix_of(namespace: &Namespace, database: Database, name: &[u8]) -> Vec<u8> {
     [
-        format!("{MARKER_PREFIX}{}/", database.index()).as_bytes(),
-        &name[..name.len().min(MAX_NAME_BYTES)],
+        namespace.key(format!("{MARKERS}{}/", database.index())).as_bytes(),
+        &name[..name.len().min(max_name_bytes(namespace))],
     ]
     .concat()
 }
 
+/// The longer prefix of a team leaves less room.
+fn max_name_bytes(namespace: &Namespace) -> usize {
+    MAX_NAME_BYTES + PREFIX.len() - namespace.prefix().len()
+}
+
 /// The key that records when the first import into a database began.
-pub(super) fn start_key(database: Database) -> Key {
-    Key::new(format!("{MARKER_PREFIX}started/{}", database.index())).expect("the name is short")
+pub(super) fn start_key(namespace: &Namespace, database: Database) -> Key {
+    namespace.key(format!("{MARKERS}started/{}", database.index()))
 }
 
 pub(super) fn start_to_bytes(started: Timestamp) -> Bytes {
@@ -127,15 +132,19 @@ mod tests {
             (marker.to_bytes(), Marker::from_bytes(&bytes)),
             (bytes.clone().into(), Some(marker))
         );
-        let key = key_of(&Key::new(&b"\xffquorate/db3/cat"[..]).unwrap());
+        let key = key_of(&Namespace::default(), &Key::new(&b"\xffquorate/db3/cat"[..]).unwrap());
         assert_eq!(key.as_bytes(), b"quorate-import/redis/3/cat");
         assert!(is_ledger_data(&key, &bytes) && !is_ledger_data(&key, b"a client's value"));
     }
 
     #[test]
     fn the_longest_keys_have_markers_of_their_own() {
-        let [a, b] = [b"a", b"b"]
-            .map(|end| key_of(&Key::new([&[0; MAX_KEY_BYTES - 1][..], end].concat()).unwrap()));
+        let [a, b] = [b"a", b"b"].map(|end| {
+            key_of(
+                &Namespace::default(),
+                &Key::new([&[0; MAX_KEY_BYTES - 1][..], end].concat()).unwrap(),
+            )
+        });
         assert_ne!(a, b);
     }
 }

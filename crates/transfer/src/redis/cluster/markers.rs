@@ -20,7 +20,7 @@ use crate::{
     TransferError,
     entry::content,
     error::failed,
-    ledger::PREFIX,
+    ledger::{Namespace, is_user_key},
     patience::{at_most, at_once, batch, groups, patiently, write_options},
     redis::scope::Selection,
 };
@@ -31,6 +31,7 @@ const MAX_DOUBTED: usize = 100_000;
 
 pub(in crate::redis) struct Markers {
     client: Arc<Client>,
+    namespace: Namespace,
     earlier: Earlier,
     /// The databases that have been emptied since the ledger was written.
     emptied: Vec<Database>,
@@ -42,13 +43,17 @@ pub(in crate::redis) struct Markers {
 }
 
 impl Markers {
-    pub(in crate::redis) async fn open(client: &Arc<Client>) -> Result<Self, TransferError> {
+    pub(in crate::redis) async fn open(
+        client: &Arc<Client>,
+        namespace: &Namespace,
+    ) -> Result<Self, TransferError> {
         let (emptied, doubted) = Default::default();
         Ok(Self {
             client: Arc::clone(client),
-            earlier: Earlier::read(client).await?,
+            namespace: namespace.clone(),
+            earlier: Earlier::read(client, namespace).await?,
             emptied,
-            first_starts: read_first_starts(client).await?,
+            first_starts: read_first_starts(client, namespace).await?,
             doubted,
         })
     }
@@ -62,9 +67,16 @@ impl Markers {
         is_dry_run: bool,
     ) -> Result<(), TransferError> {
         let database = Selection { local: selection.local, prefix: Bytes::new() };
-        let is_widened = !selection.prefix.is_empty() && self.is_empty(&database).await?;
+        // A team cannot list the whole database.
+        let is_widened = !selection.prefix.is_empty()
+            && !self.namespace.is_of_team()
+            && self.is_empty(&database).await?;
         let selection = if is_widened { &database } else { selection };
-        let mut markers = Listing::of_prefix(marker::prefix_of(selection.local, &selection.prefix));
+        let mut markers = Listing::of_prefix(marker::prefix_of(
+            &self.namespace,
+            selection.local,
+            &selection.prefix,
+        ));
         let mut page = markers.next(&self.client).await?;
         if page.is_none() && self.earlier.is_empty() || self.has_imported_key(selection).await? {
             return Ok(());
@@ -94,7 +106,7 @@ impl Markers {
         let value = content(marker::start_to_bytes(started), None, None);
         let writes = databases
             .filter(|database| self.first_starts.iter().all(|(it, _)| it != database))
-            .map(|database| (marker::start_key(database), Some(value.clone())));
+            .map(|database| (marker::start_key(&self.namespace, database), Some(value.clone())));
         store(&self.client, writes.collect()).await.map(drop)
     }
 
@@ -112,8 +124,7 @@ impl Markers {
     /// Whether the database has only hidden keys.
     async fn is_empty(&self, database: &Selection) -> Result<bool, TransferError> {
         let is_visible = |key: &Key| {
-            Database::of_stored(key).is_some_and(|(it, _)| it == database.local)
-                && !key.as_bytes().starts_with(PREFIX.as_bytes())
+            Database::of_stored(key).is_some_and(|(it, _)| it == database.local) && is_user_key(key)
         };
         let mut listing = Listing::of([database]);
         while let Some(keys) = listing.next(&self.client).await? {
@@ -138,7 +149,8 @@ impl Markers {
 
     /// Reads the markers of a group of keys.
     pub(super) async fn read(&self, keys: &[Key]) -> Result<Vec<Option<Marker>>, TransferError> {
-        let marker_keys: Vec<_> = keys.iter().map(marker::key_of).collect();
+        let marker_keys: Vec<_> =
+            keys.iter().map(|key| marker::key_of(&self.namespace, key)).collect();
         let stored =
             state::read(&self.client, &marker_keys, Consistency::Quorum, |key, values, _| {
                 let parse = |it: &Sibling| {
@@ -177,7 +189,7 @@ impl Markers {
                     expires_ms.map(|ms| (ms + GRACE_MS).min(MAX_EXPIRY_MS)),
                 )
             });
-            let key = marker::key_of(&key);
+            let key = marker::key_of(&self.namespace, &key);
             markers.push((key.clone(), marker));
             writes.push((key, content));
         }
@@ -197,8 +209,11 @@ impl Markers {
     }
 }
 
-async fn read_first_starts(client: &Client) -> Result<Vec<(Database, Timestamp)>, TransferError> {
-    let keys: Vec<_> = Database::all().map(marker::start_key).collect();
+async fn read_first_starts(
+    client: &Client,
+    namespace: &Namespace,
+) -> Result<Vec<(Database, Timestamp)>, TransferError> {
+    let keys: Vec<_> = Database::all().map(|it| marker::start_key(namespace, it)).collect();
     let starts = state::read(client, &keys, Consistency::Quorum, |_, values, _| {
         Ok(values.first().and_then(|it| marker::start_from_bytes(&it.value)))
     });

@@ -13,7 +13,7 @@ use twox_hash::XxHash3_64;
 
 use crate::{
     error::failed,
-    ledger::{MARKER_MAGIC, MARKER_PREFIX},
+    ledger::{MARKER_MAGIC, MARKERS, Namespace},
     patience::{patiently, read_values, write_options},
     redis::{
         RedisUrl, Scope,
@@ -41,6 +41,7 @@ impl Turn {
     /// Takes over, and waits for the lease of an earlier follower to end.
     pub(in crate::redis) async fn take(
         client: &Client,
+        namespace: &Namespace,
         url: &RedisUrl,
         scope: &Scope,
         started: Timestamp,
@@ -49,8 +50,7 @@ impl Turn {
             let seed = (id ^ url.source_id(remote)).wrapping_add(selection.local.index() as u64);
             XxHash3_64::oneshot_with_seed(seed, &selection.prefix)
         });
-        let key =
-            Key::new(format!("{MARKER_PREFIX}follower/{id:016x}")).expect("the name is short");
+        let key = namespace.key(format!("{MARKERS}follower/{id:016x}"));
         let has_earlier = !read_values(client, &key, None, Consistency::Quorum).await?.is_empty();
         let value = Bytes::from([MARKER_MAGIC, &started.bits().to_be_bytes()].concat());
         let options = write_options(Consistency::Quorum);

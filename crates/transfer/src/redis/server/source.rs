@@ -61,6 +61,8 @@ pub(in crate::redis) struct RemoteValue {
     pub(in crate::redis) large: Option<Collection>,
     /// Whether the collection has changed while it was read in parts.
     pub(in crate::redis) has_changed: bool,
+    /// Whether it is a stream with ids or settings of idempotent producers, which `value` lacks.
+    pub(in crate::redis) has_producer_state: bool,
     /// Only `DUMP` has the exact times in the groups of a stream. Other commands give them relative to the server's clock.
     pub(in crate::redis) has_exact_times: bool,
     pub(in crate::redis) expiry: Option<Expiry>,
@@ -357,6 +359,7 @@ fn reading(
             value,
             large: None,
             has_changed: false,
+            has_producer_state: false,
             has_exact_times: true,
             expiry,
         }))),

@@ -54,6 +54,13 @@ enum Pace {
     AtOnce,
 }
 
+/// The contents of a key.
+struct Contents {
+    value_type: ValueType,
+    assembled: Assembled,
+    has_producer_state: bool,
+}
+
 /// One attempt to read a collection.
 struct Reader<'a> {
     source: &'a mut Source,
@@ -66,6 +73,7 @@ struct Reader<'a> {
     items: ItemSorter,
     /// How to find the items that expire, if the server may have such items.
     item_expiry: Option<ItemExpiry>,
+    has_producer_state: bool,
 }
 
 impl From<MigrationError> for Failure {
@@ -98,7 +106,8 @@ impl Source {
         let mut has_changed =
             replies.last() == Some(&Value::Nil) || self.server.reconnects != reconnects;
         // Equal elements can hide a shift.
-        if let (Err(Failure::Shifted), _) | (Ok(Some((ValueType::List, _))), true) =
+        if let (Err(Failure::Shifted), _)
+        | (Ok(Some(Contents { value_type: ValueType::List, .. })), true) =
             (&elements, has_changed)
         {
             (elements, has_changed) = (self.read_elements(key, Pace::AtOnce), false);
@@ -112,10 +121,15 @@ impl Source {
         match elements {
             Err(Failure::Migration(error)) => Err(error),
             _ if *ttl == ABSENT => Ok(Ok(None)),
-            Ok(Some((value_type, Assembled { value, large }))) => Ok(Ok(Some(RemoteValue {
+            Ok(Some(Contents {
+                value_type,
+                assembled: Assembled { value, large },
+                has_producer_state,
+            })) => Ok(Ok(Some(RemoteValue {
                 value: quorate_redis::Value::new(value, value_type.media_type(), None),
                 large,
                 has_changed: has_changed && value_type != ValueType::String,
+                has_producer_state,
                 has_exact_times: false,
                 expiry: expiry(time, ttl, [sent_ms, clock.now_ms()]),
             }))),
@@ -127,14 +141,17 @@ impl Source {
     }
 
     /// `None` if the key no longer has a value.
-    fn read_elements(
-        &mut self,
-        key: &RemoteKey,
-        pace: Pace,
-    ) -> Step<Option<(ValueType, Assembled)>> {
+    fn read_elements(&mut self, key: &RemoteKey, pace: Pace) -> Step<Option<Contents>> {
         let kind = match kind_of(&self.ask(key, command("TYPE", &[&key.name]))?) {
             Ok(Some(kind)) => kind,
-            Ok(None) => return Ok(self.read_string(key)?.map(|it| (ValueType::String, it))),
+            Ok(None) => {
+                let contents = |assembled| Contents {
+                    value_type: ValueType::String,
+                    assembled,
+                    has_producer_state: false,
+                };
+                return Ok(self.read_string(key)?.map(contents));
+            }
             Err(Size::Unfit(cause)) => return Err(Failure::Key(cause)),
             Err(_) => return Ok(None),
         };
@@ -156,7 +173,16 @@ impl Source {
         let mut assembler = std::mem::take(&mut self.assembler);
         assembler.discard();
         let items = ItemSorter::new(kind);
-        let mut reader = Reader { source: self, key, kind, len, usage, items, item_expiry };
+        let mut reader = Reader {
+            source: self,
+            key,
+            kind,
+            len,
+            usage,
+            items,
+            item_expiry,
+            has_producer_state: false,
+        };
         let read = match (kind, pace) {
             (Kind::List, Pace::InParts) => reader.read_list(&mut assembler),
             (Kind::List, Pace::AtOnce) => reader.read_whole_list(&mut assembler),
@@ -164,10 +190,11 @@ impl Source {
             (Kind::Stream, _) => reader.read_stream(&mut assembler),
             _ => reader.scan(&mut assembler),
         };
-        let items = reader.items;
+        let Reader { items, has_producer_state, .. } = reader;
         let elements = read.and_then(|()| Ok(items.finish(&mut assembler)?));
         self.assembler = assembler;
-        Ok(elements?.map(|it| (ValueType::of_kind(kind), it)))
+        let value_type = ValueType::of_kind(kind);
+        Ok(elements?.map(|assembled| Contents { value_type, assembled, has_producer_state }))
     }
 
     fn read_string(&mut self, key: &RemoteKey) -> Step<Option<Assembled>> {

@@ -16,6 +16,11 @@ const CONSUMER_BYTES: u64 = 96;
 /// No command shows the lengths of the consumers' names without sending them.
 const ASSUMED_NAME_BYTES: u64 = 128;
 
+/// The fields of `XINFO STREAM` about idempotent producers, from Redis 8.6 on, and their values for a stream that has never had one.
+/// The counter of added ids also shows a producer whose ids have expired, and which may be writing again by the end of the copy.
+const UNUSED_PRODUCER_FIELDS: [(&str, u64); 4] =
+    [("idmp-duration", 100), ("idmp-maxsize", 100), ("iids-tracked", 0), ("iids-added", 0)];
+
 /// The names and values of a reply to `XINFO`.
 struct Fields(Vec<Value>);
 
@@ -31,6 +36,12 @@ impl Fields {
 
     fn number(&self, name: &str) -> Option<u64> {
         number(self.get(name)?)
+    }
+
+    fn has_producer_state(&self) -> bool {
+        let is_used =
+            |(name, unused): (&str, u64)| self.number(name).is_some_and(|it| it != unused);
+        UNUSED_PRODUCER_FIELDS.into_iter().any(is_used)
     }
 
     fn name(&self) -> Step<&[u8]> {
@@ -57,6 +68,7 @@ impl Reader<'_> {
         }
         let info = self.source.ask(key, command("XINFO", &[b"STREAM", &key.name]))?;
         let info = Fields(items(info)?);
+        self.has_producer_state = info.has_producer_state();
         header.last_id = info.id("last-generated-id").ok_or_else(unexpected)?;
         header.max_deleted_id = info.id("max-deleted-entry-id").unwrap_or_default();
         header.entries_added = info.number("entries-added").unwrap_or(0);
@@ -170,4 +182,19 @@ fn too_long() -> Failure {
         "the name of a group or a consumer can have 1 KiB, and all groups of a stream 256 KiB"
             .into(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_stream_with_producers_or_their_settings_has_state_to_lose() {
+        let has_state = |name: &str, number| {
+            Fields(vec![Value::BulkString(name.into()), Value::Int(number)]).has_producer_state()
+        };
+        assert!(has_state("iids-tracked", 1) && has_state("idmp-duration", 60));
+        assert!(!has_state("iids-tracked", 0) && !has_state("idmp-duration", 100));
+        assert!(!has_state("length", 1));
+    }
 }
