@@ -2,11 +2,12 @@
 
 use std::{fs::File, path::Path};
 
+use quorate_client::Client;
 use quorate_transfer::{
     Entry, Import, ImportOptions, Imported,
     internal::{
-        ImportError, ImportPlan, ImportRun, InputError, InputFile, Lease, task_name,
-        verify_checksum,
+        ImportError, ImportPlan, ImportRun, InputError, InputFile, Lease, has_age_suffix,
+        task_name, verify_checksum, wait_for_transactions,
     },
 };
 
@@ -19,7 +20,8 @@ impl Node {
     /// `quorate import --accept edited-backup`.
     ///
     /// By default, a key keeps its value if that is newer than the one in the backup. [`ImportOptions::overwrite`] rolls such keys back.
-    /// Keys that the backup lacks are never deleted. It waits for any other import or undo in the cluster.
+    /// Keys that the backup lacks are never deleted. It waits for any other import or undo in the cluster. An import that overwrites fails
+    /// before it writes if transactions are still running or unfinished after five seconds.
     ///
     /// # Errors
     /// [`TransferError`]. Some keys may have been imported, so run it again. Until then, `quorate backup --keep` deletes nothing.
@@ -31,9 +33,14 @@ impl Node {
         let (path, options) = (path.as_ref().to_owned(), options.clone());
         let lease = self.lease(&path, &options);
         self.transfer(async move |client| {
+            if has_age_suffix(&path) {
+                let problem = "a backup that is named *.age must be encrypted, and only `quorate import` can decrypt it";
+                return Err(TransferError::file(&path, problem));
+            }
             let by_label =
                 verify_checksum(&path).map_err(|error| TransferError::file(&path, error))?;
             let file = File::open(&path).map_err(|error| TransferError::file(&path, error))?;
+            check_transactions(&client, &options).await?;
             let plan = ImportPlan { options, needs_backups: true, lease, ..ImportPlan::default() };
             let mut run = ImportRun::new(client, plan, |_| {});
             let failed = |error| import_error(&path, error);
@@ -70,8 +77,8 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// [`TransferError::File`] if `dir` has no store, or the store is open or has a damaged record. After any error, some keys may
-    /// have been imported, so run it again.
+    /// [`TransferError::File`] if `dir` has no store, or the store is open or [has lost data](Store::is_damaged). To keep the rest
+    /// of such a store, copy the keys of [`Store::iter`] yourself. After other errors, some keys may have been imported, so run it again.
     pub async fn import_store(
         &self,
         dir: impl AsRef<Path>,
@@ -86,11 +93,10 @@ impl Node {
             }
             let store = Store::open(&dir).map_err(|error| TransferError::file(&dir, error))?;
             if store.is_damaged() {
-                tracing::warn!(
-                    "the store in {} has lost data, so keys may be missing or outdated",
-                    dir.display()
-                );
+                let problem = "the store has lost data, so keys may be missing or outdated";
+                return Err(TransferError::file(&dir, problem));
             }
+            check_transactions(&client, &options).await?;
             let (mut records, mut import) = (store.iter(), Import::with_options(client, options));
             while let Some(record) = records.next_record() {
                 lease.hold().await.map_err(TransferError::cluster)?;
@@ -115,6 +121,16 @@ impl Node {
     }
 }
 
+/// The writes of an unfinished transaction could appear after the import has rolled their keys back.
+async fn check_transactions(client: &Client, options: &ImportOptions) -> Result<(), TransferError> {
+    if options.overwrite && !wait_for_transactions(client, &client.nodes()[0]).await {
+        return Err(TransferError::cluster(
+            "transactions are running or unfinished, so nothing was imported",
+        ));
+    }
+    Ok(())
+}
+
 fn import_error(path: &Path, error: ImportError) -> TransferError {
     match error {
         ImportError::Input(InputError::Read(error)) => TransferError::file(path, error),
@@ -124,5 +140,50 @@ fn import_error(path: &Path, error: ImportError) -> TransferError {
         ImportError::Edited(_) => TransferError::file(path, error),
         ImportError::Transfer(error) => TransferError::cluster(error),
         error => TransferError::cluster(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{error::Error, fs};
+
+    use super::*;
+    use crate::Config;
+
+    /// Changes the first occurrence of `text` in the files under `dir`.
+    fn damage(dir: &Path, text: &[u8]) {
+        for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+            if path.is_dir() {
+                damage(&path, text);
+                continue;
+            }
+            let mut bytes = fs::read(&path).unwrap();
+            if let Some(at) = bytes.windows(text.len()).position(|it| it == text) {
+                bytes[at] ^= 1;
+                fs::write(path, bytes).unwrap();
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn nothing_is_imported_from_a_store_that_has_lost_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("store");
+        let store = Store::open(&path).unwrap();
+        for (key, value) in [("cat", "old"), ("cat", "lost value"), ("dog", "woof"), ("cow", "moo")]
+        {
+            store.put(key, value).unwrap();
+        }
+        drop(store);
+        damage(&path, b"lost value");
+
+        let config = Config::single().without_client_api();
+        let node = Node::start(dir.path().join("node"), config).await.unwrap();
+        // Opening the store must not hide the loss from a second attempt.
+        for _ in 0..2 {
+            let error = node.import_store(&path, &ImportOptions::default()).await.unwrap_err();
+            assert!(error.source().unwrap().to_string().contains("lost data"), "{error:?}");
+        }
+        assert_eq!(node.get("dog").await.unwrap(), None);
     }
 }
