@@ -19,9 +19,8 @@ fn layout_changes() {
 
 #[test]
 fn backup_export_and_import() {
-    // These two choose their own addresses and credentials.
-    let (addresses, credentials) = ("--skip=tls_tokens_and_separate", "--skip=needs_the_secret");
-    rerun_with_separate_addrs(&["backup::", "transfer::", addresses, credentials]);
+    // That test chooses its own addresses and credentials.
+    rerun_with_separate_addrs(&["backup::", "transfer::", "--skip=tls_tokens_and_separate"]);
 }
 
 #[test]
