@@ -5,7 +5,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/shell.sh"
 
 # The released commits, oldest first.
-releases=(4f40c55 567621f 4e5f0e99 d44a1a17 68f9dd63 2c88607b 22931176)
+releases=(4f40c55 567621f 4e5f0e99 d44a1a17 68f9dd63 2c88607b 22931176 a48e57c3)
 # shellcheck disable=SC2034
 latest_release=${releases[${#releases[@]} - 1]}
 

@@ -65,6 +65,7 @@ mod proxies;
 mod redis;
 mod refusals;
 mod regions;
+mod releases;
 mod restores;
 mod scripts;
 mod secrets;
