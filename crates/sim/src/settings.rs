@@ -48,6 +48,8 @@ pub struct Settings {
     pub has_transactions: bool,
     /// Whether those requests also use the default mode and the plain ones.
     pub mixes_modes: bool,
+    /// Whether those requests have no options instead, and the cluster has the default quorum of a server.
+    pub has_only_defaults: bool,
     /// Whether requests without a consistency level are plain. Otherwise the seed decides, unless the run mixes modes.
     pub is_plain_by_default: bool,
     /// Whether a follower archives all changes, and every second that it can restore is checked.
@@ -106,6 +108,7 @@ impl Default for Settings {
             has_sick_disks: false,
             has_transactions: false,
             mixes_modes: false,
+            has_only_defaults: false,
             is_plain_by_default: false,
             has_follower: false,
             has_redis_connections: false,

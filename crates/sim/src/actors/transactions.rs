@@ -15,7 +15,7 @@ use std::{
 
 use quorate_node::{
     Command, Condition, Expiry, ItemAction, ItemError, ItemResult, Level, ReadCommand, Reply,
-    TransactionCommand, TransactionItem, UpdateCommand, WriteCommand,
+    RequestOptions, TransactionCommand, TransactionItem, UpdateCommand, WriteCommand,
 };
 use quorate_quorum::Outcome;
 use quorate_record::{Key, Version, parse_integer};
@@ -48,6 +48,7 @@ pub(crate) struct Transactions {
     /// How many operations have not been started.
     left: u64,
     mixes_modes: bool,
+    has_only_defaults: bool,
     /// Whether all nodes have reached the level at which default requests are atomic.
     is_upgraded: bool,
     /// The idle clients by the time of their next request.
@@ -148,6 +149,7 @@ impl Transactions {
             random: Random::stream(scenario.seed, "transactions"),
             left: if settings.has_transactions { scenario.operations } else { 0 },
             mixes_modes: settings.mixes_modes,
+            has_only_defaults: settings.has_only_defaults,
             is_upgraded: settings.level >= Level::PENDING_WRITES,
             due: (0..scenario.clients).map(|client| (START_US, client)).collect(),
             groups: Vec::new(),
@@ -217,6 +219,11 @@ impl Transactions {
                 Command::Read(_) | Command::Write(WriteCommand { condition: None, .. })
             );
         let (mut mode, options) = match has_modes {
+            true if self.has_only_defaults => {
+                let mut options = RequestOptions::default();
+                options.timeout = Some(timeout).filter(|it| *it != self.scenario.timeout);
+                (Mode::Default, options)
+            }
             true => Mode::draw(group.plain, timeout, &mut self.random),
             false => (Mode::Atomic, options::atomic(false, timeout, &mut self.random)),
         };

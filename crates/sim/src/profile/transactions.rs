@@ -23,6 +23,13 @@ const SINGLE_FAILURES: Faults = &[
     (Fault::OneWay, 0.0, 3.0),
 ];
 
+const TWO_OUTAGES: Faults = &[
+    (Fault::Outage, 60.0, 120.0),
+    (Fault::Delay, 1.0, 8.0),
+    (Fault::Pause, 0.0, 4.0),
+    (Fault::Isolate, 0.0, 4.0),
+];
+
 pub(super) fn profiles() -> Vec<Profile> {
     let with_all_faults = |name, about, clocks: Faults| Profile {
         nodes: &[3, 3, 4, 5],
@@ -168,6 +175,19 @@ pub(super) fn profiles() -> Vec<Profile> {
             )
         },
         with_all_faults(
+            "defaults",
+            "requests without options on the keys of transactions, with TTLs, partitions and lost disks",
+            TTLS,
+        ),
+        Profile {
+            nodes: &[5],
+            ..deployed(
+                "defaults-outages",
+                "the same requests on five nodes, of which two soon stay down",
+                TWO_OUTAGES,
+            )
+        },
+        with_all_faults(
             "mixed",
             "requests in all modes on the keys of transactions, with TTLs, partitions and lost disks",
             TTLS,
@@ -215,7 +235,8 @@ pub(super) fn profiles() -> Vec<Profile> {
 
 /// The settings of the profile with this name; `None` if it is not one of these.
 pub(super) fn settings(name: &str) -> Option<Settings> {
-    let mixed = name.strip_prefix("mixed");
+    let defaults = name.strip_prefix("defaults");
+    let mixed = name.strip_prefix("mixed").or(defaults);
     let mixes_modes = mixed.is_some();
     let pipelines = name.strip_prefix("pipelines");
     let has_redis_connections = pipelines.is_some();
@@ -226,6 +247,7 @@ pub(super) fn settings(name: &str) -> Option<Settings> {
         has_retriers: retries.is_some(),
         has_transactions: true,
         mixes_modes,
+        has_only_defaults: defaults.is_some(),
         has_redis_connections,
         ..Settings::default()
     };
