@@ -38,6 +38,11 @@ pub(super) async fn call(
         );
         return Err(Problem::unavailable(detail).field("unreached", names(&list.unreached)));
     }
+    // Such a transaction may have committed, and then the list lacks its writes.
+    if is_strict && list.unresolved_locks > 0 {
+        let detail = "keys are locked by transactions whose journals cannot be read; with strict=false, the list can be incomplete";
+        return Err(Problem::unavailable(detail).field("unreached", names(&list.unreached)));
+    }
     Ok(answer::json(&shown(&list)))
 }
 

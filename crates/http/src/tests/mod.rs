@@ -7,6 +7,7 @@ mod compat;
 mod connections;
 pub(super) mod fake;
 mod heads;
+mod lists;
 mod peers;
 mod snapshots;
 mod tokens;

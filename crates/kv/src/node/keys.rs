@@ -37,7 +37,7 @@ impl PageSource for Node {
         let Reply::Listed(page) = self.execute(Command::List(list)).await? else {
             unreachable!("a successful list has a page");
         };
-        if is_strict && !page.is_complete {
+        if is_strict && (!page.is_complete || page.unresolved_locks > 0) {
             return Err(NodeError::Unavailable("the list would be incomplete".into()));
         }
         let unreached = page.unreached.iter().map(|node| node.as_str().to_owned()).collect();
