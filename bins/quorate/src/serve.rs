@@ -16,13 +16,13 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use quorate_cli::internal::{
     Candidate, Probe, ServeArgs, Usage, authority_of, block_on, client_as_node, raise_file_limit,
-    stricter, usual_config, witness_of_earlier_run,
+    stricter, usual_config,
 };
 use quorate_server::{
     Address, Ended, JoinError, JoinInfo, LiveAccess, RequiredAuth, ServeConfig, ServeError,
     config::{ClusterConfig, ClusterNode, Overrides, ValueError, addr_beside},
     http::Access,
-    internal::small_memory_limit,
+    internal::{check_first_run, small_memory_limit},
     local::Local,
 };
 use quorate_storage::RealFs;
@@ -72,18 +72,15 @@ fn run_node(
     mut tokens: TokenFiles,
     signals: &Signals,
 ) -> Result<()> {
-    // This comes before the declaration, which would outlast the option.
-    if args.new_cluster
-        && !has_data(args)
-        && let Some(peer) = witness_of_earlier_run(args.id, &config)?
-    {
-        return Err(Usage(format!(
-            "the cluster is not new: {peer} knows an earlier run of {}, whose data is not in {}. Check that the disk is \
-             mounted. To rebuild the node from its peers, start it without --new-cluster (or QUORATE_NEW_CLUSTER)",
-            args.id,
-            args.data_dir.display()
-        ))
-        .into());
+    if args.new_cluster {
+        let check = async { Ok(check_first_run(args.id, &config, &args.data_dir).await) };
+        block_on(check)?.map_err(|error| {
+            Usage(format!(
+                "{error}, whose data is not in {}. Check that the disk is mounted. To rebuild the node from its peers, start it \
+                 without --new-cluster (or QUORATE_NEW_CLUSTER)",
+                args.data_dir.display()
+            ))
+        })?;
     }
     let ignores_new_cluster = args.new_cluster && !declare_new_cluster(&args.data_dir)?;
     watchdog::start(args, config.shutdown_delay, signals).context("cannot start a thread")?;

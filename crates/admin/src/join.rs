@@ -1,5 +1,6 @@
 //! The cluster description that a member sends to a joining node.
 
+pub(crate) mod earlier_run;
 pub(crate) mod member;
 
 use std::{fs, io, path::Path};

@@ -27,7 +27,10 @@ use self::{empty_start::EmptyStart, last_backup::LastBackup, served_node::Enviro
 pub mod internal {
     pub use crate::{
         empty_start::EmptyStart,
-        join::member::{Description, describe},
+        join::{
+            earlier_run::{EarlierRun, check_first_run},
+            member::{Description, describe},
+        },
         last_backup::LastBackup,
         served_node::{Environment, ServedNode},
     };

@@ -59,7 +59,7 @@ pub mod internal {
         file_watch::{FileWatch, POLL_EVERY, Trigger},
         files::raise_limit as raise_file_limit,
         log::flush as flush_log,
-        nodes::{authority_of, block_on, client_as_node, usual_config, witness_of_earlier_run},
+        nodes::{authority_of, block_on, client_as_node, usual_config},
         signals::signal,
     };
 }

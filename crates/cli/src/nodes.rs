@@ -4,7 +4,6 @@ mod config_file;
 mod credentials;
 mod dead_host;
 mod discovery;
-mod earlier_run;
 mod long_poll;
 mod one_cluster;
 mod renewal;
@@ -21,9 +20,9 @@ use quorate_record::NodeId;
 use quorate_server::config::ClusterConfig;
 use tokio::{runtime, time::timeout};
 
+pub use self::config_file::usual_config;
 #[cfg(feature = "redis")]
 pub(crate) use self::credentials::is_credential;
-pub use self::{config_file::usual_config, earlier_run::witness_of_earlier_run};
 pub(crate) use self::{
     config_file::{ConfigFile, client_addrs, is_loopback, known_config},
     credentials::token,

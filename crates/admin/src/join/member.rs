@@ -84,8 +84,7 @@ impl JoinInfo {
         id: NodeId,
         config: &ClusterConfig,
     ) -> Result<Self, JoinError> {
-        let token = config.access.cluster_secrets.first().or(config.access.operators.first());
-        let client = client(member, id, config, token.and_then(|token| Token::new(token)))?;
+        let client = client(member, id, config, credential(config))?;
         let json = match get(&client, member, "/admin/layout").await? {
             Some(mut page) => Some(page["join"].take()),
             None => get(&client, member, "/internal/join").await?,
@@ -123,7 +122,12 @@ async fn get(client: &Client, member: &str, path: &str) -> Result<Option<Value>,
     }
 }
 
-fn client(
+/// The cluster secret, or else an operator token.
+pub(super) fn credential(config: &ClusterConfig) -> Option<Token> {
+    Token::new(config.access.cluster_secrets.first().or(config.access.operators.first())?)
+}
+
+pub(super) fn client(
     member: &str,
     id: NodeId,
     config: &ClusterConfig,

@@ -198,8 +198,9 @@ impl Config {
     /// cluster can then serve requests as soon as a majority of its initial nodes is up, without
     /// waiting for the rest to start.
     ///
-    /// Use this option only for the cluster's first start. A node that has lost its disk and starts
-    /// with this option reports stored keys as absent.
+    /// Use this option only for the cluster's first start. A node that has lost its disk does not
+    /// start with it if a peer knows that the node has run before. If no such peer responds, the
+    /// node reports stored keys as absent.
     #[must_use]
     pub fn new_cluster(self) -> Self {
         Self { is_new_cluster: true, ..self }

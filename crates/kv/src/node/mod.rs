@@ -33,7 +33,10 @@ pub use layout::{Layout, LayoutChange, LayoutError, LayoutNode};
 pub use lock::{Lock, LockError};
 use quorate_client::internal::LockQueues;
 use quorate_node::{Command, Reply};
-use quorate_server::{EmbeddedHandle, EmbeddedNode, ServeError, Tls, local::Local};
+use quorate_server::{
+    EmbeddedHandle, EmbeddedNode, ServeConfig, ServeError, Tls, internal::check_first_run,
+    local::Local,
+};
 use quorate_storage::RealFs;
 pub use reads::{Change, Found, FoundContent};
 pub use siblings::Siblings;
@@ -86,6 +89,9 @@ impl Node {
         }
         let (options, tls) = config.resolve(dir).await?;
         if config.is_new_cluster {
+            let ServeConfig { id, config, .. } = options();
+            let checked = check_first_run(id, &config, dir).await;
+            checked.map_err(|error| StartError::Config(error.into()))?;
             declare_new_cluster(dir)?;
         }
         let node = EmbeddedNode::start_with(options).await?;

@@ -77,6 +77,21 @@ async fn a_new_cluster_serves_all_requests_before_its_last_node_has_started() {
 }
 
 #[tokio::test]
+async fn a_node_that_has_lost_its_disk_cannot_declare_the_cluster_new() {
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
+    let config = |id| founder(id, &addrs).new_cluster();
+    let first = start(dir.path(), "n1", config("n1")).await;
+    let _second = start(dir.path(), "n2", config("n2")).await;
+    first.put("cat", "meow").await.unwrap();
+    first.stop().await.unwrap();
+
+    let restarted = Node::start(dir.path().join("empty"), config("n1")).await;
+    let Err(StartError::Config(cause)) = restarted else { panic!("the node has started") };
+    assert_eq!(cause.to_string(), "the cluster is not new: n2 knows an earlier run of n1");
+}
+
+#[tokio::test]
 async fn nodes_join_and_requests_follow_the_new_layout() {
     let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
     let first = start(dir.path(), "n1", founder("n1", &addrs[..1])).await;
