@@ -113,7 +113,7 @@ fn restoring_a_damaged_backup_fails_without_writing_a_file() {
 }
 
 #[test]
-fn a_restore_warns_of_a_record_that_was_corrupt_before_the_backup() {
+fn a_restore_stops_at_a_record_that_was_corrupt_before_the_backup() {
     let cluster = Cluster::of(1).start();
     let (node, segment) = (cluster.node("n1"), "log/0000000000000001.qlog");
     for value in ["corrupt", "second", "third"] {
@@ -124,7 +124,11 @@ fn a_restore_warns_of_a_record_that_was_corrupt_before_the_backup() {
     File::options().write(true).open(path).unwrap().write_all_at(b"C", offset as u64).unwrap();
     node.request("POST", "/admin/backup?dir=b", "").expect_status(200);
     let (backup, new) = (node.data_dir().join("backups/b"), cluster.folder().join("new"));
-    let restored = run(&["restore", backup.to_str().unwrap(), new.to_str().unwrap()]);
-    let has_warned = ["already damaged", segment].iter().all(|it| restored.stderr.contains(it));
-    assert!(restored.code == Some(0) && has_warned, "{restored:?}");
+    let restore = ["restore", backup.to_str().unwrap(), new.to_str().unwrap()];
+    let stopped = run(&restore);
+    let explains =
+        ["--accept damaged-backup", segment].iter().all(|it| stopped.stderr.contains(it));
+    assert!(stopped.code == Some(1) && explains && !new.join("meta").exists(), "{stopped:?}");
+    let restored = run(&[&restore[..], &["--accept", "damaged-backup"]].concat());
+    assert!(restored.code == Some(0) && new.join("meta").exists(), "{restored:?}");
 }

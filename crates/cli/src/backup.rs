@@ -9,7 +9,7 @@ use quorate_transfer::internal::{Recipients, check_location, is_url};
 use crate::{
     Usage,
     args::{BackupArgs, RestoreArgs},
-    doctor::{check_new, problems_in, wall_ms},
+    doctor::{check_new, damage_in_backup, wall_ms},
     doubt::{AcceptArgs, Doubt},
     nodes::{Nodes, block_on},
     terminal::{can_rewrite_lines, clear_progress, note, print},
@@ -113,6 +113,13 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
         let backup = VerifiedBackup::open(&ReadOnlyFs, backup_dir, &mut each)?;
         clear_progress();
         check_cluster(local::internal::cluster_of(&backup), cluster.as_deref(), accept)?;
+        // The backup's own checksums also cover bytes that were corrupt when the node copied them.
+        let problems = damage_in_backup(backup_dir).context("cannot check its records")?;
+        if !problems.is_empty() {
+            note(&problems);
+            let problem = "the node's data was already damaged when it was backed up, and only other replicas can repair it";
+            accept.check(Doubt::DamagedBackup, problem)?;
+        }
         Ok(local::restore(backup, Arc::new(RealFs), data_dir, *id, wall_ms())?)
     };
     let RestoredNode { store: restored, epoch, cluster_id, .. } =
@@ -136,13 +143,6 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
             "It does not name its cluster, so make sure that it is the right backup.\n".to_owned()
         }
     })?;
-    // The backup's own checksums also cover bytes that were corrupt when the node copied them.
-    let problems = problems_in(data_dir).context("cannot check the restored records")?;
-    if !problems.is_empty() {
-        note(&format!(
-            "warning: the node's data was already damaged when it was backed up\n{problems}"
-        ));
-    }
     Ok(ExitCode::SUCCESS)
 }
 

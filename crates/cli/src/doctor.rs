@@ -43,10 +43,13 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     }
 }
 
-/// Checks a data directory that the caller has locked, and describes its problems. The text is empty if there are none.
-pub(crate) fn problems_in(data_dir: &Path) -> Result<String> {
+/// Describes the damaged files of a node backup. The text is empty if there are none.
+pub(crate) fn damage_in_backup(backup_dir: &Path) -> Result<String> {
     let files: Arc<dyn Fs> = Arc::new(ReadOnlyFs);
-    Ok(examine(&files, data_dir, quorate_ring::token)?.problems.iter().map(problem_text).collect())
+    let problems = examine(&files, backup_dir, quorate_ring::token)?.problems;
+    // A backup has no such file, so that no node can start in it.
+    let damage = problems.iter().filter(|it| !it.file.ends_with("meta"));
+    Ok(damage.map(problem_text).collect())
 }
 
 fn report(args: &DoctorArgs) -> Result<Report> {

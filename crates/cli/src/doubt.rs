@@ -19,6 +19,12 @@ pub(crate) enum Doubt {
     UnfinishedTransactions,
     /// Records of a mini-dynamo data directory are unreadable.
     DamagedSource,
+    /// A node's data was already damaged when it was backed up.
+    DamagedBackup,
+    /// An archive has a gap before its latest second, in which nodes may have lost data.
+    ArchiveGap,
+    /// Writes are dated just before --from, but may have been made after it.
+    UncertainStart,
 }
 
 /// The doubts that the user has accepted.

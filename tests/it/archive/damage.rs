@@ -97,3 +97,28 @@ fn an_archive_of_format_1_is_restored() {
     assert_eq!(finished.code, Some(0), "{finished:?}");
     assert_eq!(exported(&cluster), ["alice=90", "bob=10", "kept=1"]);
 }
+
+#[test]
+fn latest_is_not_restored_across_a_gap_unless_that_is_accepted() {
+    // With W=1, one lost disk can have had the only copy of a write.
+    let mut cluster = Cluster::of(2).field("w", 1).field("r", 2).brief_write_grace().start();
+    let follower = Follower::start(&cluster);
+    wait_for_archive(&cluster, 0);
+    follower.stop();
+    let before_gap_s = spans(&cluster)[0].1.to_string();
+
+    cluster.node("n2").request("PUT", "/kv/unread?w=all", "1").expect_status(204);
+    cluster.kill("n2");
+    remove_folder(cluster.node("n2").data_dir());
+    cluster.start("n2");
+    let follower = Follower::start(&cluster);
+    wait_for_archive(&cluster, next_second());
+    follower.stop();
+
+    let import =
+        |options: &[&str]| run(&cluster, &[&["import", "--dry-run", "archive"], options].concat());
+    let stopped = import(&["--as-of", "latest"]);
+    assert!(stopped.code == Some(1) && stopped.stderr.contains("archive-gap"), "{stopped:?}");
+    assert_eq!(import(&["--as-of", "latest", "--accept", "archive-gap"]).code, Some(0));
+    assert_eq!(import(&["--as-of", &before_gap_s]).code, Some(0));
+}

@@ -5,7 +5,7 @@ use std::{ffi::OsString, path::PathBuf};
 use clap::{Args, builder::FalseyValueParser};
 
 use super::ClientArgs;
-use crate::database::Database;
+use crate::{database::Database, doubt::AcceptArgs};
 
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
@@ -91,6 +91,8 @@ pub(crate) struct UndoArgs {
     /// Decrypt with the private keys in this file of `age-keygen`. Can be repeated.
     #[arg(long, env = "QUORATE_UNDO_IDENTITY", value_name = "FILE")]
     pub(crate) identity: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) accept: AcceptArgs,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

@@ -14,6 +14,7 @@ use quorate_transfer::internal::{
 
 use crate::{
     Usage,
+    doubt::{AcceptArgs, Doubt},
     terminal::note,
     times::{self, Bound, Moment},
     transfer::Progress,
@@ -28,6 +29,8 @@ pub(crate) struct OpenArchive {
     pub(crate) archive: Archive,
     /// How much of its damage has been reported.
     reported: usize,
+    /// Whether a time was given as `latest`.
+    uses_latest: bool,
 }
 
 impl OpenArchive {
@@ -44,7 +47,7 @@ impl OpenArchive {
         if !identities.is_empty() && !archive.is_encrypted() && !archive.spans().is_empty() {
             note(&format!("warning: {} is not encrypted\n", directory.display()));
         }
-        Ok(Self { archive, reported: 0 })
+        Ok(Self { archive, reported: 0, uses_latest: false })
     }
 
     /// Opens an archive for the times that these options name, and prints how it has understood them.
@@ -65,6 +68,7 @@ impl OpenArchive {
         }
         let mut moments = [Moment::of_second(0); N];
         for ((moment, when), (option, ..)) in moments.iter_mut().zip(whens).zip(options) {
+            this.uses_latest |= when.moment().is_none();
             let latest = || this.certain_latest_s(now_s).map(Moment::of_second);
             *moment = when.moment().map_or_else(latest, Ok)?;
             note(&format!("{option} is {}\n", moment.describe(&now)));
@@ -93,21 +97,25 @@ impl OpenArchive {
             );
         }
         match self.latest_s() {
-            Some(latest_s) if !self.archive.is_cut_short() => {
-                if let [.., before, _] = self.archive.spans()[..] {
-                    note(&format!(
-                        "warning: the archive has a break after {}; if nodes lost their data then, later times lack it too\n",
-                        times::show(before.to_s)
-                    ));
-                }
-                Ok(latest_s)
-            }
+            Some(latest_s) if !self.archive.is_cut_short() => Ok(latest_s),
             before_s => {
                 self.explain(Err(
                     NotRestorable::Outside { at_s: now_s, before_s, after_s: None }.into()
                 ))
             }
         }
+    }
+
+    /// Stops a restore of `latest` if the archive has a gap. A follower also continues after the nodes have lost their data.
+    pub(crate) fn check_gaps(&self, accept: &AcceptArgs) -> Result<()> {
+        let (true, [.., before, _]) = (self.uses_latest, &self.archive.spans()[..]) else {
+            return Ok(());
+        };
+        let problem = format!(
+            "the archive has a gap after {}, and if nodes lost their data then, 'latest' lacks it too; choose a time from `quorate history`",
+            times::show(before.to_s)
+        );
+        accept.check(Doubt::ArchiveGap, &problem)
     }
 
     /// Waits until the archive has reached `at_s`. Gives up without an error if the follower has stopped or takes too long.

@@ -22,6 +22,7 @@ use crate::{
     Usage,
     args::UndoArgs,
     database::Database,
+    doubt::Doubt,
     escape,
     nodes::{Nodes, block_on},
     terminal::{note, print, reads_yes},
@@ -85,6 +86,10 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
         let was_behind = undo.archived_ms < started_s * 1_000;
         if undo.keys > 0 && was_behind {
             warn_of_missing_changes(&undo);
+            ensure!(
+                undo.keeps_later_deletes() || args.restore_unconfirmed || args.dry_run,
+                "nothing was changed; to continue anyway, add --restore-unconfirmed"
+            );
         }
         let mode = match (args.dry_run, was_behind) {
             (false, _) => UndoMode::Write,
@@ -101,11 +106,12 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
             ));
         }
         if undo.doubtful_writes > 0 {
-            note(&format!(
-                "warning: {} writes earlier in the second of --from are kept, but a write can be dated up to a second early; take \
-                 the time from `quorate history`, or omit the fraction\n",
+            let problem = format!(
+                "{} writes earlier in the second of --from would be kept, but a write can be dated up to a second early; take the \
+                 time from `quorate history`, or omit the fraction",
                 undo.doubtful_writes
-            ));
+            );
+            args.accept.check(Doubt::UncertainStart, &problem)?;
         }
         if undo.keys > 0 && !args.dry_run && !args.yes && io::stdin().is_terminal() {
             note(&format!("undo the changes of {} keys? [y/N] ", undo.keys));

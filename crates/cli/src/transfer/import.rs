@@ -227,6 +227,7 @@ fn open_archive(time: &str, args: &ImportArgs) -> Result<(OpenArchive, u64)> {
     };
     let options = [("--as-of", time, crate::times::Bound::Second)];
     let (archive, [at]) = OpenArchive::for_times(directory, &args.identity, options)?;
+    archive.check_gaps(&args.accept)?;
     Ok((archive, at.cut_ms() / 1_000))
 }
 
