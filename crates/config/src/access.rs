@@ -124,10 +124,15 @@ impl Reader<'_> {
                 empty_files.push(format!("{path}.file"));
             }
             for token in found {
-                if tokens.iter().any(|known| known.text == token.text) {
-                    self.problems.add(&path, "an earlier element has the same token");
+                let what = "an earlier element has the same token";
+                if tokens.iter().all(|known| known.text != token.text) {
+                    tokens.push(token);
+                } else if self.current.is_some() {
+                    // Rejecting the whole reload would block the revocation of other tokens.
+                    self.stale_files.push(format!("{path}: {what}, and only that one applies"));
+                } else {
+                    self.problems.add(&path, what);
                 }
-                tokens.push(token);
             }
         }
         for field in empty_files {

@@ -20,6 +20,11 @@ pub(super) fn in_file(text: &str) -> Result<Vec<&str>, String> {
                 "line {number} has several words; put each token on its own line, and start a comment with #"
             ));
         }
+        if line.iter().any(|word| is_placeholder(word) || is_heading(word) || is_path(word)) {
+            return Err(format!(
+                "line {number} is a heading, a placeholder or a path, which would become a password; start a comment with #"
+            ));
+        }
         if words.len() > 1 && has_shorter(MIN_LISTED_CHARS) {
             return Err(format!(
                 "line {number} could be a note, because it has fewer than {MIN_LISTED_CHARS} characters; start a \
@@ -58,20 +63,39 @@ pub(super) fn check_literal(text: &str, directory: &Path) -> Result<(), String> 
                 .to_owned(),
         );
     }
-    let brackets = [("${", "}"), ("$(", ")"), ("{{", "}}")];
-    if brackets.iter().any(|(open, close)| text.starts_with(open) && text.ends_with(close)) {
+    if is_placeholder(text) {
         return Err("is a placeholder, which would become the password; replace it with its value"
             .to_owned());
     }
     Ok(())
 }
 
+/// Whether `text` is what a shell, a template or a tool leaves if it has no value.
+fn is_placeholder(text: &str) -> bool {
+    let brackets = [("${", "}"), ("$(", ")"), ("{{", "}}")];
+    let is_name =
+        |it: &str| it.bytes().all(|byte| byte.is_ascii_uppercase() || b"_-".contains(&byte));
+    let is_word =
+        |it: &str| it.bytes().all(|byte| byte.is_ascii_alphabetic() || b"_-".contains(&byte));
+    brackets.iter().any(|(open, close)| text.starts_with(open) && text.contains(close))
+        || text.strip_prefix('$').is_some_and(is_name)
+        || text.strip_circumfix('<', '>').is_some_and(is_word)
+        || ["null", "undefined", "None"].contains(&text)
+}
+
+/// Whether `word` names a section, or underlines one.
+fn is_heading(word: &str) -> bool {
+    word.strip_circumfix('[', ']').is_some() || !word.bytes().any(|it| it.is_ascii_alphanumeric())
+}
+
 /// Whether `text` is a path even if no such file exists. A slash is not enough, because base64 has slashes.
 fn is_path(text: &str) -> bool {
-    let directories = ["./", "../", "~/", "/etc/", "/home/", "/mnt/", "/opt/", "/run/", "/var/"];
+    let directories =
+        ["./", "../", "~/", "%d/", "file:", "/etc/", "/home/", "/mnt/", "/opt/", "/run/", "/var/"];
     let extensions = [".key", ".secret", ".token", ".tokens", ".txt"];
     directories.iter().any(|it| text.starts_with(it))
         || extensions.iter().any(|it| text.ends_with(it))
+        || text.contains("secrets/")
 }
 
 /// Whether the name of a file that does not exist could be a credential in the wrong field.
@@ -107,6 +131,22 @@ mod tests {
             let error = in_file(&text.replace('T', &token)).unwrap_err();
             assert!(!error.contains("admin") && !error.contains(&token), "{error}");
         }
+    }
+
+    #[test]
+    fn placeholders_and_paths_are_no_credentials_anywhere() {
+        let texts = "${TOKEN} ${DIRECTORY}/client $SHOP_TOKEN {{.Values.token}} <token> null %d/client \
+            /vault/secrets/quorate file:/run/token";
+        for text in texts.split(' ') {
+            assert!(
+                in_file(text).is_err() && check_literal(text, Path::new("/")).is_err(),
+                "{text}"
+            );
+        }
+        for heading in ["[production-tokens]", "===================="] {
+            assert!(in_file(&format!("{heading}\n{}", "a".repeat(32))).is_err(), "{heading}");
+        }
+        assert!(in_file("$2b$Xy/+a9<k>Q=").is_ok());
     }
 
     #[test]

@@ -115,7 +115,10 @@ impl Fields {
     pub(super) fn finish(self, known: &[&str], problems: &mut Problems) {
         let plain = |name: &str| name.replace(['_', '-', ' '], "").to_lowercase();
         for name in self.members.keys() {
-            let path = member(&self.path, name);
+            // In a list of tokens, a long name is probably a token.
+            let is_secret =
+                self.path.contains("_tokens[") && crate::credentials::may_be_credential(name);
+            let path = member(&self.path, if is_secret { "***" } else { name });
             let what = match known.iter().find(|known| plain(known) == plain(name)) {
                 Some(meant) => format!("unknown field; did you mean {meant}?"),
                 None => format!("unknown field; expected one of {}", known.join(", ")),

@@ -163,6 +163,17 @@ fn a_reload_may_revoke_the_last_token_of_a_role_which_then_stays_closed() {
 }
 
 #[test]
+fn a_token_in_two_files_does_not_block_a_reload() {
+    let fields = r#", "client_tokens": [{"file": "first"}, {"file": "second"}, {"file": "new"}]"#;
+    let (_folder, path) = folder(fields, &[("first", A), ("second", A), ("new", B)]);
+    assert!(ClusterConfig::load(&path).is_err());
+    let reloaded = ClusterConfig::reload(&path, &Overrides::default(), false, &Access::default());
+    let reloaded = reloaded.unwrap();
+    assert_eq!(reloaded.access.clients, Some(vec![ClientToken::new(A), ClientToken::new(B)]));
+    assert_eq!(reloaded.stale_files.len(), 1);
+}
+
+#[test]
 fn a_node_starts_with_an_empty_token_file_if_the_role_has_another_token() {
     let fields = r#", "client_auth": "token", "client_tokens": [{"file": "empty"}, "kept"]"#;
     let (_folder, path) = folder(fields, &[("empty", "")]);
