@@ -160,6 +160,7 @@ fn a_concurrent_change_is_not_overwritten(console: &mut Console, node: &Node) {
     console.click("#edit");
     console.fill("#text", "[2]");
 
+    let expires = (expires.parse::<u64>().unwrap() - 60_000).to_string();
     put_with(node, &format!("dog?copied_expires_ms={expires}"), json, "[3]");
     console.click("#save");
     console.wait_for("#message", "someone else has changed this key");

@@ -111,10 +111,15 @@ export function keyView({ key }, signal) {
     const isMerge = base.values.length > 1;
     // A new value and a merge are written even if the form is left as it is.
     const save = base.values.length === 1 ? saveDraft : writeKey;
+    // After a rebase, an expiry that the user has not changed is that of the newer value, which a client may have renewed.
+    const withCurrentExpiry = (draft) => {
+      const keepsExpiry = !isMerge && !draft.isExpiryChanged && base.values.length === 1;
+      return keepsExpiry ? { ...draft, expiresMs: base.values[0].expiresMs ?? null } : draft;
+    };
     fill(message);
     fill(form, editor({
       title: isMerge ? 'Merge the siblings' : 'Edit', value, allowsExpiry: !isMerge,
-      onSave: (draft) => write(save(key, base, draft), isMerge ? 'Resolved.' : 'Saved.'),
+      onSave: (draft) => write(save(key, base, withCurrentExpiry(draft)), isMerge ? 'Resolved.' : 'Saved.'),
       onCancel: () => {
         closeEditor();
         (editButton.hidden ? message : editButton).focus();
