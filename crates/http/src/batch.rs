@@ -65,10 +65,10 @@ pub(super) enum ItemResult {
 }
 
 impl ItemResult {
-    /// Whether the item has needed a fallback, or has failed for a reason other than its own content.
+    /// Whether the item has failed for a reason other than its own content.
     fn is_degraded(&self) -> bool {
         match self {
-            Self::Done { record, .. } => record.sloppy,
+            Self::Done { .. } => false,
             Self::Failed(fields) => fields.get("status").and_then(Value::as_u64) >= Some(500),
         }
     }
@@ -365,7 +365,7 @@ impl Batch<'_> {
         let mut reads_left = items.iter().filter(|it| is_read(it)).count();
         let mut has_memory = true;
         // A default timeout starts with each item, because a batch must not time out behind itself. That ends with the first
-        // failure or fallback, or else all further items could each wait for the same replica or lock.
+        // failure, or else all further items could each wait for the same replica or lock.
         let mut is_renewed =
             items.first().and_then(Command::options).is_some_and(|it| it.timeout.is_none());
         let mut began = self.came;
