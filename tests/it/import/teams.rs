@@ -147,6 +147,35 @@ fn the_export_of_a_team_has_whole_transactions() {
 }
 
 #[test]
+fn the_export_of_a_team_misses_no_key_that_exists_only_briefly() {
+    let cluster = start(Cluster::of(1));
+    let add = |key: &str, by: i64| json!({"op": "add", "key": key, "by": by});
+    transaction(&cluster, [add("shop/balance", 100)]);
+    let is_done = AtomicBool::new(false);
+    let exported = thread::scope(|scope| {
+        scope.spawn(|| {
+            for number in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                let hold = format!("shop/hold/{number}");
+                transaction(&cluster, [add("shop/balance", -7), add(&hold, 7)]);
+                transaction(
+                    &cluster,
+                    [add("shop/balance", 7), json!({"op": "delete", "key": hold})],
+                );
+            }
+        });
+        let exported = export(&cluster, SHOP, &["--prefix", "shop/"]);
+        is_done.store(true, Ordering::Relaxed);
+        exported
+    });
+    if exported.code == Some(0) {
+        let value = |entry: &String| entry.split_once('=').unwrap().1.parse::<i64>().unwrap();
+        assert_eq!(entries(&exported).iter().map(value).sum::<i64>(), 100);
+    } else {
+        assert_fails(&exported, "--quick");
+    }
+}
+
+#[test]
 fn an_export_beyond_one_transaction_names_quick() {
     let cluster = start(Cluster::of(1));
     let large = "x".repeat(1 << 20);

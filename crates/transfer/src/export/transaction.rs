@@ -1,12 +1,17 @@
 //! Reads one state of a few keys with only a client token: it lists them, reads them in a read-only transaction, and lists them again.
 //!
-//! A transaction cannot lock a prefix, so the second listing shows whether keys were created meanwhile.
+//! A transaction cannot lock a prefix, so the second listing shows whether keys were created meanwhile. A watch shows those that
+//! were deleted again before it.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use quorate_client::{BatchItem, Client, Consistency, ItemResult, TransactionError};
+use quorate_client::{
+    BatchItem, Client, Consistency, ItemResult, TransactionError, WatchError, WatchEvent,
+    WatchStream,
+};
 use quorate_node::MAX_TRANSACTION_ITEMS;
 use quorate_record::Key;
+use tokio::time::{Instant, timeout_at};
 
 use super::KeyPages;
 use crate::{
@@ -21,6 +26,8 @@ use crate::{
 /// How long to try again while clients create keys.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
+/// How long to wait for the events of writes that have completed. A watch does not say when it has reported all of them.
+const WATCH_DELAY: Duration = Duration::from_secs(1);
 
 /// Why the keys cannot be read in one transaction.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +46,9 @@ pub enum TransactionReadError {
     /// Each attempt would have missed a key.
     #[error("clients keep creating keys, or a transaction is unfinished")]
     Changing,
+    /// The keys cannot be watched.
+    #[error("cannot watch the keys")]
+    Watch(#[from] WatchError),
     /// A request has failed.
     #[error(transparent)]
     Cluster(#[from] TransferError),
@@ -51,14 +61,17 @@ pub(crate) async fn read_lines(
 ) -> Result<Vec<Vec<u8>>, TransactionReadError> {
     let retry = Retry::start(MAX_WAIT, PAUSE);
     loop {
-        if let Some(keys) = list(client, selection).await? {
-            let keys = Vec::from_iter(keys);
+        let watch = client.watch(&selection.prefix).await?;
+        if let Some(listed) = list(client, selection).await? {
+            let keys = Vec::from_iter(listed.iter().cloned());
             let results = read(client, &keys).await?;
             let mut found = Vec::from_iter(keys.into_iter().zip(results));
             // A key that is absent here, and listed again, may have been moved to an unlisted key and back.
             found.retain(|(_, result)| result.value.is_some());
             let was_read = |key: &Key| found.binary_search_by(|(it, _)| it.cmp(key)).is_ok();
-            if list(client, selection).await?.is_some_and(|keys| keys.iter().all(was_read)) {
+            if list(client, selection).await?.is_some_and(|keys| keys.iter().all(was_read))
+                && !sees_unlisted_delete(watch, selection, &listed).await?
+            {
                 return Ok(found.into_iter().filter_map(|(key, it)| line(key, it)).collect());
             }
         }
@@ -66,6 +79,29 @@ pub(crate) async fn read_lines(
             return Err(TransactionReadError::Changing);
         }
     }
+}
+
+/// Whether a selected key has been deleted that is not `listed`. It may have had a value when the others were read.
+async fn sees_unlisted_delete(
+    mut watch: WatchStream<'_>,
+    selection: &Selection,
+    listed: &BTreeSet<Key>,
+) -> Result<bool, WatchError> {
+    let deadline = Instant::now() + WATCH_DELAY;
+    while let Ok(Some(event)) = timeout_at(deadline, watch.next()).await {
+        match event? {
+            WatchEvent::Deleted { key, .. } => {
+                if selection.contains(&key) && !listed.contains(&key) && !is_ledger_data(&key, &[])
+                {
+                    return Ok(true);
+                }
+            }
+            // The stream is delayed, so nothing can be concluded from it.
+            WatchEvent::Retrying { .. } => return Ok(true),
+            _ => {}
+        }
+    }
+    Ok(false)
 }
 
 /// Returns `None` if the keys depend on a transaction whose outcome is unknown.
