@@ -28,6 +28,7 @@ const OVERHEAD_BYTES: u64 = 128;
 const RESERVE_BYTES: u64 = 1 << 20;
 const WOULD_EVICT: &str = "Redis would evict keys to make room; raise its maxmemory";
 const NO_INFO: &str = "Redis does not allow INFO, so the export cannot check that it evicts no keys at maxmemory; to continue anyway, add --accept lossy-copy";
+const EXISTS: &str = "the server already has this key; to replace it, add --accept lossy-copy";
 const SIBLINGS: &str =
     "it has siblings; merge them, or add --accept lossy-copy to copy only the newest";
 
@@ -39,7 +40,7 @@ pub struct Target<'a> {
     /// How far the server's clock is ahead of the cluster's, if that is beyond doubt.
     skew_ms: i64,
     has_one_database: bool,
-    /// Whether to write keys of which Redis can store only a part.
+    /// Whether to write keys of which Redis can store only a part, and to replace the server's keys.
     accepts_loss: bool,
     /// The server's count of evicted keys at the start.
     evicted_keys: u64,
@@ -187,7 +188,10 @@ impl<'a> Target<'a> {
             .map_err(|error| self.report.differs(&key, Outcome::Rejected, &message(error)))
             .ok()?;
         let mut command = cmd("RESTORE");
-        command.arg(&key.name[..]).arg(expires_ms).arg(&payload[..]).arg("REPLACE").arg("ABSTTL");
+        command.arg(&key.name[..]).arg(expires_ms).arg(&payload[..]).arg("ABSTTL");
+        if self.accepts_loss {
+            command.arg("REPLACE");
+        }
         let bytes = 3 * (key.name.len() + payload.len()) as u64
             + OVERHEAD_BYTES * (2 + u64::from(element_count(&value)));
         Some(Restore { key, command, bytes })
@@ -220,6 +224,7 @@ impl<'a> Target<'a> {
 fn rejection(command: &str, reply: &redis::Value) -> Result<Option<String>> {
     match error_code(reply) {
         None => Ok(None),
+        Some("BUSYKEY") => Ok(Some(EXISTS.to_owned())),
         // In a Redis Cluster, a large key with `}` but no hash tag is not in the slot of its temporary key.
         Some("ERR" | "NOPERM" | "CROSSSLOT") if !is_unavailable(reply) => {
             Ok(Some(error_text(reply)))

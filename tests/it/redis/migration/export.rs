@@ -59,6 +59,19 @@ fn an_export_of_a_large_collection_evicts_nothing_wherever_the_memory_ends() {
 }
 
 #[test]
+fn an_export_replaces_no_key_of_the_server_unless_that_is_accepted() {
+    let Some((redis, cluster)) = pair("") else { return };
+    cluster.node("n1").redis().expect("SET shared ours", "+OK");
+    let mut target = redis.connect();
+    target.expect("SET shared theirs", "+OK");
+    let export = format!("export --quick {}", redis.url());
+    assert_has(&quorate(&cluster, &export, 1), &["already has this key"]);
+    target.expect("GET shared", "$theirs");
+    quorate(&cluster, &format!("{export} --accept lossy-copy"), 0);
+    target.expect("GET shared", "$ours");
+}
+
+#[test]
 fn a_comparison_after_an_export_ignores_the_order_of_fields() {
     let Some((redis, cluster)) = pair("--hash-max-ziplist-entries 0") else { return };
     cluster.node("n1").redis().expect("HSET user a 1 b 2 c 3 d 4 e 5 f 6 g 7 h 8", ":8");
@@ -105,7 +118,7 @@ fn a_large_stream_without_entries_is_exported_and_a_forbidden_command_is_named()
     let export = format!("export --quick {}", redis.url());
     quorate(&cluster, &export, 0);
     assert_eq!(target.run("XINFO GROUPS jobs"), source.run("XINFO GROUPS jobs"));
-    target.expect("ACL SETUSER default -xgroup|create", "+OK");
+    target.expect("FLUSHALL; ACL SETUSER default -xgroup|create", "+OK");
     assert_has(&quorate(&cluster, &export, 1), &["rejected XGROUP"]);
 }
 

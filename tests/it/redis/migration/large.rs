@@ -49,7 +49,10 @@ fn large_collections_move_in_and_out_with_the_documented_permissions() {
 
     let mut copied = target.connect();
     copied.expect("SET list old EX 999", "+OK");
-    assert_has(&quorate(&cluster, &format!("export {}", target.url()), 0), &["exported 5 values"]);
+    let export = format!("export {}", target.url());
+    assert_has(&quorate(&cluster, &export, 1), &["list in database 0: the server already has"]);
+    let output = quorate(&cluster, &format!("{export} --quick --accept lossy-copy"), 0);
+    assert_has(&output, &["exported 5 values"]);
     assert_eq!(contents(&mut copied), contents(&mut app));
     copied.expect("DBSIZE", ":5");
 
@@ -175,12 +178,11 @@ fn streams_move_in_and_out_with_their_groups() {
     }
 
     cluster.node("n1").redis().expect("XDEL large 1", ":1");
+    target.connect().expect("FLUSHALL", "+OK");
     let output = quorate(&cluster, &format!("export --quick {}", target.url()), 1);
     assert_has(&output, &["cannot copy large in database 0: Redis would drop 1 pending entries"]);
-    assert!(
-        streams::content(&mut target.connect(), "large") == streams::content(&mut app, "large")
-    );
-    target.connect().expect("DBSIZE", ":2");
+    target.connect().expect("EXISTS large", ":0");
+    target.connect().expect("DBSIZE", ":1");
     let output =
         quorate(&cluster, &format!("export --quick --accept lossy-copy {}", target.url()), 0);
     assert_has(&output, &["large in database 0 loses 1 pending entries"]);

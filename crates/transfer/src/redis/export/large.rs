@@ -34,6 +34,11 @@ impl Target<'_> {
         expires_ms: Option<u64>,
     ) -> Result<()> {
         self.check_database(key.database)?;
+        let exists = self.server.request(Some(key.database), &[command("EXISTS", &[&key.name])])?;
+        if !self.accepts_loss && exists == [redis::Value::Int(1)] {
+            self.report.differs(key, Outcome::Rejected, super::EXISTS);
+            return Ok(());
+        }
         let temporary = RemoteKey { name: self.temporary_name(&key.name)?.into(), ..key.clone() };
         let written = match self.fill(&temporary, collection) {
             Ok(Ok(dropped @ 1..)) if !self.accepts_loss => Ok(Err(format!(
