@@ -1531,6 +1531,7 @@ components:
         vnodes: {type: integer}
         spread_zones: {type: boolean}
         cluster_id: {type: [string, "null"], description: The random id that tells this cluster from others.}
+        name: {type: string, description: 'The setting `cluster` of `nodes.json`, if there is one.'}
         level: {type: integer, description: The upgrade level of the cluster.}
         idempotency_ttl_ms: {type: integer, description: How long idempotency keys last. It is missing unless all nodes honor them.}
         unfinished_records: {type: integer, description: The locks and pending commits that this node stores.}

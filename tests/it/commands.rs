@@ -87,6 +87,48 @@ fn the_option_config_beats_a_variable_with_the_nodes_of_another_cluster() {
 }
 
 #[test]
+fn a_bulk_command_does_not_move_on_to_another_cluster() {
+    let mut staging = Cluster::of(1).field("cluster", "staging").start();
+    let production = Cluster::of(1).field("cluster", "production").start();
+    production.node("n1").put("user/1", "real").expect_status(204);
+    let addrs = [&staging, &production].map(|it| it.node("n1").addr().to_string());
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("input"), r#"{"key": "cat", "value": "meow"}"#).unwrap();
+    let split = run_in(directory.path(), &["import", "input", "--node", &addrs.join(",")], &[]);
+    assert!(split.code == Some(1) && split.stderr.contains("different clusters"), "{split:?}");
+
+    staging.kill("n1");
+    let nodes = [("n0", &addrs[0]), ("n1", &addrs[1])];
+    let nodes = nodes.map(|(id, addr)| serde_json::json!({"id": id, "addr": addr}));
+    let stale = serde_json::json!({"cluster": "staging", "nodes": nodes});
+    std::fs::write(directory.path().join("nodes.json"), stale.to_string()).unwrap();
+    let deleted = run_in(directory.path(), &["delete", "--prefix", "user/", "--yes"], &[]);
+    assert_eq!(deleted.code, Some(1), "{deleted:?}");
+    production.node("n1").get("user/1").expect_status(200);
+}
+
+#[test]
+fn a_guard_that_has_no_effect_stops_a_command() {
+    let cluster = Cluster::of(1).start();
+    cluster.node("n1").put("k", "1").expect_status(204);
+    std::fs::write(cluster.folder().join("input"), r#"{"key": "k", "value": "2"}"#).unwrap();
+    std::fs::write(cluster.folder().join("empty"), "").unwrap();
+    for (line, variable, message) in [
+        ("delete --prefix= --yes", None, "--accept all-keys"),
+        ("delete --prefix k --yes", Some("QUORATE_DB"), "QUORATE_DELETE_DB"),
+        ("import --overwrite input", Some("QUORATE_DRY_RUN"), "QUORATE_IMPORT_DRY_RUN"),
+        ("import --overwrite input --prefix=", None, "--prefix is empty"),
+        ("import --overwrite input --prefix typo", None, "--accept empty-input"),
+        ("import --merge empty", None, "--accept empty-input"),
+    ] {
+        let env = Vec::from_iter(variable.map(|name| (name, "1")));
+        let done = run_in(cluster.folder(), &line.split(' ').collect::<Vec<_>>(), &env);
+        assert!(done.code != Some(0) && done.stderr.contains(message), "{line}: {done:?}");
+        assert_eq!(cluster.node("n1").get("k").text(), "1", "{line}");
+    }
+}
+
+#[test]
 fn an_invalid_default_configuration_stops_a_command() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("nodes.json"), "{ broken").unwrap();

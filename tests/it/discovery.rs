@@ -68,7 +68,7 @@ fn every_command_tries_all_addresses_of_the_option_node() {
         &["list"],
         &["export"],
         &["export", "--quick"],
-        &["import"],
+        &["import", "--accept", "empty-input"],
         &["delete", "cat"],
         &["status"],
         &["probe"],

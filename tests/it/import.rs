@@ -354,7 +354,7 @@ fn a_prefix_that_misses_a_redis_database_shows_how_to_select_it() {
     let missed = try_import(&cluster, &["--prefix", "user:"], &backup);
     assert!(missed.stderr.contains("with --db N"), "{missed:?}");
     let missed = try_import(&cluster, &["--db", "3"], &backup);
-    assert!(missed.stderr.contains("no selected key is in this Redis database"), "{missed:?}");
+    assert!(missed.code == Some(1) && missed.stderr.contains("no selected key"), "{missed:?}");
     import(&cluster, &["--escaped", "--prefix", r"\xffquorate/db1/user:"], &backup);
     assert_eq!(cluster.node("n1").get(b"\xffquorate/db1/user:\0").text(), "meow");
     assert_eq!(
@@ -411,7 +411,7 @@ async fn internal_keys_are_hidden_and_only_the_reserved_ones_are_backed_up() {
     assert_eq!(listed.unwrap().values, 51);
 
     // Emptying the cluster also forgets earlier imports, so that it can be filled again.
-    quorate(&cluster, &["delete", "--prefix", "", "--yes"]);
+    quorate(&cluster, &["delete", "--prefix", "", "--yes", "--accept", "all-keys"]);
     assert_eq!(node.get(b"\xffquorate/db1/cat").text(), "meow");
     node.delete(b"\xffquorate/db1/cat").expect_status(204);
     assert_eq!(import(&cluster, &[], &backup), "51 created");

@@ -42,8 +42,9 @@ pub fn main(serve: Serve) -> ExitCode {
         terminal::note("quorate: cannot start the logging thread\n");
         return ExitCode::FAILURE;
     };
-    crate::misspelled::warn(matches.subcommand_name().unwrap_or_default(), &line);
-    run(cli, &line, serve).unwrap_or_else(|error| {
+    let checked = crate::misspelled::check(matches.subcommand_name().unwrap_or_default(), &line);
+    let outcome = checked.map_err(Into::into).and_then(|()| run(cli, &line, serve));
+    outcome.unwrap_or_else(|error| {
         log::say(&redact::passwords(&format!("quorate: {error:#}"), &line));
         let bad_usage = error.is::<Usage>() || error.is::<ConfigErrors>();
         ExitCode::from(if bad_usage { BAD_USAGE } else { 1 })

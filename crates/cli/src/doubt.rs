@@ -25,6 +25,10 @@ pub(crate) enum Doubt {
     ArchiveGap,
     /// Writes are dated just before --from, but may have been made after it.
     UncertainStart,
+    /// The prefix of a delete is empty, as it is if a variable of a script is unset.
+    AllKeys,
+    /// An input has no content, as after a failed download.
+    EmptyInput,
 }
 
 /// The doubts that the user has accepted.

@@ -49,6 +49,10 @@ pub(crate) fn parse(cli: &Command, line: &[OsString]) -> Result<ArgMatches, clap
         let message = format!("{variable} is empty; give it a value, or unset it\n");
         return Err(clap::Error::raw(ErrorKind::InvalidValue, message));
     }
+    if invocation.has_empty_prefix() {
+        let message = "--prefix is empty; to select all keys, omit it\n";
+        return Err(clap::Error::raw(ErrorKind::InvalidValue, message));
+    }
     if outranked.is_empty() {
         return Ok(matches);
     }
@@ -111,9 +115,18 @@ impl<'a> Invocation<'a> {
                 let data_dir = if has_config { self.rank("data_dir") } else { Rank::Unset };
                 vec![("node", Rank::CommandLine), ("config", data_dir)]
             }
-            _ => vec![("node", config)],
+            // The variables then describe another cluster, whose CA would reject the nodes of the file.
+            _ if loses("node", config) => vec![("node", config), ("ca", config)],
+            _ => Vec::new(),
         };
         candidates.into_iter().filter(|&(id, to)| loses(id, to)).map(|(id, _)| id).collect()
+    }
+
+    /// Whether a command that replaces keys was given an empty prefix, which would select all of them.
+    fn has_empty_prefix(&self) -> bool {
+        matches!(self.path[..], ["import" | "undo"])
+            && self.rank("prefix") == Rank::CommandLine
+            && self.matches.get_one::<OsString>("prefix").is_some_and(|it| it.is_empty())
     }
 
     /// The variable of `arg`, if it is an empty guard.
@@ -129,7 +142,7 @@ impl<'a> Invocation<'a> {
 ///
 /// In a script, an empty variable is usually the result of a failed step. Without one of these options, the command
 /// would still succeed, but affect other data or protect it less.
-fn is_guard(command: &str, option: &str) -> bool {
+pub(crate) fn is_guard(command: &str, option: &str) -> bool {
     match option {
         "node" | "config" | "cluster" | "join" => true,
         "nodes" => command == "bench",

@@ -17,6 +17,7 @@ use crate::{
     args::{DeleteArgs, ListArgs},
     data::requested_quorums,
     database::Database,
+    doubt::Doubt,
     escape,
     nodes::{Nodes, block_on},
     terminal::{note, reads_yes, write},
@@ -141,6 +142,10 @@ impl Format {
 /// Runs `quorate delete --prefix`: counts the matching keys, asks for confirmation, and deletes them.
 pub(crate) fn delete(prefix: &OsStr, args: &DeleteArgs) -> Result<ExitCode> {
     let quorums = requested_quorums(args.consistency, args.r, args.w)?;
+    // Without --yes, the question shows how many keys that is.
+    if args.yes && args.db.unwrap_or_default().name_of(prefix.as_bytes()).is_empty() {
+        args.accept.check(Doubt::AllKeys, "the prefix is empty, so all keys would be deleted")?;
+    }
     let nodes = Nodes::for_clients(&args.client)?;
     block_on(async {
         // The first address selects the zone of local quorums, so it must stay first.

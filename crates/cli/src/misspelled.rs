@@ -1,4 +1,4 @@
-//! Warns of environment variables that nothing reads, and that resemble one that the command does read.
+//! Reports environment variables that nothing reads, and that resemble one that the command does read.
 //!
 //! Other unknown names are normal: scripts have their own, and Kubernetes adds several for each Service.
 
@@ -9,8 +9,9 @@ use quorate_transfer::internal::is_url;
 use strsim::osa_distance;
 
 use crate::{
+    Usage,
     args::Cli,
-    environment::{general_variable, specific_variable},
+    environment::{general_variable, is_guard, specific_variable},
 };
 
 /// No option declares these. The systemd units pass the first as an argument, Kubernetes sets the second, and `bench`
@@ -48,7 +49,11 @@ const FOREIGN_ENDPOINTS: [&str; 7] = [
     "S3_ENDPOINT_URL",
 ];
 
-pub(crate) fn warn(command: &str, line: &[OsString]) {
+/// Warns of each such variable.
+///
+/// # Errors
+/// If the command would change more, or protect it less, than it would with the intended variable.
+pub(crate) fn check(command: &str, line: &[OsString]) -> Result<(), Usage> {
     let has_bucket = line
         .iter()
         .any(|it| is_url(Path::new(it)) && it.to_string_lossy().to_lowercase().starts_with("s3:"));
@@ -56,11 +61,24 @@ pub(crate) fn warn(command: &str, line: &[OsString]) {
     let mut names: Vec<_> = set.filter_map(|(name, _)| name.into_string().ok()).collect();
     names.retain(|it| has_bucket || it.starts_with(['Q', 'q']));
     if names.is_empty() {
-        return;
+        return Ok(());
     }
     for (name, intended) in find(command, has_bucket, &names) {
+        if guards(command, &intended) && env::var_os(&intended).is_none() {
+            return Err(Usage(format!(
+                "the variable {name} has no effect; rename it to {intended}, or unset it"
+            )));
+        }
         tracing::warn!("the variable {name} is ignored; did you mean {intended}?");
     }
+    Ok(())
+}
+
+fn guards(command: &str, variable: &str) -> bool {
+    let prefix = specific_variable(command, "QUORATE_");
+    let option = variable.strip_prefix(&prefix).or(variable.strip_prefix("QUORATE_"));
+    let option = option.unwrap_or_default().to_lowercase().replace('_', "-");
+    option == "dry-run" || is_guard(command, &option)
 }
 
 /// Pairs each misspelled name with the variable that it most resembles.

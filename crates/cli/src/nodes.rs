@@ -51,6 +51,8 @@ pub(crate) struct Nodes {
     options: RwLock<ClientOptions>,
     /// Whether the command sends operator requests, which a node may serve at a separate address.
     is_for_operators: bool,
+    /// The configuration that has listed the addresses, if any.
+    listed_in: Option<ClusterConfig>,
 }
 
 impl Nodes {
@@ -64,7 +66,9 @@ impl Nodes {
         let is_its_cluster = |file: &&ConfigFile| file.has_any(&args.node);
         let shared = || credentials::shared_token(&file.as_ref().filter(is_its_cluster)?.config);
         let options = ClientOptions { token: token(&args.token)?.or_else(shared), ..options };
-        Self::new(named(&args.node).unwrap_or_else(|| client_addrs(file.as_ref())), options)
+        let addrs = named(&args.node).unwrap_or_else(|| client_addrs(file.as_ref()));
+        let listed_in = file.filter(|_| args.node.node.is_none()).map(|file| file.config);
+        Ok(Self { listed_in, ..Self::new(addrs, options)? })
     }
 
     /// Creates a client for operator requests. It sends an operator token or the cluster secret, taken from the
@@ -110,7 +114,7 @@ impl Nodes {
         };
         let addrs = named(&args.node).unwrap_or_else(|| client_addrs(file.as_ref()));
         let config = file.filter(|_| args.node.node.is_none()).map(|file| file.config);
-        Ok((Self::new(addrs, options)?, config))
+        Ok((Self { listed_in: config.clone(), ..Self::new(addrs, options)? }, config))
     }
 
     fn new(listed: Vec<String>, options: ClientOptions) -> Result<Self> {
@@ -122,7 +126,13 @@ impl Nodes {
         }
         let client = new_client(&addrs, options.clone());
         let client = client.map_err(|error| Usage(format!("--node: {error}")))?;
-        Ok(Self { addrs, client, options: options.into(), is_for_operators: false })
+        Ok(Self {
+            addrs,
+            client,
+            options: options.into(),
+            is_for_operators: false,
+            listed_in: None,
+        })
     }
 
     /// Makes the writes of the client safe to retry, if the options ask for that.

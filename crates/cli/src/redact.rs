@@ -1,6 +1,6 @@
 //! Keeps the passwords of URLs, and private keys, out of error messages, which quote arguments that are mistyped or in the wrong place.
 
-use std::{env, ffi::OsString};
+use std::{borrow::Cow, env, ffi::OsString};
 
 /// Hides in `message` the passwords that the command `line` or a `QUORATE_` variable may have.
 pub(crate) fn passwords(message: &str, line: &[OsString]) -> String {
@@ -29,7 +29,18 @@ pub(crate) fn passwords(message: &str, line: &[OsString]) -> String {
                 .filter(|it| it.contains('@') || it.contains("://")),
         );
     let secrets = urls.clone().flat_map(secret_parts).chain(urls.flat_map(logins)).chain(keys);
+    let secrets = secrets.chain(credentials(&arguments).map(|it| (it, "***")));
     secrets.fold(message.to_owned(), |message, (secret, hidden)| message.replace(secret, hidden))
+}
+
+/// The long arguments that follow a credential's option, and that an error could quote: a value that looks like an option, or the
+/// second word of an unquoted `$(cat FILE)`.
+fn credentials<'a>(arguments: &'a [Cow<'_, str>]) -> impl Iterator<Item = &'a str> {
+    const MIN_CHARS: usize = 32;
+    let options = ["--token", "--operator-token", "--cluster-secret"];
+    let places = (0..arguments.len()).filter(move |at| options.contains(&&*arguments[*at]));
+    let values = |at: usize| arguments[at + 1..].iter().take_while(|it| it.len() >= MIN_CHARS);
+    places.flat_map(move |at| values(at).take(2)).map(|it| &**it)
 }
 
 /// Prints a usage error, or the help, and exits.
@@ -75,6 +86,13 @@ fn secret_parts(argument: &str) -> impl Iterator<Item = (&str, &'static str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_second_word_of_a_credential_is_hidden() {
+        let secrets = ["a".repeat(32), "b".repeat(32)];
+        let line = ["status", "--cluster-secret", &secrets[0], &secrets[1]].map(OsString::from);
+        assert_eq!(passwords(&format!("unexpected '{}'", secrets[1]), &line), "unexpected '***'");
+    }
 
     #[test]
     fn a_quoted_argument_loses_its_password() {

@@ -14,7 +14,7 @@ use quorate_record::{Key, Version};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::{
-    ledger::{LAST_CHANGE_NAME, LEASE_NAME, Namespace},
+    ledger::{LAST_CHANGE_NAME, LAST_SOURCE_NAME, LEASE_NAME, Namespace},
     patience::{patiently, strict_get, write_options},
     retry::Retry,
 };
@@ -37,6 +37,8 @@ pub struct Lease {
     is_announced: bool,
     /// The line that lists this command as unfinished.
     task: Option<String>,
+    /// The full paths of its input, because the task has only their last parts.
+    source: Option<String>,
     /// Whether an earlier run had left that line. `None` until this run has written it.
     was_listed: Option<bool>,
 }
@@ -103,6 +105,7 @@ impl Lease {
             lock: None,
             is_announced: false,
             task: None,
+            source: None,
             was_listed: None,
         }
     }
@@ -118,6 +121,13 @@ impl Lease {
     #[must_use]
     pub fn with_task(mut self, task: &str) -> Self {
         self.task = Some(task.replace(char::is_control, "?"));
+        self
+    }
+
+    /// Keeps a run with another `source` from counting as [resuming](Self::is_resuming) this one.
+    #[must_use]
+    pub fn with_source(mut self, source: Option<String>) -> Self {
+        self.source = source;
         self
     }
 
@@ -163,7 +173,20 @@ impl Lease {
         let tasks = patiently(|| read_tasks(client, &self.namespace))
             .await
             .map_err(|error| LeaseError(error.into()))?;
-        Ok(self.task.as_ref().is_some_and(|task| tasks.contains(task)))
+        if !self.task.as_ref().is_some_and(|task| tasks.contains(task)) {
+            return Ok(false);
+        }
+        let key = self.namespace.key(LAST_SOURCE_NAME);
+        let options = strict_get();
+        let last = patiently(|| client.get(key.as_bytes(), &options)).await;
+        let last = last.map_err(|error| LeaseError(error.into()))?;
+        Ok(last.zip(self.source.as_ref()).is_none_or(|(last, source)| last.value == source))
+    }
+
+    /// Whether this run has begun to write, and an earlier one had not finished.
+    #[must_use]
+    pub fn has_resumed(&self) -> bool {
+        self.was_listed == Some(true)
     }
 
     /// Records that the task is complete.
@@ -202,12 +225,17 @@ impl Lease {
         let (client, runtime) =
             self.client.clone().zip(self.runtime.as_ref()).ok_or("the lease was lost")?;
         let task = self.task.clone();
+        let source = self.source.clone();
         let namespace = self.namespace.clone();
         let update = async move {
             let mut tasks = patiently(|| read_tasks(&client, &namespace)).await?;
             let was_listed = tasks.extract_if(.., |it| Some(&*it) == task.as_ref()).count() > 0;
             tasks.extend(task.filter(|_| is_unfinished));
             let options = write_options(Consistency::Atomic);
+            if let Some(source) = source.filter(|_| is_unfinished) {
+                let key = namespace.key(LAST_SOURCE_NAME);
+                patiently(|| client.put(key.as_bytes(), source.clone(), &options)).await?;
+            }
             let key = namespace.key(LAST_CHANGE_NAME);
             patiently(|| client.put(key.as_bytes(), tasks.join("\n"), &options))
                 .await

@@ -34,6 +34,8 @@ pub const STOPPING_PREFIX: &[u8] = b"\xffquorate/stopping/";
 pub(crate) const LEASE_NAME: &[u8] = b"\xffquorate/lease";
 /// The name of the key that an import or an undo writes before it changes keys. The value has a line for each unfinished one.
 pub(crate) const LAST_CHANGE_NAME: &[u8] = b"\xffquorate/last-change";
+/// The name of the key that has the paths of the last import of files that has begun.
+pub(crate) const LAST_SOURCE_NAME: &[u8] = b"\xffquorate/last-source";
 
 /// The number of leading token bits that select a key's part of the ledger. Each of a part's two
 /// values has at most [`ENTRY_BYTES`] per key, which is about 8 MiB for 200 million keys.

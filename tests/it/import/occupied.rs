@@ -47,6 +47,21 @@ fn an_unfinished_import_continues_unless_the_cluster_has_other_keys() {
     node.put("other", "client").expect_status(204);
     assert_stopped(&import_file(&cluster, &[], &input("fits")), "other");
     node.delete("other").expect_status(204);
+    fs::create_dir(cluster.folder().join("later")).unwrap();
+    fs::write(cluster.folder().join("later/input"), line("dog", "woof", 1, None)).unwrap();
+    assert_stopped(&run_in(cluster.folder(), &["import", "later/input"], &[]), "cat");
     quorate(&cluster, &["import", "input"]);
     assert_eq!(node.get("large").text(), "fits");
+}
+
+#[test]
+fn an_import_after_a_rehearsal_fails_if_it_skips_the_deleted_keys() {
+    let cluster = crate::expiry::cluster(1);
+    let input = line("cat", "meow", 1, None);
+    assert_eq!(import_file(&cluster, &[], &input).code, Some(0));
+    cluster.node("n1").delete("cat").expect_status(204);
+    let skipped = import_file(&cluster, &[], &input);
+    assert!(skipped.code == Some(1) && skipped.stderr.contains("1 deleted keys"), "{skipped:?}");
+    assert_eq!(import_file(&cluster, &["--overwrite"], &input).code, Some(0));
+    cluster.node("n1").get("cat").expect_status(200);
 }

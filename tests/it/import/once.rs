@@ -12,13 +12,13 @@ fn a_named_import_runs_once_in_each_cluster() {
     let cluster = Cluster::of(1).start();
     let node = cluster.node("n1");
     // None of these uses up the name.
-    assert_eq!(try_import(&cluster, &ONCE[1..], "").code, Some(0));
+    assert_eq!(try_import(&cluster, &ONCE[1..], "").code, Some(1));
     assert_eq!(try_import(&cluster, ONCE, &format!("{CAT}nonsense\n")).code, Some(1));
     assert_eq!(try_import(&cluster, &[ONCE, &["--dry-run"]].concat(), CAT).code, Some(0));
     assert_eq!(try_import(&cluster, ONCE, CAT).code, Some(0));
     assert_eq!(node.get("cat").body, b"meow");
 
-    quorate(&cluster, &["delete", "--prefix", "", "--yes"]);
+    quorate(&cluster, &["delete", "--prefix", "", "--yes", "--accept", "all-keys"]);
     node.put("cat", "purr").expect_status(204);
     let again = quorate(&cluster, &[&["import", "--as-of", "latest", "deleted"], ONCE].concat());
     assert!(again.contains("has already run"), "{again}");

@@ -34,7 +34,7 @@ fn all_types_and_databases_move_in_and_out_with_their_expiries() {
         (&["import"][..], &source),
         (&["import", "--merge"], &source),
         (&["export"], &target),
-        (&["export", "--quick"], &target),
+        (&["export", "--quick", "--accept", "lossy-copy"], &target),
     ] {
         let copied = copy(command, &cluster, other);
         assert_eq!(copied.code, Some(0), "{}", copied.stderr);
@@ -75,7 +75,7 @@ fn deleting_all_keys_keeps_the_start_times_of_imports_into_other_databases() {
     let status =
         |db: u8| cluster.node("n1").get(format!("quorate-import/redis/started/{db}")).status;
     assert_eq!([0, 3, 10].map(status), [200; 3]);
-    crate::import::quorate(&cluster, &["delete", "--prefix", "", "--yes"]);
+    crate::import::quorate(&cluster, &["delete", "--prefix", "", "--yes", "--accept", "all-keys"]);
     assert_eq!([0, 3, 10].map(status), [404, 200, 200]);
 }
 

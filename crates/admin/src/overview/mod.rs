@@ -317,6 +317,7 @@ impl View<'_> {
         let mut page = wire::ClusterView {
             node: self.node.writer().node.to_string(),
             cluster_id: self.node.cluster_id().map(|id| format!("{:016x}", id.number())),
+            name: self.config.cluster.clone(),
             level: self.node.level().number(),
             summary: self.summary_of(&condition),
             idempotency_ttl_ms: self.node.rules().idempotency_ttl().map(millis),

@@ -85,6 +85,8 @@ pub(crate) struct DeleteArgs {
     /// Do not ask for confirmation with --prefix.
     #[arg(long, env = "QUORATE_YES", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) accept: crate::doubt::AcceptArgs,
     /// The consistency level: eventual, local, plain, quorum or atomic. Default: the cluster's setting.
     #[arg(long, env = "QUORATE_DELETE_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
     pub(crate) consistency: Option<Quorums>,

@@ -29,6 +29,8 @@ struct Surveyed {
     addr: String,
     cluster_id: Option<String>,
     is_ready: bool,
+    /// Whether the configuration lists another node or another cluster's name for it.
+    is_misplaced: bool,
 }
 
 impl Nodes {
@@ -36,11 +38,19 @@ impl Nodes {
     /// one that is cut off from its peers lists only its own keys.
     pub(crate) async fn of_one_cluster(self, wanted: Option<&str>) -> Result<Self> {
         let mut nodes = join_all(self.addrs.iter().map(|addr| self.survey(addr))).await;
+        // Otherwise such a node would win the vote while the listed cluster is down.
+        for node in nodes.extract_if(.., |node| node.is_misplaced) {
+            tracing::warn!(
+                "ignoring {}, which is not the node that the configuration lists",
+                node.addr
+            );
+        }
+        ensure!(!nodes.is_empty(), "no listed address belongs to the configured cluster");
         let ids = nodes.iter().filter_map(|it| it.cluster_id.as_deref());
         let id = match (wanted, Vote::of(ids, nodes.len())) {
             (Some(id), _) | (None, Vote::Majority(id) | Vote::Unopposed(id)) => id.to_owned(),
             (None, Vote::Split) => bail!("{SPLIT}"),
-            (None, Vote::Empty) => return Ok(self),
+            (None, Vote::Empty) => String::new(),
         };
         nodes.retain(|node| {
             let is_foreign = node.cluster_id.as_ref().is_some_and(|it| *it != id);
@@ -58,8 +68,23 @@ impl Nodes {
         let within = health_timeout(false);
         let view = timeout(within, get_json::<ClusterView>(&self.client, addr, "/cluster"));
         let (view, ready) = join(view, timeout(within, self.client.get_text(addr, "/ready"))).await;
-        let cluster_id = view.ok().and_then(|it| it.ok()?.cluster_id);
-        Surveyed { addr: addr.to_owned(), cluster_id, is_ready: matches!(ready, Ok(Ok(_))) }
+        let view = view.ok().and_then(Result::ok);
+        Surveyed {
+            addr: addr.to_owned(),
+            is_misplaced: view.as_ref().is_some_and(|it| self.contradicts_config(addr, it)),
+            cluster_id: view.and_then(|it| it.cluster_id),
+            is_ready: matches!(ready, Ok(Ok(_))),
+        }
+    }
+
+    fn contradicts_config(&self, addr: &str, view: &ClusterView) -> bool {
+        let Some(config) = &self.listed_in else { return false };
+        let has_other_name =
+            config.cluster.as_ref().zip(view.name.as_ref()).is_some_and(|it| it.0 != it.1);
+        // An address can be that of a proxy or of a process with several nodes, so any member may respond at it.
+        let mut listed = config.nodes.iter().filter(|node| node.addr.to_string() == addr);
+        let is_stranger = listed.any(|node| view.nodes.iter().all(|it| it.id != node.id.as_str()));
+        has_other_name || is_stranger
     }
 }
 

@@ -60,7 +60,7 @@ pub(crate) fn export(args: &ExportArgs) -> Result<ExitCode> {
     let done = if args.compact { compressed(&mut output, write) } else { write(&mut output) };
     match done {
         // The reader closed the pipe, as `head` does.
-        Err(error) if is_broken_pipe(&error) => {}
+        Err(error) if is_broken_pipe(&error) && args.output.as_os_str() == "-" => {}
         done => {
             let (done, partial) = done?;
             output.finish()?;

@@ -86,7 +86,8 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         };
         urls.into_iter().map(remote).collect::<Result<Vec<_>>>()?
     };
-    let nodes = Nodes::for_clients(&args.client)?;
+    // The client moves on to another address when one fails.
+    let nodes = block_on(Nodes::for_clients(&args.client)?.of_one_cluster(None))?;
     #[cfg(feature = "redis")]
     if args.follow {
         return redis::follow(nodes, remotes.remove(0), args.accept.accepts(Doubt::LossyCopy));
@@ -105,8 +106,8 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         must_be_empty.extend(remotes.iter().flat_map(redis::Remote::selections));
     }
     let mut namespace = Namespace::default();
-    let Tally { outcome, done, in_databases, not_copied } = block_on(async {
-        let nodes = if args.overwrite { nodes.of_one_cluster(None).await? } else { nodes };
+    let mut has_resumed = false;
+    let Tally { outcome, done, in_databases, not_copied, has_shard } = block_on(async {
         let first = nodes.first_alive().await?;
         let is_restore = args.overwrite || args.as_of.is_some();
         if is_restore && !wait_for_transactions(&nodes.client, first).await {
@@ -121,7 +122,8 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         let lease =
             if args.dry_run { Lease::default() } else { Lease::new(nodes.separate_client()?) };
         let task = task_name("import", &args.sources, args.db, &args.prefix);
-        let lease = lease.within(namespace.clone()).with_task(&task);
+        let lease =
+            lease.within(namespace.clone()).with_task(&task).with_source(once::source(args));
         let client = Arc::new(nodes.client);
         let (database, once) = (
             args.db.map(|it| it.0),
@@ -151,9 +153,16 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         }
         let mut done = run.import.done();
         (done.expired, done.left) = (done.expired + expired, done.left + expired);
-        let tally = Tally { outcome, done, in_databases: run.in_databases, not_copied: 0 };
+        let tally = Tally {
+            outcome,
+            done,
+            in_databases: run.in_databases,
+            not_copied: 0,
+            has_shard: false,
+        };
         #[cfg(feature = "redis")]
         let tally = tally.with_servers(&client, remotes, args).await;
+        has_resumed = run.lease().has_resumed();
         match &tally.outcome {
             Ok(()) => run.lease().finish().await,
             Err(error) if tally.done.written == 0 && !may_have_written(error) => {
@@ -198,21 +207,36 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
              those of database N with --db N\n"
         ));
     }
-    if done.written + done.left == 0 && args.prefix.as_bytes().contains(&b'\\') {
-        note("warning: no key has this prefix; to decode its backslashes, add --escaped\n");
-    }
-    if done.written + done.left == 0 && args.as_of.is_some() {
-        note(
-            "warning: no selected key has a value at this second; for a Redis database other than 0, add --db\n",
-        );
-    } else if done.written + done.left == 0 && args.db.is_some() {
-        note(
-            "warning: no selected key is in this Redis database; --db selects keys, and does not move them\n",
-        );
+    let selects_some = !args.prefix.is_empty() || args.db.is_some();
+    if selects_some && done.written + done.left + done.rejected + not_copied == 0 {
+        args.accept.check(Doubt::EmptyInput, &explain_empty_selection(args))?;
     }
     rejection.map_or(Ok(()), Err)?;
     ensure!(not_copied == 0, "{not_copied} keys cannot be copied");
+    if !(args.merge || args.overwrite || args.dry_run) {
+        // The keys of an interrupted run have arrived, and clients have deleted them since.
+        let skipped = if has_resumed { 0 } else { done.skipped_as_deleted };
+        ensure!(
+            skipped == 0,
+            "{skipped} deleted keys were not imported; add --overwrite, or --merge to accept that"
+        );
+        ensure!(
+            !has_shard,
+            "only a part of the Redis Cluster was imported; import each of its primaries with --merge"
+        );
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+fn explain_empty_selection(args: &ImportArgs) -> String {
+    let advice = if args.prefix.as_bytes().contains(&b'\\') {
+        "; to decode the backslashes of the prefix, add --escaped"
+    } else if args.db.is_some() {
+        "; --db selects keys, and does not move them"
+    } else {
+        ""
+    };
+    format!("the input has no selected key{advice}")
 }
 
 /// Opens the archive for `--as-of`, and returns it with the second to restore.
@@ -253,6 +277,8 @@ struct Tally {
     in_databases: u64,
     /// The number of keys of servers that have not arrived.
     not_copied: u64,
+    /// Whether a server has only its part of a Redis Cluster.
+    has_shard: bool,
 }
 
 #[cfg(feature = "redis")]
@@ -275,6 +301,7 @@ impl Tally {
                 totals.add_to(&mut self.done);
                 self.in_databases += totals.near_misses;
                 self.not_copied += totals.differing;
+                self.has_shard |= totals.is_shard;
             }
         }
         self
@@ -412,7 +439,7 @@ impl Sources<'_> {
             }
         }
         if !self.run.add_input(input, &name).await.map_err(explain_doubt)? {
-            note(&format!("warning: {name} is empty\n"));
+            self.args.accept.check(Doubt::EmptyInput, &format!("{name} is empty"))?;
         }
         Ok(())
     }

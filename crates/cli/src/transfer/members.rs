@@ -4,7 +4,11 @@
 //! to import. It needs a settled layout and access to those addresses. Otherwise, the keys come from key listings.
 //! So do the remaining keys if W nodes fail meanwhile, because a listing counts failures per key instead of per cluster.
 
-use std::{collections::BTreeSet, io, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use quorate_client::{
@@ -235,7 +239,7 @@ impl Members {
         &self,
         layout: Option<&LayoutView>,
         config: Option<&ClusterConfig>,
-    ) -> Option<BTreeSet<String>> {
+    ) -> Option<BTreeMap<String, String>> {
         let addr = |Member { id, client_addr, .. }: &Member| {
             let current = || layout?.addresses.get(id)?.peer_addr.clone();
             let configured = || {
@@ -246,7 +250,11 @@ impl Members {
             current().or_else(configured).or_else(recorded).unwrap_or_else(|| client_addr.clone())
         };
         let distinct: BTreeSet<_> = self.nodes.iter().map(addr).collect();
-        let usable = self.nodes.iter().filter(|node| !node.is_recovering).map(addr);
+        let usable = self
+            .nodes
+            .iter()
+            .filter(|node| !node.is_recovering)
+            .map(|node| (addr(node), node.id.clone()));
         (!self.is_changing && distinct.len() == self.nodes.len()).then(|| usable.collect())
     }
 }
@@ -273,12 +281,12 @@ async fn fetch_layout(
 /// Requests a page of keys from each address. Returns those that responded, and the errors of the others.
 async fn probe(
     client: &Arc<Client>,
-    addrs: BTreeSet<String>,
+    addrs: BTreeMap<String, String>,
 ) -> (Vec<String>, Vec<(String, ClientError)>) {
     let mut probes = JoinSet::new();
-    for addr in addrs {
+    for (addr, id) in addrs {
         let client = Arc::clone(client);
-        probes.spawn(async move { (client.held_keys(&addr, None).await.err(), addr) });
+        probes.spawn(async move { (probe_node(&client, &addr, &id).await.err(), addr) });
     }
     let (mut peers, mut errors) = (Vec::new(), Vec::new());
     for (error, addr) in probes.join_all().await {
@@ -288,6 +296,17 @@ async fn probe(
         }
     }
     (peers, errors)
+}
+
+/// Checks that node `id` lists its keys at `addr`. If two addresses led to one node, the keys of the other would be missing.
+async fn probe_node(client: &Client, addr: &str, id: &str) -> Result<(), ClientError> {
+    client.held_keys(addr, None).await?;
+    let description: serde_json::Value = get_json(client, addr, "/internal/node").await?;
+    if description["node"] != id {
+        let detail = format!("this is not the address of node {id}");
+        return Err(ClientError::Unavailable { detail, acks: None });
+    }
+    Ok(())
 }
 
 const fn is_denied(error: &ClientError) -> bool {
@@ -337,7 +356,7 @@ mod tests {
         let addrs = Members::parse("a:1", from_json(page).unwrap())
             .unwrap()
             .peer_addrs(layout.as_ref(), config);
-        Vec::from_iter(addrs.unwrap_or_default()).join(" ")
+        Vec::from_iter(addrs.unwrap_or_default().into_keys()).join(" ")
     }
 
     #[test]

@@ -28,19 +28,22 @@ pub(super) const REMEDY: &str = "to run it again, give --once another name";
 
 /// The marker of the import `name`, with its files or its archive and time.
 pub(super) fn marker(namespace: &Namespace, name: &str, args: &ImportArgs) -> OnceMarker {
+    OnceMarker::new(namespace, name, source(args))
+}
+
+/// The full paths of an import's input, with the time of an archive; `None` if it has a pipe or a Redis server.
+pub(super) fn source(args: &ImportArgs) -> Option<String> {
     let describe = |source: &PathBuf| {
         let is_pipe =
             ["-", "/dev/stdin", "/dev/fd", "/proc"].iter().any(|it| source.starts_with(it));
+        // The URL of a server can have a password.
+        let is_file = matches!(super::redis_url(source), Ok(None));
         let whole = if is_url(source) { source.clone() } else { path::absolute(source).ok()? };
-        (!is_pipe).then(|| whole.to_string_lossy().trim_end_matches('/').to_owned())
+        (is_file && !is_pipe).then(|| whole.to_string_lossy().trim_end_matches('/').to_owned())
     };
     let sources: Option<Vec<_>> = args.sources.iter().map(describe).collect();
     let time = args.as_of.as_ref().map(|time| format!(" as of {time}")).unwrap_or_default();
-    OnceMarker::new(
-        namespace,
-        name,
-        sources.filter(|it| !it.is_empty()).map(|it| it.join(", ") + &time),
-    )
+    sources.filter(|it| !it.is_empty()).map(|it| it.join(", ") + &time)
 }
 
 /// Waits for the cluster, and returns whether it has finished the import `name`.

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterView {
     pub node: String,
     pub cluster_id: Option<String>,
+    /// The setting `cluster` of `nodes.json`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// The upgrade level; 0 from releases before 0.1.4.
     pub level: u32,
     /// How long the cluster remembers a write with an idempotency key; `None` unless all of its nodes honor such keys.

@@ -6,8 +6,8 @@
 use quorate_record::{Key, MAX_EXPIRY_MS, RESERVED_PREFIX};
 
 use super::{
-    ENTRY_BYTES, LAST_CHANGE_NAME, LEASE_NAME, NO_EXPIRY, Namespace, ONCE_PREFIX, PARTS_BITS,
-    PREFIX, Part, STOPPING_PREFIX, is_team_record, number,
+    ENTRY_BYTES, LAST_CHANGE_NAME, LAST_SOURCE_NAME, LEASE_NAME, NO_EXPIRY, Namespace, ONCE_PREFIX,
+    PARTS_BITS, PREFIX, Part, STOPPING_PREFIX, is_team_record, number,
 };
 
 /// The prefix of the keys in which imports from Redis record what they have written.
@@ -71,7 +71,7 @@ pub(crate) fn is_ledger_data(key: &Key, value: &[u8]) -> bool {
         None if is_team_record(key.as_bytes()) => true,
         None if quorate_node::internal::serves_trees(key) => true,
         None if quorate_node::internal::is_marker(key) => true,
-        None if matches!(name, Some(LEASE_NAME | LAST_CHANGE_NAME)) => true,
+        None if matches!(name, Some(LEASE_NAME | LAST_CHANGE_NAME | LAST_SOURCE_NAME)) => true,
         None if [ONCE_PREFIX, STOPPING_PREFIX].iter().any(|it| key.as_bytes().starts_with(it)) => {
             true
         }

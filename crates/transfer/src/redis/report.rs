@@ -38,6 +38,8 @@ pub struct Totals {
     pub has_conflicts: bool,
     /// The number of keys that have the prefix, but are in databases that it does not apply to.
     pub near_misses: u64,
+    /// Whether the server has only its part of a Redis Cluster.
+    pub is_shard: bool,
 }
 
 impl Totals {

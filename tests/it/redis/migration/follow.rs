@@ -184,7 +184,7 @@ fn a_key_is_deleted_only_by_a_follower_of_the_database_that_it_came_from() {
     client.expect("KEYS *", "*2 $one $zero");
 
     quorate(&cluster, &format!("import {}/2", redis.url()), 0);
-    quorate(&cluster, "delete --prefix  --yes", 0);
+    quorate(&cluster, "delete --prefix  --yes --accept all-keys", 0);
     app.expect("DEL logout", ":1");
     Follower::start(&cluster, &redis.url()).stop(0);
     client.expect("SELECT 2; KEYS *", "*1 $two");

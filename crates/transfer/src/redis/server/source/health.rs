@@ -54,6 +54,7 @@ impl Health {
             ));
         }
         if server.info(&["cluster"])?.is_some_and(|info| info.number("cluster_enabled") > 0) {
+            report.totals.is_shard = true;
             report.warn(
                 "this server has only its part of a Redis Cluster; import each primary in turn",
             );
