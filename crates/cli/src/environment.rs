@@ -115,9 +115,8 @@ impl<'a> Invocation<'a> {
                 let data_dir = if has_config { self.rank("data_dir") } else { Rank::Unset };
                 vec![("node", Rank::CommandLine), ("config", data_dir)]
             }
-            // The variables then describe another cluster, whose CA would reject the nodes of the file.
-            _ if loses("node", config) => vec![("node", config), ("ca", config)],
-            _ => Vec::new(),
+            // `QUORATE_CA` still applies, which keeps the token of a profile from reaching another cluster.
+            _ => vec![("node", config)],
         };
         candidates.into_iter().filter(|&(id, to)| loses(id, to)).map(|(id, _)| id).collect()
     }

@@ -80,7 +80,9 @@ fn is_placeholder(text: &str) -> bool {
     brackets.iter().any(|(open, close)| text.starts_with(open) && text.contains(close))
         || text.strip_prefix('$').is_some_and(is_name)
         || text.strip_circumfix('<', '>').is_some_and(is_word)
-        || ["null", "undefined", "None"].contains(&text)
+        || ["null", "undefined", "None", "changeme"].contains(&text)
+        || ["$ANSIBLE_VAULT", "<path:", "vault:"].iter().any(|it| text.starts_with(it))
+        || text.contains("://")
 }
 
 /// Whether `word` names a section, or underlines one.
@@ -136,7 +138,7 @@ mod tests {
     #[test]
     fn placeholders_and_paths_are_no_credentials_anywhere() {
         let texts = "${TOKEN} ${DIRECTORY}/client $SHOP_TOKEN {{.Values.token}} <token> null %d/client \
-            /vault/secrets/quorate file:/run/token";
+            /vault/secrets/quorate file:/run/token $ANSIBLE_VAULT;1.1;AES256 op://shop/token";
         for text in texts.split(' ') {
             assert!(
                 in_file(text).is_err() && check_literal(text, Path::new("/")).is_err(),
