@@ -13,6 +13,8 @@ fn a_named_import_runs_once_in_each_cluster() {
     let node = cluster.node("n1");
     // None of these uses up the name.
     assert_eq!(try_import(&cluster, &ONCE[1..], "").code, Some(1));
+    let mistyped = [&ONCE[1..], &["--prefix", "typo"]].concat();
+    assert_eq!(try_import(&cluster, &mistyped, CAT).code, Some(1));
     assert_eq!(try_import(&cluster, ONCE, &format!("{CAT}nonsense\n")).code, Some(1));
     assert_eq!(try_import(&cluster, &[ONCE, &["--dry-run"]].concat(), CAT).code, Some(0));
     assert_eq!(try_import(&cluster, ONCE, CAT).code, Some(0));

@@ -1,7 +1,7 @@
 //! Reads one state of a few keys with only a client token: it lists them, reads them in a read-only transaction, and lists them again.
 //!
 //! A transaction cannot lock a prefix, so the second listing shows whether keys were created meanwhile. A watch shows those that
-//! were deleted again before it.
+//! were deleted again, or have expired, before it.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,6 +17,7 @@ use super::KeyPages;
 use crate::{
     Entry, TransferError,
     archive::Selection,
+    entry::now_ms,
     error::failed,
     ledger::is_ledger_data,
     patience::{only_value, patiently, write_options},
@@ -28,6 +29,8 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long to wait for the events of writes that have completed. A watch does not say when it has reported all of them.
 const WATCH_DELAY: Duration = Duration::from_secs(1);
+/// How far this machine's clock may be behind those of the nodes.
+const MAX_CLOCK_ERROR_MS: u64 = 10_000;
 
 /// Why the keys cannot be read in one transaction.
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +73,7 @@ pub(crate) async fn read_lines(
             found.retain(|(_, result)| result.value.is_some());
             let was_read = |key: &Key| found.binary_search_by(|(it, _)| it.cmp(key)).is_ok();
             if list(client, selection).await?.is_some_and(|keys| keys.iter().all(was_read))
-                && !sees_unlisted_delete(watch, selection, &listed).await?
+                && !sees_brief_key(watch, selection, &listed).await?
             {
                 return Ok(found.into_iter().filter_map(|(key, it)| line(key, it)).collect());
             }
@@ -81,20 +84,23 @@ pub(crate) async fn read_lines(
     }
 }
 
-/// Whether a selected key has been deleted that is not `listed`. It may have had a value when the others were read.
-async fn sees_unlisted_delete(
+/// Whether a selected key that is not `listed` has been deleted, or may have expired. It may have had a value when the others were read.
+async fn sees_brief_key(
     mut watch: WatchStream<'_>,
     selection: &Selection,
     listed: &BTreeSet<Key>,
 ) -> Result<bool, WatchError> {
     let deadline = Instant::now() + WATCH_DELAY;
+    let latest_ms = now_ms() + MAX_CLOCK_ERROR_MS;
+    let is_unlisted =
+        |key: &Key| selection.contains(key) && !listed.contains(key) && !is_ledger_data(key, &[]);
     while let Ok(Some(event)) = timeout_at(deadline, watch.next()).await {
         match event? {
-            WatchEvent::Deleted { key, .. } => {
-                if selection.contains(&key) && !listed.contains(&key) && !is_ledger_data(&key, &[])
-                {
-                    return Ok(true);
-                }
+            WatchEvent::Deleted { key, .. } if is_unlisted(&key) => return Ok(true),
+            WatchEvent::Put { key, expires_ms: Some(expires_ms), .. }
+                if expires_ms <= latest_ms && is_unlisted(&key) =>
+            {
+                return Ok(true);
             }
             // The stream is delayed, so nothing can be concluded from it.
             WatchEvent::Retrying { .. } => return Ok(true),

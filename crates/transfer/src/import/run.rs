@@ -56,7 +56,7 @@ pub enum ImportError {
     Transfer(#[from] TransferError),
     /// The target has the named key, and the operator has not chosen what happens to such keys.
     #[error(
-        "the cluster already has keys, such as {0}; add --overwrite to give keys the values of the input, or --merge to keep newer values, which can also bring back deleted keys"
+        "the cluster already has keys, such as {0}; add --overwrite to give keys the values of the input, or --merge, which can also bring back deleted keys. It keeps the newer value of a file and the cluster, but a Redis server's value replaces the cluster's"
     )]
     Occupied(String),
     /// The keys of the target cannot be listed.
@@ -163,11 +163,13 @@ impl<'a> ImportRun<'a> {
         }
         if !key.starts_with(prefix) {
             self.in_databases += u64::from(name.is_some_and(|it| it.starts_with(prefix)));
-        } else if !self.selection.contains(&entry.key) {
+            // It writes nothing, so it must not use up the name of `--once`.
+            return Ok(self.import.add(entry).await?);
+        }
+        if !self.selection.contains(&entry.key) {
             return Ok(());
         }
-        self.deletes +=
-            u64::from(entry.value.is_none() && !entry.is_partial && key.starts_with(prefix));
+        self.deletes += u64::from(entry.value.is_none() && !entry.is_partial);
         if self.import.is_spooled() {
             self.lease().reserve().await?;
         } else {
