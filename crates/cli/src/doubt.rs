@@ -11,6 +11,8 @@ pub(crate) enum Doubt {
     NotEncrypted,
     /// A copy to or from Redis would drop or replace data.
     LossyCopy,
+    /// An export would replace keys of a Redis server.
+    ExistingKeys,
     /// A node backup does not name its cluster.
     UnknownCluster,
     /// A node that is declared lost still responds.

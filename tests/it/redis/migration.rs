@@ -34,7 +34,7 @@ fn all_types_and_databases_move_in_and_out_with_their_expiries() {
         (&["import"][..], &source),
         (&["import", "--merge"], &source),
         (&["export"], &target),
-        (&["export", "--quick", "--accept", "lossy-copy"], &target),
+        (&["export", "--quick", "--accept", "existing-keys"], &target),
     ] {
         let copied = copy(command, &cluster, other);
         assert_eq!(copied.code, Some(0), "{}", copied.stderr);

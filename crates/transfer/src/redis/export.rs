@@ -28,7 +28,7 @@ const OVERHEAD_BYTES: u64 = 128;
 const RESERVE_BYTES: u64 = 1 << 20;
 const WOULD_EVICT: &str = "Redis would evict keys to make room; raise its maxmemory";
 const NO_INFO: &str = "Redis does not allow INFO, so the export cannot check that it evicts no keys at maxmemory; to continue anyway, add --accept lossy-copy";
-const EXISTS: &str = "the server already has this key; to replace it, add --accept lossy-copy";
+const EXISTS: &str = "the server already has this key; to replace it, add --accept existing-keys";
 const SIBLINGS: &str =
     "it has siblings; merge them, or add --accept lossy-copy to copy only the newest";
 
@@ -40,8 +40,10 @@ pub struct Target<'a> {
     /// How far the server's clock is ahead of the cluster's, if that is beyond doubt.
     skew_ms: i64,
     has_one_database: bool,
-    /// Whether to write keys of which Redis can store only a part, and to replace the server's keys.
+    /// Whether to write keys of which Redis can store only a part.
     accepts_loss: bool,
+    /// Whether to replace the keys that the server already has.
+    replaces: bool,
     /// The server's count of evicted keys at the start.
     evicted_keys: u64,
     /// The number of keys in databases that are not selected.
@@ -96,9 +98,16 @@ impl<'a> Target<'a> {
             report,
             skew_ms,
             accepts_loss,
+            replaces: false,
             evicted_keys,
             unselected: 0,
         })
+    }
+
+    /// Sets whether keys that the server already has are replaced. Otherwise they are reported, and left as they are.
+    #[must_use]
+    pub fn replacing(self, replaces: bool) -> Self {
+        Self { replaces, ..self }
     }
 
     /// Writes those entries that are in the scope.
@@ -189,7 +198,7 @@ impl<'a> Target<'a> {
             .ok()?;
         let mut command = cmd("RESTORE");
         command.arg(&key.name[..]).arg(expires_ms).arg(&payload[..]).arg("ABSTTL");
-        if self.accepts_loss {
+        if self.replaces {
             command.arg("REPLACE");
         }
         let bytes = 3 * (key.name.len() + payload.len()) as u64

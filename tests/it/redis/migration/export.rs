@@ -67,7 +67,7 @@ fn an_export_replaces_no_key_of_the_server_unless_that_is_accepted() {
     let export = format!("export --quick {}", redis.url());
     assert_has(&quorate(&cluster, &export, 1), &["already has this key"]);
     target.expect("GET shared", "$theirs");
-    quorate(&cluster, &format!("{export} --accept lossy-copy"), 0);
+    quorate(&cluster, &format!("{export} --accept existing-keys"), 0);
     target.expect("GET shared", "$ours");
 }
 
@@ -134,6 +134,6 @@ fn an_export_drops_siblings_or_risks_evictions_only_on_request() {
 
     target.expect("ACL SETUSER default -info", "+OK");
     assert_has(&quorate(&cluster, &export, 1), &["does not allow INFO", "--accept lossy-copy"]);
-    quorate(&cluster, &format!("{export} --accept lossy-copy"), 0);
+    quorate(&cluster, &format!("{export} --accept lossy-copy,existing-keys"), 0);
     target.expect("GET cart", "$milk");
 }

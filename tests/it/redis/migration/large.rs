@@ -51,7 +51,7 @@ fn large_collections_move_in_and_out_with_the_documented_permissions() {
     copied.expect("SET list old EX 999", "+OK");
     let export = format!("export {}", target.url());
     assert_has(&quorate(&cluster, &export, 1), &["list in database 0: the server already has"]);
-    let output = quorate(&cluster, &format!("{export} --quick --accept lossy-copy"), 0);
+    let output = quorate(&cluster, &format!("{export} --quick --accept existing-keys"), 0);
     assert_has(&output, &["exported 5 values"]);
     assert_eq!(contents(&mut copied), contents(&mut app));
     copied.expect("DBSIZE", ":5");
@@ -183,8 +183,11 @@ fn streams_move_in_and_out_with_their_groups() {
     assert_has(&output, &["cannot copy large in database 0: Redis would drop 1 pending entries"]);
     target.connect().expect("EXISTS large", ":0");
     target.connect().expect("DBSIZE", ":1");
-    let output =
-        quorate(&cluster, &format!("export --quick --accept lossy-copy {}", target.url()), 0);
+    let output = quorate(
+        &cluster,
+        &format!("export --quick --accept lossy-copy,existing-keys {}", target.url()),
+        0,
+    );
     assert_has(&output, &["large in database 0 loses 1 pending entries"]);
 }
 

@@ -49,7 +49,8 @@ pub(in crate::transfer) fn export(url: &str, args: &ExportArgs) -> Result<ExitCo
     let target = block_on(async {
         nodes.first_alive().await?;
         let accepts_loss = args.accept.accepts(Doubt::LossyCopy);
-        Ok(Target::open(&nodes.client, &url, scope, accepts_loss, screen(false)).await?)
+        let target = Target::open(&nodes.client, &url, scope, accepts_loss, screen(false)).await?;
+        Ok(target.replacing(args.accept.accepts(Doubt::ExistingKeys)))
     })?;
     // Without `--db`, the prefix is not that of the stored keys if the URL names a database.
     let prefix =

@@ -34,9 +34,10 @@ impl Target<'_> {
         expires_ms: Option<u64>,
     ) -> Result<()> {
         self.check_database(key.database)?;
-        let exists = self.server.request(Some(key.database), &[command("EXISTS", &[&key.name])])?;
-        if !self.accepts_loss && exists == [redis::Value::Int(1)] {
-            self.report.differs(key, Outcome::Rejected, super::EXISTS);
+        if !self.replaces
+            && let Some(cause) = self.why_taken(key)?
+        {
+            self.report.differs(key, Outcome::Rejected, &cause);
             return Ok(());
         }
         let temporary = RemoteKey { name: self.temporary_name(&key.name)?.into(), ..key.clone() };
@@ -72,6 +73,16 @@ impl Target<'_> {
             Err(cause) => self.report.differs(key, Outcome::Rejected, &cause),
         }
         Ok(())
+    }
+
+    /// Returns `None` only if the server certainly lacks the key.
+    fn why_taken(&mut self, key: &RemoteKey) -> Result<Option<String>> {
+        let exists = [command("EXISTS", &[&key.name])];
+        let reply = self.server.request(Some(key.database), &exists)?.remove(0);
+        if reply == redis::Value::Int(1) {
+            return Ok(Some(super::EXISTS.to_owned()));
+        }
+        super::rejection("EXISTS", &reply)
     }
 
     /// It has the prefix of the key for ACLs, unless it needs the key's hash slot.
