@@ -172,7 +172,11 @@ fn a_page_that_the_latest_base_lacks_is_restored_from_an_earlier_one() {
         fs::rename(file.path(), archive.join(file.file_name())).unwrap();
     }
 
-    quorate(&target, &format!("import --as-of latest {}", archive.display()), 0);
+    quorate(
+        &target,
+        &format!("import --as-of latest --accept archive-gap {}", archive.display()),
+        0,
+    );
     assert_eq!(content(&mut target.node("n1").redis(), "queue"), original);
 }
 
