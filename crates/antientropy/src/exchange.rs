@@ -151,10 +151,6 @@ pub enum ExchangeOutcome {
     Aborted,
 }
 
-/// The former name of [`ExchangeOutcome`].
-#[deprecated(note = "use `ExchangeOutcome`")]
-pub type Outcome = ExchangeOutcome;
-
 /// The result of an [`Exchange`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {

@@ -73,14 +73,10 @@ pub use quorate_record::{Cell, Difference, Sketch, Symbol};
 
 pub use buckets::{BUCKETS, bucket_of, bucket_span, short_digest};
 pub use difference::Listing;
-#[expect(deprecated, reason = "the former name is exported too")]
-pub use exchange::Outcome;
 pub use exchange::{
     Exchange, ExchangeAction, ExchangeEvent, ExchangeOutcome, Limits, MAX_SPANS, Summary,
 };
 pub use ranges::Ranges;
-#[expect(deprecated, reason = "the former name is exported too")]
-pub use rounds::Report;
 pub use rounds::{ExchangeReport, Rounds, RoundsStats};
 pub use sketch_exchange::{
     Differing, GroupSketch, MAX_GROUPS, Overview, SKETCH_CELLS, SketchExchange,

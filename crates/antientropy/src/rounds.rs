@@ -19,10 +19,6 @@ pub struct ExchangeReport {
     pub error: Option<String>,
 }
 
-/// The former name of [`ExchangeReport`].
-#[deprecated(note = "use `ExchangeReport`")]
-pub type Report = ExchangeReport;
-
 /// Statistics of anti-entropy exchanges. The `last_*` fields describe the most recently finished
 /// one.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,6 @@ mod access;
 mod build;
 mod checks;
 mod cluster;
-mod compat;
 mod credentials;
 mod differences;
 mod fields;
@@ -33,7 +32,6 @@ pub use cluster::{
     ClusterConfig, MAX_CONFIG_BYTES, MIN_SECRET_CHARS, ReadRepair, Secret, SyncPolicy,
     credentials_in_file,
 };
-pub use compat::*;
 pub use founding::fingerprint;
 pub use live_access::{LiveAccess, NeedsRestart};
 pub use node::ClusterNode;

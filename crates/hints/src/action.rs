@@ -144,10 +144,6 @@ pub enum HintRefusal {
     Unreadable,
 }
 
-/// The former name of [`HintRefusal`].
-#[deprecated(note = "use `HintRefusal`")]
-pub type Refusal = HintRefusal;
-
 impl fmt::Display for HintRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

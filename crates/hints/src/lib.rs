@@ -68,8 +68,6 @@ mod options;
 mod pair;
 mod stats;
 
-#[expect(deprecated, reason = "the former name is exported too")]
-pub use action::Refusal;
 pub use action::{DropReason, Handed, HintAction, HintRefusal, Offer};
 pub use book::HintBook;
 pub use handoff::{

@@ -9,7 +9,6 @@ mod body_fields;
 mod cluster;
 mod collection_page;
 mod collections;
-mod compat;
 mod conditions;
 mod connection;
 mod exposition;
@@ -58,10 +57,7 @@ pub use node_api::{DebugPage, Elsewhere, KeysPage, NoBackup, NodeChanges};
 pub use quorate_runtime::{Access, ClientToken};
 pub use settings::{HttpLimits, HttpSettings};
 
-#[expect(deprecated, reason = "released items stay exported")]
-pub use crate::compat::backend::{Backend, serve};
-
-use self::{connection::serve_node, listeners::ConnectionSources, node_api::NodeApi};
+use self::{listeners::ConnectionSources, node_api::NodeApi};
 
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]

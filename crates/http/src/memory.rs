@@ -38,7 +38,7 @@ pub(super) struct Memory {
 
 enum Source {
     Ledger(Handle),
-    /// A backend of an earlier release has the fixed limits of its settings, and nothing waits for them.
+    /// The fake node of the tests has the fixed limits of its settings, and nothing waits for them.
     Fixed {
         bodies: Arc<Budget>,
         responses: Arc<Budget>,

@@ -49,12 +49,12 @@ pub trait NodeApi: Send + Sync + 'static {
 
     fn overview(&self) -> BoxFuture<'_, Value>;
 
-    /// `None` for a backend of an earlier release, which has no monitoring.
+    /// `None` for the fake node of the tests, which has no monitoring.
     fn clients(&self) -> Option<&ClientContext> {
         None
     }
 
-    /// `None` for a backend of an earlier release, which has no memory ledger.
+    /// `None` for the fake node of the tests, which has no memory ledger.
     fn handle(&self) -> Option<&Handle> {
         None
     }

@@ -35,8 +35,7 @@ pub struct HttpSettings {
     /// The host names and addresses allowed in the `Host` header, in addition to `localhost` and
     /// the loopback addresses. Ports are ignored.
     pub allowed_hosts: BTreeSet<String>,
-    /// The bearer tokens that clients can authenticate with. `None` disables client authentication.
-    /// See [`Backend::access`](crate::Backend::access) for tokens with restricted rights.
+    /// The client tokens of this crate's tests. A real node takes its tokens from [`Access`](crate::Access).
     pub client_tokens: Option<Vec<String>>,
     /// The secrets that peers and operators can authenticate with. If empty, no secret is required.
     pub cluster_secrets: Vec<String>,
@@ -62,10 +61,10 @@ pub struct HttpLimits {
     /// 0.
     pub min_body_bytes_per_s: u32,
     /// The maximum total size of the request bodies in memory, across all connections. It applies only
-    /// to a custom backend: a node counts bodies and responses in its own ledger.
+    /// to this crate's tests: a real node counts bodies and responses in its own ledger.
     pub max_body_bytes_in_flight: usize,
     /// The maximum total size of the responses that are waiting to be written. Only responses above
-    /// 64 KiB count. It also applies only to a custom backend.
+    /// 64 KiB count. It also applies only to this crate's tests.
     pub max_answer_bytes_in_flight: usize,
     /// How long a write may be blocked because the client is not reading the response.
     pub write_timeout: Duration,

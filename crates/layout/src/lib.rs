@@ -19,8 +19,6 @@ pub use epochs::{
 };
 pub use grouping::{Grouping, GroupingError, initial_groups};
 pub use layout::{Layout, LayoutError, LayoutNode, MAX_ADDR_BYTES};
-#[expect(deprecated, reason = "the former names are exported too")]
-pub use message::{Answer, Progress};
 pub use message::{ChangeProgress, EpochAnswer, Letter, Question};
 pub use placement::{Placement, gained, lacks_data};
 pub use restore::Restore;

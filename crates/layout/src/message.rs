@@ -101,11 +101,3 @@ pub struct ChangeProgress {
     /// The number of records that the node has received.
     pub records: u64,
 }
-
-/// The former name of [`EpochAnswer`].
-#[deprecated(note = "use `EpochAnswer`")]
-pub type Answer = EpochAnswer;
-
-/// The former name of [`ChangeProgress`].
-#[deprecated(note = "use `ChangeProgress`")]
-pub type Progress = ChangeProgress;

@@ -28,7 +28,7 @@ const TLS_PREFIX_WAIT: Duration = Duration::from_secs(1);
 
 /// The settings for the handshakes of one connection.
 pub(crate) struct Handshake {
-    /// `None` for a backend of an earlier release, which does not look for PROXY headers.
+    /// `None` for the fake node of the HTTP tests, which does not look for PROXY headers.
     pub(crate) proxies: Option<TrustedProxies>,
     pub(crate) tls: Option<Tls>,
     pub(crate) placement: Placement,

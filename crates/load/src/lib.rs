@@ -57,8 +57,6 @@ pub use keys::Distribution;
 pub use latency::{LatencySummary, Percentile};
 pub use mix::{LoadOperation, Mix, UnknownName};
 pub use pace::{Arrivals, Pace};
-#[expect(deprecated, reason = "the former name keeps working")]
-pub use plan::LONGEST_RUN;
 pub use plan::{
     MAX_CONNECTIONS, MAX_OUTSTANDING, MAX_PREFIX_BYTES, MAX_RATE, MAX_RUN, MIN_RATE, Plan,
     PlanError, Requests,
@@ -67,16 +65,6 @@ pub use progress::{LoadProgress, Phase};
 pub use report::{LoadReport, OperationReport, Setup};
 pub use tally::{Errors, Second};
 pub use workload::Workload;
-
-/// The former name of [`LoadOperation`].
-#[deprecated(note = "use `LoadOperation`")]
-pub type Operation = LoadOperation;
-/// The former name of [`LoadProgress`].
-#[deprecated(note = "use `LoadProgress`")]
-pub type Progress = LoadProgress;
-/// The former name of [`LoadReport`].
-#[deprecated(note = "use `LoadReport`")]
-pub type Report = LoadReport;
 
 /// Compiles the example in the README.
 #[cfg(doctest)]

@@ -4,7 +4,6 @@
 
 mod backup;
 mod changes;
-mod compat;
 mod data_dir;
 mod disk_fault;
 mod disk_id;
@@ -24,7 +23,6 @@ mod space;
 mod start;
 
 pub use backup::{RestoreError, RestoredNode, restore};
-pub use compat::*;
 pub use data_dir::{DataDir, Lane};
 pub use disk_read::DiskRead;
 pub use open::{HINTS_DIR, LocalOptions, OpenError, Opened};

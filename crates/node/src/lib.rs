@@ -12,7 +12,6 @@
 mod admission;
 mod api;
 mod cluster;
-mod compat;
 mod context;
 mod coordinator;
 mod direct;
@@ -57,10 +56,7 @@ pub use api::{
     watch_position::WatchPosition,
     *,
 };
-#[expect(deprecated, reason = "the former name is exported too")]
-pub use cluster::incarnation::Recovery;
 pub use cluster::{incarnation::RecoveryStatus, layout::LayoutStatus};
-pub use compat::*;
 pub use context::{
     clock::ClockStatus,
     ids::{IdHasher, IdMap},

@@ -39,10 +39,6 @@ pub struct ReadOptions {
     pub timeout: Duration,
 }
 
-/// The former name of [`ReadOptions`].
-#[deprecated(note = "use `ReadOptions`")]
-pub type GetOptions = ReadOptions;
-
 /// An event that the caller reports to a running [`Get`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GetEvent<I, P> {

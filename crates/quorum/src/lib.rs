@@ -20,15 +20,11 @@ mod swap;
 mod ticket;
 
 pub use error::{GetError, Outcome, PutError};
-#[expect(deprecated, reason = "the former name is exported too")]
-pub use get::GetOptions;
 pub use get::{Get, GetAction, GetEvent, ReadOptions, Repair};
 pub use owners::Owners;
 pub use put::{Failure, Put, PutAction, PutEvent, Round};
 pub use quorum::{Quorum, QuorumError};
 pub use receipt::{GetReceipt, Holder, PutReceipt};
-#[expect(deprecated, reason = "the former name is exported too")]
-pub use swap::Found;
 pub use swap::{
     Condition, Goal, ReplicaRecord, Swap, SwapAction, SwapError, SwapEvent, SwapOutcome,
     SwapReceipt, SwapRecord,

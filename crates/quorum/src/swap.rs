@@ -25,8 +25,6 @@ use quorate_planted::planted;
 use crate::error::{Outcome, PutError};
 use crate::owners::Owners;
 use crate::quorum::{InLayout, Layouts, Quorum, Quorums, are_distinct};
-#[expect(deprecated, reason = "the former name is exported too")]
-pub use event::Found;
 pub use event::{
     Condition, Goal, ReplicaRecord, SwapAction, SwapError, SwapEvent, SwapOutcome, SwapReceipt,
     SwapRecord,

@@ -8,5 +8,3 @@ pub use quorate_config::{
     Problem, ReadRepair, Secret, SyncPolicy, ValueError, addr_beside, check_loopback, parse_addr,
     parse_duration, parse_listen_addr, parse_size,
 };
-
-pub use crate::compat::config::*;

@@ -47,15 +47,12 @@ pub(crate) struct Running {
     addr: Option<SocketAddr>,
     /// A handle to the running node. It is weak, so that the files are closed when the node ends.
     handle: WeakHandle,
-    /// The node's runtime. The deprecated `request` forwards replies on it, because its caller may have no runtime.
-    pub(crate) tokio: tokio::runtime::Handle,
     served: Weak<ServedNode>,
     /// Passes in-process connections to the HTTP service.
     pipes: mpsc::UnboundedSender<DuplexStream>,
 }
 
 impl Running {
-    /// Must be called on the node's runtime.
     pub(crate) fn new(
         addr: Option<SocketAddr>,
         handle: &Handle,
@@ -63,7 +60,7 @@ impl Running {
         pipes: mpsc::UnboundedSender<DuplexStream>,
     ) -> Self {
         let (handle, served) = (handle.downgrade(), Arc::downgrade(served));
-        Self { addr, handle, tokio: tokio::runtime::Handle::current(), served, pipes }
+        Self { addr, handle, served, pipes }
     }
 }
 

@@ -1,6 +1,5 @@
 #![doc = include_str!("../README.md")]
 
-mod compat;
 pub mod config;
 mod discovery;
 mod embed;
@@ -18,7 +17,6 @@ pub use quorate_local as local;
 pub use quorate_runtime::set_clock_offset_ms;
 pub use quorate_transport::{Address, Tls, TlsFiles};
 
-pub use compat::serve_options::*;
 pub use embed::{EmbeddedHandle, EmbeddedNode};
 pub use run::{Ended, ServeError, run};
 pub use serve_config::ServeConfig;

@@ -36,10 +36,6 @@ pub struct FoundBug {
     pub what: String,
 }
 
-/// The former name of [`FoundBug`].
-#[deprecated(note = "use `FoundBug`")]
-pub type Found = FoundBug;
-
 /// A seed that finds each bug, as lines with a name and a number. `just seeds` updates the file.
 const SEEDS: &str = include_str!("../bug-seeds.txt");
 

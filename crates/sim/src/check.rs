@@ -6,16 +6,3 @@ pub use quorate_checkers::{
     ViolationKind, atomic, converged, durable, ghosts, honest, is_rewritten_tombstone, order,
     read_order, regular, resurrection,
 };
-
-/// The former name of [`OpAnswer`].
-#[deprecated(note = "use `OpAnswer`")]
-pub type Answer = OpAnswer;
-/// The former name of [`OpOutcome`].
-#[deprecated(note = "use `OpOutcome`")]
-pub type Outcome = OpOutcome;
-/// The former name of [`OpRequest`].
-#[deprecated(note = "use `OpRequest`")]
-pub type Request = OpRequest;
-/// The former name of [`ViolationKind`].
-#[deprecated(note = "use `ViolationKind`")]
-pub type Fault = ViolationKind;

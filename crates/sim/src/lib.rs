@@ -42,7 +42,6 @@ mod bounded;
 pub mod bugs;
 pub mod check;
 mod clock;
-mod compat;
 mod cost;
 mod coverage;
 mod describe;
@@ -71,7 +70,6 @@ mod value;
 mod world;
 
 pub use actors::workload::Told;
-pub use compat::*;
 pub use coverage::Coverage;
 pub use elastic::{
     ElasticReport, run_elastic, run_elastic_watched, run_elastic_with_late_reads,

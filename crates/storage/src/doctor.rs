@@ -50,10 +50,6 @@ pub use self::{
     salvage::{SalvageError, Salvaged, salvage},
 };
 
-/// The former name of [`FileProblem`].
-#[deprecated(note = "use `FileProblem`")]
-pub type Problem = FileProblem;
-
 /// A problem that [`examine`] found in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileProblem {

@@ -378,20 +378,6 @@ impl HintLog {
         Ok(self.with_lost(found))
     }
 
-    /// The former name of [`Self::best_effort`].
-    ///
-    /// # Errors
-    /// See [`Self::best_effort`].
-    #[deprecated(note = "use `best_effort`")]
-    pub fn courtesies(
-        &self,
-        after: Option<HintPlace>,
-        added_until_ms: u64,
-        max_hints: usize,
-    ) -> Result<HintsFound, ReadError> {
-        self.best_effort(after, added_until_ms, max_hints)
-    }
-
     /// Returns a batch of durable hints for all targets, in log order, starting after the position
     /// `after`, or at the start of the log if that is `None`.
     ///

@@ -56,10 +56,6 @@ pub use data_dir::{
 };
 pub use fs::RealFs;
 pub use hint_log::{HintLog, HintLogOptions, HintLogStats, HintsRecovered, MaintainError};
-#[expect(deprecated, reason = "the former names are exported too")]
-pub use log::queue::Place;
-#[expect(deprecated, reason = "the former names are exported too")]
-pub use log::queue::Written;
 pub use log::{
     Drive, Log, LogOptions, LogStats, OwnTurn, SyncPolicy,
     completion::Completion,

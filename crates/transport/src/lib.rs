@@ -60,7 +60,6 @@
 mod accept;
 mod address;
 mod codec;
-mod compat;
 mod cursor;
 mod dial;
 mod facts;
@@ -86,7 +85,6 @@ mod trust;
 pub use accept::{AcceptError, Accepting, Acceptor, STREAM_PATH, tune};
 pub use address::{Address, AddressError, Resolver, Resolving, SystemResolver};
 pub use codec::{DecodeError, decode_peer_message, encode_peer_message};
-pub use compat::*;
 pub use dial::{DialError, dial};
 pub use facts::decode_facts;
 pub use frame::{

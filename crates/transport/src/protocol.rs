@@ -5,12 +5,6 @@
 /// which allows rolling upgrades.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
-    /// An obsolete version that no release supports.
-    #[deprecated(note = "no node speaks it")]
-    V2,
-    /// An obsolete version that no release supports.
-    #[deprecated(note = "no node speaks it")]
-    V3,
     /// The first released version.
     V4,
 }
@@ -23,11 +17,8 @@ impl Protocol {
 
     /// The version number that is sent in the handshake.
     #[must_use]
-    #[expect(deprecated, reason = "every variant has its number")]
     pub const fn number(self) -> u16 {
         match self {
-            Self::V2 => 2,
-            Self::V3 => 3,
             Self::V4 => 4,
         }
     }

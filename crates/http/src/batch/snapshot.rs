@@ -130,7 +130,7 @@ impl Batch<'_> {
         }
     }
 
-    /// Checks a property of the node. It is `false` for the backend of an earlier release.
+    /// Checks a property of the node. It is `false` for the fake node of the tests.
     fn node_has(&self, property: impl FnOnce(&Node) -> bool) -> bool {
         self.service.node().handle().is_some_and(|it| it.inspect(property))
     }

@@ -3,7 +3,6 @@
 mod batches;
 mod bodies;
 mod clients;
-mod compat;
 mod connections;
 pub(super) mod fake;
 mod heads;

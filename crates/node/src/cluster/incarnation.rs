@@ -17,8 +17,6 @@ use std::{mem, time::Instant};
 use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Timestamp, Writer};
 
-#[expect(deprecated, reason = "the former name is exported too")]
-pub use self::recovery::Recovery;
 pub use self::recovery::RecoveryStatus;
 use self::{persisted::PersistedState, recovery::Progress};
 use crate::{

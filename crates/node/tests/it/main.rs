@@ -3,7 +3,6 @@
 mod batched_reads;
 mod clocks;
 mod cluster;
-mod compat;
 mod disk;
 mod fast_path;
 mod incarnations;

@@ -20,7 +20,6 @@ const ROWS: &[&[&str]] = &[
     &["admission"],
     &["coordinator"],
     &["node"],
-    &["compat"],
 ];
 
 /// The one exception. Its types appear in `api`, and wrap the work of `rounds`, `transactions` and `trees`.
@@ -105,10 +104,10 @@ impl Module {
         Self { path, code: lines.join("\n") }
     }
 
-    /// Whether the order applies. `compat` is above all parts, and uses the released names as users do.
+    /// Whether the order applies.
     fn has_a_place(&self) -> bool {
         let is_test = self.path.iter().any(|it| TEST_MODULES.contains(&it.as_str()));
-        !is_test && !["lib", "compat", JOBS].contains(&self.path[0].as_str())
+        !is_test && !["lib", JOBS].contains(&self.path[0].as_str())
     }
 
     /// The paths that begin with `crate` or `super`, made absolute.

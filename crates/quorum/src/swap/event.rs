@@ -94,10 +94,6 @@ impl<V, P> ReplicaRecord<V, P> {
     }
 }
 
-/// The former name of [`ReplicaRecord`].
-#[deprecated(note = "use `ReplicaRecord`")]
-pub type Found<V, P> = ReplicaRecord<V, P>;
-
 /// The record that a [`SwapAction::Write`] sends to an owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SwapRecord<V, P> {

@@ -1,16 +1,18 @@
 //! Two nodes that own everything together, with stores on a disk and encoded messages between them.
 
-#![expect(deprecated, reason = "these tests cover the adapters in compat/ too")]
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_node::{Action, Event, Message, Node, NodeOptions, Now, Request, Response};
+use quorate_layout::{Layout, LayoutNode};
+use quorate_local::{DataDir, LocalOptions, StartConfig};
+use quorate_node::{
+    Input, Instance, Node, NodeConfig, Now, Output, PeerMessage, PeerRequest, PeerResponse, Process,
+};
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, Writer};
-use quorate_ring::{Ring, RingNode};
-use quorate_server::local::{Local, LocalOptions};
+use quorate_ring::RingNode;
 use quorate_storage::{Drive, HintLogOptions, RealFs, StoreOptions, SyncPolicy};
-use quorate_transport::{Protocol, encode_frame};
+use quorate_transport::encode_peer_frame;
 
 const START_MS: u64 = 1_700_000_000_000;
 const INTERVAL: Duration = Duration::from_millis(1_500);
@@ -35,13 +37,13 @@ pub(crate) struct Pair {
     _folder: tempfile::TempDir,
     started: Instant,
     passed: Duration,
-    in_flight: VecDeque<(usize, Event)>,
+    in_flight: VecDeque<(usize, Input)>,
     cost: Cost,
 }
 
 struct Side {
     node: Node,
-    local: Local,
+    data_dir: DataDir,
 }
 
 fn key(number: u64) -> Key {
@@ -62,8 +64,8 @@ impl Pair {
     /// Two nodes, and in both stores the same so many records.
     pub(crate) fn with_keys(keys: u64) -> Self {
         let folder = tempfile::tempdir().expect("a folder for the test");
-        let ring = Ring::new(vec![RingNode::new(id(0)), RingNode::new(id(1))], 64, 2);
-        let ring = ring.expect("two nodes");
+        let nodes = [0, 1].map(|side| LayoutNode::new(RingNode::new(id(side))));
+        let layout = Layout::new(nodes.into(), 64, 2, 2, 2).expect("two nodes");
         #[expect(clippy::disallowed_methods, reason = "a driver has a clock")]
         let started = Instant::now();
         let now = Now { instant: started, wall_ms: START_MS };
@@ -76,18 +78,17 @@ impl Pair {
             }
             let options = LocalOptions { store, hints };
             let dir = folder.path().join(id(side).as_str());
-            let files = Arc::new(RealFs);
-            let opened = Local::open(files, &dir, id(side), &ring, &options, START_MS, || {});
-            let (node, local) = opened.expect("a new folder").start(
-                ring.clone(),
-                NodeOptions {
-                    anti_entropy_interval: (side == 0).then_some(INTERVAL),
-                    anti_entropy_max_per_tick: 1_024,
-                    ..NodeOptions::default()
-                },
-                now,
-            );
-            Side { node, local }
+            let process = Process::new(Instance::new(1), None);
+            let config = StartConfig::new(id(side), layout.clone(), process, options);
+            let started = quorate_local::start(Arc::new(RealFs), &dir, config, || now, || {});
+            let data_dir = started.expect("a new folder").data_dir;
+
+            // A node with a fixed ring sends no messages about layouts, which would count as costs.
+            let writer = Writer { node: id(side), incarnation: START_MS };
+            let mut config = NodeConfig::new(writer, layout.ring());
+            config.options.anti_entropy_interval = (side == 0).then_some(INTERVAL);
+            config.options.anti_entropy_max_per_tick = 1_024;
+            Side { node: Node::start(config, now), data_dir }
         });
         let (passed, in_flight, cost) = (Duration::ZERO, VecDeque::new(), Cost::default());
         let mut pair = Self { sides, _folder: folder, started, passed, in_flight, cost };
@@ -95,7 +96,7 @@ impl Pair {
             pair.fill(side, 0..keys, 0);
         }
         for side in 0..2 {
-            pair.report(side, Event::Connected { peer: id(1 - side), incarnation: START_MS });
+            pair.report(side, Input::Connected { peer: id(1 - side), incarnation: START_MS });
         }
         pair.run();
         pair
@@ -103,20 +104,20 @@ impl Pair {
 
     /// Puts records of this time into one store, behind its node's back.
     pub(crate) fn fill(&self, side: usize, keys: impl IntoIterator<Item = u64>, time_ms: u64) {
-        let local = &self.sides[side].local;
+        let store = self.sides[side].data_dir.store();
         let mut done = Vec::new();
         let mut count = 0;
         for number in keys {
-            local.store.apply(1, key(number), record(time_ms)).expect("there is room");
+            store.apply(1, key(number), record(time_ms)).expect("there is room");
             count += 1;
             if count % GATHERED == 0 {
-                local.store.turn(self.passed);
-                local.store.take_completions(&mut done);
+                store.turn(self.passed);
+                store.take_completions(&mut done);
                 done.clear();
             }
         }
-        local.store.turn(self.passed);
-        local.store.take_completions(&mut done);
+        store.turn(self.passed);
+        store.take_completions(&mut done);
     }
 
     /// Lets the exchange take place that is due next, and says what it cost. Only the first side
@@ -128,7 +129,7 @@ impl Pair {
         while ended(self) == before {
             self.passed += INTERVAL;
             self.cost = Cost::default();
-            self.report(0, Event::Woken);
+            self.report(0, Input::Woken);
             self.run();
         }
         self.cost
@@ -141,45 +142,47 @@ impl Pair {
 
     /// Whether both stores hold the same.
     pub(crate) fn is_equal(&self) -> bool {
-        let [one, other] = self.sides.each_ref().map(|side| side.local.store.digest(0..=u64::MAX));
+        let [one, other] =
+            self.sides.each_ref().map(|side| side.data_dir.store().digest(0..=u64::MAX));
         one == other
     }
 
     fn run(&mut self) {
-        while let Some((side, event)) = self.in_flight.pop_front() {
-            self.report(side, event);
+        while let Some((side, input)) = self.in_flight.pop_front() {
+            self.report(side, input);
         }
     }
 
-    fn report(&mut self, to: usize, event: Event) {
+    fn report(&mut self, to: usize, input: Input) {
         let wall_ms = START_MS + u64::try_from(self.passed.as_millis()).expect("a short test");
         let now = Now { instant: self.started + self.passed, wall_ms };
         #[expect(clippy::disallowed_methods, reason = "a driver has a clock")]
         let began = Instant::now();
-        let Side { node, local } = &mut self.sides[to];
-        node.handle(event, now);
+        let Side { node, data_dir } = &mut self.sides[to];
+        node.handle_input(input, now);
         loop {
-            let Some(action) = node.poll_action() else {
-                local.store.turn(self.passed);
-                local.hints.turn(self.passed);
-                let replies = local.take_replies();
-                if replies.is_empty() {
+            let Some(output) = node.poll_output() else {
+                data_dir.store().turn(self.passed);
+                data_dir.hints().turn(self.passed);
+                let results: Vec<_> = data_dir.completions().collect();
+                if results.is_empty() {
                     break;
                 }
-                for (id, reply) in replies {
-                    node.handle(Event::Store { id, reply }, now);
+                for (id, result) in results {
+                    node.handle_input(Input::Stored { id, result }, now);
                 }
                 continue;
             };
-            match action {
-                Action::Send { message, .. } | Action::Respond { message, .. } => {
+            match output {
+                Output::Send { envelope, .. } | Output::Respond { envelope, .. } => {
+                    let message = envelope.message;
                     self.cost.count(&message);
-                    let event = Event::Received { from: id(to), via: 1, message };
-                    self.in_flight.push_back((1 - to, event));
+                    let input = Input::Received { from: id(to), via: 1, epoch: 0, message };
+                    self.in_flight.push_back((1 - to, input));
                 }
-                Action::Store { id, request } => {
-                    if let Some(reply) = local.submit(id, request) {
-                        node.handle(Event::Store { id, reply }, now);
+                Output::Store { id, op } => {
+                    if let Some(result) = data_dir.execute(id, op) {
+                        node.handle_input(Input::Stored { id, result }, now);
                     }
                 }
                 other => panic!("nothing asked for {other:?}"),
@@ -190,21 +193,27 @@ impl Pair {
 }
 
 impl Cost {
-    fn count(&mut self, message: &Message) {
+    fn count(&mut self, message: &PeerMessage) {
         let mut bytes = Vec::new();
-        encode_frame(message, Protocol::NEWEST, &mut bytes).expect("it fits in a frame");
+        encode_peer_frame(message, &mut bytes).expect("it fits in a frame");
         match message {
-            Message::Request { body: Request::Meet { .. }, .. }
-            | Message::Response { body: Response::Met { .. }, .. } => {}
-            Message::Request { body: Request::Fetch { .. } | Request::Merge { .. }, .. }
-            | Message::Response { body: Response::Fetched(_) | Response::Merged(_), .. } => {
+            PeerMessage::Request { body: PeerRequest::Status { .. }, .. }
+            | PeerMessage::Response { body: PeerResponse::Status { .. }, .. } => {}
+            PeerMessage::Request {
+                body: PeerRequest::Fetch { .. } | PeerRequest::Merge { .. },
+                ..
+            }
+            | PeerMessage::Response {
+                body: PeerResponse::Fetched(_) | PeerResponse::Merged(_),
+                ..
+            } => {
                 self.record_bytes += bytes.len();
             }
-            Message::Request { .. } => {
+            PeerMessage::Request { .. } => {
                 self.metadata_bytes += bytes.len();
                 self.round_trips += 1;
             }
-            Message::Response { .. } => self.metadata_bytes += bytes.len(),
+            PeerMessage::Response { .. } => self.metadata_bytes += bytes.len(),
         }
     }
 }

@@ -4,7 +4,6 @@
 
 #[cfg(feature = "planted-bugs")]
 mod bugs;
-mod compat;
 mod contention;
 mod coverage;
 mod deltas;

@@ -92,14 +92,6 @@ pub struct WrittenFrame {
     pub bytes: u32,
 }
 
-/// The former name of [`LogAddress`].
-#[deprecated(note = "use `LogAddress`")]
-pub type Place = LogAddress;
-
-/// The former name of [`WrittenFrame`].
-#[deprecated(note = "use `WrittenFrame`")]
-pub type Written = WrittenFrame;
-
 /// The outcome of writing a batch of queued frames to the log. A batch consists of consecutive
 /// submissions, whose frames are listed in the order in which they were submitted.
 #[derive(Clone, Debug)]

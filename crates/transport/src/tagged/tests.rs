@@ -177,9 +177,6 @@ fn the_messages_of_prefix_watches_have_fixed_bytes() {
 
     page.records.push(KeyListEntry::new(Key::new("cat").unwrap(), version(9), None, None));
     for message in [request, response(page)] {
-        #[expect(deprecated, reason = "the former API must not fail on later messages")]
-        let former = crate::decode_extension(&encoded(&message));
-        assert!(matches!(former, Some(Ok(_))));
         assert_eq!(decode(&encoded(&message)), Some(Ok(message)));
     }
 }

@@ -6,8 +6,8 @@ use bytes::BytesMut;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use quorate_transport::{
-    AcceptError, Acceptor, DialError, HandshakeError, Identity, Protocol, StreamEnd, StreamOptions,
-    Trust, dial, encode_frame,
+    AcceptError, Acceptor, DialError, HandshakeError, Identity, StreamEnd, StreamOptions, Trust,
+    dial, encode_peer_frame,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex},
@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{
     handshake::{UPGRADE, answer_to, request},
-    listener::{Listener, id, identity, ping, pong, soon},
+    listener::{Listener, id, identity, messages_of, ping, pong, soon},
     secrets::{A, B, knows},
 };
 
@@ -225,12 +225,12 @@ async fn recorded(listener: &mut Listener) -> (String, Vec<u8>) {
     let n1 = identity("n1");
     let dialled = soon(dial(addr, id("n2"), &n1, &knows(A), StreamOptions::default())).await;
     let dialled = dialled.unwrap();
-    (1..=2).for_each(|id| dialled.outbox().try_send(&ping(id)).unwrap());
+    (1..=2).for_each(|id| dialled.outbox().send(&ping(id).into()).unwrap());
     dialled.outbox().close();
-    soon(dialled.run(|_| {})).await;
+    soon(dialled.serve(|_| {})).await;
     let (head, sent, _n2) = soon(tapped).await.unwrap();
     let mut got = Vec::new();
-    soon(listener.stream().await.run(|messages| got.extend(messages))).await;
+    soon(listener.stream().await.serve(|incoming| got.extend(messages_of(incoming)))).await;
     assert_eq!(got, [ping(1), ping(2)]);
     (head, sent)
 }
@@ -250,7 +250,7 @@ async fn frames_without_a_proof_are_no_messages() {
     let mut listener = Listener::trusting(knows(A)).await;
     let (mut socket, _) = answer_to(listener.addr, &asks_for_a_proof()).await;
     let mut frames = Vec::new();
-    (0..8).for_each(|id| encode_frame(&pong(id), Protocol::NEWEST, &mut frames).unwrap());
+    (0..8).for_each(|id| encode_peer_frame(&pong(id), &mut frames).unwrap());
     socket.write_all(&frames).await.unwrap();
     let failure = listener.failure().await;
     assert!(matches!(failure, AcceptError::WrongProof), "{failure}");
@@ -283,11 +283,12 @@ async fn ends_after(change: Change) -> (usize, StreamEnd) {
     let n1 = identity("n1");
     let dialled = soon(dial(addr, id("n2"), &n1, &knows(A), StreamOptions::default())).await;
     let dialled = dialled.unwrap();
-    (1..=3).for_each(|id| dialled.outbox().try_send(&ping(id)).unwrap());
+    (1..=3).for_each(|id| dialled.outbox().send(&ping(id).into()).unwrap());
     dialled.outbox().close();
-    soon(dialled.run(|_| {})).await;
+    soon(dialled.serve(|_| {})).await;
     let mut got = 0;
-    let end = soon(listener.stream().await.run(|messages| got += messages.len())).await;
+    let end =
+        soon(listener.stream().await.serve(|incoming| got += messages_of(incoming).len())).await;
     (got, end)
 }
 

@@ -84,7 +84,7 @@ async fn garbage_after_the_upgrade_ends_the_connection_with_a_reason() {
     assert!(answer.starts_with("HTTP/1.1 101 Switching Protocols"), "{answer}");
     assert!(answer.to_lowercase().contains("quorate-protocol: 4-4"), "{answer}");
     socket.write_all(b"GET /health HTTP/1.1\r\n\r\n").await.unwrap();
-    let end = soon(listener.stream().await.run(|messages| panic!("{messages:?}"))).await;
+    let end = soon(listener.stream().await.serve(|incoming| panic!("{incoming:?}"))).await;
     assert!(matches!(end, StreamEnd::BadFrame(_)), "{end}");
     assert!(end.to_string().starts_with("the peer sent garbage: a frame of"), "{end}");
     let mut rest = Vec::new();

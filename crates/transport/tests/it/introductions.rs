@@ -5,10 +5,10 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use quorate_node::{Claim, ClusterId, Facts, Instance, Message, Process};
+use quorate_node::{Claim, ClusterId, Facts, Instance, Process};
 use quorate_record::NodeId;
 use quorate_transport::{
-    Acceptor, Admission, DialError, Introduction, Link, LinkHandler, LinkOptions, StreamEnd,
+    Acceptor, Admission, DialError, Dialer, Incoming, Introduction, Link, PeerHandler, StreamEnd,
     StreamOptions, Trust,
 };
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
@@ -37,14 +37,18 @@ struct N1 {
     refuses: AtomicBool,
 }
 
-impl LinkHandler for N1 {
+impl PeerHandler for N1 {
     fn connected(&self, _peer: NodeId, _incarnation: u64) {
         let _ = self.events.send(Event::Connected);
     }
 
     fn lost(&self, _peer: NodeId, _reason: &StreamEnd) {}
 
-    fn messages(&self, _peer: NodeId, _messages: Vec<Message>) {}
+    fn received(&self, _peer: NodeId, incoming: Incoming) {
+        if let Incoming::Facts(facts) = incoming {
+            let _ = self.events.send(Event::Facts(facts));
+        }
+    }
 
     fn unreachable(&self, _peer: NodeId, reason: &DialError) {
         let _ = self.events.send(Event::Unreachable(reason.to_string()));
@@ -59,10 +63,6 @@ impl LinkHandler for N1 {
         let refuses = self.refuses.load(Ordering::Relaxed);
         let first = Process::new(Instance::new(77), None);
         Box::pin(std::future::ready(if refuses { Err(first) } else { Ok(()) }))
-    }
-
-    fn facts(&self, _peer: NodeId, facts: Facts) {
-        let _ = self.events.send(Event::Facts(facts));
     }
 }
 
@@ -83,8 +83,7 @@ async fn pair(
     let n2 = Listener::introducing(acceptor, n2).await;
     let (sender, events) = mpsc::unbounded_channel();
     let handler = Arc::new(N1 { events: sender, own: n1, refuses: refuses.into() });
-    let options = LinkOptions::default();
-    let link = Link::start(id("n2"), n2.addr, identity("n1"), trust, handler, options);
+    let link = Dialer::new(identity("n1"), trust, handler).link(id("n2"), n2.addr.into());
     Pair { n2, _link: link, events }
 }
 
@@ -111,9 +110,9 @@ async fn a_connection_begins_when_both_processes_have_accepted_each_other() {
         let process = Process::new(Instance::new(2), Some(pair.n2.addr));
         assert_eq!(pair.next().await, Event::Admitted(process));
         accepted.outbox().try_send_facts(&facts(1)).unwrap();
-        accepted.outbox().try_send(&ping(1)).unwrap();
+        accepted.outbox().send(&ping(1).into()).unwrap();
         accepted.outbox().try_send_facts(&facts(2)).unwrap();
-        tokio::spawn(accepted.run(|_| {}));
+        tokio::spawn(accepted.serve(|_| {}));
         assert_eq!(pair.next().await, Event::Facts(facts(1)));
         assert_eq!(pair.next().await, Event::Connected);
         assert_eq!(pair.next().await, Event::Facts(facts(2)));
@@ -130,7 +129,7 @@ async fn a_refused_process_is_told_of_the_other_one() {
     refusal.rival = Some(Process::new(Instance::new(9), addr));
     accepted.outbox().try_send_facts(&refusal).unwrap();
     accepted.outbox().close();
-    accepted.run(|_| {}).await;
+    accepted.serve(|_| {}).await;
     assert!(matches!(pair.next().await, Event::Admitted(_)));
     assert_eq!(pair.next().await, Event::Facts(refusal));
     let Event::Unreachable(reason) = pair.next().await else { panic!() };
@@ -143,7 +142,7 @@ async fn a_node_does_not_use_a_connection_to_a_process_that_it_refuses() {
     let mut pair = pair(n1, n2, Trust::Loopback, true).await;
     let accepted = pair.n2.stream().await;
     accepted.outbox().try_send_facts(&facts(1)).unwrap();
-    tokio::spawn(accepted.run(|_| {}));
+    tokio::spawn(accepted.serve(|_| {}));
     assert!(matches!(pair.next().await, Event::Admitted(_)));
     assert_eq!(pair.next().await, Event::Facts(facts(1)));
     let Event::Unreachable(reason) = pair.next().await else { panic!() };

@@ -1,29 +1,29 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use quorate_node::Message;
+use quorate_node::PeerMessage;
 use quorate_record::NodeId;
 use quorate_transport::{
-    Acceptor, DialError, Identity, Link, LinkHandler, LinkOptions, PeerLinks, SendError, StreamEnd,
-    StreamOptions, Trust,
+    Acceptor, DialError, Dialer, Identity, Incoming, Link, PeerHandler, PeerLinks, SendError,
+    StreamEnd, StreamOptions, Trust,
 };
 use tokio::{
     net::TcpListener,
     sync::mpsc::{self, UnboundedReceiver, UnboundedSender},
 };
 
-use crate::listener::{Listener, id, identity, ping, pong, soon};
+use crate::listener::{Listener, id, identity, messages_of, ping, pong, soon};
 
 #[derive(Debug, PartialEq)]
 enum Event {
     Connected { peer: NodeId, incarnation: u64 },
     Lost { peer: NodeId, reason: String },
-    Messages { peer: NodeId, messages: Vec<Message> },
+    Messages { peer: NodeId, messages: Vec<PeerMessage> },
     Unreachable { peer: NodeId, reason: String },
 }
 
 struct Report(UnboundedSender<Event>);
 
-impl LinkHandler for Report {
+impl PeerHandler for Report {
     fn connected(&self, peer: NodeId, incarnation: u64) {
         self.0.send(Event::Connected { peer, incarnation }).unwrap();
     }
@@ -32,7 +32,8 @@ impl LinkHandler for Report {
         self.0.send(Event::Lost { peer, reason: reason.to_string() }).unwrap();
     }
 
-    fn messages(&self, peer: NodeId, messages: Vec<Message>) {
+    fn received(&self, peer: NodeId, incoming: Incoming) {
+        let messages = messages_of(incoming);
         self.0.send(Event::Messages { peer, messages }).unwrap();
     }
 
@@ -41,24 +42,14 @@ impl LinkHandler for Report {
     }
 }
 
-fn report() -> (Arc<dyn LinkHandler>, UnboundedReceiver<Event>) {
+fn dialer() -> (Dialer, UnboundedReceiver<Event>) {
     let (sender, events) = mpsc::unbounded_channel();
-    (Arc::new(Report(sender)), events)
+    (Dialer::new(identity("n1"), Trust::default(), Arc::new(Report(sender))), events)
 }
 
 fn link_to(addr: SocketAddr) -> (Link, UnboundedReceiver<Event>) {
-    let (handler, events) = report();
-    (
-        Link::start(
-            id("n2"),
-            addr,
-            identity("n1"),
-            Trust::default(),
-            handler,
-            LinkOptions::default(),
-        ),
-        events,
-    )
+    let (dialer, events) = dialer();
+    (dialer.link(id("n2"), addr.into()), events)
 }
 
 async fn next(events: &mut UnboundedReceiver<Event>) -> Event {
@@ -75,12 +66,12 @@ async fn a_peer_that_dies_is_lost_at_once_and_connected_to_again() {
     let (link, mut events) = link_to(listener.addr);
     for _ in 0..3 {
         assert_eq!(next(&mut events).await, connected("n2"));
-        link.try_send(&ping(1)).unwrap();
+        link.send(&ping(1).into()).unwrap();
         let dies = listener.stream().await;
         drop(dies);
         let Event::Lost { peer, reason } = next(&mut events).await else { panic!() };
         assert_eq!(peer, id("n2"));
-        assert_eq!(link.try_send(&ping(2)), Err(SendError::NotConnected));
+        assert_eq!(link.send(&ping(2).into()), Err(SendError::NotConnected));
         assert_eq!(link.last_error(), Some(reason));
         assert!(!link.is_other_cluster());
     }
@@ -94,10 +85,11 @@ async fn a_request_without_an_answer_is_not_repeated_on_the_next_connection() {
     let (link, mut events) = link_to(listener.addr);
     for number in 0..3 {
         assert_eq!(next(&mut events).await, connected("n2"));
-        link.try_send(&ping(number)).unwrap();
+        link.send(&ping(number).into()).unwrap();
         let (asked, mut requests) = mpsc::unbounded_channel();
         let stream = listener.stream().await;
-        let serving = tokio::spawn(stream.run(move |messages| asked.send(messages).unwrap()));
+        let serving =
+            tokio::spawn(stream.serve(move |incoming| asked.send(messages_of(incoming)).unwrap()));
         assert_eq!(soon(requests.recv()).await, Some(vec![ping(number)]));
         serving.abort();
         assert!(matches!(next(&mut events).await, Event::Lost { .. }));
@@ -109,13 +101,13 @@ async fn answers_reach_the_handler() {
     let mut listener = Listener::of_n2(StreamOptions::default()).await;
     let (link, mut events) = link_to(listener.addr);
     assert_eq!(next(&mut events).await, connected("n2"));
-    link.try_send(&ping(7)).unwrap();
+    link.send(&ping(7).into()).unwrap();
     let stream = listener.stream().await;
     let outbox = stream.outbox();
     let (asked, mut requests) = mpsc::unbounded_channel();
-    tokio::spawn(stream.run(move |messages| asked.send(messages).unwrap()));
+    tokio::spawn(stream.serve(move |incoming| asked.send(messages_of(incoming)).unwrap()));
     assert_eq!(soon(requests.recv()).await, Some(vec![ping(7)]));
-    outbox.try_send(&pong(7)).unwrap();
+    outbox.send(&pong(7).into()).unwrap();
     let answer = Event::Messages { peer: id("n2"), messages: vec![pong(7)] };
     assert_eq!(next(&mut events).await, answer);
 }
@@ -126,7 +118,7 @@ async fn a_peer_that_is_not_there_fails_sends_at_once_until_it_comes() {
     let addr = free.local_addr().unwrap();
     drop(free);
     let (link, mut events) = link_to(addr);
-    assert_eq!(link.try_send(&ping(1)), Err(SendError::NotConnected));
+    assert_eq!(link.send(&ping(1).into()), Err(SendError::NotConnected));
     let Event::Unreachable { peer, reason } = next(&mut events).await else { panic!() };
     assert_eq!(peer, id("n2"));
     assert!(reason.starts_with("cannot connect to 127.0.0.1:"), "{reason}");
@@ -139,11 +131,9 @@ async fn a_link_dials_early_when_its_peer_is_known_to_be_up() {
     let other = Identity { fingerprint: 8, ..identity("n2") };
     let acceptor = Acceptor::new(other, [id("n1")], Trust::default(), StreamOptions::default());
     let listener = Listener::start(acceptor).await;
-    let (handler, mut events) = report();
-    let options =
-        LinkOptions { longest_wait: Duration::from_secs(3_600), ..LinkOptions::default() };
-    let link =
-        Link::start(id("n2"), listener.addr, identity("n1"), Trust::default(), handler, options);
+    let (mut dialer, mut events) = dialer();
+    dialer.options.longest_wait = Duration::from_secs(3_600);
+    let link = dialer.link(id("n2"), listener.addr.into());
     for _ in 0..16 {
         assert!(matches!(next(&mut events).await, Event::Unreachable { .. }));
         link.note_peer_is_up();
@@ -171,7 +161,7 @@ async fn a_stopped_link_ends_its_connection_and_says_nothing_more() {
     assert_eq!(next(&mut events).await, connected("n2"));
     let stream = listener.stream().await;
     soon(link.stop()).await;
-    let end = soon(stream.run(|_| {})).await;
+    let end = soon(stream.serve(|_| {})).await;
     assert!(matches!(end, StreamEnd::ClosedByPeer), "{end}");
     assert_eq!(soon(events.recv()).await, None);
 }
@@ -182,20 +172,14 @@ async fn each_peer_has_its_own_link() {
     let acceptor =
         Acceptor::new(identity("n3"), [id("n1")], Trust::default(), StreamOptions::default());
     let n3 = Listener::start(acceptor).await;
-    let (handler, mut events) = report();
+    let (dialer, mut events) = dialer();
     let peers = [(id("n2"), n2.addr), (id("n3"), n3.addr)];
-    let links = PeerLinks::start(
-        peers,
-        identity("n1"),
-        &Trust::default(),
-        &handler,
-        LinkOptions::default(),
-    );
+    let links = PeerLinks::from_iter(peers.map(|(peer, addr)| dialer.link(peer, addr.into())));
     let mut up = [next(&mut events).await, next(&mut events).await];
     up.sort_by_key(|event| format!("{event:?}"));
     assert_eq!(up, [connected("n2"), connected("n3")]);
-    assert_eq!(links.try_send(id("n4"), &ping(1)), Err(SendError::NotConnected));
-    links.try_send(id("n2"), &ping(1)).unwrap();
+    assert!(links.get(id("n4")).is_none());
+    links.get(id("n2")).unwrap().send(&ping(1).into()).unwrap();
     drop(n2.stream().await);
     assert!(matches!(next(&mut events).await, Event::Lost { peer, .. } if peer == id("n2")));
     assert!(links.get(id("n3")).unwrap().is_connected());

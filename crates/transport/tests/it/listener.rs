@@ -4,10 +4,10 @@ use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
-use quorate_node::{Message, Request, Response};
+use quorate_node::{PeerMessage, PeerRequest, PeerResponse, WireFormat};
 use quorate_record::NodeId;
 use quorate_transport::{
-    AcceptError, Acceptor, Identity, Introduction, Protocol, Stream, StreamOptions, Trust,
+    AcceptError, Acceptor, Identity, Incoming, Introduction, Protocol, Stream, StreamOptions, Trust,
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -112,13 +112,24 @@ pub(crate) fn identity(node: &str) -> Identity {
     Identity { node: id(node), incarnation: 0x5f0c_21aa, fingerprint: 7, newest: Protocol::NEWEST }
 }
 
-pub(crate) fn ping(id: u64) -> Message {
+pub(crate) fn ping(id: u64) -> PeerMessage {
     let time_left = Duration::from_secs(1);
-    Message::Request { id, time_left, body: Request::Ping { wall_ms: 0 } }
+    PeerMessage::Request { id, time_left, body: PeerRequest::Ping { wall_ms: 0 } }
 }
 
-pub(crate) fn pong(id: u64) -> Message {
-    Message::Response { id, notes: 0, body: Response::Pong { wall_ms: 0 } }
+pub(crate) fn pong(id: u64) -> PeerMessage {
+    response(id, PeerResponse::Pong { wall_ms: 0 })
+}
+
+pub(crate) fn response(id: u64, body: PeerResponse) -> PeerMessage {
+    PeerMessage::Response { id, fence: 0, format: WireFormat::Base, body }
+}
+
+pub(crate) fn messages_of(incoming: Incoming) -> Vec<PeerMessage> {
+    match incoming {
+        Incoming::Messages { messages, .. } => messages,
+        other => panic!("expected messages, got {other:?}"),
+    }
 }
 
 /// Fails the test if what it waits for does not come.

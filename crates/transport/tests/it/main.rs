@@ -1,6 +1,5 @@
 //! Streams between real sockets on this machine.
 
-#![expect(deprecated, reason = "these tests cover the adapters in compat/ too")]
 #![expect(clippy::unwrap_used, reason = "a test that fails panics")]
 
 mod attacks;

@@ -6,10 +6,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use quorate_node::Message;
 use quorate_record::NodeId;
 use quorate_transport::{
-    Address, DialError, LinkHandler, LinkOptions, PeerLinks, Resolver, Resolving, StreamEnd,
+    Address, DialError, Dialer, Incoming, Link, PeerHandler, Resolver, Resolving, StreamEnd,
     StreamOptions, Trust,
 };
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
@@ -46,7 +45,7 @@ enum Event {
 
 struct Report(UnboundedSender<Event>);
 
-impl LinkHandler for Report {
+impl PeerHandler for Report {
     fn connected(&self, _: NodeId, _: u64) {
         self.0.send(Event::Connected).unwrap();
     }
@@ -55,7 +54,7 @@ impl LinkHandler for Report {
         self.0.send(Event::Lost).unwrap();
     }
 
-    fn messages(&self, _: NodeId, _: Vec<Message>) {}
+    fn received(&self, _: NodeId, _: Incoming) {}
 
     fn unreachable(&self, _: NodeId, _: &DialError) {
         self.0.send(Event::Unreachable).unwrap();
@@ -66,14 +65,11 @@ impl LinkHandler for Report {
     }
 }
 
-fn link_to_db2(names: &Arc<Names>) -> (PeerLinks, UnboundedReceiver<Event>) {
+fn link_to_db2(names: &Arc<Names>) -> (Link, UnboundedReceiver<Event>) {
     let (sender, events) = mpsc::unbounded_channel();
-    let (handler, resolver): (Arc<dyn LinkHandler>, Arc<dyn Resolver>) =
-        (Arc::new(Report(sender)), names.clone());
-    let peers = [(id("n2"), "db2:9001".parse::<Address>().unwrap())];
-    let options = LinkOptions::default();
-    let trust = Trust::default();
-    (PeerLinks::resolving(peers, identity("n1"), &trust, &handler, options, &resolver), events)
+    let mut dialer = Dialer::new(identity("n1"), Trust::default(), Arc::new(Report(sender)));
+    dialer.resolver = names.clone();
+    (dialer.link(id("n2"), "db2:9001".parse::<Address>().unwrap()), events)
 }
 
 /// The next event that is not one of `expected`, which may come any number of times.
@@ -89,7 +85,7 @@ async fn after(events: &mut UnboundedReceiver<Event>, expected: &Event) -> Event
 #[tokio::test]
 async fn a_peer_that_has_moved_is_found_by_its_name() {
     let names = Arc::new(Names::default());
-    let (_links, mut events) = link_to_db2(&names);
+    let (_link, mut events) = link_to_db2(&names);
     for _ in 0..3 {
         let mut listener = Listener::of_n2(StreamOptions::default()).await;
         names.set(&[listener.addr]);
@@ -105,10 +101,9 @@ async fn a_peer_that_has_moved_is_found_by_its_name() {
 
 #[tokio::test]
 async fn a_name_without_an_address_is_a_peer_that_is_down() {
-    let (links, mut events) = link_to_db2(&Arc::new(Names::default()));
+    let (link, mut events) = link_to_db2(&Arc::new(Names::default()));
     let unresolved = Event::Unresolved("no such name".into());
     assert_eq!(soon(events.recv()).await, Some(unresolved));
-    let link = links.get(id("n2")).unwrap();
     assert_eq!(link.last_error().unwrap(), "db2:9001 has no address: no such name");
     assert!(!link.is_connected());
 }
@@ -122,6 +117,6 @@ async fn each_address_of_a_name_is_tried() {
     let listener = Listener::of_n2(StreamOptions::default()).await;
     let names = Arc::new(Names::default());
     names.set(&[closed, listener.addr]);
-    let (_links, mut events) = link_to_db2(&names);
+    let (_link, mut events) = link_to_db2(&names);
     assert_eq!(soon(events.recv()).await, Some(Event::Connected));
 }

@@ -1,10 +1,10 @@
 //! Peers that share a secret.
 
-use quorate_node::Message;
+use quorate_node::PeerMessage;
 use quorate_transport::{Secrets, Stream, StreamEnd, StreamOptions, Trust, dial};
 
 use crate::{
-    listener::{Listener, id, identity, ping, pong, soon},
+    listener::{Listener, id, identity, messages_of, ping, pong, soon},
     streams::ten_thousand_go_both_ways_in_order,
 };
 
@@ -26,14 +26,14 @@ async fn connects(dialer: &Trust, acceptor: Trust) -> bool {
     soon(dialled).await.is_ok()
 }
 
-pub(crate) async fn talk(here: Stream, there: Stream) -> [(Vec<Message>, StreamEnd); 2] {
-    let run = async |stream: Stream, says: Message| {
+pub(crate) async fn talk(here: Stream, there: Stream) -> [(Vec<PeerMessage>, StreamEnd); 2] {
+    let run = async |stream: Stream, says: PeerMessage| {
         let outbox = stream.outbox();
-        outbox.try_send(&says).unwrap();
+        outbox.send(&says.into()).unwrap();
         let mut got = Vec::new();
         let end = stream
-            .run(|messages| {
-                got.extend(messages);
+            .serve(|incoming| {
+                got.extend(messages_of(incoming));
                 outbox.close();
             })
             .await;
@@ -85,12 +85,12 @@ async fn a_stream_closed_on_purpose_ends_with_a_farewell_and_a_cut_one_without()
     };
     let (closes, here) = (dialled(listener.addr).await, listener.stream().await);
     closes.outbox().close();
-    let (end, _) = soon(async { tokio::join!(here.run(|_| {}), closes.run(|_| {})) }).await;
+    let (end, _) = soon(async { tokio::join!(here.serve(|_| {}), closes.serve(|_| {})) }).await;
     assert!(matches!(end, StreamEnd::ClosedByPeer), "{end}");
 
     let (dies, here) = (dialled(listener.addr).await, listener.stream().await);
     drop(dies);
-    let end = soon(here.run(|_| {})).await;
+    let end = soon(here.serve(|_| {})).await;
     assert!(matches!(end, StreamEnd::NoFarewell), "{end}");
 }
 

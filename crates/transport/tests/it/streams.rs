@@ -1,11 +1,11 @@
 use std::time::Duration;
 
-use quorate_node::{Message, Response};
+use quorate_node::{PeerMessage, PeerResponse};
 use quorate_record::{Record, Timestamp, Version, Writer};
 use quorate_transport::{Acceptor, SendError, Stream, StreamEnd, StreamOptions, Trust, dial};
 use tokio::{io::BufStream, sync::mpsc};
 
-use crate::listener::{Listener, id, identity, ping, pong, soon};
+use crate::listener::{Listener, id, identity, messages_of, ping, pong, response, soon};
 
 async fn pair(listener: &mut Listener, trust: &Trust, options: StreamOptions) -> (Stream, Stream) {
     let dialled =
@@ -16,14 +16,14 @@ async fn pair(listener: &mut Listener, trust: &Trust, options: StreamOptions) ->
 /// Asks `count` questions, answers those of the other side, and reports the ids of the answers.
 async fn converse(stream: Stream, count: u64, answered: mpsc::UnboundedSender<Vec<u64>>) {
     let outbox = stream.outbox();
-    (0..count).for_each(|id| outbox.try_send(&ping(id)).unwrap());
+    (0..count).for_each(|id| outbox.send(&ping(id).into()).unwrap());
     let mut answers = Vec::new();
     let end = stream
-        .run(|messages| {
-            for message in messages {
+        .serve(|incoming| {
+            for message in messages_of(incoming) {
                 match message {
-                    Message::Request { id, .. } => outbox.try_send(&pong(id)).unwrap(),
-                    Message::Response { id, .. } => answers.push(id),
+                    PeerMessage::Request { id, .. } => outbox.send(&pong(id).into()).unwrap(),
+                    PeerMessage::Response { id, .. } => answers.push(id),
                 }
             }
             if answers.len() as u64 == count {
@@ -63,11 +63,10 @@ async fn a_socket_inside_of_something_that_buffers_serves_as_well() {
     ten_thousand_go_both_ways_in_order(listener, Trust::default()).await;
 }
 
-fn large(value_bytes: usize) -> Message {
+fn large(value_bytes: usize) -> PeerMessage {
     let writer = Writer { node: id("n1"), incarnation: 1 };
     let version = Version { timestamp: Timestamp::ZERO, writer };
-    let body = Response::Found(Some(Record::live(version, vec![7; value_bytes])));
-    Message::Response { id: 1, notes: 0, body }
+    response(1, PeerResponse::Found(Some(Record::live(version, vec![7; value_bytes]))))
 }
 
 #[tokio::test]
@@ -76,13 +75,14 @@ async fn the_largest_value_passes() {
     let (here, there) = pair(&mut listener, &Trust::default(), StreamOptions::default()).await;
     let message = large(8 * 1024 * 1024);
     let outbox = here.outbox();
-    outbox.try_send(&message).unwrap();
-    outbox.try_send(&pong(2)).unwrap();
+    outbox.send(&message.clone().into()).unwrap();
+    outbox.send(&pong(2).into()).unwrap();
     outbox.close();
     let mut got = Vec::new();
-    let (sent, received) =
-        soon(async { tokio::join!(here.run(|_| {}), there.run(|messages| got.extend(messages))) })
-            .await;
+    let (sent, received) = soon(async {
+        tokio::join!(here.serve(|_| {}), there.serve(|incoming| got.extend(messages_of(incoming))))
+    })
+    .await;
     assert!(matches!(sent, StreamEnd::ClosedHere), "{sent}");
     assert!(matches!(received, StreamEnd::ClosedByPeer), "{received}");
     assert!(got == [message, pong(2)]);
@@ -98,11 +98,11 @@ async fn a_peer_that_reads_nothing_fills_the_outbox_and_is_given_up_on() {
     let mut listener = Listener::of_n2(StreamOptions::default()).await;
     let (here, _stalled) = pair(&mut listener, &Trust::default(), options).await;
     let outbox = here.outbox();
-    let running = tokio::spawn(here.run(|_| {}));
-    let message = large(16 * 1024);
+    let running = tokio::spawn(here.serve(|_| {}));
+    let envelope = large(16 * 1024).into();
     let full = soon(async {
         loop {
-            match outbox.try_send(&message) {
+            match outbox.send(&envelope) {
                 Ok(()) => tokio::task::yield_now().await,
                 Err(error) => return error,
             }
@@ -113,5 +113,5 @@ async fn a_peer_that_reads_nothing_fills_the_outbox_and_is_given_up_on() {
     assert!(outbox.queued_bytes() <= 64 * 1024);
     let end = soon(running).await.unwrap();
     assert!(matches!(end, StreamEnd::Stalled { .. }), "{end}");
-    assert_eq!(outbox.try_send(&message), Err(SendError::Closed));
+    assert_eq!(outbox.send(&envelope), Err(SendError::Closed));
 }

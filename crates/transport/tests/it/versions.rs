@@ -1,11 +1,11 @@
 //! Peers of other versions of the protocol, as while a cluster is upgraded.
 
-use quorate_transport::{Protocol, StreamOptions, encode_frame};
+use quorate_transport::{Protocol, StreamOptions, encode_peer_frame};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{
     handshake::{UPGRADE, answer_to, request},
-    listener::{Listener, ping, soon},
+    listener::{Listener, messages_of, ping, soon},
 };
 
 /// What n1 says if it speaks these versions.
@@ -27,11 +27,11 @@ async fn the_program_before_and_the_next_one_talk_in_the_newest_common_version()
         let stream = listener.stream().await;
         assert_eq!(stream.peer().protocol, Protocol::V4);
         let mut frame = Vec::new();
-        encode_frame(&ping(1), Protocol::V4, &mut frame).unwrap();
+        encode_peer_frame(&ping(1), &mut frame).unwrap();
         socket.write_all(&frame).await.unwrap();
         drop(socket);
         let mut got = Vec::new();
-        soon(stream.run(|messages| got.extend(messages))).await;
+        soon(stream.serve(|incoming| got.extend(messages_of(incoming)))).await;
         assert_eq!(got, [ping(1)]);
     }
 }

@@ -41,10 +41,6 @@ pub struct RecoveryStatus {
     pub waiting: Vec<NodeId>,
 }
 
-/// The former name of [`RecoveryStatus`].
-#[deprecated(note = "use `RecoveryStatus`")]
-pub type Recovery = RecoveryStatus;
-
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// The latest status of each peer that has sent one in this incarnation of the node.

@@ -76,9 +76,6 @@ fn decoding_inverts_encoding_and_a_truncated_message_is_an_error() {
         for len in 1..bytes.len() {
             assert!(matches!(decode(&bytes.slice(..len)), Some(Err(_))), "{message:?} {len}");
         }
-        #[expect(deprecated, reason = "the former API must not fail on later messages")]
-        let former = crate::decode_extension(&bytes);
-        assert!(matches!(former, Some(Ok(_))), "{message:?}");
         assert_eq!(decode(&bytes), Some(Ok(message)));
     }
 }
