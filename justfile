@@ -163,7 +163,7 @@ manifests:
 
 # Update the seeds that find the planted bugs
 seeds:
-    found=$(scripts/sim bug-seeds) && echo "$found" | LC_ALL=C sort >crates/sim/bug-seeds.txt
+    found=$(scripts/sim bug-seeds) && echo "$found" | LC_ALL=C sort >crates/internal/sim/bug-seeds.txt
 
 # Compare the instructions per request with their budget (--update: accept them)
 instructions *args:
@@ -171,4 +171,4 @@ instructions *args:
 
 # Update the table of round trips, syncs and peer bytes per request
 costs:
-    table=$(scripts/sim costs) && echo "$table" >crates/sim/costs.txt
+    table=$(scripts/sim costs) && echo "$table" >crates/internal/sim/costs.txt

@@ -118,13 +118,13 @@ expect_doctest() {
 # binaries, up to the name.
 run_examples() {
     local path arguments output
-    for path in crates/*/examples/*.rs; do
+    for path in crates/{,internal/}*/examples/*.rs; do
         arguments=()
         case $path in
         # These need a cluster, and the one at their default addresses may be in use.
-        crates/client/* | crates/load/* | crates/kv/examples/member.rs) continue ;;
+        crates/client/* | crates/internal/load/* | crates/kv/examples/member.rs) continue ;;
         crates/storage/examples/torture_power.rs) continue ;; # needs a disk of its own: scripts/check/torture-power
-        crates/lua/examples/speed.rs) continue ;; # a benchmark, which needs an optimized build
+        crates/internal/lua/examples/speed.rs) continue ;; # a benchmark, which needs an optimized build
         crates/hints/examples/a_million.rs) arguments=(10000) ;;
         esac
         output=$("$1$(basename "$path" .rs)" "${arguments[@]}" 2>&1) || fail "$path: $output"

@@ -92,7 +92,7 @@ fn flip(path: &Path, mut bytes: Vec<u8>, place: fn(usize) -> usize) {
 #[test]
 fn an_archive_of_format_1_is_restored() {
     let cluster = Cluster::of(1).brief_write_grace().start();
-    let archive = root().join("crates/transfer/tests/golden/archive-1");
+    let archive = root().join("crates/internal/transfer/tests/golden/archive-1");
     let finished = run(&cluster, &["import", "--as-of", "latest", archive.to_str().unwrap()]);
     assert_eq!(finished.code, Some(0), "{finished:?}");
     assert_eq!(exported(&cluster), ["alice=90", "bob=10", "kept=1"]);

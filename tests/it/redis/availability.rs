@@ -111,7 +111,7 @@ fn clients_and_the_shipped_proxies_outwait_the_default_deadline() {
     assert!(deadline < Duration::from_secs(5), "redis-py and go-redis resend after 5 s");
     let proxies = [
         include_str!("../../../deploy/haproxy-redis.cfg"),
-        include_str!("../../../crates/cli/src/init/files/haproxy.cfg"),
+        include_str!("../../../crates/internal/cli/src/init/files/haproxy.cfg"),
     ];
     let cutting =
         proxies.iter().flat_map(|it| it.lines()).filter(|it| it.contains("shutdown-sessions"));

@@ -2,9 +2,9 @@
 //!
 //! The commands on values come from the generator of `quorate-redis`. This test adds those that the listener executes.
 
-#[path = "../../../crates/redis/tests/it/differential/generate.rs"]
+#[path = "../../../crates/internal/redis/tests/it/differential/generate.rs"]
 mod generate;
-#[path = "../../../crates/redis/tests/it/differential/server.rs"]
+#[path = "../../../crates/internal/redis/tests/it/differential/server.rs"]
 mod server;
 
 use std::{
