@@ -165,12 +165,13 @@ impl Idle {
     }
 
     fn facts(&self, known: Option<u64>) -> Facts {
-        let mut facts = Facts::default();
-        facts.number = self.next_id;
-        facts.cluster = Some(CLUSTER);
-        facts.levels = Some(self.levels);
-        facts.known = known;
-        facts
+        Facts {
+            number: self.next_id,
+            cluster: Some(CLUSTER),
+            levels: Some(self.levels),
+            known,
+            ..Facts::default()
+        }
     }
 
     fn plan(&mut self, after: Duration, from: NodeId, facts: Option<Facts>, message: PeerMessage) {

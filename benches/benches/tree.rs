@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput};
-use quorate_tree::internal::{
+use quorate_tree::{
     Collection, End, Flush, FlushAction, FlushId, Hash, List, Page, PageAddress, Reader, Root,
     Sizes, SortedSet, Sweep, TreeId,
 };

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_simulator::{Coverage, RunReport, internal::Tally};
+use quorate_simulator::{Coverage, RunReport, Tally};
 
 use crate::args::RunOptions;
 

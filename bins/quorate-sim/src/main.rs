@@ -89,11 +89,11 @@ fn dispatch(command: Command) -> Result<bool> {
             }))
         }
         Command::Costs => {
-            print!("{}", quorate_simulator::internal::cost_table());
+            print!("{}", quorate_simulator::cost_table());
             Ok(true)
         }
         Command::Scaling => {
-            print!("{}", quorate_simulator::internal::scaling_table());
+            print!("{}", quorate_simulator::scaling_table());
             Ok(true)
         }
         Command::Steady { seeds } => Ok(seeds.filter(|seed| !is_bounded(*seed)).count() == 0),
@@ -115,7 +115,7 @@ fn dispatch(command: Command) -> Result<bool> {
 
 /// Runs steady traffic, and prints the known exceptions and the violations. Returns whether there are no violations.
 fn is_bounded(seed: u64) -> bool {
-    let mut world = quorate_simulator::internal::run_steady_traffic(seed);
+    let mut world = quorate_simulator::run_steady_traffic(seed);
     for (name, _) in world.coverage().iter().filter(|(name, _)| name.starts_with("exception: ")) {
         println!("seed {seed}: {name}");
     }

@@ -14,5 +14,5 @@ use std::process::ExitCode;
 /// Runs the command that the arguments of the process name.
 #[doc(hidden)]
 pub fn main() -> ExitCode {
-    quorate_cli::internal::main(serve::run)
+    quorate_cli::main(serve::run)
 }

@@ -14,7 +14,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use quorate_cli::internal::{
+use quorate_cli::{
     Candidate, Probe, ServeArgs, Usage, authority_of, block_on, client_as_node, raise_file_limit,
     stricter, usual_config,
 };

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_cli::internal::{flush_log, signal};
+use quorate_cli::{flush_log, signal};
 use tokio::{
     runtime,
     signal::unix::{Signal, SignalKind},

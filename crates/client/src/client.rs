@@ -5,7 +5,7 @@ use hyper::{
     Method, StatusCode,
     header::{HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH},
 };
-use quorate_backoff::internal::Backoff;
+use quorate_backoff::Backoff;
 use quorate_record::{Key, MAX_KEY_BYTES, MAX_VALUE_BYTES, NodeId, Version};
 use tokio::{
     net::TcpStream,

@@ -48,7 +48,7 @@ use quorate_planted::{buggify, planted};
 use quorate_quorum::Quorum;
 use quorate_record::{ClockError, Key, NodeId, Timestamp, Version};
 use quorate_ring::Ring;
-use quorate_tree::internal::PageAddress;
+use quorate_tree::PageAddress;
 
 use self::waiters::{HintWaiter, StepWaiter};
 pub(crate) use self::{

@@ -4,10 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_redis::{
-    Environment, ScriptEngine,
-    internal::{ScriptClock, Workload},
-};
+use quorate_redis::{Environment, ScriptClock, ScriptEngine, Workload};
 
 use crate::{
     KeyOperation,

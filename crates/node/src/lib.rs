@@ -34,7 +34,6 @@ mod waiting;
 pub use admission::rules::RequestRules;
 pub use api::{
     cluster_id::ClusterId,
-    command::RedisCall,
     counters::{Counters, PendingWriteStatus, RoundCounters},
     facts::{Claim, Facts, Instance, Process, Verdict},
     level::{Level, Levels, UpgradeError},
@@ -73,7 +72,7 @@ pub use request::Operation;
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use quorate_redis::internal::TokenId;
+    pub use quorate_redis::TokenId;
 
     pub use crate::{
         api::{

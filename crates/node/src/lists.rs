@@ -416,26 +416,11 @@ fn covers(has_responded: impl Fn(&NodeId) -> bool, replicas: usize, cx: &Context
     covers((cx.ring, replicas)) && after.is_none_or(covers)
 }
 
-impl KeyList {
-    /// Combines the results of two consecutive rounds into one page.
-    fn followed_by(mut self, later: Self) -> Self {
-        self.keys.extend(later.keys);
-        self.unreached.extend(later.unreached);
-        self.unreached.sort_unstable();
-        self.unreached.dedup();
-        self.unresolved_locks += later.unresolved_locks;
-        let is_complete = self.is_complete && later.is_complete;
-        Self { next: later.next, is_complete, is_overloaded: later.is_overloaded, ..self }
-    }
-}
-
-impl KeyListEntry {
-    /// Replaces the entries that the pages have for this key.
-    fn replace_in(&self, pages: &mut BTreeMap<NodeId, Page>) {
-        for page in pages.values_mut() {
-            if let Ok(at) = page.keys.binary_search_by(|it| it.key.cmp(&self.key)) {
-                page.keys[at] = self.clone();
-            }
+/// Replaces the entries that the pages have for the key of `entry`.
+fn replace_entry(pages: &mut BTreeMap<NodeId, Page>, entry: &KeyListEntry) {
+    for page in pages.values_mut() {
+        if let Ok(at) = page.keys.binary_search_by(|it| it.key.cmp(&entry.key)) {
+            page.keys[at] = entry.clone();
         }
     }
 }

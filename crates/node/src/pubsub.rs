@@ -35,10 +35,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_record::NodeId;
-use quorate_redis::{
-    Glob, Reply as RedisReply,
-    internal::{Message, PubSubCommand, TopicKind},
-};
+use quorate_redis::{Glob, Message, PubSubCommand, Reply as RedisReply, TopicKind};
 
 use self::{
     backpressure::HeldPublisher, link::Link, removed_links::RemovedLinks, subscribers::Subscribers,

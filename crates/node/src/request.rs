@@ -43,6 +43,7 @@ use self::{
     header::{ClientOperation, Header, Mode},
     program::Program,
 };
+pub(crate) use crate::api::command::MAX_TTL_MS;
 use crate::{Expiry, KeyAction, KeyOperation, Update};
 
 /// A read or write of one key, validated and with all defaults filled in.
@@ -195,6 +196,3 @@ pub(crate) fn record_of(write: KeyOperation, version: Version) -> Record {
     attributes.media_type = media_type;
     record.with_attributes(&attributes)
 }
-
-/// Ten years.
-pub(crate) const MAX_TTL_MS: u64 = 315_360_000_000;

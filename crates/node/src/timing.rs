@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use quorate_membership::internal::{DOWN_AFTER, PING_INTERVAL};
+use quorate_membership::{DOWN_AFTER, PING_INTERVAL};
 
 /// The longest timeout of a request, and the longest wait of a long poll.
 pub(crate) const MAX_REQUEST_DURATION: Duration = Duration::from_secs(60);

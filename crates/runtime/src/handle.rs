@@ -10,7 +10,7 @@ use std::{
 use quorate_local::DataDir;
 use quorate_node::{Activity, Command, Input, Node, Rejection, Reply};
 use quorate_record::NodeId;
-use quorate_redis::internal::TransactionLimits;
+use quorate_redis::TransactionLimits;
 use quorate_storage::{BackupError, BackupInfo, SnapshotError, SnapshotInfo};
 use quorate_transport::{Accepting, Address, Introduction, PeerLinks};
 use tokio::sync::oneshot;

@@ -2,7 +2,7 @@
 
 use std::{error::Error, sync::Arc, time::Duration};
 
-use quorate_local::internal::DiskFault;
+use quorate_local::DiskFault;
 use quorate_node::Input;
 
 use crate::{clock::now, driver::Driver};

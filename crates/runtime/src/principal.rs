@@ -7,7 +7,7 @@ use quorate_node::{
     Rejection, Scope,
     internal::{IdempotencyKey, Sender},
 };
-use quorate_redis::internal::TokenId;
+use quorate_redis::TokenId;
 
 /// The permissions of the authenticated sender of a command.
 #[derive(Clone, Debug, Eq)]

@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_node::{Node, RedisCall, Reply as NodeReply, RequestOptions};
-use quorate_redis::{
-    Command, Completion, Environment, Eval, Reply,
-    internal::{TokenId, Workload},
-};
+use quorate_redis::{Command, Completion, Environment, Eval, Reply, TokenId, Workload};
 
 use crate::{Handle, Principal, clock::now, driver::random};
 

@@ -5,8 +5,7 @@ use std::{
 };
 
 use quorate_local::{
-    DataDir, Local, OpenError, StartConfig, StartError,
-    internal::{DiskFault, renew_if_replaced},
+    DataDir, DiskFault, Local, OpenError, StartConfig, StartError, renew_if_replaced,
 };
 use quorate_node::internal::NodeMemory;
 use quorate_record::{NodeId, Writer};

@@ -8,10 +8,7 @@ use std::{
 };
 
 use quorate_node::{Command, Input, RedisCall, internal::Sender};
-use quorate_redis::{
-    Reply,
-    internal::{Wait, Waited},
-};
+use quorate_redis::{Reply, Wait, Waited};
 use tokio::sync::oneshot;
 
 use crate::{

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_admin::{
-    JoinError,
-    internal::{Description, describe},
-};
+use quorate_admin::{Description, JoinError, describe};
 use quorate_config::ClusterConfig;
 use quorate_node::Node;
 use quorate_record::NodeId;

@@ -10,7 +10,7 @@ use std::{
     thread,
 };
 
-use quorate_admin::internal::ServedNode;
+use quorate_admin::ServedNode;
 use quorate_config::ClusterConfig;
 use quorate_node::{Command, Node};
 use quorate_record::NodeId;

@@ -30,8 +30,8 @@ pub mod http {
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use quorate_admin::internal::{EarlierRun, check_first_run};
-    pub use quorate_config::internal::{ConfigSnapshot, small_memory_limit};
-    pub use quorate_listener::internal::{Operation, Outcome, SharedProcess};
+    pub use quorate_admin::{EarlierRun, check_first_run};
+    pub use quorate_config::{ConfigSnapshot, small_memory_limit};
+    pub use quorate_listener::{Operation, Outcome, SharedProcess};
     pub use quorate_runtime::internal::watch_for_hang;
 }

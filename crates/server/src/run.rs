@@ -9,17 +9,14 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use quorate_admin::internal::{EmptyStart, Environment, LastBackup, ServedNode};
+use quorate_admin::{EmptyStart, Environment, LastBackup, ServedNode};
 use quorate_config::{
-    ClusterConfig, ConfigErrors, LiveAccess, ReadRepair, RequiredAuth, SyncPolicy, ValueError,
-    internal::{MemoryPlan, founding_layout, plan_memory, ring_without_groups},
+    ClusterConfig, ConfigErrors, LiveAccess, MemoryPlan, ReadRepair, RequiredAuth, SyncPolicy,
+    ValueError, founding_layout, plan_memory, ring_without_groups,
 };
-use quorate_http::{
-    HttpLimits, HttpSettings,
-    internal::{ConnectionSources, serve_node},
-};
+use quorate_http::{ConnectionSources, HttpLimits, HttpSettings, serve_node};
 use quorate_layout::Layout;
-use quorate_listener::internal::{Bound, ClientContext, ListenError};
+use quorate_listener::{Bound, ClientContext, ListenError};
 use quorate_local::{LocalOptions, StartConfig};
 use quorate_node::{NodeOptions, RequestSettings};
 use quorate_quorum::{Quorum, Repair};
@@ -220,9 +217,11 @@ async fn serve(
     runtime.script_heap_bytes = memory.script_heap_bytes.clone();
     #[cfg(feature = "scripting")]
     if config.redis_allow_scripts {
-        let mut limits = quorate_lua::ScriptLimits::default();
-        limits.time = config.redis_script_time_limit;
-        limits.memory_bytes = *memory.script_heap_bytes.end();
+        let limits = quorate_lua::ScriptLimits {
+            time: config.redis_script_time_limit,
+            memory_bytes: *memory.script_heap_bytes.end(),
+            ..quorate_lua::ScriptLimits::default()
+        };
         runtime.scripts = Some(Arc::new(quorate_lua::Luau::new(limits)));
     }
     let mut runtime = Runtime::start(runtime).map_err(|error| failed(error.into()))?;
@@ -272,7 +271,7 @@ async fn serve(
     let redis = redis.zip(environment.redis.clone()).map(|(bound, status)| {
         (
             bound,
-            quorate_resp::internal::Service::new(
+            quorate_resp::Service::new(
                 handle.clone(),
                 &config,
                 settings.listener(),
@@ -310,8 +309,8 @@ async fn serve(
     let served = serve_node(listeners, Arc::clone(&node) as _, end.clone());
     #[cfg(feature = "redis")]
     let served = async {
-        let redis = redis
-            .map(|(bound, it)| quorate_resp::internal::serve(bound, it, || node.can_serve(), end));
+        let redis =
+            redis.map(|(bound, it)| quorate_resp::serve(bound, it, || node.can_serve(), end));
         tokio::join!(served, futures_util::future::OptionFuture::from(redis));
     };
     tokio::select! {
@@ -408,8 +407,7 @@ fn start_config(
     start.options.max_peer_bytes = memory.peer_bytes;
     start.requests = RequestSettings::new(default_quorum(config));
     start.requests.timeout = config.timeout;
-    start.requests.timeout_follows_distance =
-        config.timeout == quorate_config::internal::DEFAULT_TIMEOUT;
+    start.requests.timeout_follows_distance = config.timeout == quorate_config::DEFAULT_TIMEOUT;
     start.requests.script_time_limit = config.redis_script_time_limit;
     start.requests.collection_record_bytes = config.redis_collection_record_bytes;
     start.requests.is_plain_by_default = config.is_plain_by_default;

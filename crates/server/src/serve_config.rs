@@ -2,7 +2,7 @@ use std::{future::pending, net::SocketAddr, path::PathBuf, pin::Pin, sync::Arc};
 
 use quorate_admin::JoinInfo;
 use quorate_config::{ClusterConfig, LiveAccess, RequiredAuth};
-use quorate_listener::internal::SharedProcess;
+use quorate_listener::SharedProcess;
 use quorate_record::NodeId;
 use quorate_transport::{Address, Resolver, SystemResolver, Tls};
 

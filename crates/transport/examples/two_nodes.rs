@@ -4,7 +4,7 @@ use std::{convert::Infallible, error::Error, sync::Arc, time::Duration};
 
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
-use quorate_node::{Envelope, PeerMessage, PeerRequest, PeerResponse};
+use quorate_protocol::{Envelope, PeerMessage, PeerRequest, PeerResponse};
 use quorate_record::NodeId;
 use quorate_transport::{
     Acceptor, Dialer, Identity, Incoming, PeerHandler, Protocol, Stream, StreamEnd, StreamOptions,

@@ -156,7 +156,7 @@ impl Acceptor {
     /// sent only to peers that send theirs. The exchange rejects nodes of another cluster even if
     /// their layout fingerprint is the same.
     ///
-    /// If both sides sent an introduction, the caller must send [`Facts`](quorate_node::Facts) as
+    /// If both sides sent an introduction, the caller must send [`Facts`](quorate_protocol::Facts) as
     /// the first frame of the stream. That frame tells the peer whether its process is accepted, in
     /// case two processes run with the same node id.
     pub fn accept_as<B>(

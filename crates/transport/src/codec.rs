@@ -9,7 +9,7 @@ mod parts;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{
+use quorate_protocol::{
     MAX_BUCKETS, MAX_GROUPS, MAX_ITEMS, MAX_SPANS, Overview, PeerMessage, PeerRequest,
     PeerResponse, PutOutcome, WireFormat,
 };

@@ -8,10 +8,9 @@
 use std::{num::NonZeroU32, time::Duration};
 
 use bytes::Bytes;
-use quorate_node::{
-    Claim, ClusterId, Facts, Fullness, Instance, Level, Levels, MAX_ITEMS, Process, Shortage,
-    TraceId,
-    internal::{EraReport, HealthReport},
+use quorate_protocol::{
+    Claim, ClusterId, EraReport, Facts, Fullness, HealthReport, Instance, Level, Levels, MAX_ITEMS,
+    Process, Shortage, TraceId,
 };
 use quorate_record::{NodeId, internal::put_text};
 
@@ -249,15 +248,16 @@ mod tests {
         pending.is_pending = true;
         let mut accepted = Claim::new(node, process(8, ""));
         accepted.answered_ago = Some(Duration::from_millis(41));
-        let mut facts = Facts::default();
-        facts.number = 7;
-        facts.cluster = Some(ClusterId::confirmed(5));
-        facts.claims = Some(vec![accepted, pending]);
-        facts.rival = Some(process(6, "127.0.0.1:9001"));
-        facts.levels = Some(Levels::new(Level::new(2), Level::OLDEST));
-        facts.known = Some(5);
-        facts.wall_ms = Some(1_700_000_000_000);
-        facts
+        Facts {
+            number: 7,
+            cluster: Some(ClusterId::confirmed(5)),
+            claims: Some(vec![accepted, pending]),
+            rival: Some(process(6, "127.0.0.1:9001")),
+            levels: Some(Levels::new(Level::new(2), Level::OLDEST)),
+            known: Some(5),
+            wall_ms: Some(1_700_000_000_000),
+            ..Facts::default()
+        }
     }
 
     fn encoded(facts: &Facts) -> Vec<u8> {
@@ -279,17 +279,21 @@ mod tests {
 
     #[test]
     fn the_era_is_read_back() {
-        let mut facts = Facts::default();
-        facts.era = Some(Box::new(EraReport { latest_start_ms: 7, has_seen_trees: true }));
+        let facts = Facts {
+            era: Some(Box::new(EraReport { latest_start_ms: 7, has_seen_trees: true })),
+            ..Facts::default()
+        };
         assert!(encoded(&facts).ends_with(b"\x0f\x09\0\0\0\x07\0\0\0\0\0\0\0\x01"));
         assert_eq!(decode_facts(&encoded(&facts).into()), Some(Ok(facts)));
     }
 
     #[test]
     fn the_transaction_limit_and_the_busy_time_are_read_back() {
-        let mut facts = Facts::default();
-        facts.max_transaction_bytes = NonZeroU32::new(16 << 20);
-        facts.busy_ms = 0x0102;
+        let facts = Facts {
+            max_transaction_bytes: NonZeroU32::new(16 << 20),
+            busy_ms: 0x0102,
+            ..Facts::default()
+        };
         let entries = b"\x10\x04\0\0\0\0\0\0\x01\x11\x02\0\0\0\x02\x01";
         assert!(encoded(&facts).ends_with(entries));
         assert_eq!(decode_facts(&encoded(&facts).into()), Some(Ok(facts)));
@@ -325,8 +329,7 @@ mod tests {
         let known = "09080000000600000000000000";
         let levels = format!("060c0000000100000003000000{:02x}000000", Level::NEWEST.number());
         assert_eq!(hex, format!("fe{number}{cluster}0500000000{claim}{known}{levels}"));
-        let mut facts = Facts::default();
-        facts.wall_ms = Some(0x0102);
+        let facts = Facts { wall_ms: Some(0x0102), ..Facts::default() };
         assert!(encoded(&facts).ends_with(&[10, 8, 0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0]));
     }
 

@@ -2,8 +2,8 @@
 //! too.
 
 use bytes::{Buf, Bytes, BytesMut};
-use quorate_node::{Facts, PeerMessage};
 use quorate_planted::planted;
+use quorate_protocol::{Facts, PeerMessage};
 use quorate_record::{MAX_ENCODED_BYTES, internal::MAX_LARGE_ENCODED_BYTES};
 
 use crate::{encode_peer_message, facts::encode_facts};
@@ -192,7 +192,7 @@ impl Header {
 mod tests {
     use std::time::Duration;
 
-    use quorate_node::{PeerRequest, PeerResponse, WireFormat};
+    use quorate_protocol::{PeerRequest, PeerResponse, WireFormat};
     use quorate_record::{Key, NodeId, Record, Timestamp, Version, Writer};
 
     use super::*;

@@ -1,8 +1,8 @@
 //! The items that a stream receives from a peer.
 
-use quorate_node::{Facts, PeerMessage, TraceId};
+use quorate_protocol::{Facts, PeerMessage, TraceId};
 
-/// Data received from a peer: the contents of the [envelopes](quorate_node::Envelope) that it sent.
+/// Data received from a peer: the contents of the [envelopes](quorate_protocol::Envelope) that it sent.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Incoming {
@@ -45,7 +45,5 @@ impl Announced {
 
 /// Builds the metadata frame that announces a layout epoch.
 pub(crate) fn epoch_facts(epoch: u64) -> Facts {
-    let mut facts = Facts::default();
-    facts.epoch = Some(epoch);
-    facts
+    Facts { epoch: Some(epoch), ..Facts::default() }
 }

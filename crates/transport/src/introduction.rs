@@ -1,12 +1,12 @@
 //! Introductions, which identify the process and the cluster at each end of a connection.
 //!
 //! An introduction is sent in handshake headers that older versions neither send nor read. If both
-//! sides send one, they also exchange [`Facts`](quorate_node::Facts) between messages.
+//! sides send one, they also exchange [`Facts`](quorate_protocol::Facts) between messages.
 
 use std::{collections::BTreeSet, net::SocketAddr};
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
-use quorate_node::{ClusterId, Instance, Process};
+use quorate_protocol::{ClusterId, Instance, Process};
 use quorate_record::NodeId;
 
 use crate::{HandshakeError, hello};
@@ -32,7 +32,7 @@ pub struct Introduction {
     /// The cluster name from the sender's configuration, if it has one.
     pub cluster_name: Option<String>,
     /// Whether the sender supports the [extensible message
-    /// format](quorate_node::WireFormat::Tagged).
+    /// format](quorate_protocol::WireFormat::Tagged).
     pub knows_extensions: bool,
     /// Whether the local node has records and counts toward quorums. This is not sent.
     serves_data: bool,
@@ -54,7 +54,7 @@ impl Introduction {
     }
 
     /// Declares that this process supports the [extensible message
-    /// format](quorate_node::WireFormat::Tagged).
+    /// format](quorate_protocol::WireFormat::Tagged).
     #[must_use]
     pub fn with_extensions(self) -> Self {
         Self { knows_extensions: true, ..self }

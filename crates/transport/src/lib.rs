@@ -40,7 +40,7 @@
 //!
 //! ```
 //! use bytes::BytesMut;
-//! use quorate_node::{PeerMessage, PeerRequest};
+//! use quorate_protocol::{PeerMessage, PeerRequest};
 //! use quorate_transport::{decode_peer_message, encode_peer_frame, next_frame};
 //!
 //! let body = PeerRequest::Ping { wall_ms: 1_700_000_000_000 };
@@ -101,6 +101,7 @@ pub use loopback::{NotLoopback, check_loopback};
 pub use outbox::{Outbox, SendError};
 pub use private_file::is_private;
 pub use protocol::Protocol;
+pub use quorate_protocol::{Envelope, Facts, PeerMessage, PeerRequest, PeerResponse, WireFormat};
 pub use stream::{Stream, StreamEnd, StreamOptions};
 pub use tls::{PeerCertificate, Tls, TlsError, TlsFile, TlsFiles, TlsProblem};
 pub use trust::{Secrets, Trust};

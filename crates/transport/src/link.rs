@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-use quorate_backoff::internal::Backoff;
-use quorate_node::{Envelope, Facts, Process};
+use quorate_backoff::Backoff;
+use quorate_protocol::{Envelope, Facts, Process};
 use quorate_record::NodeId;
 use tokio::{sync::Notify, task::JoinHandle};
 

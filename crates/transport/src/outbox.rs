@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_node::{Envelope, Facts, PeerMessage, TraceId, WireFormat};
+use quorate_protocol::{Envelope, Facts, PeerMessage, TraceId, WireFormat};
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{

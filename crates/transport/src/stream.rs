@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_node::{Facts, PeerMessage};
+use quorate_protocol::{Facts, PeerMessage};
 use quorate_record::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf},
@@ -420,7 +420,7 @@ async fn write(
 
 #[cfg(test)]
 mod tests {
-    use quorate_node::{PeerResponse, WireFormat};
+    use quorate_protocol::{PeerResponse, WireFormat};
     use quorate_record::{NodeId, Record, Timestamp, Version, Writer};
     use tokio::io::{DuplexStream, duplex};
 

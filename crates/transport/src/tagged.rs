@@ -20,10 +20,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_layout::{EpochAnswer, Letter, Question};
-use quorate_node::{
-    Activity, Condition, KeyListEntry, Level, LogChanges, LogCursor, LogPage, LogRead, LogStart,
-    PeerMessage, PeerRequest, PeerResponse, PutOutcome, Refusal, Usage, WireFormat,
-    internal::{HistoryRequest, HistoryResponse},
+use quorate_protocol::{
+    Activity, Condition, HistoryRequest, HistoryResponse, KeyListEntry, Level, LogChanges,
+    LogCursor, LogPage, LogRead, LogStart, PeerMessage, PeerRequest, PeerResponse, PutOutcome,
+    Refusal, Usage, WireFormat,
 };
 use quorate_record::{
     Key, MAX_VALUE_BYTES, Record, Timestamp, Version, decode_version,

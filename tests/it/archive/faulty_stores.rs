@@ -7,7 +7,7 @@ use std::{
 };
 
 use quorate_tests::{Cluster, Finished, run_in};
-use quorate_transfer::internal::Purpose;
+use quorate_transfer::Purpose;
 
 use super::s3_requests::{KEYS, Server};
 

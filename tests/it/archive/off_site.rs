@@ -12,7 +12,7 @@ use std::{
 use age::{secrecy::ExposeSecret, x25519::Identity};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use quorate_tests::{Cluster, Finished, Minio, eventually, run_in};
-use quorate_transfer::internal::open_store_with;
+use quorate_transfer::open_store_with;
 use serde_json::{Value, json};
 
 use super::{ARCHIVED_WITHIN, Follower, exported, next_second, run};

@@ -11,7 +11,7 @@ use std::{
 };
 
 use quorate_tests::{Cluster, PATIENCE, eventually, run_in};
-use quorate_transfer::internal::{Store, open_store_with};
+use quorate_transfer::{Store, open_store_with};
 
 pub(super) const KEYS: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hidden")];

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_tests::{Minio, PATIENCE, S3Server, eventually, request_with};
-use quorate_transfer::internal::{ObjectReader, Purpose, Store, open_store, open_store_with};
+use quorate_transfer::{ObjectReader, Purpose, Store, open_store, open_store_with};
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 
 /// Larger than one part of an upload, and than one piece of a read.

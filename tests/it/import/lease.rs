@@ -7,7 +7,7 @@ use std::{
 
 use quorate_client::{Client, ClientOptions};
 use quorate_tests::{Cluster, PATIENCE, eventually, run_in};
-use quorate_transfer::internal::QuietPeriod;
+use quorate_transfer::QuietPeriod;
 
 use super::{finish, import, line, quorate, spawn};
 

@@ -3,7 +3,7 @@
 use std::{io::ErrorKind, time::Duration};
 
 use quorate_config::ClusterConfig;
-use quorate_redis::internal::Deadline;
+use quorate_redis::Deadline;
 use quorate_tests::{Cluster, Node, PATIENCE, eventually, eventually_some, resp::words, signal};
 use rustix::process::Signal;
 

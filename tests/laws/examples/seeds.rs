@@ -314,8 +314,8 @@ fn save_facts() {
     all.rival = Some(process("127.0.0.1:7001"));
     all.levels = Some(Levels::new(Level::new(2), Level::OLDEST));
     // The shortest claims need the most memory per byte, and these have the largest age that can be encoded.
-    let mut claims = Facts::default();
-    claims.claims = Some(vec![claim("", Some(u64::MAX - 2)); 65]);
+    let claims =
+        Facts { claims: Some(vec![claim("", Some(u64::MAX - 2)); 65]), ..Facts::default() };
     let (all, trace) = (body(&all), body(&Facts::of_trace(TraceId::new(7).unwrap())));
 
     add_to_corpus("facts", "empty", &body(&Facts::default()));

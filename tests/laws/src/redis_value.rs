@@ -1,8 +1,5 @@
 use bytes::Bytes;
-use quorate_redis::{
-    Command, Environment, Plan, Value,
-    internal::{from_dump, seal_dump, to_dump},
-};
+use quorate_redis::{Command, Environment, Plan, Value, from_dump, seal_dump, to_dump};
 
 /// A payload that `RESTORE` accepts survives `DUMP` and `RESTORE`, and no string makes a HyperLogLog command panic.
 pub fn redis_value(input: &[u8]) {

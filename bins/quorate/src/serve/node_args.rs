@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, num::NonZeroU16, path::PathBuf};
 
 use anyhow::{Result, ensure};
-use quorate_cli::internal::{ServeArgs, Usage};
+use quorate_cli::{ServeArgs, Usage};
 use quorate_record::NodeId;
 use quorate_server::{Address, internal::SharedProcess};
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use quorate_cli::internal::{FileWatch, POLL_EVERY, Trigger};
+use quorate_cli::{FileWatch, POLL_EVERY, Trigger};
 use quorate_record::NodeId;
 use quorate_server::{
     LiveAccess, RequiredAuth, Tls, config::ClusterConfig, http::Access, internal::ConfigSnapshot,

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use quorate_cli::internal::flush_log;
+use quorate_cli::flush_log;
 use quorate_server::internal::watch_for_hang;
 use quorate_storage::internal::probe_disk;
 use tokio::{

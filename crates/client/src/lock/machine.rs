@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_backoff::internal::Backoff;
+use quorate_backoff::Backoff;
 use quorate_record::Version;
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
-use quorate_backoff::internal::Backoff;
+use quorate_backoff::Backoff;
 use quorate_record::Key;
 use tokio::time::{Instant, sleep};
 

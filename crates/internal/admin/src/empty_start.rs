@@ -6,10 +6,10 @@ use quorate_record::NodeId;
 
 /// The options that decide what a node does if it starts with an empty data directory.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct EmptyStart {
     /// Whether the node joins through a member, whatever its configuration lists.
     pub joins: bool,
+    /// Whether the configuration lists other nodes.
     pub lists_peers: bool,
     /// `--new-cluster` was passed again after the first start, so it is probably in a unit file.
     pub keeps_new_cluster: bool,

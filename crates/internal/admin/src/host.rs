@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use quorate_config::internal::resident_bytes;
+use quorate_config::resident_bytes;
 use quorate_storage::fs::DiskSpace;
 use rustix::{
     process::{Resource, getrlimit},

@@ -25,9 +25,8 @@ pub struct JoinInfo {
     founding: ClusterConfig,
     /// The fingerprint of the cluster's initial layout, which identifies the cluster to peers and
     /// in data directories.
-    #[doc(hidden)]
     pub fingerprint: u64,
-    #[doc(hidden)]
+    /// The epoch that the member was in.
     pub epoch: Epoch,
     required_auth: Option<RequiredAuth>,
 }
@@ -76,7 +75,7 @@ impl JoinInfo {
         config.cluster = config.cluster.take().or(cluster);
     }
 
-    #[doc(hidden)]
+    /// Saves this in a data directory, unless it already has such a file.
     pub fn keep(&self, data_dir: &Path) -> io::Result<()> {
         if Self::kept(data_dir).is_some() {
             return Ok(());
@@ -133,7 +132,7 @@ fn without_nulls(mut object: Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_config::internal::founding_layout;
+    use quorate_config::founding_layout;
 
     #[test]
     fn redis_addresses_are_not_sent_to_joining_nodes() {

@@ -96,7 +96,7 @@ impl BaseReport {
     }
 }
 
-#[doc(hidden)]
+/// When the cluster was last backed up and archived, as far as this node knows.
 pub struct LastBackup {
     unix_s: Arc<Saved<u64>>,
     /// The reports of all followers combined. Nodes before release 0.1.5 pass on only this.
@@ -105,6 +105,7 @@ pub struct LastBackup {
 }
 
 impl LastBackup {
+    /// Reads the times that a data directory has recorded.
     pub fn load(data_dir: &Path) -> Self {
         Self {
             unix_s: Saved::load(data_dir.join("last-backup")),

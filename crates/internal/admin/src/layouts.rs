@@ -450,7 +450,7 @@ fn with_faulty_disks(state: String, nodes: &[NodeId]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_config::{ClusterConfig, internal::founding_layout};
+    use quorate_config::{ClusterConfig, founding_layout};
 
     fn config() -> ClusterConfig {
         let text = r#"{ "nodes": [

@@ -18,20 +18,13 @@ mod shared_disks;
 mod trees;
 mod warnings;
 
+pub use self::{
+    empty_start::EmptyStart,
+    join::{
+        earlier_run::{EarlierRun, check_first_run},
+        member::{Description, describe},
+    },
+    last_backup::LastBackup,
+    served_node::{Environment, ServedNode},
+};
 pub use join::{JoinError, JoinInfo};
-
-use self::{empty_start::EmptyStart, last_backup::LastBackup, served_node::Environment};
-
-/// Items for the other Quorate crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        empty_start::EmptyStart,
-        join::{
-            earlier_run::{EarlierRun, check_first_run},
-            member::{Description, describe},
-        },
-        last_backup::LastBackup,
-        served_node::{Environment, ServedNode},
-    };
-}

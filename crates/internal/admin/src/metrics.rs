@@ -16,7 +16,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use quorate_histogram::Histogram;
-use quorate_listener::internal::{Operation, Outcome};
+use quorate_listener::{Operation, Outcome};
 use quorate_membership::PeerState;
 use quorate_node::{SiblingCounts, internal::ReadyFor};
 

@@ -7,7 +7,7 @@ use std::{
 
 use quorate_client::internal as wire;
 use quorate_config::{ClusterConfig, RequiredAuth};
-use quorate_http::{DebugPage, internal::ShownKey};
+use quorate_http::{DebugPage, ShownKey};
 use quorate_layout::RestoreWait;
 use quorate_local::{DataDir, HINTS_DIR};
 use quorate_membership::PeerState;
@@ -460,7 +460,6 @@ impl View<'_> {
             RestoreWait::OtherHistory => ". This node's backup has a layout that the cluster abandoned when it was restored from \
                 older backups. Start the node with an empty data directory"
                 .to_owned(),
-            _ => return None,
         })
     }
 

@@ -12,15 +12,13 @@ use std::{
 use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode, body::Incoming};
 use quorate_client::internal as wire;
-use quorate_config::{ClusterConfig, internal::resident_share};
+use quorate_config::{ClusterConfig, resident_share};
 use quorate_http::{
-    Answer, DebugPage, Elsewhere, HttpSettings, KeysPage, NoBackup, NodeChanges,
-    internal::{NodeApi, bare_socket},
+    Answer, DebugPage, Elsewhere, HttpSettings, KeysPage, NoBackup, NodeApi, NodeChanges,
+    bare_socket,
 };
 use quorate_layout::LayoutChange;
-use quorate_listener::internal::{
-    ClientContext, Contention, RedisStatus, Report, SAMPLE_EVERY, merge_tops,
-};
+use quorate_listener::{ClientContext, Contention, RedisStatus, Report, SAMPLE_EVERY, merge_tops};
 use quorate_membership::PeerState;
 use quorate_node::{
     Command, Node, NotReady, Refusal, Rejection, Reply, RequestRules, internal::ReadyFor,
@@ -54,22 +52,26 @@ const SETUP_PAUSE_PER_NODE: Duration = Duration::from_secs(1);
 const MAX_COUNT_AGE: Duration = Duration::from_secs(60);
 
 /// Information about the node's process, for the status pages.
-#[doc(hidden)]
 pub struct Environment {
     /// The address at which other machines reach the node.
     pub addr: Address,
     /// The configuration with the cluster's initial nodes.
     pub founding: ClusterConfig,
+    /// What the node would do if it started with an empty directory.
     pub empty_start: EmptyStart,
+    /// When the process has started.
     pub started: Instant,
+    /// `None` without TLS.
     pub tls: Option<Tls>,
+    /// The times of the latest backups.
     pub last_backup: LastBackup,
     /// `None` if the node has no Redis listener.
     pub redis: Option<Arc<RedisStatus>>,
+    /// The limits and statistics of client connections.
     pub clients: ClientContext,
 }
 
-#[doc(hidden)]
+/// A running node as the HTTP service sees it.
 pub struct ServedNode {
     handle: Handle,
     acceptor: Acceptor,
@@ -92,6 +94,7 @@ impl ServedNode {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
+    /// Wraps a node for the HTTP service.
     pub fn new(
         handle: Handle,
         acceptor: Acceptor,

@@ -181,8 +181,7 @@ mod tests {
         let grouped = Layout::of_ring(&ring, 2, 2).unwrap();
         assert!(few_zones_in_groups(&grouped).unwrap().ends_with("in group x"));
         let warns = |has_groups| {
-            let mut changes = NodeChanges::default();
-            changes.has_groups = has_groups;
+            let changes = NodeChanges { has_groups, ..NodeChanges::default() };
             lost_groups(&grouped, &plain, &changes).is_some()
         };
         assert!(warns(None) && !warns(Some(false)));

@@ -172,7 +172,6 @@ impl<S: Clone + Ord> SketchExchange<S> {
 
     /// Updates the purge horizons. From now on, values are treated like tombstones if this node lacks them below its horizon. It
     /// would reject them, and only the peer can tell whether they have expired or must be deleted.
-    #[doc(hidden)]
     pub fn set_purge_horizons(&mut self, here: u64, there: u64) {
         (self.purge_horizons, self.skips_deleted) = ((here, there), true);
     }

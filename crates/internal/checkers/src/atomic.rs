@@ -55,7 +55,6 @@ pub fn atomic(
 /// atomic read is blocked. That requires an earlier delete after which no value was read or acknowledged.
 ///
 /// The simulator knows the versions of rounds. This is for histories that were recorded from outside.
-#[doc(hidden)]
 #[must_use]
 pub fn is_rewritten_tombstone(history: &History, violation: &Violation) -> bool {
     let ViolationKind::UnexplainedTombstone { version } = *violation.fault else { return false };

@@ -38,8 +38,10 @@ impl Probe {
         for node in self.candidates.iter().cloned() {
             let (client, fallback) = (Arc::clone(&self.anonymous), self.operators_if_unknown);
             probes.spawn(async move {
-                let mut required = RequiredAuth::default();
-                required.clients = requires_client_token(&client, &node.client_addr).await?;
+                let mut required = RequiredAuth {
+                    clients: requires_client_token(&client, &node.client_addr).await?,
+                    ..RequiredAuth::default()
+                };
                 let operators = is_rejected(&client, &node.admin_addr, "/admin/layout").await;
                 required.operators = operators.unwrap_or(fallback);
                 Some(required)

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail};
 use quorate_client::internal::{BackupReport, from_json};
 use quorate_server::local::{self, RestoredNode};
 use quorate_storage::{RealFs, VerifiedBackup, doctor::ReadOnlyFs, lock_dir_unchanged};
-use quorate_transfer::internal::{Recipients, check_location, is_url};
+use quorate_transfer::{Recipients, check_location, is_url};
 
 use crate::{
     Usage,
@@ -112,7 +112,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     let mut restore = || -> Result<RestoredNode> {
         let backup = VerifiedBackup::open(&ReadOnlyFs, backup_dir, &mut each)?;
         clear_progress();
-        check_cluster(local::internal::cluster_of(&backup), cluster.as_deref(), accept)?;
+        check_cluster(local::cluster_of(&backup), cluster.as_deref(), accept)?;
         // The backup's own checksums also cover bytes that were corrupt when the node copied them.
         let problems = damage_in_backup(backup_dir).context("cannot check its records")?;
         if !problems.is_empty() {

@@ -57,13 +57,13 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode> {
 }
 
 fn options(args: &BenchArgs) -> Result<RunOptions, Usage> {
-    let mut options = RunOptions::default();
-    options.writes = match args.conditions {
+    let writes = match args.conditions {
         _ if args.mix == BenchMix::Add => Writes::Adds,
         true => Writes::Conditional,
         false => Writes::Plain,
     };
-    let is_global = options.writes != Writes::Plain || args.r.or(args.w).is_some();
+    let mut options = RunOptions { writes, ..RunOptions::default() };
+    let is_global = writes != Writes::Plain || args.r.or(args.w).is_some();
     check_local(args.consistency, is_global, "--r, --w, --conditions or --mix add")?;
     options.routes_to_owners = args.route_to_owners;
     options.local_quorums = args.consistency.is_some_and(|it| it.local);

@@ -6,7 +6,7 @@ use std::{
 
 use anyhow::Result;
 use quorate_client::internal::{Convergence, Liveness, PeerComparison, PeerView, get_json};
-use quorate_transfer::internal::Retry;
+use quorate_transfer::Retry;
 use tokio::task::JoinSet;
 
 use crate::{

@@ -3,7 +3,7 @@
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt, str::FromStr};
 
 use quorate_record::RESERVED_PREFIX;
-use quorate_transfer::internal::Selection;
+use quorate_transfer::Selection;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Database(pub(crate) u8);

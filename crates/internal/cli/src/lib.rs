@@ -47,19 +47,14 @@ mod update;
 mod upgrade;
 mod watch;
 
-use dispatch::{BAD_USAGE, Usage};
-
-/// Items for the `quorate` binary. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        args::serve::{OverrideArgs, ServeArgs},
-        auth_probe::{Candidate, Probe, stricter},
-        dispatch::{Usage, main},
-        file_watch::{FileWatch, POLL_EVERY, Trigger},
-        files::raise_limit as raise_file_limit,
-        log::flush as flush_log,
-        nodes::{authority_of, block_on, client_as_node, usual_config},
-        signals::signal,
-    };
-}
+pub use self::{
+    args::serve::{OverrideArgs, ServeArgs},
+    auth_probe::{Candidate, Probe, stricter},
+    dispatch::{Usage, main},
+    file_watch::{FileWatch, POLL_EVERY, Trigger},
+    files::raise_limit as raise_file_limit,
+    log::flush as flush_log,
+    nodes::{authority_of, block_on, client_as_node, usual_config},
+    signals::signal,
+};
+use dispatch::BAD_USAGE;

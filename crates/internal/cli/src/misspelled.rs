@@ -5,7 +5,7 @@
 use std::{env, ffi::OsString, path::Path};
 
 use clap::{Command, CommandFactory};
-use quorate_transfer::internal::is_url;
+use quorate_transfer::is_url;
 use strsim::osa_distance;
 
 use crate::{

@@ -14,7 +14,7 @@ use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Error, Result};
 use quorate_client::ClientError;
-use quorate_transfer::internal::Retry;
+use quorate_transfer::Retry;
 use tokio::time::Instant;
 
 pub(crate) use self::quorums::essential_zones;

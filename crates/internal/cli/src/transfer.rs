@@ -27,19 +27,14 @@ pub(crate) fn task_name(
 ) -> String {
     let named = sources.iter().filter(|it| it.as_os_str() != "-");
     let files = named.map(|it| matches!(redis_url(it), Ok(None)).then_some(it.as_path()));
-    quorate_transfer::internal::task_name(
-        command,
-        files,
-        db.map(|it| it.0),
-        prefix.as_encoded_bytes(),
-    )
+    quorate_transfer::task_name(command, files, db.map(|it| it.0), prefix.as_encoded_bytes())
 }
 
 /// The argument as a URL, if it names a Redis server.
 fn redis_url(argument: &std::path::Path) -> anyhow::Result<Option<&str>> {
     let url = argument.to_str().map(str::trim_start);
     #[cfg(feature = "redis")]
-    let url = url.filter(|text| quorate_transfer::internal::RedisUrl::has_scheme(text));
+    let url = url.filter(|text| quorate_transfer::RedisUrl::has_scheme(text));
     #[cfg(not(feature = "redis"))]
     let url = url.filter(|text| {
         text.contains("://") && (text.starts_with("redis") || text.starts_with("valkey"))

@@ -30,7 +30,6 @@ const OPEN_TO_CLIENTS: &str = "anyone who can reach a node can read and write al
 
 /// The contents of a `nodes.json` configuration file, with defaults applied.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct ClusterConfig {
     /// All nodes of the cluster. Their ids and addresses are unique.
     pub nodes: Vec<ClusterNode>,
@@ -87,10 +86,8 @@ pub struct ClusterConfig {
     /// The memory that a node may use, in bytes. `None` takes the limit of its cgroup or machine, and 0 means no limit.
     pub max_memory_bytes: Option<u64>,
     /// The number of nodes that share the machine's memory, from `quorate serve --nodes-per-host`.
-    #[doc(hidden)]
     pub nodes_per_host: NonZeroU16,
     /// The number of nodes that share the memory and the open files of this process.
-    #[doc(hidden)]
     pub nodes_per_process: NonZeroU16,
     /// How long a member may be down before the others suspend it; `None` for never.
     pub suspend_after: Option<Duration>,
@@ -119,7 +116,6 @@ pub struct ClusterConfig {
     /// no effect if there are client tokens.
     pub allows_anonymous_clients: bool,
     /// The errors of the credential files whose previous contents a reload has kept.
-    #[doc(hidden)]
     pub stale_files: Vec<String>,
     /// Whether Redis clients may delete all keys with `FLUSHALL`, or with `FLUSHDB` in database 0, which is the key
     /// space of the HTTP API.
@@ -188,7 +184,6 @@ impl Secret {
     }
 
     /// Returns the tokens or secrets in the value of an option, without any comments.
-    #[doc(hidden)]
     #[must_use]
     pub fn credentials(&self) -> Vec<&str> {
         credentials::in_option(&self.0)
@@ -199,7 +194,6 @@ impl Secret {
 ///
 /// # Errors
 /// If a word could be either a credential or a note.
-#[doc(hidden)]
 pub fn credentials_in_file(text: &str) -> Result<Vec<&str>, ValueError> {
     credentials::in_file(text).map_err(ValueError::new)
 }
@@ -213,20 +207,17 @@ impl fmt::Debug for Secret {
 impl ClusterConfig {
     /// How long replicas wait for a write, which may reach them as late as twice its timeout. One with a longer
     /// timeout than the configured one may need a new version. A script runs after its version has been chosen.
-    #[doc(hidden)]
     pub fn write_grace(&self) -> Duration {
         2 * self.timeout + self.redis_script_time_limit.max(Duration::from_secs(1))
     }
 
     /// Whether a write without options can succeed on fallbacks, without a majority of its owners.
-    #[doc(hidden)]
     pub const fn is_sloppy_by_default(&self) -> bool {
         let is_plain = self.is_plain_by_default || self.w <= self.n / 2;
         self.sloppy && is_plain && !self.is_atomic_by_default
     }
 
     /// `max_connections`, if the file or the application has set it.
-    #[doc(hidden)]
     pub fn explicit_max_connections(&self) -> Option<usize> {
         (self.states_max_connections || self.max_connections != DEFAULT_MAX_CONNECTIONS)
             .then_some(self.max_connections)
@@ -294,7 +285,6 @@ impl ClusterConfig {
     }
 
     /// The entry for a node at `addr` that is not listed, with the top-level `peer_addr` and `admin_addr`.
-    #[doc(hidden)]
     pub fn unlisted_node(&self, id: NodeId, addr: &Address) -> ClusterNode {
         let beside = |text: &Option<String>| addr_beside(addr, text.as_ref()?).ok();
         let [peer_addr, admin_addr] = self.default_addrs.each_ref().map(beside);
@@ -302,7 +292,6 @@ impl ClusterConfig {
     }
 
     /// Returns the top-level `redis_addr` for a node at `addr`.
-    #[doc(hidden)]
     pub fn default_redis_addr(&self, addr: &Address) -> Option<Address> {
         addr_beside(addr, self.default_redis_addr.as_ref()?).ok()
     }
@@ -327,7 +316,6 @@ impl ClusterConfig {
     }
 
     /// Like [`load_for_client`](Self::load_for_client), but the file need not list nodes, like that of a node that has joined.
-    #[doc(hidden)]
     pub fn load_for_client_with_addresses(path: &Path) -> Result<Self, ConfigErrors> {
         load::load(path, Purpose::ClientWithAddresses)
     }
@@ -379,7 +367,6 @@ impl ClusterConfig {
 
     /// Loads the configuration of a running node whose credentials are `current`. Unlike at startup, a role may
     /// have no token left: rejecting the file would keep the revoked tokens valid.
-    #[doc(hidden)]
     pub fn reload(
         path: &Path,
         overrides: &Overrides,
@@ -392,7 +379,7 @@ impl ClusterConfig {
         Ok(config)
     }
 
-    #[doc(hidden)]
+    /// Sets how many nodes share this process, and so its memory.
     pub fn set_nodes_per_process(&mut self, count: usize) {
         let count = u16::try_from(count).ok().and_then(NonZeroU16::new);
         self.nodes_per_process = count.unwrap_or(NonZeroU16::MAX);
@@ -400,14 +387,12 @@ impl ClusterConfig {
 
     /// Parses the node list received from a member. Non-loopback addresses are allowed, because the list does not
     /// include the secret.
-    #[doc(hidden)]
     pub fn parse_told(text: &str) -> Result<Self, ConfigErrors> {
         load::read(text, "a member", Path::new(""), Purpose::ExposedNode, None)
     }
 
     /// Whether other machines can read and write all data without a token, even though peers and operators need
     /// credentials.
-    #[doc(hidden)]
     pub fn is_open_to_clients(&self, access: &Access) -> bool {
         let has_credentials = self.tls.is_some() || !access.cluster_secrets.is_empty();
         let is_reachable = |node: &ClusterNode| {
@@ -444,7 +429,6 @@ impl ClusterConfig {
     ///
     /// # Errors
     /// If other machines could read and write all data, and the operator has not allowed that.
-    #[doc(hidden)]
     pub fn check_client_addr(&self, addr: &Address, access: &Access) -> Result<(), ValueError> {
         let is_allowed = self.allows_anonymous_clients || self.insecure;
         if is_allowed || access.clients.is_some() || values::check_local(addr).is_ok() {
@@ -508,14 +492,12 @@ impl ClusterConfig {
     }
 
     /// Whether nodes accept the PROXY protocol from any address.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_trusted_proxies(&self) -> bool {
         !self.trusted_proxies.is_empty()
     }
 
     /// Whether nodes accept the PROXY protocol from `ip`.
-    #[doc(hidden)]
     #[must_use]
     pub fn trusts_proxy(&self, ip: IpAddr) -> bool {
         self.trusted_proxies.contains(ip)

@@ -10,7 +10,6 @@ macro_rules! described {
 
 impl ClusterConfig {
     /// The settings that make a request behave differently unless all nodes agree on them.
-    #[doc(hidden)]
     pub fn shared_settings(&self) -> BTreeMap<String, String> {
         let consistency = match (self.is_atomic_by_default, self.is_plain_by_default) {
             (true, _) => "atomic",
@@ -42,7 +41,6 @@ impl ClusterConfig {
 
     /// The settings that differ in `new`, and that a reload does not apply. The layout is left out, because a file that has been
     /// updated after a layout change needs no restart.
-    #[doc(hidden)]
     #[must_use]
     pub fn changes_needing_restart(&self, new: &Self, id: quorate_record::NodeId) -> Vec<String> {
         let settings = |config: &Self| {

@@ -27,6 +27,19 @@ mod trusted_proxies;
 mod values;
 mod zones;
 
+pub use self::{
+    cluster::{DEFAULT_MAX_CONNECTIONS, DEFAULT_TIMEOUT},
+    founding::{founding_layout, ring_without_groups},
+    live_access::ReloadOutcome,
+    memory::{
+        plan::{MemoryPlan, PlanInput},
+        plan_memory,
+        resident::{machine_bytes, peak_resident_share, resident_bytes, resident_share},
+        small_memory_limit,
+    },
+    snapshot::ConfigSnapshot,
+    trusted_proxies::TrustedProxies,
+};
 pub use build::addr_beside;
 pub use cluster::{
     ClusterConfig, MAX_CONFIG_BYTES, MIN_SECRET_CHARS, ReadRepair, Secret, SyncPolicy,
@@ -42,21 +55,3 @@ pub use size::size;
 pub use values::{
     ValueError, check_loopback, parse_addr, parse_duration, parse_listen_addr, parse_size,
 };
-
-/// Items for the other Quorate crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        cluster::{DEFAULT_MAX_CONNECTIONS, DEFAULT_TIMEOUT},
-        founding::{founding_layout, ring_without_groups},
-        live_access::ReloadOutcome,
-        memory::{
-            plan::{MemoryPlan, PlanInput},
-            plan_memory,
-            resident::{machine_bytes, peak_resident_share, resident_bytes, resident_share},
-            small_memory_limit,
-        },
-        snapshot::ConfigSnapshot,
-        trusted_proxies::TrustedProxies,
-    };
-}

@@ -90,44 +90,39 @@ impl LiveAccess {
     }
 
     /// Applies the `trusted_proxies` of `config` to new connections.
-    #[doc(hidden)]
     pub fn replace_proxies(&self, config: &ClusterConfig) {
         *self.0.proxies.write().unwrap_or_else(PoisonError::into_inner) =
             config.trusted_proxies.clone();
     }
 
-    #[doc(hidden)]
+    /// The proxies whose headers are trusted now.
     pub fn proxies(&self) -> TrustedProxies {
         self.0.proxies.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Notes for the node's warnings whether a reload has failed, and which changed settings it has ignored.
-    #[doc(hidden)]
     pub fn note_reload(&self, has_failed: bool, ignored: Vec<String>) {
         let mut outcome = self.0.last_reload.write().unwrap_or_else(PoisonError::into_inner);
         (outcome.has_failed, outcome.ignored) = (has_failed, ignored);
     }
 
     /// Notes for the node's warnings whether the reloaded configuration lists other nodes.
-    #[doc(hidden)]
     pub fn note_listed_peers(&self, has_any: bool) {
         self.0.last_reload.write().unwrap_or_else(PoisonError::into_inner).lists_peers =
             Some(has_any);
     }
 
-    #[doc(hidden)]
+    /// How the latest reload has ended.
     pub fn last_reload(&self) -> ReloadOutcome {
         self.0.last_reload.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Completes at the first replacement after this call, even if it is not polled until later.
-    #[doc(hidden)]
     pub fn replaced(&self) -> Notified<'_> {
         self.0.replaced.notified()
     }
 
     /// The secrets for the peer handshake.
-    #[doc(hidden)]
     pub fn peer_secrets(&self) -> Option<Secrets> {
         self.0.peers.clone()
     }

@@ -6,7 +6,6 @@ use quorate_transport::Address;
 
 /// One node of the cluster.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct ClusterNode {
     /// The node's id.
     pub id: NodeId,
@@ -84,7 +83,6 @@ impl ClusterNode {
     /// Returns the address to bind for `own`, which is the node's peer, operator or Redis address.
     /// `listen` overrides the client address. If `own` has the same host as the configured client
     /// address, it uses the host of `listen` too.
-    #[doc(hidden)]
     pub fn listen_beside(&self, own: &Address, listen: Option<SocketAddr>) -> SocketAddr {
         match listen.filter(|_| self.addr.with_port(own.port()) == *own) {
             Some(listen) => SocketAddr::new(listen.ip(), own.port()),

@@ -17,7 +17,6 @@ const FILE: &str = "required-auth";
 ///
 /// A node that joins a cluster checks its own configuration against these flags, so that a
 /// forgotten setting cannot expose the cluster's data without authentication.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequiredAuth {
     /// Whether reads and writes require a client token.
@@ -29,7 +28,6 @@ pub struct RequiredAuth {
 
 impl RequiredAuth {
     /// Derives the authentication that a node requires from its tokens, secrets and TLS setting.
-    #[doc(hidden)]
     pub fn of(access: &Access, has_tls: bool) -> Self {
         let operators =
             has_tls || !access.cluster_secrets.is_empty() || access.requires_operator_token();
@@ -79,7 +77,7 @@ impl RequiredAuth {
         )))
     }
 
-    #[doc(hidden)]
+    /// Records the requirements in a data directory, unless it already has them.
     pub fn store(self, data_dir: &Path) -> io::Result<()> {
         if Self::stored(data_dir) == Some(self) {
             return Ok(());
@@ -87,12 +85,12 @@ impl RequiredAuth {
         write_anew(&RealFs, &data_dir.join(FILE), &self.to_json().to_string())
     }
 
-    #[doc(hidden)]
+    /// Parses the result of [`to_json`](Self::to_json).
     pub fn from_json(json: &Value) -> Option<Self> {
         Some(Self { clients: json["clients"].as_bool()?, operators: json["operators"].as_bool()? })
     }
 
-    #[doc(hidden)]
+    /// The form in which the requirements are stored and reported.
     pub fn to_json(self) -> Value {
         json!({ "clients": self.clients, "operators": self.operators })
     }

@@ -12,7 +12,6 @@ use super::{
     credentials::check_literal,
 };
 
-#[doc(hidden)]
 impl ClusterConfig {
     /// Adds the client, operator and monitoring tokens of `more`, with the checks that apply to a file.
     ///

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::internal::{HistoryCursor, MAX_LOG_HOLD, MemberRole, Members};
 use quorate_planted::planted;
+use quorate_protocol::{HistoryCursor, MAX_LOG_HOLD, MemberRole, Members};
 use quorate_record::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 

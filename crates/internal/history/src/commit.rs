@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use quorate_node::internal::journal_of;
+use quorate_protocol::journal_of;
 use quorate_record::{Key, Record, Timestamp, Version};
 use twox_hash::XxHash3_128;
 
@@ -66,7 +66,7 @@ pub fn is_expiry(version: Version) -> bool {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use quorate_node::internal::{JournalState, LockedWrite, encode_journal};
+    use quorate_protocol::{JournalState, LockedWrite, encode_journal};
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::internal::{JournalState, journal_of};
 use quorate_planted::planted;
+use quorate_protocol::{JournalState, journal_of};
 use quorate_record::{
     Key, Record, Sibling, SiblingSet, Timestamp, Version,
     internal::{Lock, STRIPPED_EXPIRY_MS},
@@ -63,9 +63,7 @@ impl KeyState {
         base.sort_by_key(|it| std::cmp::Reverse(it.version));
         // A race can put a root among siblings. Unless it is the newest, it counts as overwritten.
         let newest = base.first().map(|it| it.version);
-        base.retain(|it| {
-            Some(it.version) == newest || quorate_node::internal::root_of(it).is_none()
-        });
+        base.retain(|it| Some(it.version) == newest || quorate_protocol::root_of(it).is_none());
         base
     }
 }
@@ -147,7 +145,7 @@ impl OpenLocks {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use quorate_node::internal::{LockedWrite, encode_journal};
+    use quorate_protocol::{LockedWrite, encode_journal};
     use quorate_record::{
         CausalContext,
         internal::{JournalId, LockHolder},

@@ -8,11 +8,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_node::internal::{
+use quorate_planted::planted;
+use quorate_protocol::{
     HistoryCursor, HistoryRequest, HistoryResponse, HistoryStart, LogStatus, MAX_LOG_HOLD,
     RecordPage, RecordsRequest,
 };
-use quorate_planted::planted;
 use quorate_record::{NodeId, Timestamp};
 
 pub use self::batch::{BaseBounds, Batch};

@@ -41,21 +41,14 @@ mod pages;
 mod text;
 mod undo;
 
-/// Items for the other Quorate crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use quorate_node::internal::{
-        HistoryRecords, HistoryRequest, HistoryResponse, put_history_record,
-    };
-
-    pub use crate::{
-        catalog::{Catalog, NotRestorable, Plan, Retention, Span},
-        chain::{Chain, ChainEnd},
-        commit::{Commit, CommitId, is_expiry},
-        cut::{KeyState, OpenLocks, merge},
-        follower::{Action, BaseBounds, Batch, Follower, FollowerOptions, Notice},
-        header::{Base, FileSummary, Header, Jump},
-        pages::{FilePages, PageSearch, page_of},
-        undo::{Conflict, GroupMember, GroupVerdict, KeyChange, LaterDeletes, Links, UndoOutcome},
-    };
-}
+pub use self::{
+    catalog::{Catalog, NotRestorable, Plan, Retention, Span},
+    chain::{Chain, ChainEnd},
+    commit::{Commit, CommitId, is_expiry},
+    cut::{KeyState, OpenLocks, merge},
+    follower::{Action, BaseBounds, Batch, Follower, FollowerOptions, Notice},
+    header::{Base, FileSummary, Header, Jump},
+    pages::{FilePages, PageSearch, page_of},
+    undo::{Conflict, GroupMember, GroupVerdict, KeyChange, LaterDeletes, Links, UndoOutcome},
+};
+pub use quorate_protocol::{HistoryRecords, HistoryRequest, HistoryResponse, put_history_record};

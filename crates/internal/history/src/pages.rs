@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_node::internal::TreeKey;
+use quorate_protocol::TreeKey;
 use quorate_record::{Key, Record};
-use quorate_tree::internal::{Page, PageAddress, Root};
+use quorate_tree::{Page, PageAddress, Root};
 
 /// Selects the pages that some roots reach from all that an archive has. A busy collection leaves far more.
 ///
@@ -90,7 +90,7 @@ impl PageSearch {
 #[cfg(test)]
 mod tests {
     use quorate_record::Attributes;
-    use quorate_tree::internal::{FlushId, PageId, TreeId};
+    use quorate_tree::{FlushId, PageId, TreeId};
 
     use super::*;
     use crate::commit::tests::version;

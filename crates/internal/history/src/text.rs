@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::{LogCursor, internal::HistoryCursor};
+use quorate_protocol::{HistoryCursor, LogCursor};
 use quorate_record::{NodeId, Timestamp};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 

@@ -4,7 +4,7 @@ mod group;
 mod later_deletes;
 mod links;
 
-use quorate_node::Level;
+use quorate_protocol::Level;
 use quorate_record::{Key, Sibling, Timestamp, Version};
 
 pub use self::{

@@ -11,7 +11,7 @@ mod snapshot;
 use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 
 use hyper::{Method, StatusCode, http::request::Parts};
-use quorate_listener::internal::Permit;
+use quorate_listener::Permit;
 use quorate_node::{
     Command, ItemAction, ReadCommand, ReadReply, Refusal, Scope, TransactionItem, UpdateCommand,
     UpdateReply, WriteCommand, WriteReply,

@@ -7,7 +7,7 @@ use hyper::{
     body::{Body, Frame, Incoming},
     header::{EXPECT, HeaderMap},
 };
-use quorate_listener::internal::Progress;
+use quorate_listener::Progress;
 use quorate_node::internal::{Buffer, Sender, TokenId, token_id};
 use tokio::{
     task::yield_now,

@@ -7,7 +7,7 @@ use quorate_node::{
     internal::{Append, HOLD_TTL, TreeKey, staging_key},
 };
 use quorate_runtime::Principal;
-use quorate_tree::internal::Part;
+use quorate_tree::Part;
 
 use super::{
     Answer, answer,

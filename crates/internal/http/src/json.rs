@@ -29,9 +29,10 @@ pub(super) struct RecordForm {
 /// A key in JSON output: a plain string if it is valid UTF-8, otherwise base64.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum ShownKey {
+    /// A key that is valid UTF-8.
     Key(String),
+    /// Any other key.
     KeyBase64(String),
 }
 
@@ -177,6 +178,7 @@ pub(super) fn shown_stamp(record: &Record) -> Map<String, Value> {
 }
 
 impl ShownKey {
+    /// Chooses the form that can hold this key.
     pub fn new(key: &Key) -> Self {
         match std::str::from_utf8(key.as_bytes()) {
             Ok(text) => Self::Key(text.to_owned()),

@@ -51,22 +51,15 @@ mod watch;
 
 pub use watch::{event_id, parse_event_id};
 
+pub use self::{
+    connection::{bare_socket, serve_node},
+    exposition::older_format,
+    json::ShownKey,
+    listeners::ConnectionSources,
+    node_api::NodeApi,
+};
 pub use answer::Answer;
 pub use listeners::Listeners;
 pub use node_api::{DebugPage, Elsewhere, KeysPage, NoBackup, NodeChanges};
 pub use quorate_runtime::{Access, ClientToken};
 pub use settings::{HttpLimits, HttpSettings};
-
-use self::{listeners::ConnectionSources, node_api::NodeApi};
-
-/// Items for the other Quorate crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        connection::{bare_socket, serve_node},
-        exposition::older_format,
-        json::ShownKey,
-        listeners::ConnectionSources,
-        node_api::NodeApi,
-    };
-}

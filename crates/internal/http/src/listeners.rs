@@ -4,7 +4,6 @@ use super::admit::Class;
 
 /// The sockets that a node listens on.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Listeners {
     /// The main listener. It serves clients, and also peers and operators unless they have their
     /// own listeners.
@@ -20,12 +19,16 @@ pub struct Listeners {
 }
 
 /// All sources of a node's connections: its [`Listeners`], and the application that embeds it.
-#[doc(hidden)]
 pub struct ConnectionSources {
+    /// The main port, unless it is closed.
     pub main: Option<TcpListener>,
+    /// A separate port for peers.
     pub peers: Option<TcpListener>,
+    /// A separate port for operators.
     pub operators: Option<TcpListener>,
+    /// Connections from the application that embeds the node.
     pub in_process: mpsc::UnboundedReceiver<DuplexStream>,
+    /// Whether the caller holds no other file descriptor for these sockets.
     pub is_exclusive: bool,
 }
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode, body::Incoming};
 use quorate_client::internal::FollowerReport;
-use quorate_listener::internal::ClientContext;
+use quorate_listener::ClientContext;
 use quorate_node::{Command, Refusal, Rejection, RequestRules, internal::ReadyFor};
 use quorate_record::{Key, NodeId, Record};
 use quorate_runtime::{Access, Handle, PendingReply, Principal};
@@ -15,13 +15,14 @@ use tokio::sync::oneshot;
 use super::{Answer, HttpSettings};
 
 /// A node's commands and status pages. No method blocks, and errors of type `String` are messages for operators.
-#[doc(hidden)]
 pub trait NodeApi: Send + Sync + 'static {
+    /// Starts a command, if the principal may run it.
     fn execute(&self, principal: &Principal, command: Box<Command>) -> PendingReply;
 
     /// Checks a command without running it.
     fn check(&self, command: &Command) -> Result<(), Rejection>;
 
+    /// The defaults and limits of requests.
     fn rules(&self) -> RequestRules;
 
     /// Whether the node is being rebuilt or looks for its cluster, so that the cluster's level may be higher than its own.
@@ -42,11 +43,13 @@ pub trait NodeApi: Send + Sync + 'static {
     /// Up to `limit` of this replica's keys after `after`, in token order and including tombstones.
     fn keys(&self, after: Option<Key>, limit: usize) -> Result<KeysPage, Refusal>;
 
+    /// The content of a status page.
     fn debug(&self, page: DebugPage) -> Value;
 
     /// The nodes of the cluster; optionally with the owners of `key`, and with up to `max_arcs` arcs of the ring.
     fn cluster(&self, key: Option<&Key>, max_arcs: usize) -> Value;
 
+    /// The state of the whole cluster, for the console and `quorate status`.
     fn overview(&self) -> BoxFuture<'_, Value>;
 
     /// `None` for the fake node of the tests, which has no monitoring.
@@ -59,10 +62,12 @@ pub trait NodeApi: Send + Sync + 'static {
         None
     }
 
+    /// The busiest keys and clients.
     fn top(&self) -> BoxFuture<'_, quorate_client::internal::Top> {
         Box::pin(async { Default::default() })
     }
 
+    /// Notes that a backup of the whole cluster has succeeded.
     fn note_cluster_backup(&self) {}
 
     /// Notes the report of a follower, or `None` if the follower has been retired. Without a name, that retires all archives.
@@ -74,6 +79,7 @@ pub trait NodeApi: Send + Sync + 'static {
         Ok(())
     }
 
+    /// The current layout, and the progress of its change.
     fn layout(&self) -> Value;
 
     /// The cluster's description for a joining node; `Null` if joining is not supported.
@@ -89,17 +95,22 @@ pub trait NodeApi: Send + Sync + 'static {
     /// All metrics in the Prometheus text format.
     fn metrics(&self) -> String;
 
+    /// Whether the node can serve these requests, or why not.
     fn ready(&self, requests: ReadyFor) -> Result<(), String>;
 
     /// Where clients should go instead, if this node is not a member.
     fn elsewhere(&self) -> Option<Elsewhere>;
 
+    /// Whether a layout change is under way.
     fn is_changing_layout(&self) -> bool;
 
+    /// Whether the layout has this node.
     fn has_node(&self, node: NodeId) -> bool;
 
+    /// Writes a snapshot of the store.
     fn snapshot(&self) -> oneshot::Receiver<Result<Value, String>>;
 
+    /// Makes a node backup with this name.
     fn backup(&self, name: String) -> oneshot::Receiver<Result<Value, NoBackup>>;
 
     /// Plans a layout change, starts it unless only the plan is wanted, and returns the plan.
@@ -108,6 +119,7 @@ pub trait NodeApi: Send + Sync + 'static {
         changes: &'a NodeChanges,
     ) -> BoxFuture<'a, Result<Value, String>>;
 
+    /// Aborts the layout change that began in this epoch.
     fn abort_layout_change(&self, on_epoch: u64) -> BoxFuture<'_, Result<(), String>>;
 
     /// Responds to a peer's request to upgrade its connection to a stream.
@@ -116,6 +128,7 @@ pub trait NodeApi: Send + Sync + 'static {
     /// Records the status and latency of a client's request.
     fn answered(&self, method: &Method, status: StatusCode, took: Duration);
 
+    /// The settings of the HTTP service.
     fn settings(&self) -> &HttpSettings;
 
     /// The tokens that are valid now.
@@ -130,6 +143,7 @@ pub trait NodeApi: Send + Sync + 'static {
     /// response.
     fn announce_stop(&self);
 
+    /// Whether the node has begun to shut down.
     fn is_stopping(&self) -> bool;
 }
 
@@ -143,7 +157,6 @@ pub struct KeysPage {
 }
 
 /// The information that a node gives its clients when it is not a member of the cluster.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Elsewhere {
     /// A message that explains why requests fail on this node, and where to send them instead.
@@ -162,7 +175,6 @@ impl Elsewhere {
 }
 
 /// A layout change requested by an operator.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeChanges {
     /// The epoch (version number) of the layout that the change was planned against, or `None` for

@@ -106,12 +106,14 @@ pub(super) fn of_items(query: &str) -> Result<KeyParams, Problem> {
         text,
         stored,
     ] = named(query, names)?;
-    let mut options = RequestOptions::default();
-    options.r = r.map(|text| replicas("r", &text)).transpose()?;
-    options.w = w.map(|text| replicas("w", &text)).transpose()?;
-    options.sloppy = sloppy.map(|text| flag("sloppy", &text)).transpose()?;
-    options.timeout = timeout.map(|text| duration("timeout_ms", &text)).transpose()?;
-    options.consistency = consistency.map(|text| level(&text)).transpose()?;
+    let options = RequestOptions {
+        r: r.map(|text| replicas("r", &text)).transpose()?,
+        w: w.map(|text| replicas("w", &text)).transpose()?,
+        sloppy: sloppy.map(|text| flag("sloppy", &text)).transpose()?,
+        timeout: timeout.map(|text| duration("timeout_ms", &text)).transpose()?,
+        consistency: consistency.map(|text| level(&text)).transpose()?,
+        ..RequestOptions::default()
+    };
     if wait.as_ref().is_some_and(|text| text != b"owners") {
         return Err(Problem::bad("wait", "must be `owners`"));
     }

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use quorate_client::internal::TopClient;
-use quorate_listener::internal::{LAST_COMMAND, Request};
+use quorate_listener::{LAST_COMMAND, Request};
 use quorate_node::{Command, Reply, TransactionCommand, WriteCommand};
 use quorate_record::Key;
 use quorate_runtime::Principal;
@@ -53,7 +53,7 @@ impl Observed {
     }
 
     pub(super) fn end(&self, reply: &Reply, service: &Service) {
-        self.end_with_bytes(quorate_listener::internal::value_bytes(reply, self.bytes), service);
+        self.end_with_bytes(quorate_listener::value_bytes(reply, self.bytes), service);
     }
 
     /// Ends a request that has read or written this many bytes of values.
@@ -89,7 +89,7 @@ pub(super) fn note_limited(service: &Service, token: Option<&[u8]>, message: &st
 fn client(token: Option<&str>) -> TopClient {
     let addr = ADDR.try_with(|addr| *addr).ok().flatten();
     TopClient {
-        addr: quorate_listener::internal::describe_peer(addr),
+        addr: quorate_listener::describe_peer(addr),
         name: None,
         token: token.map(str::to_owned),
     }

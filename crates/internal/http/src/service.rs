@@ -14,7 +14,7 @@ use hyper::{
     header::{CACHE_CONTROL, CONNECTION, HeaderValue, X_CONTENT_TYPE_OPTIONS},
     http::request::Parts,
 };
-use quorate_listener::internal::{Limit, Outage, Permit, Threads, Throttle};
+use quorate_listener::{Limit, Outage, Permit, Threads, Throttle};
 use quorate_node::{
     Rejection,
     internal::{Buffer, Denied, Holder, Lane, Quota, ReadyFor, Sender, TokenId},

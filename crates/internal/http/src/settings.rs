@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_listener::internal::ListenerSettings;
+use quorate_listener::ListenerSettings;
 use quorate_quorum::Quorum;
 use quorate_record::{MAX_VALUE_BYTES, NodeId};
 use quorate_transport::Tls;
@@ -109,7 +109,6 @@ impl HttpSettings {
     }
 
     /// The settings that the listeners of all protocols share.
-    #[doc(hidden)]
     #[must_use]
     pub fn listener(&self) -> ListenerSettings {
         let HttpLimits { head_timeout, write_timeout, max_refusals, drain, .. } = self.limits;

@@ -94,7 +94,6 @@ pub(super) fn not_updated(error: UpdateError) -> Problem {
         UpdateError::Siblings => Some("siblings"),
         UpdateError::BelowMinimum => Some("below_minimum"),
         UpdateError::AboveMaximum => Some("above_maximum"),
-        _ => None,
     };
     Problem::new(StatusCode::CONFLICT, error.to_string())
         .field("reason", reason)

@@ -16,7 +16,7 @@ use hyper::{
     header::{CONNECTION, HeaderValue},
     http::request::Parts,
 };
-use quorate_listener::internal::Permit;
+use quorate_listener::Permit;
 use quorate_node::{ChangeBatch, Command, Rejection, Reply, WatchCommand, WatchPosition};
 use serde::Serialize;
 
@@ -165,14 +165,12 @@ fn write_id(position: &WatchPosition, out: &mut Vec<u8>) {
 }
 
 /// The id of the event after which a watch is at `position`.
-#[doc(hidden)]
 #[must_use]
 pub fn event_id(position: &WatchPosition) -> String {
     URL_SAFE_NO_PAD.encode(position.encode())
 }
 
 /// The inverse of [`event_id`].
-#[doc(hidden)]
 #[must_use]
 pub fn parse_event_id(id: &[u8]) -> Option<WatchPosition> {
     WatchPosition::decode(&URL_SAFE_NO_PAD.decode(id).ok()?)

@@ -16,7 +16,6 @@ pub(crate) const FORCED_STEP: u64 = 65_536;
 ///
 /// During a layout change, every request needs a quorum in both layouts. Consecutive epochs
 /// therefore always share a layout, in which their quorums intersect.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Epoch {
     /// The epoch number. Epoch 0 comes from the configuration of a new cluster.
@@ -38,7 +37,6 @@ pub struct Epoch {
 
 impl Epoch {
     /// A number that rises with each change that is forced without a vote.
-    #[doc(hidden)]
     #[must_use]
     pub const fn forced_changes(&self) -> u64 {
         self.number / FORCED_STEP

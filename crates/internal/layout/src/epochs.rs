@@ -36,7 +36,6 @@ const STAGGER: Duration = Duration::from_secs(1);
 const MAX_OPEN_VOTE: Duration = Duration::from_secs(10);
 
 /// An input to the [`Epochs`] state machine.
-#[non_exhaustive]
 #[derive(Clone, Debug)]
 pub enum EpochEvent {
     /// A request arrived. It results in one [`EpochAction::Answer`], unless this node stops first.
@@ -68,7 +67,6 @@ pub enum EpochEvent {
 }
 
 /// Something that the driver of [`Epochs`] must do.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EpochAction {
     /// Send a request, possibly to this node itself. Delivery need not be reliable: requests that
@@ -149,7 +147,6 @@ pub struct Epochs {
 }
 
 /// A node that is ready to join.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joining {
     /// The node's incarnation.

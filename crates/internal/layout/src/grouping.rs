@@ -16,7 +16,6 @@ type Member<'a> = &'a RingNode<NodeId>;
 type Assignment = BTreeMap<NodeId, String>;
 
 /// Whether the layout after a change is to have replica groups.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Grouping {
     /// It has groups if the earlier layout has them, unless the new zones allow none.
@@ -28,7 +27,6 @@ pub enum Grouping {
 }
 
 /// Why a layout cannot have the requested groups.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum GroupingError {
     /// Some zones have too few nodes to give one to each group.

@@ -22,7 +22,6 @@ pub struct Layout {
 impl Eq for Layout {}
 
 /// A node of a [`Layout`].
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq)]
 pub struct LayoutNode {
     /// The node's id, zone and weight.
@@ -34,7 +33,6 @@ pub struct LayoutNode {
 }
 
 /// Why a [`Layout`] is invalid.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum LayoutError {
     /// The nodes do not form a valid ring.

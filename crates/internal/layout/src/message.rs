@@ -8,7 +8,6 @@ use crate::{Ballot, Epoch, Restore, Vote};
 
 /// A message envelope: a request or response, with the sender's epoch and the node incarnations
 /// that it knows.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Letter<B> {
     /// The number of the latest epoch that the sender knows. A recipient with a newer epoch
@@ -31,7 +30,6 @@ impl<B> Letter<B> {
 }
 
 /// A request about epochs, which a node sends to a peer or to itself.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
     /// Requests the recipient's latest epoch. The response is [`EpochAnswer::Epoch`] if that is
@@ -60,7 +58,6 @@ pub enum Question {
 }
 
 /// The response to a [`Question`].
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EpochAnswer {
     /// The request came from an older epoch and had no effect. Contains the responder's latest
@@ -86,7 +83,6 @@ pub enum EpochAnswer {
 }
 
 /// One node's progress in a layout change.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChangeProgress {
     /// Whether the change can complete as far as this node is concerned: it has received all its

@@ -8,7 +8,6 @@ use quorate_ring::Ring;
 use crate::{Epoch, EpochState, Layout, Placement, gained, placement::ends};
 
 /// The record of a restore: when it happened, and which ranges the backup held.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restore {
     /// The incarnation that the restore started.

@@ -12,7 +12,6 @@ const UNTOLD: u64 = u64::MAX;
 
 /// A node's latest epoch and its vote on the next one. The node stores this in a dedicated file; if
 /// the file is missing, it starts from [`new`](Self::new).
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EpochState {
     /// The latest epoch that the node knows.

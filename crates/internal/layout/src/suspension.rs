@@ -11,7 +11,6 @@ use quorate_record::NodeId;
 use crate::Epoch;
 
 /// How far the suspension of a member has come.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suspension {
     /// The member counts toward no quorum. It may still hold the second copy of a write, and keeps its data if it returns.
@@ -44,7 +43,6 @@ impl Epoch {
     }
 
     /// The members that the change in progress suspends. They are in one failure domain.
-    #[doc(hidden)]
     pub fn all_fenced(&self) -> impl Iterator<Item = NodeId> {
         self.suspended().filter(|node| self.suspension(*node) == Some(Suspension::Fenced))
     }

@@ -20,7 +20,6 @@ pub struct Ballot {
 }
 
 /// One node's Paxos acceptor state in the vote on the next epoch.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vote {
     /// The highest ballot that the node has promised. It rejects proposals with lower ballots.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_config::{LiveAccess, internal::MemoryPlan};
+use quorate_config::{LiveAccess, MemoryPlan};
 
 use crate::{events::Events, process::SharedProcess, timing::RequestTimes, traffic::Traffic};
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_config::internal::TrustedProxies;
+use quorate_config::TrustedProxies;
 use quorate_runtime::now;
 use quorate_transport::Tls;
 use tokio::{net::TcpStream, time::timeout};

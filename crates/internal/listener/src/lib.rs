@@ -20,28 +20,21 @@ mod throttle;
 mod time_slices;
 mod timing;
 mod traffic;
-
-/// Items for the other Quorate crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        bound::{Bound, ListenError, describe_peer},
-        context::ClientContext,
-        events::{Event, Events},
-        handshake::log_failure,
-        limit::{Limit, Permit},
-        listener::{Listener, log_panic},
-        outage::Outage,
-        process::{MovableSocket, Placement, SharedProcess, Threads, serve_moved},
-        protocol::{Handler, Protocol, Remote, Stream},
-        redis_status::{CommandLabels, RedisStatus},
-        reports::Report,
-        settings::ListenerSettings,
-        stall::{FULL_SOCKET_BYTES, MAX_STALL, MIN_PROGRESS_BYTES, Progress},
-        throttle::Throttle,
-        timing::{Operation, Outcome, RequestTimes},
-        traffic::{
-            Contention, LAST_COMMAND, Request, SAMPLE_EVERY, Traffic, merge_tops, value_bytes,
-        },
-    };
-}
+pub use self::{
+    bound::{Bound, ListenError, describe_peer},
+    context::ClientContext,
+    events::{Event, Events},
+    handshake::log_failure,
+    limit::{Limit, Permit},
+    listener::{Listener, log_panic},
+    outage::Outage,
+    process::{MovableSocket, Placement, SharedProcess, Threads, serve_moved},
+    protocol::{Handler, Protocol, Remote, Stream},
+    redis_status::{CommandLabels, RedisStatus},
+    reports::Report,
+    settings::ListenerSettings,
+    stall::{FULL_SOCKET_BYTES, MAX_STALL, MIN_PROGRESS_BYTES, Progress},
+    throttle::Throttle,
+    timing::{Operation, Outcome, RequestTimes},
+    traffic::{Contention, LAST_COMMAND, Request, SAMPLE_EVERY, Traffic, merge_tops, value_bytes},
+};

@@ -12,7 +12,7 @@ use std::{
 };
 
 use proxy_header::{ParseConfig, ProxyHeader};
-use quorate_config::internal::TrustedProxies;
+use quorate_config::TrustedProxies;
 use quorate_runtime::now;
 use tokio::{
     io::AsyncReadExt,

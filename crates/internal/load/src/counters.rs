@@ -14,7 +14,6 @@ const MAX_CONCURRENT_READS: usize = 32;
 
 /// The comparison of the counters with the adds of a whole run, including its warm-up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct SumCheck {
     /// The number of adds that succeeded.
     pub acknowledged: u64,

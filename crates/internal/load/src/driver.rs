@@ -123,7 +123,6 @@ pub async fn run_adds(
 
 /// How a run sends the requests of its [`Plan`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RunOptions {
     /// The kind of the writes.
     pub writes: Writes,
@@ -137,7 +136,6 @@ pub struct RunOptions {
 
 /// How a run writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Writes {
     /// Without conditions.
     #[default]

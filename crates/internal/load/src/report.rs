@@ -13,7 +13,6 @@ const ADD: &str = "add";
 
 /// The result of a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct LoadReport {
     /// The plan of the run.
     pub setup: Setup,
@@ -44,7 +43,6 @@ pub struct LoadReport {
 
 /// The plan of a run, as part of its report.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Setup {
     /// The addresses of the nodes.
     pub nodes: Vec<String>,
@@ -84,7 +82,6 @@ pub struct Setup {
 
 /// The results of one kind of operation, or of all.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct OperationReport {
     /// The number of successful operations.
     pub done: u64,

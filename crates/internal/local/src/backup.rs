@@ -21,7 +21,6 @@ const CLUSTER: &str = "cluster";
 const RESTORE_FILE: &str = "restore";
 
 /// The result of [`restore`].
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoredNode {
     /// The node, and the files that were copied.
@@ -34,7 +33,6 @@ pub struct RestoredNode {
 }
 
 /// Why a backup was not restored. No data directory was created.
-#[non_exhaustive]
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The backup is damaged, or a file cannot be read or written.

@@ -101,7 +101,6 @@ impl DataDir {
     }
 
     /// The view of the index with which the node reserves memory for large values.
-    #[doc(hidden)]
     #[must_use]
     pub fn record_sizes(&self) -> RecordSizes {
         let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);

@@ -117,7 +117,6 @@ fn cause_of(error: &LogError) -> String {
 
 impl DataDir {
     /// Measures the disk and looks for faults. This can block. A driver calls it about once a second.
-    #[doc(hidden)]
     pub fn check_disk(&self) {
         self.measure_unlocked();
         self.check_replacement();
@@ -130,14 +129,12 @@ impl DataDir {
     }
 
     /// How short the disk was of inodes at the last check. This never blocks.
-    #[doc(hidden)]
     #[must_use]
     pub fn inodes(&self) -> Fullness {
         self.fault_watch().inodes
     }
 
     /// Checks that the directory still has the open log, and marks a copy that has taken its place. This can block.
-    #[doc(hidden)]
     pub fn check_replacement(&self) {
         let (log_dir, pins) = (self.store().stats().log_dir, &self.fs.pins);
         let pinned = pins.pin(&log_dir, &self.path().join(HINTS_DIR));
@@ -164,14 +161,12 @@ impl DataDir {
     }
 
     /// Notes that one of the driver's checks has begun to hang, or that such a check has finished.
-    #[doc(hidden)]
     pub fn note_hung_check(&self, hangs: bool) {
         let mut watch = self.fault_watch();
         watch.hung_checks = watch.hung_checks.saturating_add_signed(if hangs { 1 } else { -1 });
     }
 
     /// Notes the outcome of a probe, which a driver makes while nothing else is written.
-    #[doc(hidden)]
     pub fn note_probe(&self, outcome: &io::Result<()>) {
         self.fault_watch().probed(outcome);
     }
@@ -210,7 +205,6 @@ impl DataDir {
     }
 
     /// The most severe fault of the disk, given whether the node finds that it `hangs`. This never blocks.
-    #[doc(hidden)]
     #[must_use]
     pub fn disk_fault(&self, hangs: bool) -> Option<DiskFault> {
         let poison = self.store().poisoned();

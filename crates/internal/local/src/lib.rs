@@ -22,6 +22,7 @@ mod replaced;
 mod space;
 mod start;
 
+pub use self::{backup::cluster_of, disk_fault::DiskFault, replaced::renew_if_replaced};
 pub use backup::{RestoreError, RestoredNode, restore};
 pub use data_dir::{DataDir, Lane};
 pub use disk_read::DiskRead;
@@ -30,12 +31,6 @@ use quorate_record::MAX_NODE_ID_BYTES;
 use quorate_ring::MAX_NODES;
 use quorate_storage::{HintLog, MAX_NOTES_BYTES, Store};
 pub use start::{StartConfig, StartError, Started, start};
-
-/// Items for the other crates of Quorate. They can change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{backup::cluster_of, disk_fault::DiskFault, replaced::renew_if_replaced};
-}
 
 /// The records and the hint queue of a node.
 pub struct Local {

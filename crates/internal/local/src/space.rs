@@ -58,7 +58,6 @@ impl DataDir {
     }
 
     /// Like [`usage`](Self::usage), but from the last measurement, so it never blocks.
-    #[doc(hidden)]
     #[must_use]
     pub fn last_usage(&self) -> Usage {
         let held_bytes = self.store().stats().live_bytes;
@@ -78,20 +77,17 @@ impl DataDir {
 
     /// Keeps writes from asking the file system for its free space, which can block. They call `request` instead, and the driver
     /// then runs [`measure_unlocked`](Self::measure_unlocked) on another thread. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn measure_in_background(&self, request: impl Fn() + Send + Sync + 'static) {
         self.request_measurement.get_or_init(|| Box::new(request));
     }
 
     /// Finds the id of the real file system, which all later usages include. This can block.
-    #[doc(hidden)]
     pub fn identify_disk(&self) {
         let id = disk_id_of(self.path());
         self.space().usage.disk_id = id;
     }
 
     /// The id that [`identify_disk`](Self::identify_disk) has found.
-    #[doc(hidden)]
     #[must_use]
     pub fn disk_id(&self) -> Option<NonZeroU32> {
         self.space().usage.disk_id
@@ -187,7 +183,6 @@ impl DataDir {
     }
 
     /// The file system's size and free space at the last measurement.
-    #[doc(hidden)]
     #[must_use]
     pub fn disk_space(&self) -> Option<DiskSpace> {
         let space = self.space();
@@ -199,7 +194,6 @@ impl DataDir {
     }
 
     /// Measures without making writes wait for the file system.
-    #[doc(hidden)]
     pub fn measure_unlocked(&self) {
         let measurements = self.space().measurements;
         let earlier = self.store().footprint();

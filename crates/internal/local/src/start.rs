@@ -33,7 +33,6 @@ use crate::{
 const MAX_CEILING_WAIT: Duration = Duration::from_millis(1_100);
 
 /// The settings of a node. Everything else comes from its data directory.
-#[non_exhaustive]
 #[derive(Clone, Debug)]
 pub struct StartConfig {
     /// The node's id.
@@ -75,12 +74,10 @@ pub struct StartConfig {
     /// The memory for the index of keys and hints, in bytes. Beyond it, new keys are rejected. `None` for no limit.
     pub max_key_memory_bytes: Option<u64>,
     /// Blocks the thread. With it, a node that may have a follower starts only when its versions are no longer ahead of its clock.
-    #[doc(hidden)]
     pub sleep: Option<fn(Duration)>,
 }
 
 /// A node that has just started, with its data directory.
-#[non_exhaustive]
 pub struct Started {
     /// The node. It may already have outputs for the caller to execute.
     pub node: Node,
@@ -95,7 +92,6 @@ pub struct Started {
 }
 
 /// Why a node cannot start on a data directory.
-#[non_exhaustive]
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory was upgraded by a newer release, to a feature level that this release

@@ -79,8 +79,7 @@ const CASES: &[&str] = &[
 fn main() {
     let filter = std::env::args().nth(1).unwrap_or_default();
     let mut server = Server::start().expect("redis-server is needed");
-    let mut limits = ScriptLimits::default();
-    limits.time = Duration::MAX;
+    let limits = ScriptLimits { time: Duration::MAX, ..ScriptLimits::default() };
     println!("{:46} Luau ns  Redis ns  ratio", "");
     for case in CASES.iter().filter(|it| it.contains(&filter)) {
         let body = Bytes::from(format!("{SETUP} for i = 1, {ITERATIONS} do {case} end return out"));

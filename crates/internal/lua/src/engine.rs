@@ -11,7 +11,6 @@ use crate::{
 };
 
 /// The limits of one run of a script.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScriptLimits {
     /// The CPU time of a run, including its commands. Compilation has a separate allowance of the

@@ -56,9 +56,4 @@ pub use peer::PeerState;
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
-
-/// Items for the other Quorate crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::options::{DOWN_AFTER, PING_INTERVAL};
-}
+pub use self::options::{DOWN_AFTER, PING_INTERVAL};

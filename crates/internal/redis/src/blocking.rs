@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_tree::internal::StreamId;
+use quorate_tree::StreamId;
 
 use crate::{
     Command, Database, Environment, Family, Operation, Reply, ValueType,

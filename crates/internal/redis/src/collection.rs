@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use quorate_record::MAX_VALUE_BYTES;
-use quorate_tree::internal::{self as tree, MAX_ELEMENT_BYTES, Reader, Root};
-pub(crate) use quorate_tree::internal::{End, Hash, List, Set, SortedSet, Stream};
+use quorate_tree::{self as tree, MAX_ELEMENT_BYTES, Reader, Root};
+pub(crate) use quorate_tree::{End, Hash, List, Set, SortedSet, Stream};
 
 pub use self::flat::MAX_COLLECTION_BYTES;
 pub(crate) use self::{field::EncodedField, flat::Flat};
@@ -253,35 +253,30 @@ impl CollectionSize {
 
 impl Value {
     /// The value of a key with this root.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_root(root: &Root, expires_ms: Option<u64>) -> Self {
         Self::new(root.encode(), ValueType::of_kind(root.kind()).media_type(), expires_ms)
     }
 
     /// A collection in its flat form as a root without a tree. `None` for any other value.
-    #[doc(hidden)]
     #[must_use]
     pub fn unflattened(&self) -> Option<Bytes> {
         with_type!(self.value_type(), C => tree::Collection::encode(&C::from_flat(&self.bytes)?))
     }
 
     /// Whether this is the root of a collection, which clients never see.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_root(&self) -> bool {
         is_root(&self.bytes, self.media_type.as_ref())
     }
 
     /// The decoded root, if this is a valid one.
-    #[doc(hidden)]
     #[must_use]
     pub fn root(&self) -> Option<Root> {
         self.is_root().then(|| Root::decode(self.bytes.clone()).ok())?
     }
 
     /// The size of a collection in either form. This reads no page. `None` for a string, or if the collection is damaged.
-    #[doc(hidden)]
     #[must_use]
     pub fn collection_size(&self) -> Option<CollectionSize> {
         fn of_root<C: Collection>(root: &Bytes) -> Option<CollectionSize> {
@@ -295,7 +290,6 @@ impl Value {
     }
 
     /// The flat form of a root. `None` if it is too large for that, or damaged. The result counts only if the check of `reader` succeeds.
-    #[doc(hidden)]
     #[must_use]
     pub fn flattened(&self, reader: &Reader) -> Option<Bytes> {
         with_type!(self.value_type(), C => {

@@ -50,7 +50,6 @@ impl Command {
 
     /// Like [`new`](Self::new), but the error for an `EXEC` with arguments has the code `EXECABORT`. The caller must then discard
     /// the transaction.
-    #[doc(hidden)]
     pub fn from_client(args: Vec<Bytes>) -> Result<Self, Reply> {
         Self::parse(args).map_err(|(why, reply)| match why {
             Invalid::ExecArity => error::fixed(
@@ -194,7 +193,7 @@ impl Command {
                 && matches!(script::key_of(self), Ok(Some(_)))
     }
 
-    /// Whether only a [`MultiOperation`](crate::internal::MultiOperation) can execute this command.
+    /// Whether only a [`MultiOperation`](crate::MultiOperation) can execute this command.
     pub(crate) fn needs_transaction(&self) -> bool {
         match self.spec.keys_handler {
             Some(_) => self.has_different_keys() || moves::key_in_database(self).is_some(),

@@ -54,7 +54,6 @@ impl Database {
     }
 
     /// The database of a stored key, and the client's name for it. `None` if it belongs to one of the store's own tables.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_stored(key: &Key) -> Option<(Self, &[u8])> {
         let Some(rest) = key.as_bytes().strip_prefix(RESERVED_PREFIX) else {

@@ -10,9 +10,9 @@ use std::{
 
 use bytes::Bytes;
 use quorate_record::{Key, Version};
-use quorate_tree::internal::{StreamHeader, StreamId};
+use quorate_tree::{StreamHeader, StreamId};
 
-use crate::{Reply, Value, ValueType, error, internal::element_count};
+use crate::{Reply, Value, ValueType, element_count, error};
 
 /// A blocked command that joins the lines of its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ mod stream;
 
 use bytes::Bytes;
 use crc::{CRC_64_REDIS, Crc};
-use quorate_tree::internal::{self as tree, Collection as _};
+use quorate_tree::{self as tree, Collection as _};
 
 use self::reader::Reader;
 use crate::{

@@ -65,6 +65,36 @@ mod unsupported;
 mod value;
 mod workload;
 
+pub use self::{
+    blocking::Blocking,
+    built_reply::{is_large_built_reply, is_large_reply, may_build_reply},
+    collection::{
+        CollectionSize, ENVELOPE_BYTES, MAX_COLLECTION_BYTES, Paging, Threshold, element_count,
+        is_root,
+    },
+    completion_codec::{decode_completion, encode_completion},
+    demand::{Demand, Offer, Supply, Wait, Waited, WaitedKey},
+    dump::{
+        Dumped, deserialize as from_dump, deserialize_if_flat as from_dump_if_flat,
+        sealed as seal_dump, serialize as to_dump,
+    },
+    family::script::NEEDS_TRANSACTION,
+    multi_operation::{KeyAccess, MultiOperation, MultiOutcome, Rights},
+    pipeline::{
+        blocked::{Interruption, WaitStep},
+        reads::{KeyRead, PlainRead},
+        retries::Attempt,
+        transactions::{ScriptHistory, TransactionBatch},
+    },
+    pubsub::{Deferred, MAX_CHANNEL_BYTES, Message, PubSubCommand, TopicKind},
+    rename::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
+    retry::{Deadline, Retry},
+    script_clock::ScriptClock,
+    session::admin::{AdminCommand, ClientFilter, SessionState},
+    split::{Cause, Ending, Failure, Next, Source},
+    transaction_limits::TransactionLimits,
+    workload::{TokenId, Workload},
+};
 pub use command::Command;
 pub use database::{Database, KeyRange};
 pub use glob::Glob;
@@ -78,41 +108,6 @@ pub use session::{Action, Eval, Host, KeyspaceCommand, Scan, ScriptCommand, Serv
 pub use table::{CommandSpec, Family};
 pub use transaction::Transaction;
 pub use value::{Value, ValueType};
-
-/// Items for the other crates of Quorate. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        blocking::Blocking,
-        built_reply::{is_large_built_reply, is_large_reply, may_build_reply},
-        collection::{
-            CollectionSize, ENVELOPE_BYTES, MAX_COLLECTION_BYTES, Paging, Threshold, element_count,
-            is_root,
-        },
-        completion_codec::{decode_completion, encode_completion},
-        demand::{Demand, Offer, Supply, Wait, Waited, WaitedKey},
-        dump::{
-            Dumped, deserialize as from_dump, deserialize_if_flat as from_dump_if_flat,
-            sealed as seal_dump, serialize as to_dump,
-        },
-        family::script::NEEDS_TRANSACTION,
-        multi_operation::{KeyAccess, MultiOperation, MultiOutcome, Rights},
-        pipeline::{
-            blocked::{Interruption, WaitStep},
-            reads::{KeyRead, PlainRead},
-            retries::Attempt,
-            transactions::{ScriptHistory, TransactionBatch},
-        },
-        pubsub::{Deferred, MAX_CHANNEL_BYTES, Message, PubSubCommand, TopicKind},
-        rename::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
-        retry::{Deadline, Retry},
-        script_clock::ScriptClock,
-        session::admin::{AdminCommand, ClientFilter, SessionState},
-        split::{Cause, Ending, Failure, Next, Source},
-        transaction_limits::TransactionLimits,
-        workload::{TokenId, Workload},
-    };
-}
 
 /// Compiles the example in the README.
 #[cfg(doctest)]

@@ -72,7 +72,6 @@ pub enum Watch {
 const MAX_BUILT_BYTES: usize = 128 << 20;
 
 /// Everything besides the value that the outcome of an [`Operation`] depends on.
-#[non_exhaustive]
 #[derive(Clone, Copy)]
 pub struct Environment<'a> {
     /// The time in milliseconds since the Unix epoch. A value that has expired by then is absent.
@@ -86,40 +85,29 @@ pub struct Environment<'a> {
     /// A monotonic clock, with which an operation that runs for too long is aborted.
     pub elapsed: &'a dyn Fn() -> Duration,
     /// The clock of `TIME` in scripts, in microseconds since the Unix epoch. The default is `now_ms`.
-    #[doc(hidden)]
     pub clock_us: Option<&'a dyn Fn() -> u64>,
     /// Whether scripts may publish. Their replies are then [`Reply::Deferred`].
-    #[doc(hidden)]
     pub has_pubsub: bool,
     /// Whether a script that uses another key aborts its whole operation, so that this can run again as a transaction. So does a
     /// command whose root, reply or time exceeds the limits of an operation.
-    #[doc(hidden)]
     pub aborts_at_other_key: bool,
     /// The memory for the results that commands on several keys build. The collections that they keep decoded take as much again.
-    #[doc(hidden)]
     pub max_built_bytes: usize,
     /// See [`Script::max_heap_bytes`](crate::Script::max_heap_bytes).
-    #[doc(hidden)]
     pub max_heap_bytes: usize,
     /// The access to large collections.
-    #[doc(hidden)]
     pub paging: Option<&'a Paging>,
     /// The limits that derive from `max_transaction_bytes`.
-    #[doc(hidden)]
     pub limits: TransactionLimits,
     /// The CPU clock of the thread. With it, time that other threads take does not count against an operation.
-    #[doc(hidden)]
     pub cpu_time: Option<&'a dyn Fn() -> Duration>,
     /// The value of `redis_script_time_limit_ms`.
-    #[doc(hidden)]
     pub time_limit: Duration,
     /// Whether a hash value or a stream entry may be as large as a string.
-    #[doc(hidden)]
     pub has_large_elements: bool,
 }
 
 /// The result of applying an [`Operation`].
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// The write that must be stored before the replies are sent.
@@ -156,7 +144,6 @@ pub enum Completion {
 
 impl Completion {
     /// Whether a command has failed because a root would be too large.
-    #[doc(hidden)]
     #[must_use]
     pub fn exceeds_root(&self) -> bool {
         let is_it = |reply| {
@@ -172,7 +159,6 @@ impl Completion {
 
     /// Whether it has a rejection whose remedy is a higher `max_transaction_bytes`. An operation that will run again as a
     /// transaction has none.
-    #[doc(hidden)]
     #[must_use]
     pub fn exceeds_transaction_limits(&self) -> bool {
         match self {
@@ -183,7 +169,6 @@ impl Completion {
     }
 
     /// Appends `note` to each error that names `max_transaction_bytes`.
-    #[doc(hidden)]
     pub fn annotate_size_errors(&mut self, note: &str) {
         let replies = match self {
             Self::Applied(replies) => &mut replies[..],
@@ -198,7 +183,6 @@ impl Completion {
     }
 
     /// Whether a script has stopped at a command that this release does not have.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_unknown_command(&self) -> bool {
         matches!(self, Self::Applied(replies) if replies.iter().any(script::is_unknown_command))
@@ -230,7 +214,6 @@ impl Environment<'_> {
     }
 
     /// Reads the clock of `TIME`.
-    #[doc(hidden)]
     #[must_use]
     pub fn time_us(&self) -> u64 {
         self.clock_us.map_or(self.now_ms.saturating_mul(1000), |clock| clock())
@@ -282,7 +265,6 @@ impl Operation {
     }
 
     /// The length to which `SETBIT` or `SETRANGE` extends a string, which the size of the request does not show.
-    #[doc(hidden)]
     #[must_use]
     pub fn padded_bytes(&self) -> usize {
         self.commands.iter().filter_map(Command::padded_bytes).max().unwrap_or(0)
@@ -301,7 +283,6 @@ impl Operation {
     }
 
     /// Whether any command sets or deletes the whole value, with or without a condition.
-    #[doc(hidden)]
     #[must_use]
     pub fn replaces_value(&self) -> bool {
         self.commands.iter().any(Command::replaces_value)
@@ -309,7 +290,6 @@ impl Operation {
 
     /// Whether a write may depend on the content of the value that the operation finds. On a key
     /// with siblings, such a write would discard the values that it has not seen.
-    #[doc(hidden)]
     #[must_use]
     pub fn edits_value(&self) -> bool {
         // A `SET` may fail and leave the old value to later commands, but a delete cannot.
@@ -319,7 +299,6 @@ impl Operation {
     }
 
     /// Whether the operation may write a key that is absent.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_create(&self) -> bool {
         self.commands.iter().any(|command| match command.spec().name() {
@@ -329,7 +308,6 @@ impl Operation {
     }
 
     /// Whether the operation may make the value larger.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_grow(&self) -> bool {
         self.commands.iter().any(Command::may_grow)
@@ -360,28 +338,24 @@ impl Operation {
     }
 
     /// The token whose share of the workers the scripts of the operation use.
-    #[doc(hidden)]
     #[must_use]
     pub fn token(&self) -> Option<TokenId> {
         self.commands.iter().find_map(|command| command.token)
     }
 
     /// Counts the scripts of the operation toward a token.
-    #[doc(hidden)]
     pub fn set_token(&mut self, token: Option<TokenId>) {
         let scripts = self.commands.iter_mut().filter(|it| it.spec().family() == Family::Script);
         scripts.for_each(|script| script.token = token);
     }
 
     /// The level of a cluster from which every node can execute the operation.
-    #[doc(hidden)]
     #[must_use]
     pub fn level(&self) -> u32 {
         level_of(&self.commands)
     }
 
     /// Whether a script of the operation has the name of the `TIME` command in a string.
-    #[doc(hidden)]
     #[must_use]
     pub fn calls_time(&self) -> bool {
         self.commands.iter().any(script::calls_time)
@@ -401,7 +375,6 @@ impl Operation {
     }
 
     /// Whether each command takes about the same time however large its collection is.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_independent_of_size(&self) -> bool {
         self.commands.iter().all(Command::is_independent_of_size)

@@ -164,7 +164,6 @@ impl<T> Default for Pipeline<T> {
 
 impl<T> Pipeline<T> {
     /// With `is_ordered`, commands take effect strictly in order, provided that the caller obeys [`must_wait`](Self::must_wait).
-    #[doc(hidden)]
     #[must_use]
     pub fn new(is_ordered: bool) -> Self {
         Self {
@@ -193,7 +192,6 @@ impl<T> Pipeline<T> {
 
     /// Whether `command` could overtake an earlier one in an ordered pipeline. Consecutive commands on one key need not wait,
     /// so they are still merged.
-    #[doc(hidden)]
     #[must_use]
     pub fn must_wait(&self, command: &Command) -> bool {
         self.is_ordered
@@ -203,7 +201,6 @@ impl<T> Pipeline<T> {
 
     /// Stops keeping the results of operations, because the client cannot receive them. Writes still run, and reads are skipped.
     /// The caller must go on taking the replies, which are meaningless.
-    #[doc(hidden)]
     pub fn discard_replies(&mut self) {
         self.discards_replies = true;
         for slot in &mut self.slots {
@@ -225,7 +222,6 @@ impl<T> Pipeline<T> {
     }
 
     /// The number of commands whose replies have not been taken.
-    #[doc(hidden)]
     #[must_use]
     pub fn command_count(&self) -> usize {
         self.slots.len()
@@ -248,7 +244,6 @@ impl<T> Pipeline<T> {
     }
 
     /// The part of [`size_bytes`](Self::size_bytes) that the client has sent. This takes a pass over the commands.
-    #[doc(hidden)]
     #[must_use]
     pub fn request_bytes(&self) -> usize {
         let of_slot = |slot: &Slot<T>| match &slot.state {
@@ -260,7 +255,6 @@ impl<T> Pipeline<T> {
     }
 
     /// The size of the per-key state of split commands. It is not included in [`size_bytes`](Self::size_bytes).
-    #[doc(hidden)]
     #[must_use]
     pub fn split_bytes(&self) -> usize {
         let staged: usize = self.stages.values().map(VecDeque::len).sum();
@@ -269,14 +263,12 @@ impl<T> Pipeline<T> {
     }
 
     /// The number of operations that are running, and the number that would be without [a limit](Self::limit_running).
-    #[doc(hidden)]
     #[must_use]
     pub fn running_and_wanted(&self) -> (usize, usize) {
         (self.running, MAX_RUNNING.min(self.running + self.ready.len()))
     }
 
     /// Starts no operation while this many are running.
-    #[doc(hidden)]
     pub const fn limit_running(&mut self, count: usize) {
         self.max_running = count;
     }
@@ -409,7 +401,6 @@ impl<T> Pipeline<T> {
     }
 
     /// Like [`complete`](Self::complete), for a caller that knows the cause of a rejection.
-    #[doc(hidden)]
     pub fn complete_with_cause(
         &mut self,
         Batch { key, hash, parts, .. }: Batch,
@@ -451,7 +442,6 @@ impl<T> Pipeline<T> {
     }
 
     /// Takes back a batch that has not started. It is still the next of its key.
-    #[doc(hidden)]
     pub fn postpone(&mut self, Batch { key, hash, parts, .. }: Batch) {
         let lane = Lane { hash, key };
         self.running -= 1;

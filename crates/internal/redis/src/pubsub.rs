@@ -16,28 +16,33 @@ const NOT_ALLOWED: Reply = error::fixed(
 );
 
 /// The three separate namespaces of subscriptions.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicKind {
+    /// A channel of `SUBSCRIBE`.
     Channel,
+    /// A pattern of `PSUBSCRIBE`.
     Pattern,
+    /// A channel of `SSUBSCRIBE`.
     ShardChannel,
 }
 
 /// A published message.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     /// Whether it was sent with `SPUBLISH`.
     pub is_sharded: bool,
+    /// The name of the channel.
     pub channel: Bytes,
+    /// What subscribers receive.
     pub payload: Bytes,
 }
 
-#[doc(hidden)]
+/// A pub/sub command that the node executes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PubSubCommand {
+    /// Sends a message to the subscribers of its channel.
     Publish(Message),
+    /// Subscribes to these topics.
     Subscribe(TopicKind, Vec<Bytes>),
     /// Without names, this ends all subscriptions of the kind.
     Unsubscribe(TopicKind, Vec<Bytes>),
@@ -45,7 +50,9 @@ pub enum PubSubCommand {
     Reset,
     /// Lists the channels that have subscribers and match a pattern.
     Channels(TopicKind, Option<Bytes>),
+    /// Counts the subscribers of each of these channels.
     CountSubscribers(TopicKind, Vec<Bytes>),
+    /// Counts the patterns that have subscribers.
     CountPatterns,
     /// Reports that the client has read this many more bytes of its messages.
     Progress(usize),
@@ -55,9 +62,9 @@ pub enum PubSubCommand {
 ///
 /// A connection does the work when the reply is due. A message is therefore published once, after the earlier commands, and only
 /// if its transaction or script has been applied.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Deferred {
+    /// A command of the client.
     Command(PubSubCommand),
     /// The messages of a script, and its result.
     Script(Vec<Message>, Reply),
@@ -65,8 +72,8 @@ pub enum Deferred {
     Listings(Vec<Bytes>),
 }
 
-#[doc(hidden)]
 impl TopicKind {
+    /// Every kind.
     pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::ShardChannel];
 
     /// The push that confirms one name of a command. `count` is the number of subscriptions afterward.
@@ -114,7 +121,6 @@ impl Message {
     }
 }
 
-#[doc(hidden)]
 impl PubSubCommand {
     pub(crate) fn parse(command: &Command) -> Result<Self, Reply> {
         use TopicKind::{Channel, Pattern, ShardChannel};
@@ -166,6 +172,7 @@ impl PubSubCommand {
         if is_allowed { Ok(()) } else { Err(NOT_ALLOWED) }
     }
 
+    /// Whether the command starts or ends a subscription.
     #[must_use]
     pub const fn changes_subscriptions(&self) -> bool {
         matches!(self, Self::Subscribe(..) | Self::Unsubscribe(..) | Self::Reset)
@@ -191,7 +198,6 @@ impl Deferred {
 
 impl Reply {
     /// Converts the reply to a `PUBLISH` that a client can retry only together with commands that may have been applied.
-    #[doc(hidden)]
     #[must_use]
     pub fn forbid_retry(self) -> Self {
         match &self {

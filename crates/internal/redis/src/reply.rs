@@ -29,7 +29,6 @@ const STORE_ERRORS: &[&str] = &[
 ];
 
 /// The protocol version of a connection.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     /// The version that every connection starts with.
@@ -40,7 +39,6 @@ pub enum Protocol {
 }
 
 /// The reply to a command, independent of the protocol version.
-#[non_exhaustive]
 #[derive(Clone, Debug)]
 pub enum Reply {
     /// A simple string, such as `OK`. Line breaks are sent as spaces.
@@ -70,10 +68,8 @@ pub enum Reply {
     /// A map. An array of two-element arrays in RESP2.
     NestedMap(Vec<(Reply, Reply)>),
     /// Consecutive pushes. Each is an array in RESP2.
-    #[doc(hidden)]
     Pushes(Vec<Vec<Reply>>),
     /// A placeholder that the caller replaces. Only a caller that has enabled pub/sub gets one.
-    #[doc(hidden)]
     Deferred(Box<Deferred>),
 }
 
@@ -82,12 +78,10 @@ impl Reply {
     pub const OK: Self = Self::status("OK");
 
     /// The error for a blocking command for which the node's lines have no room.
-    #[doc(hidden)]
     pub const TOO_MANY_WAITERS: Self =
         crate::error::fixed("TRYAGAIN overloaded: the node's memory for blocked clients is full");
 
     /// The error for a command that has waited for memory in vain.
-    #[doc(hidden)]
     pub const NO_MEMORY: Self = crate::error::fixed(
         "TRYAGAIN overloaded: the node's memory for large values did not become free in time",
     );
@@ -128,14 +122,12 @@ impl Reply {
     }
 
     /// The error for a script that has run for longer than `limit`.
-    #[doc(hidden)]
     #[must_use]
     pub fn script_timeout(limit: Duration) -> Self {
         Self::Error(format!("{SCRIPT_TIMEOUT} of {} ms", limit.as_millis()).into())
     }
 
     /// Whether this is a [`script_timeout`](Self::script_timeout).
-    #[doc(hidden)]
     #[must_use]
     pub fn is_script_timeout(&self) -> bool {
         matches!(self, Self::Error(text) if text.starts_with(SCRIPT_TIMEOUT.as_bytes()))

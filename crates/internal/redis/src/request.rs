@@ -14,7 +14,6 @@ const MAX_LENGTH_LINE_BYTES: usize = 21;
 const DUMP_OVERHEAD_BYTES: usize = 64;
 
 /// The size limits of one request. Start from one of the constants to set other limits.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestLimits {
     /// The maximum number of arguments, including the command's name.
@@ -73,7 +72,6 @@ impl RequestLimits {
 }
 
 /// Why the input is not a request. The connection must be closed.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
     /// The input is an HTTP request. A web page can send one to a loopback port, with commands in
@@ -175,35 +173,30 @@ impl RequestParser {
     }
 
     /// Whether a request has begun and is not complete.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_inside_request(&self) -> bool {
         !matches!(self.state, State::Start | State::Failed(_))
     }
 
     /// The memory that [`skip_request`](Self::skip_request) would free.
-    #[doc(hidden)]
     #[must_use]
     pub const fn skippable_bytes(&self) -> usize {
         if matches!(self.state, State::Inline) { 0 } else { self.buffered_bytes() }
     }
 
     /// Whether the current request has at most one large argument if it is valid.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_one_value(&self) -> bool {
         self.is_named("set") || self.is_named("restore")
     }
 
     /// Whether the current request is this command.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_named(&self, name: &str) -> bool {
         self.args.first().is_some_and(|it| it.eq_ignore_ascii_case(name.as_bytes()))
     }
 
     /// How much [`buffered_bytes`](Self::buffered_bytes) grows until the end of the current argument, and whether that is the last.
-    #[doc(hidden)]
     #[must_use]
     pub const fn announced_bytes(&self) -> (usize, bool) {
         match self.state {
@@ -217,7 +210,6 @@ impl RequestParser {
 
     /// Drops the current multibulk request, including the part that has not arrived. [`parse`](Self::parse) then returns it without
     /// arguments.
-    #[doc(hidden)]
     pub fn skip_request(&mut self) {
         match &mut self.state {
             State::Start | State::Inline | State::Count | State::Failed(_) => return,
@@ -229,7 +221,6 @@ impl RequestParser {
     }
 
     /// Whether the current request is being dropped.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_skipping(&self) -> bool {
         self.is_skipping

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use crate::Reply;
 
 /// One run of a script.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug)]
 pub struct Script<'a> {
     /// The source text.
@@ -19,10 +18,8 @@ pub struct Script<'a> {
     /// The seed of the script's random numbers.
     pub seed: u64,
     /// The memory that is free for this run, which may be less than the interpreter's limit.
-    #[doc(hidden)]
     pub max_heap_bytes: usize,
     /// How many times the interpreter's time limit this run may take.
-    #[doc(hidden)]
     pub time_factor: u32,
 }
 

@@ -54,13 +54,11 @@ pub trait Host {
     }
 
     /// Whether the caller executes [`Reply::Deferred`].
-    #[doc(hidden)]
     fn has_pubsub(&self) -> bool {
         false
     }
 
     /// Executes a command about the server's connections or its slow commands.
-    #[doc(hidden)]
     fn administer(&mut self, _command: admin::AdminCommand) -> Reply {
         error::fixed("ERR unknown subcommand: this server does not keep track of its clients")
     }
@@ -69,13 +67,11 @@ pub trait Host {
     fn splits_transactions(&self) -> bool;
 
     /// The client's rights, if the caller executes [`Pipeline::next_transaction`](crate::Pipeline::next_transaction).
-    #[doc(hidden)]
     fn transaction_rights(&self) -> Option<Rights> {
         None
     }
 
     /// The limits that derive from `max_transaction_bytes`.
-    #[doc(hidden)]
     fn transaction_limits(&self) -> TransactionLimits {
         TransactionLimits::MIN
     }
@@ -84,7 +80,6 @@ pub trait Host {
     fn info(&self) -> ServerInfo;
 
     /// The fields that only `INFO` reports, separated by spaces, after the name of their section.
-    #[doc(hidden)]
     fn statistics(&self) -> Vec<(&'static str, String)> {
         Vec::new()
     }
@@ -148,14 +143,12 @@ impl Session {
     }
 
     /// Whether commands are being queued for `EXEC`.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_in_multi(&self) -> bool {
         self.transaction.is_some()
     }
 
     /// Drops the commands that are queued since `MULTI`, if there is one. Its `EXEC` then replies with `error`.
-    #[doc(hidden)]
     pub fn fail_transaction(&mut self, error: Reply) {
         if let Some(transaction) = &mut self.transaction {
             transaction.fail_with(error);
@@ -163,7 +156,6 @@ impl Session {
     }
 
     /// Whether a command that is queued since `MULTI` may write.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_queued_writes(&self) -> bool {
         self.transaction.as_ref().is_some_and(Transaction::has_writes)
@@ -187,7 +179,6 @@ impl Session {
     }
 
     /// Like [`must_wait`](Self::must_wait), except for an `EXEC` that the pipeline orders itself, and can merge with the next.
-    #[doc(hidden)]
     pub fn must_wait_at(&self, command: &Command, host: &impl Host) -> bool {
         self.must_wait(command)
             && (command.spec().name() != "exec" || self.scope_of_exec(host).is_none())
@@ -195,7 +186,6 @@ impl Session {
 
     /// Accepts a command for [`Pipeline::push_read`](crate::Pipeline::push_read), which is then used instead of
     /// [`handle`](Self::handle).
-    #[doc(hidden)]
     pub fn plain_read(&self, command: &Command, host: &impl Host) -> Option<(Database, PlainRead)> {
         let kind = PlainRead::of(command).filter(|_| self.transaction.is_none())?;
         if command.args().len() > 2 && !Self::reads_key_by_key(command, host) {
@@ -206,7 +196,6 @@ impl Session {
 
     /// Accepts a `RANDOMKEY`, for which [`KeyspaceCommand`] has no variant. Instead of calling [`handle`](Self::handle), the
     /// caller then chooses a key of this database that the client may read.
-    #[doc(hidden)]
     pub fn random_key(&self, command: &Command, host: &impl Host) -> Option<Database> {
         let is_accepted = command.spec().name() == "randomkey"
             && self.transaction.is_none()

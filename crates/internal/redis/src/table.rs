@@ -15,7 +15,6 @@ use crate::{
 /// This crate executes the commands of the six families from [`String`](Self::String) to
 /// [`SortedSet`](Self::SortedSet), those of streams, and scripts, as [operations](crate::Operation). The others need a
 /// [connection](crate::Session) or the whole store.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
     /// Commands about the connection or the server, such as `HELLO` and `INFO`.
@@ -144,7 +143,6 @@ impl CommandSpec {
     }
 
     /// Whether a command is supported, given its name in `INFO commandstats`, such as `get` or `client|id`.
-    #[doc(hidden)]
     #[must_use]
     pub fn supports(name: &str) -> bool {
         const SUBCOMMANDS: &str = "client|id client|getname client|setname client|setinfo command|count command|list command|info \
@@ -161,7 +159,6 @@ impl CommandSpec {
     }
 
     /// The position in [`all`](Self::all).
-    #[doc(hidden)]
     #[must_use]
     pub fn index(&'static self) -> usize {
         (std::ptr::from_ref(self).addr() - TABLE.as_ptr().addr()) / size_of::<Self>()
@@ -192,21 +189,18 @@ impl CommandSpec {
     }
 
     /// Whether the command may change a key, or publishes a message.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_effect(&self) -> bool {
         self.is_write || matches!(self.name, "publish" | "spublish")
     }
 
     /// Whether the command may wait for another client, if its options allow that, and unless it is in a transaction or a script.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_blocking(&self) -> bool {
         self.is_blocking
     }
 
     /// Whether the command subscribes or unsubscribes.
-    #[doc(hidden)]
     #[must_use]
     pub fn changes_subscriptions(&self) -> bool {
         self.family == Family::PubSub && self.name.ends_with("subscribe")

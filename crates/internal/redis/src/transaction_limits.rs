@@ -111,7 +111,6 @@ impl TransactionLimits {
 
 impl Reply {
     /// Whether this is an error whose remedy is a higher `max_transaction_bytes`. A script may have wrapped it in its own text.
-    #[doc(hidden)]
     #[must_use]
     pub fn exceeds_transaction_limits(&self) -> bool {
         match self {

@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use quorate_record::MediaType;
-use quorate_tree::internal::Kind;
+use quorate_tree::Kind;
 
 /// The value of a key.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
     /// A string, or an encoded collection.
@@ -29,7 +28,6 @@ impl Value {
 }
 
 /// The Redis type of a value.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueType {
     /// Any value whose media type is not reserved for a collection.
@@ -72,7 +70,6 @@ impl ValueType {
     }
 
     /// The type of a root.
-    #[doc(hidden)]
     #[must_use]
     pub const fn of_kind(kind: Kind) -> Self {
         match kind {
@@ -85,7 +82,6 @@ impl ValueType {
     }
 
     /// The inverse of [`of`](Self::of).
-    #[doc(hidden)]
     #[must_use]
     pub fn media_type(self) -> Option<MediaType> {
         (self != Self::String)

@@ -3,12 +3,11 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
-use quorate_listener::internal::{Permit, Request};
+use quorate_listener::{Permit, Request};
 use quorate_node::internal::{Denied, Holder, Sender, TokenId};
 use quorate_quorum::Quorum;
 use quorate_redis::{
-    Host, Reply, ServerInfo,
-    internal::{AdminCommand, ClientFilter, Rights, TransactionLimits},
+    AdminCommand, ClientFilter, Host, Reply, Rights, ServerInfo, TransactionLimits,
 };
 use quorate_runtime::{Access, Principal, now};
 

@@ -24,12 +24,11 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use quorate_listener::internal::{MAX_STALL, Permit, Placement};
+use quorate_listener::{MAX_STALL, Permit, Placement};
 use quorate_node::RequestRules;
 use quorate_redis::{
-    Action, Command, Database, Host, KeyspaceCommand, Pipeline, Reply, RequestLimits, Session,
-    Watch,
-    internal::{Deadline, Interruption, Waited},
+    Action, Command, Database, Deadline, Host, Interruption, KeyspaceCommand, Pipeline, Reply,
+    RequestLimits, Session, Waited, Watch,
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},

@@ -2,8 +2,8 @@
 //!
 //! A proxy uses one address for all nodes of a process. If their default limits are lowered, the listeners therefore pool them.
 
-use quorate_config::{ClusterConfig, internal::DEFAULT_MAX_CONNECTIONS};
-use quorate_listener::internal::{Limit, Permit, SharedProcess};
+use quorate_config::{ClusterConfig, DEFAULT_MAX_CONNECTIONS};
+use quorate_listener::{Limit, Permit, SharedProcess};
 use quorate_node::internal::{Denied, Holder, Quota};
 
 pub(super) struct ConnectionLimit {

@@ -8,7 +8,7 @@ use std::{collections::VecDeque, sync::Mutex};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use quorate_listener::internal::Report;
+use quorate_listener::Report;
 use quorate_node::{Expiry, WriteCommand};
 use quorate_record::Key;
 use quorate_redis::Reply;

@@ -7,8 +7,7 @@ use quorate_node::{
     internal::{Buffer, Sender},
 };
 use quorate_redis::{
-    Database, Glob, KeyspaceCommand, Reply, Scan, ValueType,
-    internal::{Cause, Ending, MultiOperation},
+    Cause, Database, Ending, Glob, KeyspaceCommand, MultiOperation, Reply, Scan, ValueType,
 };
 use quorate_runtime::internal::Lease;
 use tokio::time::timeout;

@@ -23,10 +23,5 @@ mod statistics;
 mod stop;
 mod store;
 
-use service::{Service, lock};
-
-/// Items for the other Quorate crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{listener::serve, service::Service};
-}
+pub use self::{listener::serve, service::Service};
+use service::lock;

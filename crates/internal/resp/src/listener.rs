@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_listener::internal::{
+use quorate_listener::{
     Bound, Handler, Limit, Listener, ListenerSettings, Permit, Placement, Protocol, Remote, Stream,
     Threads, log_failure, serve_moved,
 };

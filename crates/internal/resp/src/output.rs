@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use quorate_redis::{Protocol, Reply, internal::Message};
+use quorate_redis::{Message, Protocol, Reply};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     time::timeout,

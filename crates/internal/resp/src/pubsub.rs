@@ -13,10 +13,7 @@ use quorate_node::{
     RedisCall, Reply as NodeReply,
     internal::{Delivery, MAX_SUBSCRIBER_STALL, SUBSCRIBER_PROGRESS_BYTES},
 };
-use quorate_redis::{
-    Host, Protocol, Reply, Session,
-    internal::{Deferred, PubSubCommand},
-};
+use quorate_redis::{Deferred, Host, Protocol, PubSubCommand, Reply, Session};
 use quorate_runtime::{Handle, internal::PubSubClient};
 use tokio::time::Instant;
 

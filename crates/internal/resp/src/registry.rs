@@ -12,11 +12,8 @@ use std::{
 
 use futures_util::task::AtomicWaker;
 use quorate_client::internal::TopClient;
-use quorate_listener::internal::describe_peer;
-use quorate_redis::{
-    CommandSpec, Protocol,
-    internal::{ClientFilter, Interruption, SessionState},
-};
+use quorate_listener::describe_peer;
+use quorate_redis::{ClientFilter, CommandSpec, Interruption, Protocol, SessionState};
 use tokio::time::Instant;
 
 use super::lock;

@@ -6,11 +6,8 @@ use quorate_node::{
 };
 use quorate_record::{Key, MAX_VALUE_BYTES, Version};
 use quorate_redis::{
-    Completion, Operation, Reply, Value, Watch,
-    internal::{
-        Ending, Failure, MultiOperation, Next, Rename, RenameAction, RenameEvent, RenameTime,
-        Source, VersionedValue,
-    },
+    Completion, Ending, Failure, MultiOperation, Next, Operation, Rename, RenameAction,
+    RenameEvent, RenameTime, Reply, Source, Value, VersionedValue, Watch,
 };
 use quorate_runtime::now;
 use ring::rand::{SystemRandom, generate};

@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use quorate_node::{Command as NodeCommand, Reply as NodeReply, internal::ScriptChange};
-use quorate_redis::{Command, Eval, Reply, Script, ScriptCommand, internal::TokenId};
+use quorate_redis::{Command, Eval, Reply, Script, ScriptCommand, TokenId};
 use quorate_runtime::{Principal, now};
 use tokio::{task::JoinHandle, time::timeout};
 

@@ -7,13 +7,13 @@ use std::{
 };
 
 use prometheus_client::metrics::counter::Counter;
-use quorate_config::{ClusterConfig, LiveAccess, internal::MemoryPlan};
-use quorate_listener::internal::{
+use quorate_config::{ClusterConfig, LiveAccess, MemoryPlan};
+use quorate_listener::{
     ClientContext, CommandLabels, Events, Limit, ListenerSettings, RedisStatus, Threads, Traffic,
 };
 use quorate_node::internal::Quota;
 use quorate_record::NodeId;
-use quorate_redis::{CommandSpec, Family, Reply, internal::ScriptHistory};
+use quorate_redis::{CommandSpec, Family, Reply, ScriptHistory};
 use quorate_runtime::{Handle, now};
 
 use crate::{

@@ -2,8 +2,8 @@
 //!
 //! Nothing waits for a slot. A pipeline that gets none continues with its own few.
 
-use quorate_config::internal::MemoryPlan;
-use quorate_listener::internal::{Limit, Permit};
+use quorate_config::MemoryPlan;
+use quorate_listener::{Limit, Permit};
 use quorate_node::internal::{Holder, Quota};
 
 /// A planned command takes about 700 bytes, however short it is.

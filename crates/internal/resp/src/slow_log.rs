@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
-use quorate_listener::internal::Request;
+use quorate_listener::Request;
 use quorate_redis::{Database, Reply};
 use quorate_runtime::now;
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use quorate_config::internal::{machine_bytes, peak_resident_share, resident_share};
+use quorate_config::{machine_bytes, peak_resident_share, resident_share};
 use quorate_redis::{CommandSpec, Reply};
 use tokio::time::Instant;
 

@@ -7,18 +7,15 @@ use std::sync::{
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use quorate_config::internal::DEFAULT_TIMEOUT;
-use quorate_listener::internal::RequestTimes;
+use quorate_config::DEFAULT_TIMEOUT;
+use quorate_listener::RequestTimes;
 use quorate_node::{
     Command, Consistency, KeyList, ListCommand, Node, ReadCommand, ReadReply, RedisCall,
     Reply as NodeReply, RequestOptions, WriteCommand,
     internal::{RootRead, Sender},
 };
 use quorate_record::{Key, RESERVED_PREFIX};
-use quorate_redis::{
-    Command as RedisCommand, Reply, Watch,
-    internal::{Deadline, is_large_built_reply},
-};
+use quorate_redis::{Command as RedisCommand, Deadline, Reply, Watch, is_large_built_reply};
 use quorate_runtime::{Handle, Principal, Stopped, now};
 
 /// The number of watched keys that are read at a time.

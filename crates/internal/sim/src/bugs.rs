@@ -12,8 +12,7 @@ use std::{
 use quorate_planted::{Bug, plant};
 
 use crate::{
-    FastPath, Level, Profile, Scenario, Settings,
-    internal::{RECORDED_COSTS, cost_table, run_steady_traffic},
+    FastPath, Level, Profile, RECORDED_COSTS, Scenario, Settings, cost_table, run_steady_traffic,
     run_with,
     scripts::{
         self, Script, backups, changes, floors, history, lost_records, machines, modes,
@@ -402,7 +401,6 @@ pub fn hunt(bug: Bug, profile: &Profile, seeds: impl IntoIterator<Item = u64>) -
 }
 
 /// Like [`hunt`], but runs the profile even if the bug has a script or a fixed workload.
-#[doc(hidden)]
 pub fn hunt_in_profile(
     bug: Bug,
     profile: &Profile,

@@ -14,7 +14,6 @@
 use crate::{ElasticMix, Fault, Profile, Random, Scenario, Settings, World, run::Run};
 
 /// The result of [`run_elastic`].
-#[non_exhaustive]
 #[derive(Clone, Debug, Default)]
 pub struct ElasticReport {
     /// The guarantees that were violated.

@@ -69,6 +69,11 @@ mod undelivered;
 mod value;
 mod world;
 
+pub use self::{
+    bounded::run_steady_traffic,
+    cost::{RECORDED_COSTS, cost_table, scaling_table},
+    exceptions::Tally,
+};
 pub use actors::workload::Told;
 pub use coverage::Coverage;
 pub use elastic::{
@@ -92,16 +97,6 @@ pub use settings::{FastPath, Settings};
 pub use shrink::shrink;
 pub use trace::Trace;
 pub use world::{CommandResult, Deadline, NoReply, World, WorldOptions, layouts::layout, name};
-
-/// Items for `quorate-sim` and the tests. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        bounded::run_steady_traffic,
-        cost::{RECORDED_COSTS, cost_table, scaling_table},
-        exceptions::Tally,
-    };
-}
 
 /// Compiles the example in the README.
 #[cfg(doctest)]

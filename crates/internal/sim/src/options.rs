@@ -51,10 +51,11 @@ pub(crate) fn atomic(
     timeout: Duration,
     random: &mut Random,
 ) -> RequestOptions {
-    let mut options = RequestOptions::default();
-    options.consistency = (!has_condition || random.chance(0.3)).then_some(Consistency::Atomic);
-    options.r = random.chance(0.1).then_some(Replicas::Majority);
-    options.w = random.chance(0.1).then_some(Replicas::Majority);
-    options.timeout = Some(timeout);
-    options
+    RequestOptions {
+        consistency: (!has_condition || random.chance(0.3)).then_some(Consistency::Atomic),
+        r: random.chance(0.1).then_some(Replicas::Majority),
+        w: random.chance(0.1).then_some(Replicas::Majority),
+        timeout: Some(timeout),
+        ..RequestOptions::default()
+    }
 }

@@ -7,7 +7,6 @@ use crate::ElasticMix;
 /// The settings of a run that its seed does not decide. The default is a new cluster as it is shipped.
 ///
 /// [`Profile::settings`](crate::Profile::settings) returns those that a profile needs.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The level of the release that created the data directories. The cluster stays at it until an upgrade is finished.
@@ -74,7 +73,6 @@ pub struct Settings {
 }
 
 /// Which nodes use the fast path for plain reads and writes.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FastPath {
     /// About four in five. The others send all requests through the coordinator, which must give the same guarantees.

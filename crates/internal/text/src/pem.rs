@@ -10,7 +10,6 @@ use crate::decode;
 /// Why a certificate or private key could not be read from a file. The messages never quote the
 /// file, because it may contain a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PemError {
     /// The file is empty or contains only whitespace.
     #[error("it is empty")]

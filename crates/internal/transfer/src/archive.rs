@@ -32,7 +32,7 @@ mod undo;
 mod versions;
 mod writer;
 
-pub use quorate_history::internal::{Conflict, NotRestorable, Span, UndoOutcome};
+pub use quorate_history::{Conflict, NotRestorable, Span, UndoOutcome};
 
 pub use self::{
     follow::{FollowEvent, follow},

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 /// The header or trailer line of a backup file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum BackupLine {
     /// The first line, with the time at which the backup began, in milliseconds since the Unix epoch.
     BackupBeganMs(u64),

@@ -24,8 +24,8 @@ use std::{collections::BTreeMap, fmt, io, iter, sync::Arc};
 use bytes::{BufMut, Bytes};
 use quorate_client::Content;
 use quorate_record::MediaType;
-use quorate_redis::{Value, ValueType, internal::MAX_COLLECTION_BYTES};
-use quorate_tree::internal::{Checker, Fingerprint, Kind, Part, Reader};
+use quorate_redis::{MAX_COLLECTION_BYTES, Value, ValueType};
+use quorate_tree::{Checker, Fingerprint, Kind, Part, Reader};
 
 pub(crate) use self::assembler::{Assembled, Assembler, AssemblyError};
 use crate::tape::{Recording, Tape};

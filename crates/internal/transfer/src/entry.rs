@@ -26,7 +26,6 @@ use crate::collection::{Assembled, Collection, is_valid};
 
 /// A key's value or deletion at a point in time, as read from an export or another store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Entry {
     /// The key.
     pub key: Key,
@@ -73,7 +72,6 @@ pub(crate) struct Rank {
 
 /// Why a line could not be parsed as an [`Entry`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum EntryError {
     /// The line is not a JSON object with the expected fields.
     #[error("{0}")]
@@ -288,7 +286,7 @@ impl Entry {
 pub(crate) enum BaseLine {
     /// All values of a key, with their versions. A large collection has its root.
     Values(Key, Vec<Sibling>),
-    Page(quorate_tree::internal::PageAddress, Bytes),
+    Page(quorate_tree::PageAddress, Bytes),
 }
 
 #[cfg(feature = "history")]

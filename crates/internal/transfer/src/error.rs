@@ -5,7 +5,6 @@ use quorate_record::Key;
 
 /// Why an export or import failed. It is safe to run it again from the start.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TransferError {
     /// A value could not be read or written.
     #[error("{what}")]
@@ -70,7 +69,6 @@ pub enum TransferError {
 
 impl TransferError {
     /// Fails if there are any such keys.
-    #[doc(hidden)]
     pub fn check_lost_pages(keys: &[Key]) -> Result<(), Self> {
         if keys.is_empty() { Ok(()) } else { Err(Self::LostPages(keys.to_vec())) }
     }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use quorate_client::{Client, ClientError, Consistency, HeldKey, KeyStream, internal::Quorum};
-use quorate_node::internal::{TREE_PREFIX, TreeKey};
+use quorate_protocol::{TREE_PREFIX, TreeKey};
 use quorate_record::{Key, RESERVED_PREFIX};
 use quorate_ring::token;
 
@@ -29,7 +29,6 @@ pub(crate) const LISTED_AT_ONCE: usize = 1_000;
 
 /// The progress of an export.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Exported {
     /// The number of keys exported. One with siblings or with several lines counts once.
     pub values: u64,

@@ -96,7 +96,6 @@ pub struct Import {
 /// input, in a private file in the [temporary directory](std::env::temp_dir) if it is large. You can
 /// therefore abandon the import if the input turns out to be invalid.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ImportOptions {
     /// Give every key the value of its newest entry, even if clients have written or deleted the
     /// key since. If that entry has expired, the key is left unchanged, even if the input also has
@@ -112,7 +111,6 @@ pub struct ImportOptions {
 
 /// The progress of an import.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Imported {
     /// The number of entries written: the sum of `created`, `replaced` and `deletions`.
     pub written: u64,
@@ -191,7 +189,6 @@ impl Import {
 
     /// Declares that the entries are the state of one moment. If the import overwrites, an entry that expires before it is written
     /// then deletes its key.
-    #[doc(hidden)]
     pub const fn set_restore(&mut self) {
         self.is_restore = true;
     }

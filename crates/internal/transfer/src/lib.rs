@@ -71,33 +71,29 @@ pub use export::{Exported, export, export_listed};
 pub use import::{Import, ImportOptions, Imported, reference::Reference};
 pub use ledger::PREFIX as LEDGER_PREFIX;
 
-/// Items for the other crates of Quorate. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    #[cfg(feature = "redis")]
-    pub use crate::redis::*;
-    #[cfg(feature = "history")]
-    pub use crate::{
-        archive::*,
-        backup::{
-            destination::{BackupDestination, StoredBackup},
-            has_age_suffix, is_named_as_encrypted,
-            label::verify_checksum,
-            output::Output,
-            retention::Retention,
-            warn_of_misleading_name,
-            writer::*,
-        },
-        export::transaction::TransactionReadError,
-        import::{input::*, run::*},
-        lease::{BulkChangeError, Lease, LeaseError, QuietPeriod, UnfinishedTasks, task_name},
-        store::*,
-        unfinished::wait_for_transactions,
-    };
-    pub use crate::{
-        export::{Export, spare_for_listings},
-        import::once::{OnceMarker, OnceState},
-        ledger::{Namespace, STOPPING_PREFIX},
-        retry::Retry,
-    };
-}
+#[cfg(feature = "redis")]
+pub use self::redis::*;
+#[cfg(feature = "history")]
+pub use self::{
+    archive::*,
+    backup::{
+        destination::{BackupDestination, StoredBackup},
+        has_age_suffix, is_named_as_encrypted,
+        label::verify_checksum,
+        output::Output,
+        retention::Retention,
+        warn_of_misleading_name,
+        writer::*,
+    },
+    export::transaction::TransactionReadError,
+    import::{input::*, run::*},
+    lease::{BulkChangeError, Lease, LeaseError, QuietPeriod, UnfinishedTasks, task_name},
+    store::*,
+    unfinished::wait_for_transactions,
+};
+pub use self::{
+    export::{Export, spare_for_listings},
+    import::once::{OnceMarker, OnceState},
+    ledger::{Namespace, STOPPING_PREFIX},
+    retry::Retry,
+};

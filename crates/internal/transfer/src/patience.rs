@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_backoff::internal::Backoff;
+use quorate_backoff::Backoff;
 use quorate_client::{
     BatchItem, BatchResult, Client, ClientError, Consistency, GetOptions, PutOptions,
     internal::{ItemOperation, batch_of_stored, needs_upgrade, with_plain_majorities},

@@ -17,7 +17,7 @@
 //! ```
 //! use std::{collections::BTreeMap, sync::Arc};
 //!
-//! use quorate_tree::internal::*;
+//! use quorate_tree::*;
 //!
 //! let list = List::from_iter([&b"first"[..], b"second"]);
 //! let mut root = Root::decode(list.encode())?;
@@ -75,32 +75,27 @@ mod sizes;
 mod source;
 mod sweep;
 mod walk;
-
-/// Items for the other Quorate crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        address::{FlushId, PageAddress, PageId, TreeId},
-        codec::DecodeError,
-        collection::{
-            Checker, Collection, Fingerprint, Hash, Item, List, MAX_ELEMENT_BYTES,
-            MAX_LARGE_ELEMENT_BYTES, Scan, Set, SortedSet,
-            stream::{
-                Consumer, Entry, Group, MAX_STREAM_NAME_BYTES, Pending, Span, Stream, StreamHeader,
-                StreamId, StreamItem,
-            },
+pub use self::{
+    address::{FlushId, PageAddress, PageId, TreeId},
+    codec::DecodeError,
+    collection::{
+        Checker, Collection, Fingerprint, Hash, Item, List, MAX_ELEMENT_BYTES,
+        MAX_LARGE_ELEMENT_BYTES, Scan, Set, SortedSet,
+        stream::{
+            Consumer, Entry, Group, MAX_STREAM_NAME_BYTES, Pending, Span, Stream, StreamHeader,
+            StreamId, StreamItem,
         },
-        cursor::{Cursor, CursorAction},
-        edits::Element,
-        flush::{Flush, FlushAction},
-        page::Page,
-        part::Part,
-        reader::{Reader, RunError},
-        root::{Kind, Publication, Root},
-        sequence::End,
-        sizes::Sizes,
-        source::{NeededPage, PageError, PageSource},
-        sweep::Sweep,
-        walk::Walk,
-    };
-}
+    },
+    cursor::{Cursor, CursorAction},
+    edits::Element,
+    flush::{Flush, FlushAction},
+    page::Page,
+    part::Part,
+    reader::{Reader, RunError},
+    root::{Kind, Publication, Root},
+    sequence::End,
+    sizes::Sizes,
+    source::{NeededPage, PageError, PageSource},
+    sweep::Sweep,
+    walk::Walk,
+};

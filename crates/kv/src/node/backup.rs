@@ -16,12 +16,9 @@ use quorate_client::{
 use quorate_node::Level;
 use quorate_record::NodeId;
 use quorate_transfer::{
-    Exported,
-    internal::{
-        BackedUp, BackupError, BackupPlan, BackupSource, BackupWriter, Export, Output,
-        SnapshotError, Source, SourceError, has_age_suffix, spare_for_listings,
-        warn_of_misleading_name,
-    },
+    BackedUp, BackupError, BackupPlan, BackupSource, BackupWriter, Export, Exported, Output,
+    SnapshotError, Source, SourceError, has_age_suffix, spare_for_listings,
+    warn_of_misleading_name,
 };
 
 use super::{Node, TransferError};

@@ -12,7 +12,7 @@ use quorate_quorum::Outcome;
 use quorate_record::Key;
 use quorate_runtime::Principal;
 use quorate_server::internal::{self as metrics, Operation};
-use quorate_transfer::internal::Retry;
+use quorate_transfer::Retry;
 use tokio::time::Instant;
 
 use super::{Node, NodeError, error::Cause};
@@ -132,8 +132,7 @@ impl Node {
     }
 
     fn options(&self, consistency: Option<Consistency>) -> RequestOptions {
-        let mut options = RequestOptions::default();
-        options.needs_ready_cluster = true;
+        let mut options = RequestOptions { needs_ready_cluster: true, ..RequestOptions::default() };
         options.consistency = consistency
             .map(|level| match level {
                 Consistency::Eventual => quorate_node::Consistency::Eventual,

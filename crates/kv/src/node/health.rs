@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_node::{Command, Consistency, internal::ReadyFor};
-use quorate_transfer::internal::Retry;
+use quorate_transfer::Retry;
 use tokio::time::sleep;
 
 use super::{

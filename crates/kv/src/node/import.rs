@@ -4,11 +4,8 @@ use std::{fs::File, path::Path};
 
 use quorate_client::Client;
 use quorate_transfer::{
-    Entry, Import, ImportOptions, Imported,
-    internal::{
-        ImportError, ImportPlan, ImportRun, InputError, InputFile, Lease, has_age_suffix,
-        task_name, verify_checksum, wait_for_transactions,
-    },
+    Entry, Import, ImportError, ImportOptions, ImportPlan, ImportRun, Imported, InputError,
+    InputFile, Lease, has_age_suffix, task_name, verify_checksum, wait_for_transactions,
 };
 
 use super::{Node, TransferError};

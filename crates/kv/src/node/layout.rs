@@ -8,7 +8,7 @@ use quorate_client::internal::{LayoutEntry, LayoutView};
 use quorate_layout::ChangeError;
 use quorate_node::{Command, Reply};
 use quorate_record::NodeId;
-use quorate_transfer::internal::Retry;
+use quorate_transfer::Retry;
 
 pub use self::change::LayoutChange;
 use super::{

@@ -3,7 +3,7 @@
 use quorate_client::{Content, GetOptions, PutOptions};
 use quorate_node::{Command, ReadCommand, WriteCommand};
 use quorate_record::{CausalContext, Sibling};
-use quorate_transfer::internal::Retry;
+use quorate_transfer::Retry;
 
 use super::{
     Node, NodeError, Written,

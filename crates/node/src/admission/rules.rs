@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_planted::planted;
 use quorate_quorum::{Condition, Quorum, QuorumError};
 use quorate_record::{CausalContext, Key, MAX_EXPIRY_MS, MediaType, Version, internal::JournalId};
-use quorate_redis::{ValueType, internal::is_root};
+use quorate_redis::{ValueType, is_root};
 
 use crate::{
     BoundedAdd, Command, Consistency, Expiry, Feature, Level, ListCommand, ListRequest, MAX_LISTED,

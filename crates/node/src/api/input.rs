@@ -147,7 +147,7 @@ pub enum Input {
     Memory { buffer: Buffer, id: u64, change: BufferChange },
 }
 
-name_variants! {
+quorate_protocol::name_variants! {
     Input: Command, Cancel, AttemptStarted, Received, Facts, Unsent, Unsupported, ConnectionOpened, ConnectionClosed, Connected, Lost, Stored,
     Evaluated, Damaged, Usage, Activity, Woken, Lagged, Stopping, Reads, Memory,
 }

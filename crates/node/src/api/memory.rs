@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use quorate_redis::internal::TokenId;
+use quorate_redis::TokenId;
 
 /// The identity of a token in all limits. It is a part of its hash, which is the same on every node and too short to log in with.
 #[must_use]

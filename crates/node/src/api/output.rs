@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_layout::Epoch;
 use quorate_record::NodeId;
 
-use crate::{Facts, PeerMessage, Reply, StoreOp, TraceId, Verdict, jobs::EvaluationJob};
+use crate::{Envelope, Reply, StoreOp, Verdict, jobs::EvaluationJob};
 
 /// An action that the driver gets from [`Node::poll_output`](crate::Node::poll_output) and executes in order.
 #[non_exhaustive]
@@ -61,27 +61,4 @@ pub enum Output {
     /// The buffer with this id may grow to this size. Only [`Input::Memory`](crate::Input::Memory) causes this.
     #[doc(hidden)]
     MemoryGranted { id: u64, bytes: usize },
-}
-
-/// An outgoing message with the data that precedes it on the connection.
-#[non_exhaustive]
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Envelope {
-    /// The sender's layout epoch. Most messages are valid only in the epoch in which they were
-    /// sent.
-    pub epoch: u64,
-    /// Cluster metadata, which the receiver reports as [`Input::Facts`](crate::Input::Facts). Only
-    /// status messages carry it.
-    pub facts: Option<Box<Facts>>,
-    /// The trace of the client request that the message belongs to, for the receiver's log.
-    pub trace: Option<TraceId>,
-    /// The message.
-    pub message: PeerMessage,
-}
-
-impl From<PeerMessage> for Envelope {
-    /// A message of epoch 0, without facts or a trace.
-    fn from(message: PeerMessage) -> Self {
-        Self { epoch: 0, facts: None, trace: None, message }
-    }
 }

@@ -8,7 +8,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_planted::planted;
-use quorate_redis::internal::TokenId;
+use quorate_redis::TokenId;
 
 use super::memory::Sender;
 

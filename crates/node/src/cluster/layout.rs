@@ -434,13 +434,14 @@ impl ClusterLayout {
             epochs.filled();
         }
         let is_filled = !receives || epochs.is_filled();
-        let mut progress = ChangeProgress::default();
-        progress.is_ready =
-            is_filled && is_voting && (!is_leaving || (hints == 0 && !expects_follower));
+        let mut progress = ChangeProgress {
+            is_ready: is_filled && is_voting && (!is_leaving || (hints == 0 && !expects_follower)),
+            hints,
+            done: done.iter().copied().collect(),
+            missing,
+            ..ChangeProgress::default()
+        };
         planted!(LeavesWithHints, progress.is_ready = is_filled && is_voting);
-        progress.hints = hints;
-        progress.done = done.iter().copied().collect();
-        progress.missing = missing;
         epochs.set_progress(progress);
         Some(is_filled)
     }

@@ -13,8 +13,8 @@ use std::{
 };
 
 use quorate_record::Key;
-use quorate_redis::internal::{MAX_COLLECTION_BYTES, Threshold};
-use quorate_tree::internal::{NeededPage, Page, PageAddress, PageId, TreeId};
+use quorate_redis::{MAX_COLLECTION_BYTES, Threshold};
+use quorate_tree::{NeededPage, Page, PageAddress, PageId, TreeId};
 
 pub(crate) use self::access::{Absence, PageAccess, PageFault, PageUsage, Validity};
 use self::{access::Source, cache::PageCache};

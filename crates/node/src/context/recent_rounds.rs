@@ -16,9 +16,8 @@ use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Timestamp};
 
 use super::{Context, ids::IdMap};
+pub(crate) use crate::api::operation::HOLD;
 
-/// For this long after a promise, its coordinator may use it, and other nodes leave the key to the preferred coordinator.
-pub(crate) const HOLD: Duration = Duration::from_secs(1);
 /// The number of keys in each of the two generations. It fills a hash table of 65,536 slots.
 const GENERATION_KEYS: usize = 57_344;
 /// The number of slots for the timestamps of atomic writes.

@@ -19,7 +19,7 @@ use std::{
 };
 
 use quorate_record::{Key, MAX_VALUE_BYTES, NodeId, internal::MAX_RESULTS_BYTES};
-use quorate_redis::internal::{MultiOperation, TransactionLimits};
+use quorate_redis::{MultiOperation, TransactionLimits};
 
 use super::Context;
 use crate::{

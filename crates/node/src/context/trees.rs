@@ -2,7 +2,7 @@
 
 use quorate_record::{Key, Record};
 use quorate_redis::Value;
-use quorate_tree::internal::{FlushId, PageAddress, PageId, Root};
+use quorate_tree::{FlushId, PageAddress, PageId, Root};
 
 use crate::{
     ReadReply, Reply,

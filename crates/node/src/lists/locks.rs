@@ -52,7 +52,7 @@ impl Lists {
         cx.clear_timer(list.deadline, Timer::List(id));
         list.awaits_locked_keys = false;
         list.unresolved_locks -= entries.len();
-        entries.into_iter().for_each(|entry| entry.replace_in(&mut list.pages));
+        entries.into_iter().for_each(|entry| super::replace_entry(&mut list.pages, &entry));
         self.finish_if_complete(id, cx);
     }
 }

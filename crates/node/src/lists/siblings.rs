@@ -55,7 +55,7 @@ impl DisputedKey {
     /// Replaces the key's entries with that of the merged record. Returns whether any owner has responded.
     pub(super) fn correct(self, pages: &mut BTreeMap<NodeId, Page>) -> bool {
         if let Some(merged) = self.merged {
-            KeyListEntry::of_record(self.key, &merged).replace_in(pages);
+            super::replace_entry(pages, &KeyListEntry::of_record(self.key, &merged));
         }
         self.failed.len() < self.owners.len()
     }

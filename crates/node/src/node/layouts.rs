@@ -262,7 +262,6 @@ impl Node {
                 cx.store(request, ClusterStore::Forgotten { epoch: epoch.number });
             }
             EpochAction::Adopted(epoch) => self.adopt(&epoch, now),
-            other => debug_assert!(false, "{other:?} is not known"),
         }
     }
 

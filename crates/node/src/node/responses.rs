@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_planted::planted;
 use quorate_quorum::Failure;
 use quorate_record::{NodeId, Timestamp};
-use quorate_redis::internal::Deadline;
+use quorate_redis::Deadline;
 
 use super::Node;
 use crate::{

@@ -1,7 +1,7 @@
 //! Rejects the writes that do not [fit](crate::admission::space), and tells peers how full this node is.
 
 use quorate_record::NodeId;
-use quorate_redis::{Completion, internal::NEEDS_TRANSACTION};
+use quorate_redis::{Completion, NEEDS_TRANSACTION};
 
 use super::Node;
 use crate::{

@@ -1,7 +1,7 @@
 //! Connects transactions to admission, to the shortages of space and to the local store.
 
 use quorate_record::Key;
-use quorate_redis::internal::{MultiOperation, TransactionLimits};
+use quorate_redis::{MultiOperation, TransactionLimits};
 
 use super::Node;
 use crate::{

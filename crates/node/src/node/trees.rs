@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_tree::internal::TreeId;
+use quorate_tree::TreeId;
 
 use super::Node;
 use crate::{

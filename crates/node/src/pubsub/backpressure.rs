@@ -6,7 +6,7 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use quorate_redis::internal::Message;
+use quorate_redis::Message;
 
 use super::PubSub;
 use crate::{Level, api::pubsub::MAX_SUBSCRIBER_STALL, context::Context};

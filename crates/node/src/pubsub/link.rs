@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_record::NodeId;
-use quorate_redis::internal::{Message, TopicKind};
+use quorate_redis::{Message, TopicKind};
 
 use super::{
     outbound::Outbound, removed_links::RemovedLink, subscribers::Subscribers, topics::Topics,

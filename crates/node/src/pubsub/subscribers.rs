@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_redis::internal::{Message, TopicKind};
+use quorate_redis::{Message, TopicKind};
 
 use super::{backlogs::Backlogs, topics::Topics};
 use crate::{

@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_redis::{
-    Glob,
-    internal::{Message, TopicKind},
-};
+use quorate_redis::{Glob, Message, TopicKind};
 
 #[derive(Debug, Default)]
 pub(super) struct Topics<T> {

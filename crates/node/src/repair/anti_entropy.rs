@@ -355,7 +355,7 @@ impl AntiEntropy {
         };
         running.waits = 0;
         if question == Question::Remote {
-            running.bytes_received += response.exchange_bytes();
+            running.bytes_received += serving::response_bytes(&response);
         }
         match (question, response) {
             (Question::Local, response) => running.local_responded(response, cx),

@@ -9,7 +9,7 @@
 //! limit, because a pop frees space only after a flush.
 
 use quorate_record::Record;
-use quorate_redis::{ValueType, internal::element_count};
+use quorate_redis::{ValueType, element_count};
 
 use crate::api::{peer::value_bytes, roots::written_value};
 
@@ -53,10 +53,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use quorate_record::{Key, Timestamp, Version};
-    use quorate_redis::{
-        Change, Command, Database, Environment,
-        internal::{MultiOperation, Rights},
-    };
+    use quorate_redis::{Change, Command, Database, Environment, MultiOperation, Rights};
 
     use super::*;
     use crate::api::operation::live;

@@ -6,10 +6,7 @@ use quorate_record::{
     Attributes, MAX_NODE_ID_BYTES, Record, Timestamp, Version, decode_version,
     encode_version_with_length, internal::MAX_RESULTS_BYTES,
 };
-use quorate_redis::{
-    Completion, Reply,
-    internal::{decode_completion, encode_completion},
-};
+use quorate_redis::{Completion, Reply, decode_completion, encode_completion};
 
 use crate::{OperationResult, UpdateError};
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorate_redis::internal::Deadline;
+use quorate_redis::Deadline;
 
 use crate::{MAX_TRANSACTION_ITEMS, RequestOptions, RequestSettings, timing::MAX_REQUEST_DURATION};
 

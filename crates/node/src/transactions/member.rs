@@ -11,7 +11,7 @@ use std::{
 use quorate_planted::planted;
 use quorate_quorum::{Outcome, PutError, Quorum};
 use quorate_record::{Key, Record, Timestamp};
-use quorate_redis::internal::MultiOperation;
+use quorate_redis::MultiOperation;
 
 use super::{program::placeholder_key, runner::reservation_bytes};
 use crate::{
@@ -60,7 +60,7 @@ pub(super) struct Member {
     /// Whether it waits for flushes to shrink its keys: until the next review, or until they are paged out.
     pub(super) is_paused: bool,
     /// The pages that its earlier attempts have found to be deleted.
-    pub(super) deleted_pages: Vec<quorate_tree::internal::PageAddress>,
+    pub(super) deleted_pages: Vec<quorate_tree::PageAddress>,
     /// The last failure of a step that it needs.
     pub(super) failure: Option<StepFailure>,
     /// Whether a step of one of its attempts has met a concurrent lock or write.

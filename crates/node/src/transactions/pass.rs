@@ -5,7 +5,7 @@ use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 use quorate_planted::planted;
 use quorate_quorum::Quorum;
 use quorate_record::{Key, Record, Timestamp, Writer};
-use quorate_redis::{Environment, internal::MultiOperation};
+use quorate_redis::{Environment, MultiOperation};
 
 use super::{
     program::{Effect, redis::limit_size},

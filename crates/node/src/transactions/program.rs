@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_quorum::Outcome;
 use quorate_record::{Key, Record};
-use quorate_redis::{Environment, internal::MultiOperation};
-use quorate_tree::internal::TreeId;
+use quorate_redis::{Environment, MultiOperation};
+use quorate_tree::TreeId;
 
 use self::marker::Marker;
 use super::{
@@ -291,7 +291,7 @@ impl Program {
 
 #[cfg(test)]
 mod tests {
-    use quorate_redis::{Command, Database, internal::Rights};
+    use quorate_redis::{Command, Database, Rights};
 
     use super::*;
 

@@ -204,10 +204,7 @@ mod tests {
     use std::{sync::Arc, time::Duration};
 
     use bytes::Bytes;
-    use quorate_redis::{
-        Command, Database,
-        internal::{MultiOperation, Rights},
-    };
+    use quorate_redis::{Command, Database, MultiOperation, Rights};
 
     use super::*;
     use crate::{

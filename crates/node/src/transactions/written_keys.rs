@@ -52,10 +52,7 @@ fn sole_script(program: &Program) -> Option<(u64, impl Iterator<Item = Key>)> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_redis::{
-        Command, Database,
-        internal::{MultiOperation, Rights},
-    };
+    use quorate_redis::{Command, Database, MultiOperation, Rights};
 
     use super::*;
     use crate::{api::delegation::Body, testing::key};

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, btree_map::Entry};
 
 use quorate_planted::planted;
-use quorate_tree::internal::{PageAddress, PageError, PageId, TreeId, Walk};
+use quorate_tree::{PageAddress, PageError, PageId, TreeId, Walk};
 
 use super::io::{Completion, Io, value_of};
 use crate::{

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_quorum::GetError;
-use quorate_tree::internal::{Page, PageAddress};
+use quorate_tree::{Page, PageAddress};
 
 use super::io::{Completion, Io, value_of};
 use crate::{

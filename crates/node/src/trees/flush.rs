@@ -19,7 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_record::Key;
-use quorate_tree::internal::{PageId, Root, TreeId};
+use quorate_tree::{PageId, Root, TreeId};
 
 use self::{
     build::{Build, Ending},

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_quorum::{Condition, GetError, PutError};
 use quorate_record::{Key, NodeId, Record, Version};
-use quorate_tree::internal::NeededPage;
+use quorate_tree::NeededPage;
 
 use self::barrier::Barrier;
 use crate::{

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use quorate_planted::planted;
 use quorate_quorum::GetError;
-use quorate_redis::{Environment, Value, internal::Workload};
-use quorate_tree::internal::PageAddress;
+use quorate_redis::{Environment, Value, Workload};
+use quorate_tree::PageAddress;
 
 use super::io::{Io, read_request};
 use crate::{

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_planted::planted;
 use quorate_record::{Key, Record, Version};
-use quorate_tree::internal::{PageAddress, PageError, PageId, Root, Sweep, TreeId, Walk};
+use quorate_tree::{PageAddress, PageError, PageId, Root, Sweep, TreeId, Walk};
 
 use super::{
     deletion::Garbage,

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_planted::planted;
 use quorate_record::{Key, Record};
-use quorate_tree::internal::TreeId;
+use quorate_tree::TreeId;
 
 use super::io::{Completion, Io};
 use crate::{

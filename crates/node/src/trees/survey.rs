@@ -24,7 +24,7 @@ use std::{
 };
 
 use quorate_record::Key;
-use quorate_tree::internal::{PageId, TreeId};
+use quorate_tree::{PageId, TreeId};
 
 use super::{
     deletion::Deletions,

@@ -19,7 +19,7 @@ use std::{
 
 use quorate_planted::planted;
 use quorate_record::{Key, Version};
-use quorate_redis::internal::{Demand, Offer, Supply, Wait, Waited, WaitedKey};
+use quorate_redis::{Demand, Offer, Supply, Wait, Waited, WaitedKey};
 
 use self::{
     line::{Entry, Line, MAX_PAUSE, Need, Place},

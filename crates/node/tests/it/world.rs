@@ -79,12 +79,13 @@ pub(crate) fn read(reply: Reply) -> GetReceipt<NodeId, Record> {
 }
 
 fn request_options(quorum: Quorum) -> RequestOptions {
-    let mut options = RequestOptions::default();
-    options.r = Some(Replicas::Count(quorum.r()));
-    options.w = Some(Replicas::Count(quorum.w()));
-    options.sloppy = Some(quorum.sloppy());
-    options.timeout = Some(TIMEOUT);
-    options
+    RequestOptions {
+        r: Some(Replicas::Count(quorum.r())),
+        w: Some(Replicas::Count(quorum.w())),
+        sloppy: Some(quorum.sloppy()),
+        timeout: Some(TIMEOUT),
+        ..RequestOptions::default()
+    }
 }
 
 fn put_command(name: &str, value: impl Into<Bytes>, quorum: Quorum) -> WriteCommand {

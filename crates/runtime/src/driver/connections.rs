@@ -144,8 +144,7 @@ impl Driver {
                 "refused a second process of a peer, because the first one still responds; stop one of the two"
             );
         }
-        let mut refusal = Facts::default();
-        refusal.rival = Some(rival);
+        let refusal = Facts { rival: Some(rival), ..Facts::default() };
         let _ = outbox.try_send_facts(&refusal); // the stream may have ended
         outbox.close();
         stream.serve(drop).await;
@@ -220,7 +219,6 @@ impl Driver {
             Verdict::Replaced { connection, by } => {
                 return self.replace(state, connection, by, now);
             }
-            _ => return,
         };
         let Some(waiting) = state.connections.waiting.remove(&connection) else { return };
         if let (Ok(()), Some(inbound)) = (outcome, waiting.inbound) {

@@ -12,7 +12,7 @@ use quorate_node::{
     internal::{ReadyFor, Sender},
 };
 use quorate_record::Key;
-use quorate_redis::internal::may_build_reply;
+use quorate_redis::may_build_reply;
 use tokio::{sync::Notify, task::JoinSet};
 
 use super::{Driver, State};

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_node::{Evaluated, EvaluationJob};
-use quorate_redis::{Environment, internal::Workload};
+use quorate_redis::{Environment, Workload};
 
 /// A batch starts no further job after this time, so that slow scripts run in parallel and take turns with other work.
 const BATCH_DURATION: Duration = Duration::from_millis(2);

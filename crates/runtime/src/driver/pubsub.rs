@@ -3,7 +3,7 @@
 use std::task::{Context, Poll};
 
 use quorate_node::{Command, internal::Delivery};
-use quorate_redis::internal::PubSubCommand;
+use quorate_redis::PubSubCommand;
 use tokio::sync::mpsc;
 
 use super::State;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_redis::internal::{TokenId, Workload};
+use quorate_redis::{TokenId, Workload};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The number of scripts that run at a time.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use quorate_node::Node;
-use quorate_redis::internal::TransactionLimits;
+use quorate_redis::TransactionLimits;
 
 use super::Driver;
 use crate::clock::now;

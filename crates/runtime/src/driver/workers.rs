@@ -7,10 +7,7 @@ use std::{
 };
 
 use quorate_node::{Evaluated, EvaluationJob, Input};
-use quorate_redis::{
-    Environment, ScriptEngine,
-    internal::{ScriptClock, Workload},
-};
+use quorate_redis::{Environment, ScriptClock, ScriptEngine, Workload};
 use tokio::{
     sync::mpsc,
     task::{JoinSet, yield_now},

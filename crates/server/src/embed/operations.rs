@@ -3,17 +3,14 @@
 
 use std::{io, time::Duration};
 
-use quorate_admin::internal::ServedNode;
+use quorate_admin::ServedNode;
 use quorate_client::{
     Client, ClientOptions, Token,
     internal::{LayoutPlan, LayoutView, from_json},
 };
-use quorate_http::{
-    NodeChanges,
-    internal::{NodeApi, older_format},
-};
+use quorate_http::{NodeApi, NodeChanges, older_format};
 use quorate_layout::LayoutChange;
-use quorate_listener::internal::{Operation, Outcome};
+use quorate_listener::{Operation, Outcome};
 use quorate_node::internal::ReadyFor;
 
 use super::EmbeddedHandle;

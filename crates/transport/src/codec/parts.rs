@@ -11,7 +11,7 @@ use bincode::{
     enc::write::Writer as Output,
     error::EncodeError,
 };
-use quorate_node::{
+use quorate_protocol::{
     Cell, GroupSketch, MAX_CELLS, MAX_ITEMS, PutOutcome, Refusal, Sketch, Standing,
 };
 use quorate_record::{Digest, Key, NodeId, Record, Stamp, Timestamp, Version, Writer};

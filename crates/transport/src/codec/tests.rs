@@ -2,7 +2,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_node::{Cell, GroupSketch, Refusal, Sketch, Standing};
+use quorate_protocol::{Cell, GroupSketch, Refusal, Sketch, Standing};
 use quorate_record::{Digest, Key, MAX_VALUE_BYTES, NodeId, Record, Stamp, Version, Writer};
 
 use super::*;

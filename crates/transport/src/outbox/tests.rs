@@ -1,5 +1,5 @@
 use bytes::{Bytes, BytesMut};
-use quorate_node::{PeerRequest, PeerResponse};
+use quorate_protocol::{PeerRequest, PeerResponse};
 use quorate_record::{NodeId, Record, Timestamp, Version, Writer};
 
 use super::*;
@@ -43,7 +43,7 @@ async fn taken(outbox: &Outbox) -> Vec<u64> {
 
 #[tokio::test]
 async fn extension_messages_go_only_to_peers_that_know_them_and_age_like_others() {
-    use quorate_node::{ClusterId, Instance, Level, PeerMessage, PeerRequest, Process};
+    use quorate_protocol::{ClusterId, Instance, Level, PeerMessage, PeerRequest, Process};
     let process = Process::new(Instance::new(1), None);
     let introduction = Introduction::new(process, ClusterId::confirmed(1));
     let request = |id, ms| PeerMessage::Request {
@@ -205,7 +205,7 @@ fn a_small_message_gets_through_where_a_large_one_does_not() {
     };
     assert_eq!(outbox.queue_message(&found(1)), Ok(()));
     assert!(matches!(outbox.queue_message(&found(2)), Err(SendError::Full { .. })));
-    let refusal = PeerResponse::Refused(quorate_node::Refusal::Overloaded);
+    let refusal = PeerResponse::Refused(quorate_protocol::Refusal::Overloaded);
     assert_eq!(
         outbox.queue_message(&PeerMessage::Response {
             id: 2,
@@ -219,7 +219,7 @@ fn a_small_message_gets_through_where_a_large_one_does_not() {
 
 #[tokio::test]
 async fn responses_to_writes_wait_in_order_beyond_the_limit() {
-    use quorate_node::{ClusterId, Instance, OperationOutcome, OperationResult, Process};
+    use quorate_protocol::{ClusterId, Instance, OperationOutcome, OperationResult, Process};
     use quorate_redis::{Completion, Reply};
     let outcome = |id| {
         let completion = Completion::Applied(vec![Reply::Bulk(vec![0; 60_000].into())]);

@@ -2,21 +2,15 @@
 
 use std::time::Duration;
 
-use quorate_node::{
-    Expiry, ItemAction, ItemError, ItemResult, TransactionItem,
-    internal::{
-        CommitProposal, Delegation, DelegationEnd, DelegationOutcome, TransactionBody,
-        TransactionResult,
-    },
+use quorate_protocol::{
+    Body, CommitProposal, Delegation, DelegationEnd, DelegationOutcome, Expiry, ItemAction,
+    ItemError, ItemResult, TransactionItem, TransactionResult,
 };
 use quorate_record::{
     MAX_EXPIRY_MS, Timestamp,
     internal::{LockHolder, put_length, put_list, put_option, put_sized, with_code},
 };
-use quorate_redis::{
-    Command, Database,
-    internal::{MultiOperation, Rights, encode_completion},
-};
+use quorate_redis::{Command, Database, MultiOperation, Rights, encode_completion};
 
 use super::{
     forward::{
@@ -33,10 +27,10 @@ pub(super) fn put_delegation(delegation: &Delegation, out: &mut Vec<u8>) {
     out.extend(delegation.token.to_le_bytes());
     out.extend(u32::try_from(delegation.timeout.as_micros()).unwrap_or(u32::MAX).to_le_bytes());
     out.extend(delegation.age.bits().to_le_bytes());
-    out.push(matches!(delegation.body, TransactionBody::Redis(_)).into());
+    out.push(matches!(delegation.body, Body::Redis(_)).into());
     match &delegation.body {
-        TransactionBody::Items(items) => put_list(items, out, put_item),
-        TransactionBody::Redis(operation) => put_operation(operation, out),
+        Body::Items(items) => put_list(items, out, put_item),
+        Body::Redis(operation) => put_operation(operation, out),
     }
 }
 
@@ -46,8 +40,8 @@ pub(super) fn read_delegation(input: &mut Cursor<'_>) -> Option<Delegation> {
     let timeout = Duration::from_micros(u32::from_le_bytes(input.array()?).into());
     let age = Timestamp::from_bits(input.u64()?);
     let body = match input.array()? {
-        [0] => TransactionBody::Items(read_list(input, read_item)?),
-        [1] => TransactionBody::Redis(read_operation(input)?.into()),
+        [0] => Body::Items(read_list(input, read_item)?),
+        [1] => Body::Redis(read_operation(input)?.into()),
         _ => return None,
     };
     Some(Delegation { id, token, timeout, age, body })
@@ -114,7 +108,6 @@ fn put_item(item: &TransactionItem, out: &mut Vec<u8>) {
         Some(Expiry::AtMs(ms) | Expiry::CopiedAtMs(ms)) => {
             with_code(2, out).extend(ms.to_le_bytes())
         }
-        Some(other) => unreachable!("{other:?} has no bytes"),
     }
 }
 
@@ -218,7 +211,6 @@ fn put_item_result(result: &ItemResult, out: &mut Vec<u8>) {
             put_expiry(*expires_ms, out);
             put_option(value.as_deref(), out, put_sized);
         }
-        other => unreachable!("{other:?} has no bytes"),
     }
 }
 
@@ -250,7 +242,6 @@ fn put_item_error(error: &ItemError, out: &mut Vec<u8>) {
         ItemError::Siblings => out.push(2),
         ItemError::TooLarge { limit_bytes } => put_length(*limit_bytes, with_code(3, out)),
         ItemError::LargeCollection => out.push(4),
-        other => unreachable!("{other:?} has no bytes"),
     }
 }
 

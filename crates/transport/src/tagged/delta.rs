@@ -1,6 +1,6 @@
 //! The encoding of a record that is sent as a delta.
 
-use quorate_node::internal::PutDelta;
+use quorate_protocol::PutDelta;
 use quorate_record::{
     Stamp,
     internal::{
@@ -68,7 +68,7 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use quorate_node::{PeerMessage, PeerRequest, PeerResponse, WireFormat};
+    use quorate_protocol::{PeerMessage, PeerRequest, PeerResponse, WireFormat};
     use quorate_record::{Key, MAX_VALUE_BYTES, Timestamp, Version};
 
     use super::*;

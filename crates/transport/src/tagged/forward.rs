@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_node::{
-    BoundedAdd, Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult,
-    RequestFailure, Update, UpdateError,
-    internal::{AttemptResult, KeepResult},
+use quorate_protocol::{
+    AttemptResult, BoundedAdd, Forward, KeepResult, KeyAction, KeyOperation, OperationOutcome,
+    OperationResult, RequestFailure, Update, UpdateError,
 };
 use quorate_quorum::{Outcome, PutError, internal::OperationId};
 use quorate_record::{
@@ -60,7 +59,6 @@ pub(super) fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
             put_sized(&append.part, out);
         }
         KeyAction::Unknown => out.push(UNKNOWN_ACTION),
-        other => unreachable!("{other:?} has no bytes"),
     }
 }
 
@@ -86,9 +84,7 @@ pub(super) fn read_forward(input: &mut Cursor<'_>) -> Option<Forward> {
         [7] => KeyAction::Update(Update::BoundedAdd(read_bounded_add(input)?)),
         [8] => {
             let (offset, part) = (input.u64()?.try_into().ok()?, read_value(input)?);
-            KeyAction::Update(Update::Append(
-                quorate_node::internal::Append { offset, part }.into(),
-            ))
+            KeyAction::Update(Update::Append(quorate_protocol::Append { offset, part }.into()))
         }
         _ => KeyAction::Unknown,
     });
@@ -125,7 +121,6 @@ pub(super) fn put_outcome(outcome: &OperationOutcome, out: &mut Vec<u8>) {
             put_option(failure.reason.as_ref(), out, |why, out| out.push(refusal_code(why)));
             put_option(version.as_ref(), out, put_version);
         }
-        other => unreachable!("{other:?} has no bytes"),
     }
 }
 
@@ -194,7 +189,7 @@ fn put_result(result: &OperationResult, out: &mut Vec<u8>) {
         }
         OperationResult::Redis { completion, written } => {
             out.push(4);
-            quorate_redis::internal::encode_completion(completion, out);
+            quorate_redis::encode_completion(completion, out);
             put_option(written.as_ref(), out, put_version);
         }
         OperationResult::Step { result, written } => {
@@ -202,7 +197,6 @@ fn put_result(result: &OperationResult, out: &mut Vec<u8>) {
             steps::put_result(result, out);
             put_option(written.as_ref(), out, put_version);
         }
-        other => unreachable!("{other:?} has no bytes"),
     }
 }
 

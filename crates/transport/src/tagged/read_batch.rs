@@ -1,6 +1,6 @@
 //! The encoding of batched reads.
 
-use quorate_node::internal::{
+use quorate_protocol::{
     Lookup, LookupResult, LookupResults, MAX_BATCHED_READS, MAX_BATCHED_RECORD_BYTES, Wanted,
 };
 use quorate_record::Stamp;
@@ -109,7 +109,7 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use quorate_node::{PeerMessage, PeerRequest, PeerResponse, WireFormat};
+    use quorate_protocol::{PeerMessage, PeerRequest, PeerResponse, WireFormat};
     use quorate_record::{Key, Record, Timestamp, Version};
 
     use super::*;

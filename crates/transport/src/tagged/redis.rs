@@ -1,9 +1,9 @@
 //! The encoding of the operations and scripts of Redis clients, and of their replies.
 
 use bytes::Bytes;
-use quorate_node::internal::ScriptChange;
+use quorate_protocol::ScriptChange;
 use quorate_record::internal::{put_list, put_option, put_sized};
-use quorate_redis::{Command, Completion, Operation, Watch, internal::decode_completion};
+use quorate_redis::{Command, Completion, Operation, Watch, decode_completion};
 
 use super::{put_version, read_version};
 use crate::cursor::Cursor;
@@ -103,10 +103,7 @@ pub(super) fn read_bytes(input: &mut Cursor<'_>) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_redis::{
-        Reply,
-        internal::{Workload, encode_completion},
-    };
+    use quorate_redis::{Reply, Workload, encode_completion};
 
     use super::*;
 

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use quorate_node::internal::{RelayAck, RelayBatch, RelayEvent};
+use quorate_protocol::{RelayAck, RelayBatch, RelayEvent};
 use quorate_record::internal::{put_list, put_option, put_sized};
-use quorate_redis::internal::{MAX_CHANNEL_BYTES, Message, TopicKind};
+use quorate_redis::{MAX_CHANNEL_BYTES, Message, TopicKind};
 
 use super::redis::read_list;
 use crate::cursor::Cursor;

@@ -1,6 +1,6 @@
 //! The encoding of promises and tickets.
 
-use quorate_node::internal::Prepare;
+use quorate_protocol::Prepare;
 use quorate_quorum::internal::{AtomicWrite, OperationId, Ticket};
 use quorate_record::{Key, Stamp, Timestamp, Version, internal::put_option};
 
@@ -85,7 +85,7 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use quorate_node::{
+    use quorate_protocol::{
         Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult, PeerMessage,
         PeerRequest, PeerResponse, WireFormat,
     };

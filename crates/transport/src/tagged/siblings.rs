@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_node::{SiblingOverflow, SiblingWrite};
+use quorate_protocol::{SiblingOverflow, SiblingWrite};
 use quorate_record::{
     MediaType,
     internal::{put_option, put_sized},

@@ -1,8 +1,8 @@
 //! The encoding of the steps of transactions, and of their results.
 
-use quorate_node::internal::{JournalState, Step, StepResult, decode_journal, encode_journal};
+use quorate_protocol::{JournalState, Step, StepResult, decode_journal, encode_journal};
 use quorate_record::internal::{Lock, LockHolder, put_option, put_sized};
-use quorate_tree::internal::{FlushId, Publication};
+use quorate_tree::{FlushId, Publication};
 
 use super::redis::read_bytes;
 use super::{
@@ -152,9 +152,9 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use quorate_node::{
-        Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult, PeerMessage,
-        PeerRequest, PeerResponse, WireFormat, internal::LockedWrite,
+    use quorate_protocol::{
+        Forward, KeyAction, KeyOperation, LockedWrite, OperationOutcome, OperationResult,
+        PeerMessage, PeerRequest, PeerResponse, WireFormat,
     };
     use quorate_record::{Key, Record, Timestamp, Version, internal::JournalId};
 

@@ -1,4 +1,4 @@
-use quorate_node::{SiblingOverflow, SiblingWrite};
+use quorate_protocol::{SiblingOverflow, SiblingWrite};
 use quorate_record::{CausalContext, MediaType, NodeId, Writer};
 
 use super::*;

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use quorate_node::{Claim, ClusterId, Facts, Instance, Process};
+use quorate_protocol::{Claim, ClusterId, Facts, Instance, Process};
 use quorate_record::NodeId;
 use quorate_transport::{
     Acceptor, Admission, DialError, Dialer, Incoming, Introduction, Link, PeerHandler, StreamEnd,
@@ -94,10 +94,11 @@ impl Pair {
 }
 
 fn facts(number: u64) -> Facts {
-    let mut facts = Facts::default();
-    facts.number = number;
-    facts.claims = Some(vec![Claim::new(id("n3"), Process::new(Instance::new(3), None))]);
-    facts
+    Facts {
+        number,
+        claims: Some(vec![Claim::new(id("n3"), Process::new(Instance::new(3), None))]),
+        ..Facts::default()
+    }
 }
 
 #[tokio::test]
@@ -125,8 +126,7 @@ async fn a_refused_process_is_told_of_the_other_one() {
     let mut pair = pair(n1, n2, Trust::Loopback, false).await;
     let accepted = pair.n2.stream().await;
     let addr = "127.0.0.1:9001".parse().ok();
-    let mut refusal = Facts::default();
-    refusal.rival = Some(Process::new(Instance::new(9), addr));
+    let refusal = Facts { rival: Some(Process::new(Instance::new(9), addr)), ..Facts::default() };
     accepted.outbox().try_send_facts(&refusal).unwrap();
     accepted.outbox().close();
     accepted.serve(|_| {}).await;

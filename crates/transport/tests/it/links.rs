@@ -1,6 +1,6 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use quorate_node::PeerMessage;
+use quorate_protocol::PeerMessage;
 use quorate_record::NodeId;
 use quorate_transport::{
     Acceptor, DialError, Dialer, Identity, Incoming, Link, PeerHandler, PeerLinks, SendError,

@@ -4,7 +4,7 @@ use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
-use quorate_node::{PeerMessage, PeerRequest, PeerResponse, WireFormat};
+use quorate_protocol::{PeerMessage, PeerRequest, PeerResponse, WireFormat};
 use quorate_record::NodeId;
 use quorate_transport::{
     AcceptError, Acceptor, Identity, Incoming, Introduction, Protocol, Stream, StreamOptions, Trust,

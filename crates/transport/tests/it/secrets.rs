@@ -1,6 +1,6 @@
 //! Peers that share a secret.
 
-use quorate_node::PeerMessage;
+use quorate_protocol::PeerMessage;
 use quorate_transport::{Secrets, Stream, StreamEnd, StreamOptions, Trust, dial};
 
 use crate::{

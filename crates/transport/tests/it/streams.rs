@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use quorate_node::{PeerMessage, PeerResponse};
+use quorate_protocol::{PeerMessage, PeerResponse};
 use quorate_record::{Record, Timestamp, Version, Writer};
 use quorate_transport::{Acceptor, SendError, Stream, StreamEnd, StreamOptions, Trust, dial};
 use tokio::{io::BufStream, sync::mpsc};

@@ -53,10 +53,10 @@ fn ballot(input: &mut Unstructured<'_>) -> Result<Ballot> {
 }
 
 fn vote(input: &mut Unstructured<'_>) -> Result<Vote> {
-    let mut vote = Vote::default();
-    vote.promised = option(input, ballot)?;
-    vote.accepted = option(input, |input| Ok((ballot(input)?, epoch(input)?)))?;
-    Ok(vote)
+    Ok(Vote {
+        promised: option(input, ballot)?,
+        accepted: option(input, |input| Ok((ballot(input)?, epoch(input)?)))?,
+    })
 }
 
 fn progress(input: &mut Unstructured<'_>) -> Result<ChangeProgress> {

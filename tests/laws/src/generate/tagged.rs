@@ -9,7 +9,7 @@ use quorate_node::{
     internal::{RelayAck, RelayBatch, RelayEvent},
 };
 use quorate_record::Version;
-use quorate_redis::internal::{Message, TopicKind};
+use quorate_redis::{Message, TopicKind};
 
 use super::{
     fields::{key, list, option, outcome, record, refusal, timestamp, version},

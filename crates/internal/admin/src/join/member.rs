@@ -13,7 +13,6 @@ use super::JoinInfo;
 type Cause = Box<dyn Error + Send + Sync>;
 
 /// Why [`JoinInfo::fetch`] failed.
-#[non_exhaustive]
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The member's address or this node's certificates are invalid.
@@ -36,9 +35,10 @@ pub enum JoinError {
 }
 
 /// A member's description of itself, from `GET /internal/node`. It is not authenticated unless TLS is used.
-#[doc(hidden)]
 pub struct Description {
+    /// The id of the node.
     pub node: NodeId,
+    /// The address at which peers reach it.
     pub peer_addr: Address,
     /// The cluster's fingerprint, if the layout has changed and this node is a member.
     pub fingerprint: Option<u64>,

@@ -1,7 +1,7 @@
 //! Which disks do not store writes, and why. Readiness, the log, the warnings and the summary all use this.
 
 use quorate_client::internal::{Warning, WarningKind};
-use quorate_local::internal::DiskFault;
+use quorate_local::DiskFault;
 use quorate_node::Fullness;
 use quorate_record::NodeId;
 

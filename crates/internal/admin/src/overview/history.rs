@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use quorate_histogram::Histogram;
-use quorate_listener::internal::{Outcome, RequestTimes, SAMPLE_EVERY};
+use quorate_listener::{Outcome, RequestTimes, SAMPLE_EVERY};
 use quorate_node::Activity;
 use quorate_record::NodeId;
 use serde_json::{Value, json};
@@ -74,8 +74,10 @@ impl History {
 
     /// The newest sample, as it is sent to peers.
     pub(crate) fn activity(&self) -> Activity {
-        let mut it = Activity::default();
-        it.interval_ms = u32::try_from(SAMPLE_EVERY.as_millis()).unwrap_or(u32::MAX);
+        let mut it = Activity {
+            interval_ms: u32::try_from(SAMPLE_EVERY.as_millis()).unwrap_or(u32::MAX),
+            ..Activity::default()
+        };
         if let Some(&Sample { requests, failed, p50_us, p99_us }) = self.samples.back() {
             (it.requests, it.failed, it.p50_us, it.p99_us) = (requests, failed, p50_us, p99_us);
         }
@@ -113,7 +115,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use quorate_listener::internal::Operation;
+    use quorate_listener::Operation;
 
     #[test]
     fn a_sample_has_what_came_since_the_last_one() {

@@ -23,7 +23,7 @@ use std::{
 use hyper::{Method, StatusCode};
 use quorate_client::internal::{self as wire, Membership, Sentence, Severity, Summary};
 use quorate_layout::Epoch;
-use quorate_listener::internal::{Operation, Outcome, RequestTimes};
+use quorate_listener::{Operation, Outcome, RequestTimes};
 use quorate_membership::PeerState;
 use quorate_node::{Activity, PeerStatus, internal::ReadyFor};
 use quorate_record::{Key, NodeId};

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
 use quorate_client::internal::{Warning, WarningKind};
-use quorate_listener::internal::Report;
+use quorate_listener::Report;
 use quorate_membership::PeerState;
 use quorate_record::NodeId;
 use quorate_runtime::Access;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use quorate_client::internal::MAX_ARCHIVE_NAME_BYTES;
-use quorate_transfer::internal::{bucket_endpoint, is_url};
+use quorate_transfer::{bucket_endpoint, is_url};
 
 use crate::Usage;
 

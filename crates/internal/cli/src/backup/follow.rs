@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use quorate_transfer::internal::{
+use quorate_transfer::{
     Destination, FollowEvent, Lease, Recipients, RecoveryCheck, UnfinishedTasks, follow, open_store,
 };
 use tokio::time::Instant;

@@ -12,10 +12,7 @@ use quorate_client::{
 };
 use quorate_node::Level;
 use quorate_record::NodeId;
-use quorate_transfer::{
-    Exported,
-    internal::{BackupSource, Selection, Source, SourceError},
-};
+use quorate_transfer::{BackupSource, Exported, Selection, Source, SourceError};
 use tokio::{sync::Mutex, time::Instant};
 
 use crate::{

@@ -13,7 +13,7 @@ use futures_util::future::{join, join_all};
 use quorate_client::internal::{
     BaseState, FollowerReport, NO_BASE_S, report_archive, retire_archive,
 };
-use quorate_transfer::internal::FollowEvent;
+use quorate_transfer::FollowEvent;
 use tokio::{
     sync::watch,
     time::{Instant, timeout},

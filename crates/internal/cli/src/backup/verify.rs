@@ -3,7 +3,7 @@
 use std::{io, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_transfer::internal::{
+use quorate_transfer::{
     Entries, Identities, InputFile, Integrity, Rehearsed, Retention, Span, decrypted,
     detect_encryption, has_age_suffix, is_url, rehearse_ends, verify_checksum,
 };

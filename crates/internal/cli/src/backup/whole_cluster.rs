@@ -5,11 +5,8 @@ use std::{env, num::NonZeroUsize, path::Path, process::ExitCode};
 use anyhow::{Context, Result, anyhow};
 use quorate_client::internal::{ClusterView, get_json};
 use quorate_transfer::{
-    Exported,
-    internal::{
-        BackedUp, BackupDestination, BackupError, BackupPlan, BackupWriter, Lease, QuietPeriod,
-        Recipients, Retention, StoredBackup, UnfinishedTasks, UploadConflict,
-    },
+    BackedUp, BackupDestination, BackupError, BackupPlan, BackupWriter, Exported, Lease,
+    QuietPeriod, Recipients, Retention, StoredBackup, UnfinishedTasks, UploadConflict,
 };
 
 use super::logs::ClusterLogs;

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use quorate_client::internal::LayoutView;
 use quorate_record::NodeId;
 use quorate_server::config::ClusterConfig;
-use quorate_transfer::internal::Retry;
+use quorate_transfer::Retry;
 
 use super::{members::Members, process::Owner};
 use crate::{

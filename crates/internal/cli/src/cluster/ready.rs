@@ -3,7 +3,7 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_client::{Client, ClientError, ClientOptions};
 use quorate_server::config::ClusterConfig;
-use quorate_transfer::internal::Retry;
+use quorate_transfer::Retry;
 use tokio::time::sleep;
 
 use super::members::Member;

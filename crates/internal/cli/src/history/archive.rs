@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail};
-use quorate_transfer::internal::{
+use quorate_transfer::{
     Archive, ArchiveError, Identities, NotRestorable, ReadProgress, open_store,
 };
 

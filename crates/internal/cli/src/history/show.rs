@@ -8,10 +8,7 @@ use std::{
 
 use anyhow::Result;
 use quorate_record::Sibling;
-use quorate_transfer::{
-    internal::{KeyVersion, Selection, Span, each_version},
-    siblings_to_json,
-};
+use quorate_transfer::{KeyVersion, Selection, Span, each_version, siblings_to_json};
 use serde_json::{Value, json};
 
 use super::{OpenArchive, read_progress};

@@ -11,9 +11,7 @@ use quorate_client::{
     Client,
     internal::{ClusterView, get_json},
 };
-use quorate_transfer::internal::{
-    Conflict, Lease, Undo, UndoMode, UndoOutcome, UndoScope, UndoneKey,
-};
+use quorate_transfer::{Conflict, Lease, Undo, UndoMode, UndoOutcome, UndoScope, UndoneKey};
 use serde::Serialize;
 use serde_json::json;
 

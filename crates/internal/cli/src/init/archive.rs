@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use quorate_transfer::internal::{Recipients, check_location, is_url};
+use quorate_transfer::{Recipients, check_location, is_url};
 
 use super::{
     directory::Directory,

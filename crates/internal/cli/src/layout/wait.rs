@@ -7,7 +7,7 @@ use quorate_client::{
     ClientError,
     internal::{LayoutState, LayoutView},
 };
-use quorate_transfer::internal::Retry;
+use quorate_transfer::Retry;
 use tokio::time::Instant;
 
 use super::{epoch_line, look_at};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_client::{ClientError, FoundContent};
 use quorate_record::Version;
-use quorate_transfer::internal::Retry;
+use quorate_transfer::Retry;
 use tokio::time::timeout;
 
 use super::Nodes;

@@ -9,7 +9,7 @@ use anyhow::Result;
 use futures_util::future::join_all;
 use quorate_client::{Client, Content, GetOptions, PutOptions};
 use quorate_record::NodeId;
-use quorate_transfer::internal::{Retry, STOPPING_PREFIX};
+use quorate_transfer::{Retry, STOPPING_PREFIX};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

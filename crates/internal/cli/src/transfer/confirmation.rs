@@ -7,7 +7,7 @@ use quorate_client::{
     Client,
     internal::{ClusterView, get_json},
 };
-use quorate_transfer::internal::ImportRun;
+use quorate_transfer::ImportRun;
 
 use crate::{
     args::ImportArgs,

@@ -14,11 +14,8 @@ use anyhow::{Context, Result, anyhow, bail};
 use flate2::{Compression, write::GzEncoder};
 use quorate_record::Key;
 use quorate_transfer::{
-    Exported, TransferError,
-    internal::{
-        BackupError, BackupPlan, BackupSource, BackupWriter, Namespace, Output,
-        is_named_as_encrypted,
-    },
+    BackupError, BackupPlan, BackupSource, BackupWriter, Exported, Namespace, Output,
+    TransferError, is_named_as_encrypted,
 };
 use tokio::signal::unix::SignalKind;
 

@@ -13,12 +13,9 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{Client, ClientError};
 use quorate_transfer::{
-    ImportOptions, Imported, Reference, TransferError,
-    internal::{
-        FileHold, Identities, ImportError, ImportPlan, ImportRun, InputFile, Lease, Namespace,
-        Restore, Selection, check_location, detect_encryption, directory_advice, has_age_suffix,
-        verify_checksum, wait_for_transactions,
-    },
+    FileHold, Identities, ImportError, ImportOptions, ImportPlan, ImportRun, Imported, InputFile,
+    Lease, Namespace, Reference, Restore, Selection, TransferError, check_location,
+    detect_encryption, directory_advice, has_age_suffix, verify_checksum, wait_for_transactions,
 };
 
 #[cfg(feature = "redis")]
@@ -290,8 +287,7 @@ impl Tally {
         remotes: Vec<redis::Remote>,
         args: &ImportArgs,
     ) -> Self {
-        let mode =
-            quorate_transfer::internal::Mode { overwrite: args.overwrite, dry_run: args.dry_run };
+        let mode = quorate_transfer::Mode { overwrite: args.overwrite, dry_run: args.dry_run };
         let accepts_loss = args.accept.accepts(Doubt::LossyCopy);
         for remote in remotes {
             if self.outcome.is_ok() {
@@ -474,7 +470,7 @@ fn transfer_error(error: &anyhow::Error) -> Option<&TransferError> {
 /// Whether `error` may have interrupted a batch, whose writes are not counted yet.
 fn may_have_written(error: &anyhow::Error) -> bool {
     #[cfg(feature = "redis")]
-    if let Some(quorate_transfer::internal::MigrationError::Cluster(_)) = error.downcast_ref() {
+    if let Some(quorate_transfer::MigrationError::Cluster(_)) = error.downcast_ref() {
         return true;
     }
     matches!(transfer_error(error), Some(TransferError::Client { .. } | TransferError::Ledger(_)))

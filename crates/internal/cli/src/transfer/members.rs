@@ -18,8 +18,7 @@ use quorate_client::{
 use quorate_record::Key;
 use quorate_server::config::ClusterConfig;
 use quorate_transfer::{
-    Exported, LEDGER_PREFIX, TransferError,
-    internal::{Export, spare_for_listings, wait_for_transactions},
+    Export, Exported, LEDGER_PREFIX, TransferError, spare_for_listings, wait_for_transactions,
 };
 use tokio::task::JoinSet;
 

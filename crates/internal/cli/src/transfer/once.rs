@@ -8,10 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use quorate_client::{ClientError, internal::needs_upgrade};
-use quorate_transfer::{
-    TransferError,
-    internal::{Namespace, OnceMarker, OnceState, Retry, is_url},
-};
+use quorate_transfer::{Namespace, OnceMarker, OnceState, Retry, TransferError, is_url};
 
 use crate::{
     args::ImportArgs,

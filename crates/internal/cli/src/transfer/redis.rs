@@ -8,7 +8,7 @@ use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
 
 use anyhow::Result;
 use quorate_server::config::Secret;
-use quorate_transfer::internal::{PASSWORD_VARIABLE, RedisUrl, Scope, Selection, UrlError};
+use quorate_transfer::{PASSWORD_VARIABLE, RedisUrl, Scope, Selection, UrlError};
 
 pub(super) use self::{
     export::export,

@@ -1,4 +1,4 @@
-use quorate_node::internal::{MemberRole, Members};
+use quorate_protocol::{MemberRole, Members};
 
 use super::*;
 use crate::follower::BaseBounds;

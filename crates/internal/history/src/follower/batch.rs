@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use quorate_node::internal::{HistoryRecords, journal_of, put_history_record};
+use quorate_protocol::{HistoryRecords, journal_of, put_history_record};
 use quorate_record::Timestamp;
 use twox_hash::XxHash3_128;
 

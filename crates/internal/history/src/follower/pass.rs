@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::internal::LogStatus;
 use quorate_planted::planted;
+use quorate_protocol::LogStatus;
 use quorate_record::{NodeId, Timestamp};
 
 use crate::chain::Chain;

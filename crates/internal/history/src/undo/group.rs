@@ -1,6 +1,6 @@
 //! Decides about a group: keys that must be undone in one transaction, or not at all.
 
-use quorate_node::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS};
+use quorate_protocol::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS};
 use quorate_record::{Key, Sibling, Version};
 use quorate_redis::Value;
 

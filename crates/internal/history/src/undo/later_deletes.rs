@@ -1,6 +1,6 @@
 //! Recognizes the deletes that clients have made after the window of an undo.
 
-use quorate_node::{Feature, Level};
+use quorate_protocol::{Feature, Level};
 use quorate_record::{Timestamp, Version};
 
 use crate::commit::is_expiry;

@@ -2,7 +2,7 @@
 //!
 //! A batch waits before it is parsed, because its items take far more memory than their JSON. So does a long transaction.
 
-use quorate_listener::internal::{Limit, Permit};
+use quorate_listener::{Limit, Permit};
 use quorate_node::internal::{Holder, Lane, Quota, TokenId};
 
 use super::MAX_RUNNING;

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use quorate_listener::internal::{
-    Handler, Listener, Placement, Protocol, Remote, log_panic, serve_moved,
-};
+use quorate_listener::{Handler, Listener, Placement, Protocol, Remote, log_panic, serve_moved};
 use quorate_transport::tune;
 use tokio::{
     io::DuplexStream,

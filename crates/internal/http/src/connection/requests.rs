@@ -14,7 +14,7 @@ use hyper::{
     upgrade::Upgraded,
 };
 use hyper_util::rt::TokioIo;
-use quorate_listener::internal::{Handler, MovableSocket, Placement, Remote, Stream};
+use quorate_listener::{Handler, MovableSocket, Placement, Remote, Stream};
 use quorate_node::internal::{Buffer, Sender};
 use quorate_transport::PeerCertificate;
 use tokio::{

@@ -15,7 +15,7 @@ use hyper::{
     body::Body,
     header::{CONTENT_LENGTH, HeaderValue},
 };
-use quorate_listener::internal::{FULL_SOCKET_BYTES, Progress, Stream};
+use quorate_listener::{FULL_SOCKET_BYTES, Progress, Stream};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::Notify,

@@ -6,9 +6,7 @@ use super::start;
 async fn a_list_that_may_lack_keys_fails_unless_the_request_allows_that() {
     let server = start().await;
     for (is_complete, unresolved_locks) in [(false, 0), (true, 1)] {
-        let mut list = KeyList::default();
-        list.is_complete = is_complete;
-        list.unresolved_locks = unresolved_locks;
+        let list = KeyList { is_complete, unresolved_locks, ..KeyList::default() };
         server.node.says(Reply::Listed(list));
         for (query, status) in [
             ("", 503),

@@ -151,7 +151,6 @@ impl Epochs {
     }
 
     /// The voters that have yet to report their votes, while this node recovers its own. Suspended members are voters too.
-    #[doc(hidden)]
     pub fn awaited_voters(&self) -> impl Iterator<Item = NodeId> {
         let is_waiting = self.state.is_voter(self.own.node) && !self.knows_vote();
         self.state.epoch.voters().filter(move |voter| is_waiting && !self.has_reported_vote(*voter))

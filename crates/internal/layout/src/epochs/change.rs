@@ -15,7 +15,6 @@ use crate::{Epoch, Layout, LayoutError, Placement, Question, epoch::FORCED_STEP,
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 
 /// A layout change requested by an operator.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LayoutChange {
     /// The number of the epoch that the change was planned against.
@@ -27,7 +26,6 @@ pub struct LayoutChange {
 }
 
 /// Why a layout change was rejected. The layout is unchanged.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ChangeError {
     /// The layout has changed since the change was planned.

@@ -39,7 +39,6 @@ pub(super) struct Restores {
 
 /// The reason why a restored node has not resumed voting on its own. It does not matter if some
 /// peer has kept its vote.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreWait {
     /// These members have not reported that they were restored.

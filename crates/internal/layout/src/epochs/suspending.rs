@@ -28,7 +28,6 @@ impl Epochs {
     }
 
     /// Like [`suspend`](Self::suspend), and includes the `absent` members in the failure domain of `node`.
-    #[doc(hidden)]
     pub fn suspend_domain(
         &mut self,
         node: NodeId,
@@ -69,14 +68,12 @@ impl Epochs {
     }
 
     /// Proposes to end this node's sealed suspension, unless a layout change is in progress.
-    #[doc(hidden)]
     pub fn resume(&mut self, now: Instant) {
         self.resume_domain(&[], |_| false, now);
     }
 
     /// Like [`resume`](Self::resume), and includes the sealed `peers` of its failure domain that are up and know this epoch. One that has
     /// not seen its seal would keep its data.
-    #[doc(hidden)]
     pub fn resume_domain(
         &mut self,
         peers: &[&NodeId],
@@ -102,7 +99,6 @@ impl Epochs {
     }
 
     /// Whether this node has a vote, no open proposal, and no news of a later epoch.
-    #[doc(hidden)]
     #[must_use]
     pub fn can_propose(&self) -> bool {
         self.attempt.is_none()

@@ -142,7 +142,6 @@ impl World {
                     }
                 }
                 EpochAction::Adopted(_) => {}
-                _ => unreachable!("there are no other actions"),
             }
         }
     }
@@ -256,8 +255,7 @@ impl World {
         }
         if !epochs.is_recovering() {
             epochs.filled();
-            let mut progress = ChangeProgress::default();
-            progress.is_ready = true;
+            let progress = ChangeProgress { is_ready: true, ..ChangeProgress::default() };
             epochs.set_progress(progress);
         }
         self.carry_out(node);

@@ -33,8 +33,7 @@ fn small_memory() -> ScriptLimits {
 
 #[test]
 fn the_time_limit_ends_every_loop() {
-    let mut limits = ScriptLimits::default();
-    limits.time = Duration::from_millis(20);
+    let limits = ScriptLimits { time: Duration::from_millis(20), ..ScriptLimits::default() };
     let long_strings =
         "local s, t = ('x'):rep(4e6), {} for i = 1, 1e4 do t[i] = s end t[1] = s .. 'x'";
     let bodies = [

@@ -12,9 +12,7 @@ const NOW_MS: u64 = 1_700_000_000_000;
 
 /// The default limits, with a time limit that an unoptimized build does not reach.
 pub(crate) fn patient_limits() -> ScriptLimits {
-    let mut limits = ScriptLimits::default();
-    limits.time = Duration::from_secs(60);
-    limits
+    ScriptLimits { time: Duration::from_secs(60), ..ScriptLimits::default() }
 }
 
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! The *flat* form of a collection, in which one value has all elements. `docs/format.md` specifies it.
 
 use bytes::Bytes;
-use quorate_tree::internal::{Collection, Element, Hash, List, Set, SortedSet, Stream};
+use quorate_tree::{Collection, Element, Hash, List, Set, SortedSet, Stream};
 
 pub(super) const VERSION: u8 = 1;
 pub(super) const LENGTH_BYTES: usize = size_of::<u32>();

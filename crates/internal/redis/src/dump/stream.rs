@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_tree::internal::{
+use quorate_tree::{
     Collection as _, Consumer, Entry, Group, MAX_STREAM_NAME_BYTES, Pending, Stream, StreamId,
 };
 

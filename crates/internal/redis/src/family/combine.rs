@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_tree::internal::Collection as _;
+use quorate_tree::Collection as _;
 
 use super::{KeyState, elements, keys::KeySet, keyword, zset};
 use crate::{

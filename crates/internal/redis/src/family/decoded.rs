@@ -3,7 +3,7 @@
 use std::any::Any;
 
 use bytes::Bytes;
-use quorate_tree::internal::{MAX_ELEMENT_BYTES, Reader};
+use quorate_tree::{MAX_ELEMENT_BYTES, Reader};
 
 use super::{KeyState, hyperloglog::REGISTERS};
 use crate::{
@@ -40,7 +40,7 @@ impl<C: Collection> Decoded for C {
     }
 
     fn root_bytes(&self) -> usize {
-        quorate_tree::internal::Collection::root_bytes(self)
+        quorate_tree::Collection::root_bytes(self)
     }
 
     fn to_bytes(&self, form: Option<Form>) -> Result<Bytes, CommandError> {

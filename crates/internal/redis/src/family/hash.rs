@@ -1,7 +1,7 @@
 //! Hash commands.
 
 use bytes::Bytes;
-use quorate_tree::internal::Collection as _;
+use quorate_tree::Collection as _;
 
 use super::{KeyState, elements, scan};
 use crate::{

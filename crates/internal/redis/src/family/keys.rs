@@ -1,7 +1,7 @@
 //! Executes a command on the keys that it names.
 //!
 //! A command with several keys uses one [`KeyState`] at a time, so the same code serves an [operation](crate::Operation), in which all
-//! names are one key, and a [transaction](crate::internal::MultiOperation).
+//! names are one key, and a [transaction](crate::MultiOperation).
 
 use bytes::Bytes;
 

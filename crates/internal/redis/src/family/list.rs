@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_tree::internal::Collection as _;
+use quorate_tree::Collection as _;
 
 use super::{KeyState, either, elements, keyword};
 use crate::{

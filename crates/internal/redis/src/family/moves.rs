@@ -1,7 +1,7 @@
 //! The commands that move or copy a value or an element, and those that pop from the first key that has elements.
 
 use bytes::Bytes;
-use quorate_tree::internal::Collection as _;
+use quorate_tree::Collection as _;
 
 use super::{KeyState, either, keys::KeySet, keyword};
 use crate::{

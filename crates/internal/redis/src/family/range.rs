@@ -7,7 +7,7 @@ use std::ops::{
 };
 
 use bytes::Bytes;
-use quorate_tree::internal::Collection as _;
+use quorate_tree::Collection as _;
 
 use super::{elements, keyword};
 use crate::{

@@ -1,7 +1,7 @@
 //! The part that `HSCAN`, `SSCAN` and `ZSCAN` share.
 
 use bytes::Bytes;
-use quorate_tree::internal::{Collection as _, Scan};
+use quorate_tree::{Collection as _, Scan};
 
 use super::{KeyState, elements, keyword};
 use crate::{

@@ -1,7 +1,7 @@
 //! Set commands.
 
 use bytes::Bytes;
-use quorate_tree::internal::Collection as _;
+use quorate_tree::Collection as _;
 
 use super::{KeyState, elements, random, scan};
 use crate::{Reply, collection::Set, error::CommandError, integer};

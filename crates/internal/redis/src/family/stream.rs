@@ -15,7 +15,7 @@ mod replies;
 mod trim;
 
 use bytes::Bytes;
-use quorate_tree::internal::{Collection as _, Entry, Stream, StreamId};
+use quorate_tree::{Collection as _, Entry, Stream, StreamId};
 
 use self::{replies::Room, trim::Trim};
 use super::{KeyState, elements, keyword};

@@ -100,7 +100,6 @@ impl<T> Slot<T> {
 impl<T> Pipeline<T> {
     /// Notes the reply that is about to be [added](Self::push_reply), in case it rejects a write that later commands announce.
     /// `spec` is `None` if the request was not parsed.
-    #[doc(hidden)]
     #[inline]
     pub fn note_rejection(&mut self, spec: Option<&CommandSpec>, reply: &Reply) {
         if reply.is_store_error() && spec.is_none_or(|it| it.is_write() || it.name() == "exec") {

@@ -221,7 +221,6 @@ impl Blocked {
     }
 }
 
-#[doc(hidden)]
 impl<T> Pipeline<T> {
     /// Adds a command that [`Session::blocking`](crate::Session::blocking) has accepted. The caller must then follow
     /// [`next_wait_step`](Self::next_wait_step) after each event, and at [`next_wake`](Self::next_wake).

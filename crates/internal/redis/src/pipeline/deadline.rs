@@ -12,21 +12,18 @@ const TIMED_OUT: Reply =
 
 impl<T> Pipeline<T> {
     /// Whether the oldest command is reading several keys separately, and has no effect.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_reading_key_by_key(&self) -> bool {
         matches!(self.slots.front().map(|it| &it.state), Some(State::Running(it)) if it.is_split_read())
     }
 
     /// Whether the oldest command has several operations, of which writes are left.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_writing_key_by_key(&self) -> bool {
         matches!(self.slots.front().map(|it| &it.state), Some(State::Running(it)) if it.is_split_write())
     }
 
     /// The label of [that command](Self::is_writing_key_by_key), if this batch sets or deletes one of its keys.
-    #[doc(hidden)]
     #[must_use]
     pub fn split_write_of(&self, batch: &Batch) -> Option<&T> {
         let is_its_write = self.is_writing_key_by_key()
@@ -38,7 +35,6 @@ impl<T> Pipeline<T> {
 
     /// Fails [a read](Self::is_reading_key_by_key) and frees its values if `limit` has passed since the first call for it. `None`
     /// resets that time.
-    #[doc(hidden)]
     pub fn limit_read_time(&mut self, limit: Option<Duration>, now: Instant) {
         let Some(limit) = limit.filter(|_| self.is_reading_key_by_key()) else {
             self.timed_read = None;

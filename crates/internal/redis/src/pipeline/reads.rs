@@ -113,7 +113,6 @@ impl KeyRead {
 
 impl<T> Pipeline<T> {
     /// Adds a command that [`Session::plain_read`](crate::Session::plain_read) has accepted.
-    #[doc(hidden)]
     pub fn push_read(
         &mut self,
         (database, kind): (Database, PlainRead),
@@ -144,7 +143,6 @@ impl<T> Pipeline<T> {
     }
 
     /// The next key to read, unless [`next_batch`](Self::next_batch) comes first.
-    #[doc(hidden)]
     pub fn next_read(&mut self) -> Option<KeyRead> {
         if !self.may_run() {
             return None;
@@ -160,14 +158,12 @@ impl<T> Pipeline<T> {
     }
 
     /// Like [`postpone`](Self::postpone), for a read.
-    #[doc(hidden)]
     pub fn postpone_read(&mut self, read: KeyRead) {
         self.running -= 1;
         self.ready.push_back(Ready::Read(read));
     }
 
     /// Records the value of a key, or the error with which its read has failed.
-    #[doc(hidden)]
     pub fn complete_read(&mut self, read: KeyRead, value: Result<Option<Value>, Reply>) {
         let Source { slot, index, kind, .. } = read.source;
         self.running -= 1;

@@ -28,20 +28,17 @@ pub(super) struct Effects {
 
 impl<T> Pipeline<T> {
     /// Notes that the client may have read all replies before it sent the next command, which then starts a pipeline.
-    #[doc(hidden)]
     pub fn mark_start(&mut self) {
         self.start = Some(self.next_slot());
         self.effects = Effects::default();
     }
 
     /// Notes that a command which has no operations in the pipeline may have had an effect.
-    #[doc(hidden)]
     pub const fn note_effect(&mut self) {
         self.effects.may_have_written = true;
     }
 
     /// Whether a command of the client's current pipeline that has its reply may have had an effect.
-    #[doc(hidden)]
     #[must_use]
     pub const fn may_have_written(&self) -> bool {
         self.effects.may_have_written
@@ -49,7 +46,6 @@ impl<T> Pipeline<T> {
 
     /// Notes whether commands fail because the node cannot serve, so that their client is better off at another one. It holds until
     /// the [next pipeline](Self::mark_start).
-    #[doc(hidden)]
     pub const fn set_node_unavailable(&mut self, is_unavailable: bool) {
         self.effects.is_node_unavailable = is_unavailable;
     }
@@ -58,7 +54,6 @@ impl<T> Pipeline<T> {
     /// [unavailable node](Self::set_node_unavailable), and the client can safely resend its whole pipeline. No operation starts
     /// meanwhile. The caller must add no command, and [try to abandon](Self::try_abandon) the others. If one that is running writes
     /// after all, all continue and get their replies.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
@@ -66,7 +61,6 @@ impl<T> Pipeline<T> {
     }
 
     /// Drops all commands of an [abandoned](Self::is_abandoned) pipeline, unless one is still running. Returns whether it did.
-    #[doc(hidden)]
     pub fn try_abandon(&mut self) -> bool {
         if !self.is_abandoned() || self.running > 0 || self.transactions.is_running() {
             return false;
@@ -97,14 +91,12 @@ impl<T> Pipeline<T> {
     }
 
     /// Notes whether the client has sent commands that have not been added yet, and that may write.
-    #[doc(hidden)]
     pub const fn set_more_input(&mut self, has_more_input: bool) {
         self.forget_reported_failure();
         self.has_more_input = has_more_input;
     }
 
     /// Whether the next reply is ready, and stays retryable only if no [further command](Self::set_more_input) writes.
-    #[doc(hidden)]
     #[must_use]
     pub fn depends_on_more_input(&self) -> bool {
         self.delivery_with(true) == Some(Delivery::Indeterminate)

@@ -82,7 +82,6 @@ impl Retries {
     }
 }
 
-#[doc(hidden)]
 impl<T> Pipeline<T> {
     /// Enables further attempts. The caller must then call [`resume_retries`](Self::resume_retries) at
     /// [`next_wake`](Self::next_wake).

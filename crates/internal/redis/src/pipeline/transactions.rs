@@ -152,7 +152,6 @@ impl Transactions {
 
 impl<T> Pipeline<T> {
     /// Shares what is known about scripts with other connections.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_scripts(mut self, scripts: Arc<ScriptHistory>) -> Self {
         self.transactions.scripts = scripts;
@@ -161,7 +160,6 @@ impl<T> Pipeline<T> {
 
     /// Runs an operation again as a transaction if its root or its replies are too large, or it is too slow. The caller must execute
     /// [`next_transaction`](Self::next_transaction).
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_large_operations(mut self) -> Self {
         self.transactions.reruns_oversized = true;
@@ -169,13 +167,11 @@ impl<T> Pipeline<T> {
     }
 
     /// The number of requests with several keys that have run key by key since the last call.
-    #[doc(hidden)]
     pub const fn take_split_count(&mut self) -> u64 {
         std::mem::replace(&mut self.split_count, 0)
     }
 
     /// The next transaction to start, if there is one that may.
-    #[doc(hidden)]
     pub fn next_transaction(&mut self) -> Option<TransactionBatch> {
         if self.transactions.waiting.is_empty()
             || self.transactions.is_running()
@@ -221,7 +217,6 @@ impl<T> Pipeline<T> {
     }
 
     /// Records how a transaction has ended.
-    #[doc(hidden)]
     pub fn complete_transaction(&mut self, batch: TransactionBatch, ending: impl Into<Ending>) {
         let ending = ending.into();
         let TransactionBatch { operation, mut parts } = batch;

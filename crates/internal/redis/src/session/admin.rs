@@ -7,7 +7,7 @@ use crate::{
     Database, Protocol, Reply, error, family::keyword, integer, pipeline::blocked::Interruption,
 };
 
-#[doc(hidden)]
+/// A command about the server's connections or its slow log.
 #[derive(Debug)]
 pub enum AdminCommand {
     /// Lists the connections that pass all filters.
@@ -20,35 +20,46 @@ pub enum AdminCommand {
     Unblock(i64, Interruption),
     /// Returns at most this many slow commands.
     GetSlow(usize),
+    /// `SLOWLOG LEN`.
     CountSlow,
+    /// `SLOWLOG RESET`.
     ResetSlow,
 }
 
-#[doc(hidden)]
+/// A condition that selects connections.
 #[derive(Debug)]
 pub enum ClientFilter {
+    /// It has one of these ids.
     Ids(Vec<i64>),
+    /// It has any id but this one.
     OtherThan(i64),
+    /// The client's address.
     Addr(Bytes),
+    /// The server's address.
     LocalAddr(Bytes),
     /// The name of a token.
     User(Bytes),
+    /// Whether it has subscriptions.
     IsSubscribed(bool),
 }
 
 /// The part of a session that `CLIENT LIST` shows.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct SessionState {
+    /// The name from `CLIENT SETNAME`.
     pub name: Option<Bytes>,
+    /// The selected database.
     pub database: Database,
+    /// The version of RESP.
     pub protocol: Protocol,
+    /// Whether it has subscriptions.
     pub is_subscribed: bool,
+    /// Whether it is queueing the commands of a transaction.
     pub is_in_multi: bool,
 }
 
 impl Session {
-    #[doc(hidden)]
+    /// What `CLIENT LIST` shows about the session.
     #[must_use]
     pub fn state(&self) -> SessionState {
         SessionState {

@@ -3,7 +3,6 @@
 use super::{Action, Host, Session};
 use crate::{Command, Plan, Reply, blocking::Blocking};
 
-#[doc(hidden)]
 impl Session {
     /// Accepts a command for [`Pipeline::push_blocking`](crate::Pipeline::push_blocking), or returns its error. The caller passes
     /// any other command to [`handle`](Self::handle).

@@ -36,7 +36,6 @@ pub enum KeyspaceCommand {
 }
 
 /// The arguments of `SCAN`.
-#[non_exhaustive]
 #[derive(Debug)]
 pub struct Scan {
     /// The cursor, which is 0 at the start.

@@ -8,7 +8,6 @@ use crate::{
 
 impl Session {
     /// Notes whether the connection has subscriptions, after they have changed.
-    #[doc(hidden)]
     pub const fn set_subscribed(&mut self, is_subscribed: bool) {
         self.is_subscribed = is_subscribed;
     }

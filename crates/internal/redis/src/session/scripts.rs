@@ -91,7 +91,6 @@ impl Eval {
     }
 
     /// Like [`with_body`](Self::with_body), and counts the run toward the token's share of the workers.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_body_and_token(self, body: Bytes, token: TokenId) -> Command {
         let mut command = self.with_body(body);

@@ -13,7 +13,6 @@ use crate::{
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
 /// The facts about a node that its clients can ask for. Create it with `default`.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default)]
 pub struct ServerInfo {
     /// The version of Quorate.
@@ -33,12 +32,10 @@ pub struct ServerInfo {
     /// The maximum size of a value.
     pub max_value_bytes: usize,
     /// The memory limit; 0 if there is none.
-    #[doc(hidden)]
     pub max_memory_bytes: u64,
     /// The number of nodes that have a write when it is acknowledged.
     pub majority: usize,
     /// Further fields of `INFO`, by the name of their section.
-    #[doc(hidden)]
     pub statistics: Vec<(&'static str, String)>,
 }
 

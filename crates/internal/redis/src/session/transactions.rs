@@ -45,14 +45,12 @@ struct Watched {
 
 impl Session {
     /// The keys that an [`Action::Watch`] must read, of which it names only the first.
-    #[doc(hidden)]
     #[must_use]
     pub fn unread_watches(&self) -> Vec<Key> {
         self.watches.keys[self.watches.settled..].iter().map(|it| it.key.clone()).collect()
     }
 
     /// The approximate memory of the watched keys.
-    #[doc(hidden)]
     #[must_use]
     pub const fn watched_bytes(&self) -> usize {
         // Outside database 0, the stored key is a second copy of the name.
@@ -60,7 +58,6 @@ impl Session {
     }
 
     /// Drops the watched keys, because a `WATCH` has got no memory. `EXEC` then fails as if a key had changed.
-    #[doc(hidden)]
     pub fn fail_watches(&mut self) {
         self.watches = Watches { is_incomplete: true, ..Watches::default() };
     }
@@ -72,7 +69,6 @@ impl Session {
     }
 
     /// Like [`watch`](Self::watch), with the states of all [unread keys](Self::unread_watches).
-    #[doc(hidden)]
     pub fn watch_all(&mut self, states: Result<Vec<Watch>, Reply>) -> Reply {
         let Watches { keys, settled, .. } = &mut self.watches;
         let first = std::mem::replace(settled, keys.len());

@@ -6,11 +6,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_redis::{
-    Environment, Reply, Value,
-    internal::{Paging, Threshold},
-};
-use quorate_tree::internal::{
+use quorate_redis::{Environment, Paging, Reply, Threshold, Value};
+use quorate_tree::{
     Flush, FlushAction, FlushId, Page, PageAddress, PageError, Reader, RunError, Sizes, TreeId,
 };
 

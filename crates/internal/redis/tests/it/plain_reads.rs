@@ -6,9 +6,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_record::Key;
 use quorate_redis::{
-    Batch, Change, Command, Completion, Database, Environment, Pipeline, Plan, Protocol, Reply,
-    Value,
-    internal::{KeyRead, PlainRead},
+    Batch, Change, Command, Completion, Database, Environment, KeyRead, Pipeline, PlainRead, Plan,
+    Protocol, Reply, Value,
 };
 
 use crate::frame::words;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_redis::{
-    Change, Command, Database, Environment, Operation, Plan, Protocol, Reply, Transaction, Value,
-    internal::{MultiOperation, Rights},
+    Change, Command, Database, Environment, MultiOperation, Operation, Plan, Protocol, Reply,
+    Rights, Transaction, Value,
 };
 
 use crate::{

@@ -13,14 +13,11 @@ use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::select};
 use quorate_record::Key;
 use quorate_redis::{
-    Action, Batch, Change, Command, Completion, Environment, Host, Pipeline, Protocol, Reply,
-    ScriptCommand, ServerInfo, Session, Value,
-    internal::{
-        Cause, Ending, KeyRead, MultiOperation, Paging, Rights, Threshold, TransactionBatch,
-        TransactionLimits,
-    },
+    Action, Batch, Cause, Change, Command, Completion, Ending, Environment, Host, KeyRead,
+    MultiOperation, Paging, Pipeline, Protocol, Reply, Rights, ScriptCommand, ServerInfo, Session,
+    Threshold, TransactionBatch, TransactionLimits, Value,
 };
-use quorate_tree::internal::Reader;
+use quorate_tree::Reader;
 
 use crate::{
     frame::{Frame, words},

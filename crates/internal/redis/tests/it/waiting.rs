@@ -3,10 +3,8 @@
 use std::time::{Duration, Instant};
 
 use quorate_redis::{
-    Action, Batch, Command, Completion, Pipeline, Protocol, Reply, Session,
-    internal::{
-        Attempt, Cause, Deadline, Interruption, Offer, Supply, Wait, WaitStep, Waited, WaitedKey,
-    },
+    Action, Attempt, Batch, Cause, Command, Completion, Deadline, Interruption, Offer, Pipeline,
+    Protocol, Reply, Session, Supply, Wait, WaitStep, Waited, WaitedKey,
 };
 
 use crate::{frame::words, sessions::Tokens, store::Store};

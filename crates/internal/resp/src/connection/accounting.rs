@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_listener::internal::{FULL_SOCKET_BYTES, MAX_STALL, MIN_PROGRESS_BYTES};
+use quorate_listener::{FULL_SOCKET_BYTES, MAX_STALL, MIN_PROGRESS_BYTES};
 use quorate_node::{
     Node,
     internal::{Buffer, Holder, Pressure},

@@ -3,7 +3,7 @@
 //!
 //! A client that has closed its side can resend nothing, so it gets its replies.
 
-use quorate_redis::{Family, internal::Attempt};
+use quorate_redis::{Attempt, Family};
 use tokio::time::Instant;
 
 use super::{Connection, Finished};

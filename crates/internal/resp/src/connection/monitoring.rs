@@ -1,6 +1,6 @@
 //! Reports the commands of a connection to the statistics, `CLIENT LIST`, `quorate top` and the log.
 
-use quorate_listener::internal::Request;
+use quorate_listener::Request;
 use quorate_redis::{CommandSpec, Database, Family, Reply};
 use tokio::time::Instant;
 
@@ -62,6 +62,6 @@ impl Connection<'_> {
 mod tests {
     #[test]
     fn redis_commands_and_http_methods_have_different_numbers() {
-        assert!(super::CommandSpec::all().len() + 4 <= quorate_listener::internal::LAST_COMMAND);
+        assert!(super::CommandSpec::all().len() + 4 <= quorate_listener::LAST_COMMAND);
     }
 }

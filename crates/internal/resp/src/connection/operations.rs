@@ -12,14 +12,14 @@ use futures_util::{
     future::BoxFuture,
     stream::{FuturesUnordered, StreamExt},
 };
-use quorate_listener::internal::{Operation, Outcome, Request, value_bytes};
+use quorate_listener::{Operation, Outcome, Request, value_bytes};
 use quorate_node::{
     Command, Consistency, RedisCall, RedisTransaction, Reply as NodeReply, RequestOptions,
 };
 use quorate_record::Key;
 use quorate_redis::{
-    Batch, Command as RedisCommand, Completion, Family, Reply, Value,
-    internal::{Attempt, Cause, Ending, KeyRead, TransactionBatch},
+    Attempt, Batch, Cause, Command as RedisCommand, Completion, Ending, Family, KeyRead, Reply,
+    TransactionBatch, Value,
 };
 use quorate_runtime::{
     Principal, Stopped,

@@ -6,10 +6,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use quorate_redis::{
-    Action, Command, Reply,
-    internal::{Interruption, Retry, WaitStep},
-};
+use quorate_redis::{Action, Command, Interruption, Reply, Retry, WaitStep};
 use quorate_runtime::internal::Waiter;
 use tokio::{
     sync::oneshot,

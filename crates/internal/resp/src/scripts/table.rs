@@ -15,7 +15,7 @@ use quorate_node::{
     Command, Condition, Consistency, Expiry, ReadCommand, Reply as NodeReply, WriteCommand,
 };
 use quorate_record::{Record, Version};
-use quorate_redis::{Reply, Script, internal::TokenId};
+use quorate_redis::{Reply, Script, TokenId};
 use quorate_runtime::{Principal, now};
 
 use super::{Caller, Source, copies::Stored, quota::Quota};

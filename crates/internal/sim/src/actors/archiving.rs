@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_history::internal::{
+use quorate_history::{
     Action, Batch, ChainEnd, Follower, FollowerOptions, HistoryRequest, Notice, Retention,
 };
 use quorate_node::{

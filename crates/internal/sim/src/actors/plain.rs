@@ -210,12 +210,13 @@ impl PlainClients {
 
 impl Acks {
     fn options(self) -> RequestOptions {
-        let mut options = RequestOptions::default();
-        options.timeout = Some(TIMEOUT);
-        options.consistency = (self == Self::Local).then_some(Consistency::Local);
-        options.sloppy = (self == Self::Strict).then_some(false);
-        options.w = (self == Self::One).then_some(Replicas::Count(1));
-        options
+        RequestOptions {
+            timeout: Some(TIMEOUT),
+            consistency: (self == Self::Local).then_some(Consistency::Local),
+            sloppy: (self == Self::Strict).then_some(false),
+            w: (self == Self::One).then_some(Replicas::Count(1)),
+            ..RequestOptions::default()
+        }
     }
 }
 

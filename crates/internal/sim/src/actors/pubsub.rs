@@ -11,10 +11,7 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use quorate_node::{Command, Reply, internal::Delivery};
-use quorate_redis::{
-    Reply as RedisReply,
-    internal::{Message, PubSubCommand, TopicKind},
-};
+use quorate_redis::{Message, PubSubCommand, Reply as RedisReply, TopicKind};
 
 use super::Actor;
 use crate::{

@@ -15,9 +15,8 @@ use quorate_node::{
 };
 use quorate_record::MAX_VALUE_BYTES;
 use quorate_redis::{
-    Action, Batch, Command, Environment, Host, Operation, Pipeline, Protocol, Reply, ServerInfo,
-    Session,
-    internal::{Attempt, Interruption, KeyRead, Rights, TransactionBatch, WaitStep},
+    Action, Attempt, Batch, Command, Environment, Host, Interruption, KeyRead, Operation, Pipeline,
+    Protocol, Reply, Rights, ServerInfo, Session, TransactionBatch, WaitStep,
 };
 
 use crate::{CommandResult, Deadline, World, network::micros};

@@ -220,8 +220,10 @@ impl Transactions {
             );
         let (mut mode, options) = match has_modes {
             true if self.has_only_defaults => {
-                let mut options = RequestOptions::default();
-                options.timeout = Some(timeout).filter(|it| *it != self.scenario.timeout);
+                let options = RequestOptions {
+                    timeout: Some(timeout).filter(|it| *it != self.scenario.timeout),
+                    ..RequestOptions::default()
+                };
                 (Mode::Default, options)
             }
             true => Mode::draw(group.plain, timeout, &mut self.random),

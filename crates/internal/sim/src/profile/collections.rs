@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_node::{Level, internal::TreeSettings};
 use quorate_storage::SyncPolicy;
-use quorate_tree::internal::Sizes;
+use quorate_tree::Sizes;
 
 use super::{
     DEPLOYED, DISK, FAILOVER, NETWORK, PARTITION, PROCESS, Profile,

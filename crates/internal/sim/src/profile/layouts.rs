@@ -165,7 +165,6 @@ pub(super) fn profile(
 
 /// Selects which events are frequent in a run. If all were frequent at once, few layout changes would complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ElasticMix {
     /// No faults are injected, so no request may fail.
     Calm,

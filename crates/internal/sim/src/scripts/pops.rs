@@ -5,10 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use quorate_node::{PeerRequest, RedisCall, RedisReply, Reply, RequestOptions, internal::Sender};
 use quorate_record::Key;
-use quorate_redis::{
-    Command, Completion, Operation, ValueType,
-    internal::{Demand, Wait, WaitedKey},
-};
+use quorate_redis::{Command, Completion, Demand, Operation, ValueType, Wait, WaitedKey};
 
 use super::{Scripted, retries, transactions::hold};
 use crate::actors::updates::redis::words;

@@ -1,7 +1,7 @@
 //! Schedules with pub/sub.
 
 use quorate_node::Command;
-use quorate_redis::internal::{Message, PubSubCommand, TopicKind};
+use quorate_redis::{Message, PubSubCommand, TopicKind};
 
 use super::Scripted;
 

@@ -10,7 +10,7 @@ use quorate_node::{
 use quorate_record::Key;
 use quorate_redis::Completion;
 use quorate_storage::{SyncPolicy, fault::Crash};
-use quorate_tree::internal::{PageId, Sizes};
+use quorate_tree::{PageId, Sizes};
 
 use super::{
     MACHINES, Scripted,
@@ -245,7 +245,7 @@ pub(super) fn renames_overtake_every_search(cluster: &mut Scripted) {
 /// A restore loses the top page of a list, so no flush can make room in its root. Pushes must name that cause, and not time out.
 #[cfg(test)]
 pub(super) fn full_root_has_lost_a_page(cluster: &mut Scripted) {
-    use quorate_tree::internal::PageAddress;
+    use quorate_tree::PageAddress;
 
     begin(cluster, MACHINES, NEVER, SyncPolicy::Always);
     let [key] = keys(&cluster.world, |it| it[0] == 0);

@@ -6,7 +6,7 @@ use quorate_node::{
     Command, Input, ReadCommand, Rejection, Reply, Scope, UpdateReply, internal::Sender,
 };
 use quorate_record::Key;
-use quorate_redis::internal::Wait;
+use quorate_redis::Wait;
 
 use super::{
     World,
@@ -22,7 +22,6 @@ use crate::{
 const LATENESS_US: u64 = 1_000;
 
 /// A command that has ended.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommandResult {
     /// The id that [`World::submit`] returned.
@@ -34,7 +33,6 @@ pub struct CommandResult {
 }
 
 /// Why a command got no reply.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoReply {
     /// No process was running, so the command had no effect.

@@ -56,8 +56,7 @@ impl World {
                         continue;
                     };
                     if node == to {
-                        let mut facts = Facts::default();
-                        facts.rival = Some(rival);
+                        let facts = Facts { rival: Some(rival), ..Facts::default() };
                         self.input(from, Input::Facts { from: self.machines[to].id, facts });
                     }
                     self.report_closed(connection, from, to);
@@ -73,7 +72,6 @@ impl World {
                         None => self.lose(connection),
                     }
                 }
-                other => self.breaks(format!("the simulator cannot execute {other:?}")),
             }
         }
     }

@@ -18,7 +18,7 @@ use std::{
 use quorate_node::internal::{Home, TreeKey, root_value};
 use quorate_quorum::Quorum;
 use quorate_record::{Key, Record, Version};
-use quorate_tree::internal::{Page, PageAddress, PageError, PageId, Root, TreeId, Walk};
+use quorate_tree::{Page, PageAddress, PageError, PageId, Root, TreeId, Walk};
 
 use super::{World, name};
 use crate::{actors::collections, describe::describe_key};

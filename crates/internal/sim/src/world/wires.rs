@@ -57,8 +57,7 @@ impl Packet {
     /// A real connection announces an epoch once. Here any message can be lost, so each has its own announcement.
     fn encode(envelope: &Envelope, out: &mut Vec<u8>) -> Result<(), usize> {
         if envelope.epoch > 0 {
-            let mut announcement = Facts::default();
-            announcement.epoch = Some(envelope.epoch);
+            let announcement = Facts { epoch: Some(envelope.epoch), ..Facts::default() };
             encode_facts_frame(&announcement, out)?;
         }
         if let Some(facts) = &envelope.facts {

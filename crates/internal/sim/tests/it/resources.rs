@@ -1,6 +1,6 @@
 //! The invariants `cost` and `bounded`.
 
-use quorate_simulator::internal::{RECORDED_COSTS, cost_table, run_steady_traffic};
+use quorate_simulator::{RECORDED_COSTS, cost_table, run_steady_traffic};
 
 #[test]
 fn requests_cost_what_the_table_records() {

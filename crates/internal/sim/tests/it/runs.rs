@@ -1,6 +1,5 @@
 use quorate_simulator::{
-    Coverage, Fault, Level, Profile, RunReport, Scenario, internal::Tally, run, run_liveness_with,
-    run_with,
+    Coverage, Fault, Level, Profile, RunReport, Scenario, Tally, run, run_liveness_with, run_with,
 };
 
 fn report_at(level: Option<Level>, profile: &str, seed: u64, liveness: bool) -> RunReport {

@@ -15,7 +15,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use bytes::Bytes;
 use flate2::{Compression, Crc, bufread::GzDecoder, write::GzEncoder};
 use quorate_client::internal::{ARCHIVE_FORMAT, LARGE_RECORDS_FORMAT};
-use quorate_history::internal::{Header, HistoryRecords};
+use quorate_history::{Header, HistoryRecords};
 use serde::{Deserialize, Serialize};
 
 use super::base::BaseFile;
@@ -150,7 +150,7 @@ impl FileHeader {
     /// Returns the bytes of a file. `recipients` must be those of [`new`](Self::new).
     pub(super) fn encode(mut self, records: &Bytes, recipients: &Recipients) -> io::Result<Bytes> {
         let mut decoded = HistoryRecords(records.clone()).flatten();
-        if decoded.any(|(key, record, _)| quorate_node::internal::is_part_of_tree(&key, &record)) {
+        if decoded.any(|(key, record, _)| quorate_protocol::is_part_of_tree(&key, &record)) {
             self.format = TREES_FORMAT;
         }
         // Earlier releases would report a record above 8 MiB as damaged.

@@ -2,7 +2,7 @@
 
 use std::{io::ErrorKind, ops::ControlFlow, pin::pin, sync::Arc, time::Duration};
 
-use quorate_history::internal::{Batch, Notice};
+use quorate_history::{Batch, Notice};
 
 use super::{
     ArchiveError, Destination, Source,

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_history::internal::{Catalog, NotRestorable, Span};
+use quorate_history::{Catalog, NotRestorable, Span};
 
 pub(super) use self::reader::Reader;
 use self::scan::Scan;

@@ -5,7 +5,7 @@
 use std::io::{self, ErrorKind, Write};
 
 use bytes::{Buf, Bytes};
-use quorate_history::internal::FileSummary;
+use quorate_history::FileSummary;
 use serde::{Deserialize, Serialize};
 
 use super::files::{

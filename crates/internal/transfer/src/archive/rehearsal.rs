@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::internal::root_of;
+use quorate_protocol::root_of;
 
 use super::{
     Archive, ArchiveError, ReadProgress, Selection,

@@ -6,8 +6,8 @@ use std::{
 };
 
 use quorate_client::internal::split_database;
-use quorate_history::internal::{KeyState, OpenLocks, PageSearch, Plan};
-use quorate_node::internal::{is_marker, root_of, serves_trees};
+use quorate_history::{KeyState, OpenLocks, PageSearch, Plan};
+use quorate_protocol::{is_marker, root_of, serves_trees};
 use quorate_record::{Attributes, Key, Record, Sibling, Timestamp, Version, internal::JournalId};
 
 use super::{

@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, StreamExt, future::LocalBoxFuture, stream::FuturesUnordered};
-use quorate_history::internal::{Action, Batch, Follower, HistoryRequest, HistoryResponse, Notice};
+use quorate_history::{Action, Batch, Follower, HistoryRequest, HistoryResponse, Notice};
 use quorate_record::NodeId;
 use tokio::time::sleep_until;
 

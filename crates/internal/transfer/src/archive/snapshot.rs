@@ -10,12 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_history::internal::{
-    BaseBounds, Follower, FollowerOptions, HistoryRecords, Notice, page_of,
-};
-use quorate_node::internal::{is_marker, root_of, serves_trees};
+use quorate_history::{BaseBounds, Follower, FollowerOptions, HistoryRecords, Notice, page_of};
+use quorate_protocol::{is_marker, root_of, serves_trees};
 use quorate_record::{Key, Sibling, Timestamp};
-use quorate_tree::internal::Cursor;
+use quorate_tree::Cursor;
 use tokio::time::timeout;
 
 use super::{

@@ -3,7 +3,7 @@
 use std::{io, ops::Range, path::Path};
 
 use bytes::{Buf, Bytes};
-use quorate_history::internal::merge;
+use quorate_history::merge;
 use quorate_record::{Key, Record, decode_record, decode_record_view, encode_record};
 
 use crate::{runs::Runs, tape::READ_BUFFER_BYTES};

@@ -23,7 +23,7 @@ pub trait Source {
     /// Sends an encoded request to `/admin/log`, for `node` or for any member.
     async fn read_log(&self, node: Option<NodeId>, request: &[u8]) -> Result<Bytes, SourceError>;
 
-    /// Exports all values of the cluster with this id, as a [base](crate::internal::Export::read_base). `sink` gets whole lines.
+    /// Exports all values of the cluster with this id, as a [base](crate::Export::read_base). `sink` gets whole lines.
     async fn export(
         &self,
         cluster: u64,

@@ -4,11 +4,11 @@
 use std::{cmp::Reverse, collections::BTreeSet, io, path::Path};
 
 use bytes::Bytes;
-use quorate_history::internal::{FilePages, PageSearch, Plan};
-use quorate_node::internal::{TreeKey, is_part_of_tree, root_of};
+use quorate_history::{FilePages, PageSearch, Plan};
+use quorate_protocol::{TreeKey, is_part_of_tree, root_of};
 use quorate_record::{Key, Record, Sibling};
 use quorate_redis::Value;
-use quorate_tree::internal::{Checker, Cursor, PageAddress, Root};
+use quorate_tree::{Checker, Cursor, PageAddress, Root};
 
 use super::{Archive, ArchiveError, ReadProgress, files::Name, inventory::Reader, replay::scratch};
 use crate::{

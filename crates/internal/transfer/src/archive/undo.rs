@@ -17,7 +17,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_client::{
     BatchResult, Client, ClientError, Consistency, Content, internal::split_database,
 };
-use quorate_history::internal::{Commit, Conflict, KeyChange, Links, UndoOutcome};
+use quorate_history::{Commit, Conflict, KeyChange, Links, UndoOutcome};
 use quorate_record::{Key, RESERVED_PREFIX, Timestamp};
 
 use self::{

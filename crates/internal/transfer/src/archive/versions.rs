@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
-use quorate_history::internal::{Commit, CommitId, is_expiry};
-use quorate_node::internal::root_of;
+use quorate_history::{Commit, CommitId, is_expiry};
+use quorate_protocol::root_of;
 use quorate_record::{
     Key, Record, Sibling, SiblingSet, Timestamp, Version, internal::STRIPPED_EXPIRY_MS,
 };
-use quorate_redis::{Value, ValueType, internal::CollectionSize};
+use quorate_redis::{CollectionSize, Value, ValueType};
 
 use super::{Archive, ArchiveError, ReadProgress, Selection, files::Name, inventory::Reader};
 use crate::{

@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_history::internal::{Batch, Follower, FollowerOptions, Retention};
+use quorate_history::{Batch, Follower, FollowerOptions, Retention};
 
 use self::{
     presence::{Presence, PresenceCheck, first_missing},

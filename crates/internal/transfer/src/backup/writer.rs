@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorate_client::Client;
-use quorate_node::Level;
+use quorate_protocol::Level;
 use quorate_record::Key;
 
 use crate::{

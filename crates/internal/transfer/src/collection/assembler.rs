@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use quorate_tree::internal::{Checker, DecodeError, Item, Kind, Part};
+use quorate_tree::{Checker, DecodeError, Item, Kind, Part};
 
 use super::{Collection, flattened, may_be_flat, read_parts, sorter::ItemSorter, summary};
 use crate::tape::Tape;

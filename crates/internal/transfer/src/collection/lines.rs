@@ -3,7 +3,7 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use quorate_record::{Key, Sibling, Version};
-use quorate_tree::internal::{PageAddress, Part};
+use quorate_tree::{PageAddress, Part};
 use serde::{Deserialize, Serialize};
 
 use crate::{EntryError, entry};

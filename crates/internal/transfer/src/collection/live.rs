@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_client::{Client, ClientError, Consistency};
-use quorate_node::internal::{TreeKey, root_of};
+use quorate_protocol::{TreeKey, root_of};
 use quorate_record::{Key, Sibling};
 use quorate_redis::Value;
-use quorate_tree::internal::{Checker, Cursor, CursorAction, NeededPage, PageAddress, Part, Root};
+use quorate_tree::{Checker, Cursor, CursorAction, NeededPage, PageAddress, Part, Root};
 
 use self::hold::Hold;
 use super::{summarized_items, summary};

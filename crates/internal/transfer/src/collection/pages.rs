@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, path::Path};
 
-use quorate_tree::internal::{Cursor, CursorAction, PageAddress, Part, Root};
+use quorate_tree::{Cursor, CursorAction, PageAddress, Part, Root};
 
 use super::{Assembled, Assembler, AssemblyError};
 use crate::tape::{Recording, Tape};

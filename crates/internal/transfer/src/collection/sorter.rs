@@ -3,7 +3,7 @@
 use std::{io, ops::Range};
 
 use bytes::Bytes;
-use quorate_tree::internal::{Consumer, Element, Item, Kind, Part, Span, StreamHeader, StreamItem};
+use quorate_tree::{Consumer, Element, Item, Kind, Part, Span, StreamHeader, StreamItem};
 
 use super::{Assembled, Assembler, AssemblyError};
 use crate::{runs::Runs, tape::READ_BUFFER_BYTES};

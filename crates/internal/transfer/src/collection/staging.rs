@@ -11,8 +11,8 @@ use quorate_client::{
     BatchItem, Client, ClientError, Consistency, Content, Expires,
     internal::{ItemOperation, stage_part},
 };
-use quorate_node::internal::{STAGING_TTL, staging_key};
-use quorate_tree::internal::{Element, Kind, Part};
+use quorate_protocol::{STAGING_TTL, staging_key};
+use quorate_tree::{Element, Kind, Part};
 use tokio::{task::JoinSet, time::sleep};
 
 use super::Collection;

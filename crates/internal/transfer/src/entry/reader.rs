@@ -2,10 +2,10 @@
 
 use std::{env::temp_dir, io};
 
-use quorate_node::internal::root_of;
+use quorate_protocol::root_of;
 use quorate_record::{Key, Sibling};
 use quorate_redis::ValueType;
-use quorate_tree::internal::Kind;
+use quorate_tree::Kind;
 
 use super::{Entry, EntryError};
 use crate::collection::{Assembler, AssemblyError, lines::TreeLine, pages::PageFile};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_client::{Client, Consistency};
 use quorate_record::{Key, Sibling};
-use quorate_tree::internal::PageAddress;
+use quorate_tree::PageAddress;
 use twox_hash::XxHash3_64;
 
 use crate::{

@@ -7,9 +7,9 @@
 use std::{collections::BTreeMap, io, sync::Arc};
 
 use quorate_client::{BatchResult, Client, Consistency, internal::split_database};
-use quorate_node::internal::{TreeKey, root_of, serves_trees};
+use quorate_protocol::{TreeKey, root_of, serves_trees};
 use quorate_record::{Key, Sibling};
-use quorate_tree::internal::NeededPage;
+use quorate_tree::NeededPage;
 
 use super::key::{KeyOutcome, page_hash, write_key};
 use crate::{
@@ -191,7 +191,7 @@ async fn complete_some(
     reads: &mut impl Iterator<Item = BatchedRead>,
 ) -> Result<Vec<(Key, Read)>, TransferError> {
     let is_complete = |read: &BatchResult| {
-        let is_root = |value: &_| quorate_redis::internal::is_root(value, read.media_type.as_ref());
+        let is_root = |value: &_| quorate_redis::is_root(value, read.media_type.as_ref());
         read.sibling_count <= 1 && !read.value.as_deref().is_some_and(is_root)
     };
     let (mut all, mut incomplete) = (Vec::new(), Vec::new());

@@ -9,7 +9,7 @@ use quorate_client::{
     BatchItem, Client, Consistency, ItemResult, TransactionError, WatchError, WatchEvent,
     WatchStream,
 };
-use quorate_node::MAX_TRANSACTION_ITEMS;
+use quorate_protocol::MAX_TRANSACTION_ITEMS;
 use quorate_record::Key;
 use tokio::time::{Instant, timeout_at};
 

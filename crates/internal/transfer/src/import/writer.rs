@@ -5,7 +5,7 @@ mod siblings;
 use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_client::{BatchItem, BatchResult, Client, ClientError, Consistency};
-use quorate_node::internal::root_of;
+use quorate_protocol::root_of;
 use quorate_record::{Key, Sibling, Timestamp};
 
 use super::decision::{Action, Current, Facts, Outcome, Policy};

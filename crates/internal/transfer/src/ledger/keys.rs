@@ -69,8 +69,8 @@ pub(crate) fn is_ledger_data(key: &Key, value: &[u8]) -> bool {
     let name = key.as_bytes().strip_prefix(PREFIX.as_bytes());
     match name.and_then(|_| part_of(&Namespace::default(), key)) {
         None if is_team_record(key.as_bytes()) => true,
-        None if quorate_node::internal::serves_trees(key) => true,
-        None if quorate_node::internal::is_marker(key) => true,
+        None if quorate_protocol::serves_trees(key) => true,
+        None if quorate_protocol::is_marker(key) => true,
         None if matches!(name, Some(LEASE_NAME | LAST_CHANGE_NAME | LAST_SOURCE_NAME)) => true,
         None if [ONCE_PREFIX, STOPPING_PREFIX].iter().any(|it| key.as_bytes().starts_with(it)) => {
             true

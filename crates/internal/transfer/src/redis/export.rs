@@ -3,10 +3,7 @@
 mod large;
 
 use quorate_client::Client;
-use quorate_redis::{
-    Database, Value,
-    internal::{element_count, to_dump},
-};
+use quorate_redis::{Database, Value, element_count, to_dump};
 use redis::{Cmd, cmd};
 
 use super::{

@@ -13,7 +13,7 @@ mod url;
 use std::{thread::sleep, time::Duration};
 
 use quorate_redis::ValueType;
-use quorate_tree::internal::Kind;
+use quorate_tree::Kind;
 use redis::{Cmd, Value, cmd};
 
 use self::connection::Connection;

@@ -2,7 +2,7 @@
 
 use std::ops::Bound::{Excluded, Included};
 
-use quorate_tree::internal::*;
+use quorate_tree::*;
 
 use crate::store::{Costs, Store, hash, list, name, sorted_set};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_tree::internal::*;
+use quorate_tree::*;
 
 use crate::{
     models::{Command, Modelled, VERBS, Verb},

@@ -1,6 +1,6 @@
 //! The shapes that flushes leave, and the decisions of sweeps.
 
-use quorate_tree::internal::*;
+use quorate_tree::*;
 
 use crate::store::{Pages, Store, TREE, hash, list, name};
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, ops::RangeBounds};
 
 use proptest::{collection::vec, prelude::*};
-use quorate_tree::internal::*;
+use quorate_tree::*;
 
 use crate::{
     models::{Command, Modelled, bound, commands},

@@ -6,7 +6,7 @@ use std::{
 };
 
 use proptest::prelude::*;
-use quorate_tree::internal::*;
+use quorate_tree::*;
 
 /// Arguments that each type interprets in its own way.
 #[derive(Clone, Copy, Debug)]

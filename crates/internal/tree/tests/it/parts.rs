@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_tree::internal::*;
+use quorate_tree::*;
 
 use crate::store::{Store, hash, list, name, sorted_set};
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_tree::internal::*;
+use quorate_tree::*;
 
 pub(crate) const TREE: TreeId = TreeId(7);
 

@@ -1,7 +1,7 @@
 //! Estimates the memory that a request needs for large values.
 
 use quorate_record::Key;
-use quorate_redis::internal::MAX_COLLECTION_BYTES;
+use quorate_redis::MAX_COLLECTION_BYTES;
 
 use crate::{
     Update,

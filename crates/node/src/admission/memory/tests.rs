@@ -2,10 +2,7 @@ use std::{iter, time::Duration};
 
 use quorate_quorum::Quorum;
 use quorate_record::Key;
-use quorate_redis::{
-    Command, Database,
-    internal::{MultiOperation, Rights},
-};
+use quorate_redis::{Command, Database, MultiOperation, Rights};
 
 use super::*;
 use crate::{

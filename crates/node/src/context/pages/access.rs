@@ -9,11 +9,8 @@ use std::{
 use quorate_planted::planted;
 use quorate_quorum::GetError;
 use quorate_record::Record;
-use quorate_redis::{
-    Completion, Environment, Reply,
-    internal::{Paging, Threshold},
-};
-use quorate_tree::internal::{
+use quorate_redis::{Completion, Environment, Paging, Reply, Threshold};
+use quorate_tree::{
     NeededPage, Page, PageAddress, PageError, PageId, PageSource, Reader, RunError,
 };
 
@@ -43,7 +40,7 @@ pub(crate) struct PageAccess {
     /// See [`TreeSettings::full_root_bytes`](crate::internal::TreeSettings::full_root_bytes).
     pub(crate) full_root_bytes: usize,
     /// The cluster's limits when the evaluation began.
-    pub(crate) limits: quorate_redis::internal::TransactionLimits,
+    pub(crate) limits: quorate_redis::TransactionLimits,
     pub(super) has_large_elements: bool,
 }
 

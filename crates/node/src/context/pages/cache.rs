@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use quorate_tree::internal::{Page, PageAddress, PageSource};
+use quorate_tree::{Page, PageAddress, PageSource};
 
 /// A change to a snapshot that a job still holds copies the list of shards, and one shard.
 const SHARDS: usize = 128;
@@ -112,7 +112,7 @@ impl PageSource for Snapshot {
 
 #[cfg(test)]
 mod tests {
-    use quorate_tree::internal::*;
+    use quorate_tree::*;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Delivers the replies to commands.
 
 use quorate_record::Key;
-use quorate_tree::internal::PageAddress;
+use quorate_tree::PageAddress;
 
 use super::{Internal, Routing};
 use crate::{

@@ -151,7 +151,7 @@ impl Running {
     /// Sends a request to the peer or to this node, and keeps it for a retry.
     pub(super) fn ask(&mut self, asked: SentRequest, cx: &mut Context<'_>) {
         if asked.to == self.peer {
-            self.bytes_sent += asked.body.exchange_bytes();
+            self.bytes_sent += super::serving::request_bytes(&asked.body);
         }
         let waiter = RepairCall::Exchange { id: self.id, question: asked.question };
         let (to, body) = (asked.to, asked.body.clone());

@@ -128,38 +128,34 @@ fn is_within_limits(body: &PeerRequest) -> bool {
     }
 }
 
-impl PeerRequest {
-    /// The approximate encoded size, for the statistics of exchanges.
-    pub(super) fn exchange_bytes(&self) -> u64 {
-        MESSAGE_BYTES
-            + match self {
-                Self::Overview { .. } => 24,
-                Self::Sketches { groups } => {
-                    groups.iter().map(|group| 8 + 2 * group.len() as u64).sum()
-                }
-                Self::Digests { spans } => 16 * spans.len() as u64,
-                Self::Fetch { tokens } => 8 * tokens.len() as u64,
-                Self::Merge { records } => records_bytes(records),
-                _ => 16,
+/// The approximate encoded size, for the statistics of exchanges.
+pub(super) fn request_bytes(request: &PeerRequest) -> u64 {
+    MESSAGE_BYTES
+        + match request {
+            PeerRequest::Overview { .. } => 24,
+            PeerRequest::Sketches { groups } => {
+                groups.iter().map(|group| 8 + 2 * group.len() as u64).sum()
             }
-    }
+            PeerRequest::Digests { spans } => 16 * spans.len() as u64,
+            PeerRequest::Fetch { tokens } => 8 * tokens.len() as u64,
+            PeerRequest::Merge { records } => records_bytes(records),
+            _ => 16,
+        }
 }
 
-impl PeerResponse {
-    /// The approximate encoded size, for the statistics of exchanges.
-    pub(super) fn exchange_bytes(&self) -> u64 {
-        MESSAGE_BYTES
-            + match self {
-                Self::Overview(overview) => 24 + 2 * overview.short.len() as u64,
-                Self::Sketches(groups) => {
-                    let cells = |it: &quorate_antientropy::GroupSketch| it.sketch.cells().len();
-                    groups.iter().map(|it| 24 + CELL_BYTES * cells(it) as u64).sum()
-                }
-                Self::Digests(digests) => 16 * digests.len() as u64,
-                Self::Stamps { items, .. } => ITEM_BYTES * items.len() as u64,
-                _ => 16,
+/// The approximate encoded size, for the statistics of exchanges.
+pub(super) fn response_bytes(response: &PeerResponse) -> u64 {
+    MESSAGE_BYTES
+        + match response {
+            PeerResponse::Overview(overview) => 24 + 2 * overview.short.len() as u64,
+            PeerResponse::Sketches(groups) => {
+                let cells = |it: &quorate_antientropy::GroupSketch| it.sketch.cells().len();
+                groups.iter().map(|it| 24 + CELL_BYTES * cells(it) as u64).sum()
             }
-    }
+            PeerResponse::Digests(digests) => 16 * digests.len() as u64,
+            PeerResponse::Stamps { items, .. } => ITEM_BYTES * items.len() as u64,
+            _ => 16,
+        }
 }
 
 pub(super) fn records_bytes(records: &[(Key, Record)]) -> u64 {

@@ -1,9 +1,15 @@
+use std::sync::Arc;
+
 use bytes::Bytes;
+use quorate_quorum::{Outcome, PutError};
 use quorate_record::Timestamp;
 use quorate_redis::{Command as RedisCommand, Plan, Script, ScriptEngine};
 
 use super::*;
-use crate::testing::{id, key, version};
+use crate::{
+    Consistency, NoSpace, ReadReply, RedisCall, Rejection, Reply, RequestOptions,
+    testing::{id, key, version},
+};
 
 fn operation(line: &str) -> Operation {
     let words = line.split(' ').map(|word| word.to_owned().into()).collect();

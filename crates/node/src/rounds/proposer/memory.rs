@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use quorate_quorum::ReplicaRecord;
 use quorate_record::{Record, Timestamp, Version};
-use quorate_redis::internal::{is_large_built_reply, is_large_reply};
-use quorate_tree::internal::MAX_ELEMENT_BYTES;
+use quorate_redis::{is_large_built_reply, is_large_reply};
+use quorate_tree::MAX_ELEMENT_BYTES;
 
 use super::{Proposer, Return, swap::RunningSwap};
 use crate::{

@@ -1,7 +1,7 @@
 //! The items of a [`TransactionCommand`](crate::TransactionCommand).
 
 use quorate_record::{Key, MAX_EXPIRY_MS, Record, Version};
-use quorate_redis::{Environment, Value, internal::is_root};
+use quorate_redis::{Environment, Value, is_root};
 
 use super::Effect;
 use crate::{

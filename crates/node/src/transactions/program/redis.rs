@@ -3,8 +3,7 @@
 use quorate_planted::planted;
 use quorate_record::{Key, Record};
 use quorate_redis::{
-    Change, Completion, Environment, Value, Watch,
-    internal::{Cause, MultiOperation, TransactionLimits},
+    Cause, Change, Completion, Environment, MultiOperation, TransactionLimits, Value, Watch,
 };
 
 use super::Effect;

@@ -16,7 +16,7 @@ use quorate_record::{
     Key, Record, Timestamp, Version,
     internal::{JournalId, LockHolder},
 };
-use quorate_redis::internal::MultiOperation;
+use quorate_redis::MultiOperation;
 
 use super::{
     Purpose, Runner,

@@ -118,10 +118,7 @@ mod tests {
         internal::{JournalId, Lock, LockHolder},
     };
 
-    use quorate_redis::{
-        Command, Database,
-        internal::{MultiOperation, Rights},
-    };
+    use quorate_redis::{Command, Database, MultiOperation, Rights};
 
     use super::*;
     use crate::{

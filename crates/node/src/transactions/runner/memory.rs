@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_record::Key;
-use quorate_redis::internal::is_large_built_reply;
+use quorate_redis::is_large_built_reply;
 
 use super::{Purpose, Runner};
 use crate::{
@@ -343,10 +343,7 @@ impl Runner {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_redis::{
-        Command, Database,
-        internal::{MultiOperation, Rights},
-    };
+    use quorate_redis::{Command, Database, MultiOperation, Rights};
 
     use super::*;
     use crate::{

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_planted::planted;
 use quorate_record::{Key, Timestamp, Version};
-use quorate_tree::internal::{
+use quorate_tree::{
     Flush, FlushAction, FlushId, Page, PageAddress, PageError, PageId, Publication, Root, TreeId,
 };
 

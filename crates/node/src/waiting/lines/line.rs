@@ -8,7 +8,7 @@ use std::{
 
 use quorate_planted::planted;
 use quorate_record::Version;
-use quorate_redis::internal::{Demand, Waited, WaitedKey};
+use quorate_redis::{Demand, Waited, WaitedKey};
 
 use super::{Stage, Waiter};
 use crate::api::permits::Holder;

@@ -1,5 +1,5 @@
 use quorate_quorum::{GetError, GetReceipt};
-use quorate_redis::{Change, Command, Environment, Plan, ValueType, internal::Demand};
+use quorate_redis::{Change, Command, Demand, Environment, Plan, ValueType};
 
 use super::*;
 use crate::{

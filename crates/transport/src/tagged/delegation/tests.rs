@@ -1,7 +1,7 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use quorate_node::{Condition, UpdateError};
+use quorate_protocol::{Condition, UpdateError};
 use quorate_record::{Key, MediaType, NodeId, Timestamp, Version, Writer, internal::JournalId};
 use quorate_redis::{Completion, Watch};
 
@@ -39,7 +39,7 @@ fn transactions_are_read_back() {
         ItemAction::Check,
         ItemAction::Delete,
         ItemAction::Add(-1),
-        quorate_node::BoundedAdd::new(-2, Some(-3), Some(4)).into(),
+        quorate_protocol::BoundedAdd::new(-2, Some(-3), Some(4)).into(),
         ItemAction::Mark { digest: u64::MAX - 1 },
     ];
     let mut items = actions.map(|action| TransactionItem::new(key(), action));
@@ -49,7 +49,7 @@ fn transactions_are_read_back() {
     let script = Command::new(["EVAL", "return", "1", "k"].map(Bytes::from).into()).unwrap();
     let watches = vec![(key(), Watch::Value(version()))];
     let operation = MultiOperation::from_peer(scope, vec![script], watches, Some(4), true).unwrap();
-    for body in [TransactionBody::Items(items.into()), TransactionBody::Redis(operation.into())] {
+    for body in [Body::Items(items.into()), Body::Redis(operation.into())] {
         let delegation = Delegation {
             id: 1,
             token: 2,

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use quorate_node::{Condition, PeerMessage, PeerRequest, PeerResponse, Refusal, WireFormat};
+use quorate_protocol::{Condition, PeerMessage, PeerRequest, PeerResponse, Refusal, WireFormat};
 use quorate_record::{Key, Record, Version};
 
 use super::*;

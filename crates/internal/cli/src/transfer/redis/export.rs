@@ -7,10 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use quorate_transfer::{
-    BackupLine, EntryReader, TransferError,
-    internal::{MigrationError, Target},
-};
+use quorate_transfer::{BackupLine, EntryReader, MigrationError, Target, TransferError};
 
 use super::{Remote, screen::screen};
 use crate::{

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use quorate_client::Client;
-use quorate_transfer::internal::{Migration, Mode, Totals};
+use quorate_transfer::{Migration, Mode, Totals};
 use tokio::{runtime, signal::unix::SignalKind};
 
 use super::{

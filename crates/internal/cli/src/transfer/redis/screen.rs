@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_transfer::internal::{Event, Totals};
+use quorate_transfer::{Event, Totals};
 
 use crate::{
     escape,

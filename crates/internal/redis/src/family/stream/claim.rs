@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_tree::internal::{Consumer, Group, Pending, Stream, StreamId};
+use quorate_tree::{Consumer, Group, Pending, Stream, StreamId};
 
 use super::{
     group::{check_name, with_group},

@@ -1,7 +1,7 @@
 //! `XGROUP`, `XACK` and `XPENDING`.
 
 use bytes::Bytes;
-use quorate_tree::internal::{Consumer, Group, MAX_STREAM_NAME_BYTES, Stream, StreamId};
+use quorate_tree::{Consumer, Group, MAX_STREAM_NAME_BYTES, Stream, StreamId};
 
 use super::{
     existing, id, load_or_create,

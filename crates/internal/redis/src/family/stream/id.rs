@@ -1,7 +1,7 @@
 //! Parses the ids in arguments.
 
 use bytes::Bytes;
-use quorate_tree::internal::StreamId;
+use quorate_tree::StreamId;
 
 use crate::{Reply, error};
 

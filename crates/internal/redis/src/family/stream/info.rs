@@ -1,6 +1,6 @@
 //! `XINFO`.
 
-use quorate_tree::internal::{Collection as _, Group, Stream, StreamId};
+use quorate_tree::{Collection as _, Group, Stream, StreamId};
 
 use super::{
     NO_SUCH_KEY, existing,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_tree::internal::{Consumer, Pending, Stream, StreamId};
+use quorate_tree::{Consumer, Pending, Stream, StreamId};
 
 use super::{
     existing, group, id,

@@ -1,7 +1,7 @@
 //! Copies entries into replies of a bounded size.
 
 use bytes::Bytes;
-use quorate_tree::internal::{Entry, StreamId};
+use quorate_tree::{Entry, StreamId};
 
 use crate::{
     Reply,

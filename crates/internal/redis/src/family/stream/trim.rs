@@ -1,7 +1,7 @@
 //! The options with which `XADD` and `XTRIM` remove old entries.
 
 use bytes::Bytes;
-use quorate_tree::internal::{Collection as _, Stream, StreamId};
+use quorate_tree::{Collection as _, Stream, StreamId};
 
 use super::id;
 use crate::{Reply, error, family::keyword, integer};

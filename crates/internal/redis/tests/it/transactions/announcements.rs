@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::select};
 use quorate_record::Key;
-use quorate_redis::{Command, Completion, Protocol, Reply, Session, internal::Cause};
+use quorate_redis::{Cause, Command, Completion, Protocol, Reply, Session};
 
 use super::{Server, Started, command};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_history::internal::{
+use quorate_history::{
     Batch, Catalog, Chain, HistoryRecords, KeyState, OpenLocks, Plan, Retention, merge,
 };
 use quorate_record::{Key, Record, Sibling, Timestamp};

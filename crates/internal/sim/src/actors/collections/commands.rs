@@ -3,10 +3,7 @@
 use bytes::Bytes;
 use quorate_node::{Command, RedisCall, RedisTransaction, RequestOptions};
 use quorate_record::Key;
-use quorate_redis::{
-    Database, Operation,
-    internal::{MultiOperation, Rights},
-};
+use quorate_redis::{Database, MultiOperation, Operation, Rights};
 
 use crate::actors::updates::redis::words;
 

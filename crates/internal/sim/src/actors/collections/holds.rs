@@ -7,7 +7,7 @@ use quorate_node::{
     internal::{RootRead, TreeKey},
 };
 use quorate_record::Key;
-use quorate_tree::internal::{Root, TreeId};
+use quorate_tree::{Root, TreeId};
 
 use crate::{CommandResult, Deadline, Random, World, options};
 

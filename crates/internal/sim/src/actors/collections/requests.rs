@@ -11,9 +11,8 @@ use quorate_node::{
 use quorate_quorum::Outcome;
 use quorate_record::{CausalContext, Key, MAX_VALUE_BYTES, MediaType, Version};
 use quorate_redis::{
-    Command as RedisCommand, Completion, Database, Environment, Operation, Reply as RedisReply,
-    Watch,
-    internal::{MultiOperation, Rights},
+    Command as RedisCommand, Completion, Database, Environment, MultiOperation, Operation,
+    Reply as RedisReply, Rights, Watch,
 };
 
 use super::{

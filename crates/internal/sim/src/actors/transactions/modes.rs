@@ -31,9 +31,11 @@ impl Mode {
         timeout: Duration,
         random: &mut Random,
     ) -> (Self, RequestOptions) {
-        let mut options = RequestOptions::default();
-        options.timeout = Some(timeout);
-        options.sloppy = *random.pick(&[None, Some(true), Some(true), Some(false)]);
+        let mut options = RequestOptions {
+            timeout: Some(timeout),
+            sloppy: *random.pick(&[None, Some(true), Some(true), Some(false)]),
+            ..RequestOptions::default()
+        };
         let mut quorum = |replicas| (options.r, options.w) = (Some(replicas), Some(replicas));
         let mode = match (random.chance(plain_chance), random.below(8)) {
             (true, 0..4) => {

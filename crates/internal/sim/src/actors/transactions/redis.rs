@@ -3,10 +3,7 @@
 use bytes::Bytes;
 use quorate_node::{Command as NodeCommand, RedisReply, RedisTransaction, RequestOptions};
 use quorate_record::{Key, parse_integer};
-use quorate_redis::{
-    Command, Completion, Database, Reply, Watch,
-    internal::{MultiOperation, Rights},
-};
+use quorate_redis::{Command, Completion, Database, MultiOperation, Reply, Rights, Watch};
 
 use super::history::{Call, Expected, Item, Seen, Told};
 use crate::{
@@ -59,8 +56,7 @@ pub(crate) fn script_that_sets(keys: &[&Key], timeout: std::time::Duration) -> N
     let names: Vec<String> = keys.iter().map(ToString::to_string).collect();
     let mut request = words(&format!("EVAL lines {} {}", keys.len(), names.join(" ")));
     request.extend(names.iter().map(|key| Bytes::from(format!("SET {key} 1"))));
-    let mut options = RequestOptions::default();
-    options.timeout = Some(timeout);
+    let options = RequestOptions { timeout: Some(timeout), ..RequestOptions::default() };
     transaction(vec![request], Vec::new(), options)
 }
 

@@ -6,10 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_node::{Reply, internal::Delivery};
-use quorate_redis::{
-    Reply as RedisReply,
-    internal::{Message, PubSubCommand},
-};
+use quorate_redis::{Message, PubSubCommand, Reply as RedisReply};
 
 use super::{LEAD_US, World, name};
 use crate::exceptions::{CHECKED, Exception, Skip};

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind, Read};
 
 use bytes::Bytes;
-use quorate_history::internal::HistoryRecords;
+use quorate_history::HistoryRecords;
 use quorate_record::{Key, Record};
 
 use super::{Archive, ArchiveError, Place, ReadProgress};

@@ -13,7 +13,7 @@ use std::{
 };
 
 use quorate_client::{BatchItem, BatchResult, Client, Consistency, TransactionError};
-use quorate_history::internal::{Conflict, KeyChange, LaterDeletes, UndoOutcome};
+use quorate_history::{Conflict, KeyChange, LaterDeletes, UndoOutcome};
 use quorate_record::{Key, Timestamp, Version};
 
 use super::{STEP_KEYS, UndoneKey};

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_client::{BatchResult, Client, Consistency};
-use quorate_history::internal::KeyChange;
-use quorate_node::internal::root_of;
+use quorate_history::KeyChange;
+use quorate_protocol::root_of;
 use quorate_record::{Key, Sibling};
 use quorate_redis::Value;
 

@@ -6,8 +6,8 @@ use quorate_client::{
     BatchItem, Client, ClientError, Consistency, ItemResult, Match, TransactionError,
     internal::ItemOperation,
 };
-use quorate_history::internal::{Conflict, GroupMember, GroupVerdict, KeyChange, UndoOutcome};
-use quorate_node::MAX_TRANSACTION_BYTES;
+use quorate_history::{Conflict, GroupMember, GroupVerdict, KeyChange, UndoOutcome};
+use quorate_protocol::MAX_TRANSACTION_BYTES;
 use quorate_record::{Key, Version};
 
 use super::{

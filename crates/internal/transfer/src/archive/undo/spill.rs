@@ -2,7 +2,7 @@
 
 use std::io;
 
-use quorate_history::internal::KeyChange;
+use quorate_history::KeyChange;
 use quorate_record::{Key, Record, Sibling, Timestamp, Version, encode_record};
 
 use crate::{

@@ -1,6 +1,6 @@
 //! Selects the files of an archive that nothing needs any more.
 
-use quorate_history::internal::{Batch, Header, Retention};
+use quorate_history::{Batch, Header, Retention};
 
 use crate::archive::{Archive, files::Name};
 

@@ -10,7 +10,7 @@ use std::{
     thread,
 };
 
-use quorate_history::internal::{BaseBounds, put_history_record};
+use quorate_history::{BaseBounds, put_history_record};
 use quorate_record::{Key, Record, Timestamp, Version, encode_record};
 use tempfile::{TempDir, tempdir};
 

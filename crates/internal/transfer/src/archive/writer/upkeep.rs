@@ -59,7 +59,7 @@ struct Job {
     packed: Vec<(Name, u64, Vec<Name>)>,
     /// The number, the size and the header's checksum of the files of each new pack.
     packs: Vec<Vec<(u64, u64, u32)>>,
-    /// See [`Catalog::first_recent_file`](quorate_history::internal::Catalog::first_recent_file).
+    /// See [`Catalog::first_recent_file`](quorate_history::Catalog::first_recent_file).
     first_recent: u64,
     outcomes: Sender<Outcome>,
 }

@@ -6,8 +6,8 @@ use std::{
 };
 
 use quorate_client::{Client, ClientError, internal::hold_tree};
-use quorate_node::internal::HOLD_TTL;
-use quorate_tree::internal::TreeId;
+use quorate_protocol::HOLD_TTL;
+use quorate_tree::TreeId;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},

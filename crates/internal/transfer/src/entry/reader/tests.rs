@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use quorate_record::{Timestamp, Version};
-use quorate_tree::internal::{Item, Part};
+use quorate_tree::{Item, Part};
 
 use super::*;
 use crate::collection::{lines::PartLines, sorter::ItemSorter};

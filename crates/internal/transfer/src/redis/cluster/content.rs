@@ -45,7 +45,7 @@ fn skip_string(bytes: &[u8]) -> Option<&[u8]> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_redis::internal::{from_dump, seal_dump};
+    use quorate_redis::{from_dump, seal_dump};
 
     use super::*;
 

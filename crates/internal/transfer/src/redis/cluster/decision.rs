@@ -145,7 +145,7 @@ impl Current {
             timeless: timeless_digest(value, media_type.as_ref()),
             expires_ms: *expires_ms,
             has_siblings: values.len() > 1,
-            is_root: quorate_node::internal::root_of(&values[0]).is_some(),
+            is_root: quorate_protocol::root_of(&values[0]).is_some(),
         })
     }
 }

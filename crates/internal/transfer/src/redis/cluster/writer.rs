@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_backoff::internal::Backoff;
+use quorate_backoff::Backoff;
 use quorate_client::{Client, ClientError, Consistency};
 use quorate_record::Key;
 use tokio::time::sleep;

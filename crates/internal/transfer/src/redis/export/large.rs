@@ -4,7 +4,7 @@ mod stream;
 
 use std::hash::{BuildHasher, RandomState};
 
-use quorate_tree::internal::{Item, Kind, StreamHeader, StreamItem};
+use quorate_tree::{Item, Kind, StreamHeader, StreamItem};
 use redis::{Arg, Cmd, Value, cmd};
 
 use super::{OVERHEAD_BYTES, PIPELINE_BYTES, Target};

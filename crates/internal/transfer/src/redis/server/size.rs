@@ -1,8 +1,8 @@
 //! Finds out which keys can fit in one value, with commands whose cost is bounded however large a key is.
 
 use quorate_record::MAX_VALUE_BYTES;
-use quorate_redis::internal::MAX_COLLECTION_BYTES;
-use quorate_tree::internal::Kind;
+use quorate_redis::MAX_COLLECTION_BYTES;
+use quorate_tree::Kind;
 use redis::{Cmd, Value};
 
 use super::{Server, collection_kind, command, length_command, number};

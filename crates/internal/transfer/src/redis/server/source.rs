@@ -23,7 +23,7 @@ mod large;
 
 use std::{collections::VecDeque, sync::Weak};
 
-use quorate_redis::internal::{Dumped, MAX_COLLECTION_BYTES, from_dump_if_flat};
+use quorate_redis::{Dumped, MAX_COLLECTION_BYTES, from_dump_if_flat};
 use redis::{Cmd, Value, cmd};
 
 pub(in crate::redis) use self::{activity::Removals, background::BackgroundRead};

@@ -12,7 +12,7 @@ use std::{
 };
 
 use hyper::Method;
-use quorate_backoff::internal::Backoff;
+use quorate_backoff::Backoff;
 
 use super::{
     call::Call,

@@ -1,6 +1,6 @@
 //! The commands that build a stream in Redis 7.
 
-use quorate_tree::internal::{StreamHeader, StreamItem};
+use quorate_tree::{StreamHeader, StreamItem};
 use redis::{Cmd, Value};
 
 use crate::redis::server::command;

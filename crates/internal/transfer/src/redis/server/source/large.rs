@@ -8,8 +8,8 @@ mod scan;
 mod stream;
 mod stride;
 
-use quorate_redis::{ValueType, internal::ENVELOPE_BYTES};
-use quorate_tree::internal::{Item, Kind, MAX_ELEMENT_BYTES, MAX_LARGE_ELEMENT_BYTES};
+use quorate_redis::{ENVELOPE_BYTES, ValueType};
+use quorate_tree::{Item, Kind, MAX_ELEMENT_BYTES, MAX_LARGE_ELEMENT_BYTES};
 use redis::{Cmd, Value, cmd};
 
 use self::{

@@ -1,6 +1,6 @@
 //! Reads a list: in parts, or with one command if its positions keep shifting.
 
-use quorate_tree::internal::Item;
+use quorate_tree::Item;
 use redis::Cmd;
 
 use super::{Failure, Reader, Step, stride::string_bytes, strings};

@@ -2,7 +2,7 @@
 //!
 //! `COUNT` is only a hint. A scan returns whole buckets of a hash table, and all of a collection that has a compact encoding.
 
-use quorate_tree::internal::{Item, Kind};
+use quorate_tree::{Item, Kind};
 use redis::{Cmd, Value};
 
 use super::{Failure, Reader, Step, stride::reply_bytes, strings, unexpected};

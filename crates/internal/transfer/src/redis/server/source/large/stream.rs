@@ -1,8 +1,6 @@
 //! Reads a stream in parts: its groups, and then the entries that it has at that time.
 
-use quorate_tree::internal::{
-    Consumer, Entry, Group, Item, Pending, StreamHeader, StreamId, StreamItem,
-};
+use quorate_tree::{Consumer, Entry, Group, Item, Pending, StreamHeader, StreamId, StreamItem};
 use redis::{Cmd, Value};
 
 use super::{Failure, Reader, Step, strings, unexpected};

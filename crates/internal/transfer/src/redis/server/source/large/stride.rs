@@ -3,7 +3,7 @@
 //! A reply can be a hundred times as large as the memory of its items: Redis packs integers, compresses lists, and stores the field names
 //! of a stream once for many entries. The memory is therefore only a first guess, and each reply corrects it.
 
-use quorate_tree::internal::MAX_ELEMENT_BYTES;
+use quorate_tree::MAX_ELEMENT_BYTES;
 use redis::Value;
 
 const MAX_FIRST_ITEMS: u64 = 64;

@@ -10,12 +10,9 @@ use quorate_record::{
     encode_version_with_length,
     internal::{Lock, LockHolder, share_or_copy},
 };
-use quorate_tree::internal::{FlushId, Publication};
+use quorate_tree::{FlushId, Publication};
 
-use crate::{
-    MAX_TRANSACTION_BYTES, OperationResult, RequestFailure,
-    api::{peer::value_bytes, roots},
-};
+use crate::{MAX_TRANSACTION_BYTES, OperationResult, RequestFailure, peer::value_bytes, roots};
 
 /// The most that a write takes in a journal, besides its key, value and media type.
 const WRITE_OVERHEAD_BYTES: usize = 128;
@@ -120,19 +117,19 @@ pub enum StepResult {
 
 impl LockedWrite {
     /// The key, and the step that carries the write to it. `above` is the greatest timestamp of the commit.
-    pub(crate) fn into_unlock(self, above: Timestamp) -> (Key, Step) {
+    pub fn into_unlock(self, above: Timestamp) -> (Key, Step) {
         (self.key, Step::Unlock { lock: self.lock, above, write: Some(self.record) })
     }
 
     /// The size of a write for [`MAX_TRANSACTION_BYTES`]. `value_bytes` includes the media type.
-    pub(crate) fn size_bytes(key: &Key, value_bytes: usize) -> usize {
+    pub fn size_bytes(key: &Key, value_bytes: usize) -> usize {
         key.as_bytes().len() + value_bytes + WRITE_OVERHEAD_BYTES
     }
 }
 
 impl Step {
     /// Whether the step must wait until this lock is released.
-    pub(crate) fn waits_for(&self, lock: &Lock) -> bool {
+    pub fn waits_for(&self, lock: &Lock) -> bool {
         match self {
             Self::Lock(holder) => *holder != lock.holder,
             Self::Deliver(_) | Self::Seal { .. } | Self::Publish { .. } => true,
@@ -141,7 +138,7 @@ impl Step {
     }
 
     /// The step is valid only under a version above this.
-    pub(crate) fn above(&self) -> Timestamp {
+    pub fn above(&self) -> Timestamp {
         planted!(UnlockBelowVersion, return Timestamp::ZERO);
         match self {
             Self::Unlock { above, .. } | Self::Publish { above, .. } => *above,
@@ -150,7 +147,8 @@ impl Step {
         }
     }
 
-    pub(crate) fn value_bytes(&self) -> usize {
+    /// The size of the values that the step carries.
+    pub fn value_bytes(&self) -> usize {
         match self {
             Self::Unlock { write: Some(record), .. } | Self::Deliver(record) => value_bytes(record),
             Self::Commit(journal) => journal_bytes(journal),
@@ -160,7 +158,7 @@ impl Step {
 
     /// Applies a step that does not have to wait. `latest` is the version of the last change of a key without a record, and a new
     /// record gets `version`.
-    pub(crate) fn apply(
+    pub fn apply(
         &self,
         record: &mut Option<Record>,
         latest: Option<Version>,
@@ -252,7 +250,8 @@ impl Step {
 }
 
 impl StepResult {
-    pub(crate) fn value_bytes(&self) -> usize {
+    /// The size of the values in the result.
+    pub fn value_bytes(&self) -> usize {
         match self {
             Self::Journal(journal) => journal_bytes(journal),
             Self::Sealed(root) => root.len(),
@@ -275,7 +274,7 @@ fn deliver(
 }
 
 /// Adds a write to a later sibling set; `None` if `held` is no such set, or knows the write.
-pub(crate) fn with_sibling(held: &Record, write: &Record) -> Option<Record> {
+pub fn with_sibling(held: &Record, write: &Record) -> Option<Record> {
     held.merge_siblings(write).filter(|merged| merged != held && merged.is_within_limit())
 }
 
@@ -349,15 +348,17 @@ fn groups_entry(
 }
 
 /// Why a step has failed. It may still take effect.
-pub(crate) type StepFailure = RequestFailure<PutError>;
+pub type StepFailure = RequestFailure<PutError>;
 
-pub(crate) type StepOutcome = Result<StepReply, StepFailure>;
+/// How a step has ended.
+pub type StepOutcome = Result<StepReply, StepFailure>;
 
 /// The result of a step that has succeeded.
 #[derive(Debug)]
-pub(crate) enum StepReply {
+pub enum StepReply {
     /// The stored record, after a [`Step::Read`].
     Found(Option<Record>),
+    /// The step was applied, with this result.
     Applied(StepResult),
 }
 

@@ -6,7 +6,6 @@ use crate::TraceId;
 
 /// Options that apply to all client commands. Options that are `None` default to the node's current
 /// layout and settings.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestOptions {
     /// Sets the defaults of `r`, `w` and `sloppy`. A conditional write is always atomic.
@@ -31,7 +30,7 @@ pub struct RequestOptions {
     /// The trace that the request belongs to.
     pub trace: Option<TraceId>,
     /// If the request is an attempt of a Redis command, the part of that command's deadline that is used.
-    pub(crate) command_age_ms: Option<u16>,
+    pub command_age_ms: Option<u16>,
 }
 
 impl RequestOptions {
@@ -44,18 +43,18 @@ impl RequestOptions {
         self
     }
 
-    pub(crate) fn command_age(&self) -> Option<Duration> {
+    /// The part of a Redis command's deadline that earlier attempts have used.
+    pub fn command_age(&self) -> Option<Duration> {
         self.command_age_ms.map(|ms| Duration::from_millis(ms.into()))
     }
 }
 
 /// Ages are stored in two bytes, because every request is copied with one.
-pub(crate) fn age_ms(age: Duration) -> u16 {
+pub fn age_ms(age: Duration) -> u16 {
     u16::try_from(age.as_millis()).unwrap_or(u16::MAX)
 }
 
 /// A consistency level.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
     /// One replica is enough. Reads may be stale.
@@ -73,7 +72,6 @@ pub enum Consistency {
 }
 
 /// A number of replicas.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replicas {
     /// Exactly this many, from 1 to N.

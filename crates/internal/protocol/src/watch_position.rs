@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_record::{NodeId, Timestamp};
 
-use crate::api::watch::LogCursor;
+use crate::watch::LogCursor;
 
 /// The first byte of an encoded position.
 const FORMAT: u8 = 1;
@@ -17,35 +17,39 @@ const MAX_CURSORS: usize = 120;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchPosition {
     /// All changes with an earlier timestamp have been reported, or happened before the watch began.
-    pub(crate) since: Timestamp,
+    pub since: Timestamp,
     /// The value of `since` once all logs have been read to their ends again.
-    pub(crate) next_since: Timestamp,
+    pub next_since: Timestamp,
     /// The epoch in which all logs were last read to their ends.
-    pub(crate) epoch: u64,
-    pub(crate) cursors: BTreeMap<NodeHash, NodeCursor>,
+    pub epoch: u64,
+    /// The position in each node's log.
+    pub cursors: BTreeMap<NodeHash, NodeCursor>,
 }
 
 /// A short name for a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct NodeHash(u32);
+pub struct NodeHash(u32);
 
 /// The place of a watch in one node's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct NodeCursor {
+pub struct NodeCursor {
     /// The low bits of the node's incarnation.
-    pub(crate) incarnation: u32,
-    pub(crate) log: LogCursor,
+    pub incarnation: u32,
+    /// The next change to read.
+    pub log: LogCursor,
     /// Whether the watch may have missed a change in this log, so that it depends on the other owners.
-    pub(crate) has_gap: bool,
+    pub has_gap: bool,
 }
 
 impl NodeHash {
-    pub(crate) fn of(node: NodeId) -> Self {
+    /// The short name of this node.
+    pub fn of(node: NodeId) -> Self {
         Self(low_bits(quorate_ring::token(node.as_str().as_bytes())))
     }
 }
 
-pub(crate) fn low_bits(number: u64) -> u32 {
+/// The lower half of a hash.
+pub fn low_bits(number: u64) -> u32 {
     u32::try_from(number & u64::from(u32::MAX)).expect("masked to 32 bits")
 }
 

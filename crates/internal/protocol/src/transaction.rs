@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_quorum::Condition;
 use quorate_record::{Key, MAX_VALUE_BYTES, MediaType, NodeId, Version};
-use quorate_redis::internal::TransactionLimits;
+use quorate_redis::TransactionLimits;
 
 use crate::{BoundedAdd, Expiry, Level, RequestOptions, UpdateError};
 
@@ -13,13 +13,13 @@ use crate::{BoundedAdd, Expiry, Level, RequestOptions, UpdateError};
 pub const MAX_TRANSACTION_ITEMS: usize = 10_240;
 
 /// The maximum number of items or keys at a level. Nodes of earlier releases need quadratic time to recover a transaction.
-pub(crate) fn max_transaction_keys(level: Level) -> usize {
+pub fn max_transaction_keys(level: Level) -> usize {
     if level >= Level::PENDING_WRITES { MAX_TRANSACTION_ITEMS } else { 2_048 }
 }
 
 /// The maximum number of keys that a Redis transaction names or writes. Nodes below level 9 may be unable to recover more than
 /// [`max_transaction_keys`].
-pub(crate) fn max_written_keys(limits: TransactionLimits, level: Level) -> usize {
+pub fn max_written_keys(limits: TransactionLimits, level: Level) -> usize {
     if level >= Level::LARGE_RECORDS { limits.keys() } else { max_transaction_keys(level) }
 }
 
@@ -37,7 +37,6 @@ pub const MAX_TRANSACTION_READ_BYTES: usize = 2 * MAX_TRANSACTION_BYTES;
 /// Transactions are strictly serializable together with atomic requests. A conflict makes a transaction wait, not fail. The reply is
 /// [`Reply::Committed`](crate::Reply::Committed), [`Reply::ItemFailed`](crate::Reply::ItemFailed) or
 /// [`Reply::WriteFailed`](crate::Reply::WriteFailed).
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionCommand {
     /// The items, which run in order. Each sees the writes of those before it.
@@ -47,7 +46,6 @@ pub struct TransactionCommand {
 }
 
 /// One item of a [`TransactionCommand`].
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionItem {
     /// The key.
@@ -61,7 +59,6 @@ pub struct TransactionItem {
 }
 
 /// What a [`TransactionItem`] does.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ItemAction {
     /// Reads the value.
@@ -95,7 +92,6 @@ pub enum ItemAction {
 }
 
 /// The result of one item of a transaction that has committed.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ItemResult {
     /// A get has found a value.
@@ -125,7 +121,6 @@ pub enum ItemResult {
 }
 
 /// Why an item has failed its transaction, which has then written nothing.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ItemError {
     /// The condition did not hold.
@@ -156,7 +151,6 @@ pub enum ItemError {
 }
 
 /// Counts of the transactions and locks on a node since it started.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransactionCounters {
     /// Transactions of this node's clients that have succeeded.
@@ -180,7 +174,6 @@ pub struct TransactionCounters {
 }
 
 /// A lock that a node has been trying to release for a long time. Its key is unavailable until the lock's journal has a majority.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StuckLock {
     /// The locked key.

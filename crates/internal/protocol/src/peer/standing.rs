@@ -32,7 +32,7 @@ impl Standing {
 }
 
 /// See [`Standing::digest`].
-pub(crate) fn incarnations_digest<'a>(of: impl Iterator<Item = (&'a NodeId, &'a u64)>) -> u64 {
+pub fn incarnations_digest<'a>(of: impl Iterator<Item = (&'a NodeId, &'a u64)>) -> u64 {
     let mut bytes = Vec::new();
     for (node, incarnation) in of {
         bytes.extend_from_slice(node.as_ref());

@@ -11,11 +11,9 @@ use super::idempotency::{MARKER_PREFIX, is_marker};
 pub const MAX_LISTED: usize = 1_000;
 
 /// The prefixes of internal keys: the import ledger, the range reserved for Quorate's own data, and the pages in that range.
-pub(crate) const HIDDEN_PREFIXES: [&[u8]; 3] =
-    [b"quorate-import/", RESERVED_PREFIX, crate::internal::TREE_PREFIX];
+pub const HIDDEN_PREFIXES: [&[u8]; 3] = [b"quorate-import/", RESERVED_PREFIX, crate::TREE_PREFIX];
 
 /// A request for one page of keys.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListRequest {
     /// The prefix of the keys. Internal keys, which start with `quorate-import/` or `\xffquorate/`, are listed only if
@@ -30,11 +28,10 @@ pub struct ListRequest {
     /// The time that is left for the request.
     pub timeout: Duration,
     /// Whether to list the keys that may have the root of a tree, instead of those that have a value.
-    pub(crate) wants_roots: bool,
+    pub wants_roots: bool,
 }
 
 /// A page of keys.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyList {
     /// The keys that have a value, in byte order, each with the version that clients see.
@@ -53,7 +50,6 @@ pub struct KeyList {
 }
 
 /// A node's record of a key, without the value.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyListEntry {
     /// The key.
@@ -80,12 +76,12 @@ impl ListRequest {
     }
 
     /// The internal prefix that hides `key` from this list, if any.
-    pub(crate) fn hidden_prefix(&self, key: &Key) -> Option<&'static [u8]> {
+    pub fn hidden_prefix(&self, key: &Key) -> Option<&'static [u8]> {
         hidden_prefix(&self.prefix, key)
     }
 
     /// Moves a cursor that is among hidden keys to the last possible key of their range.
-    pub(crate) fn skip_hidden(&mut self) {
+    pub fn skip_hidden(&mut self) {
         if let Some(hidden) = self.after.as_ref().and_then(|after| self.hidden_prefix(after)) {
             let mut last = hidden.to_vec();
             last.resize(MAX_KEY_BYTES, u8::MAX);
@@ -95,10 +91,25 @@ impl ListRequest {
 }
 
 /// The internal prefix that hides `key` from a list or a watch of `prefix`, if any.
-pub(crate) fn hidden_prefix(prefix: &[u8], key: &Key) -> Option<&'static [u8]> {
+pub fn hidden_prefix(prefix: &[u8], key: &Key) -> Option<&'static [u8]> {
     let hides = |hidden: &&[u8]| key.as_bytes().starts_with(hidden) && !prefix.starts_with(hidden);
     // Markers are hidden even under their own prefix, because they belong to other clients.
     HIDDEN_PREFIXES.into_iter().find(hides).or_else(|| is_marker(key).then_some(MARKER_PREFIX))
+}
+
+impl KeyList {
+    /// Combines the results of two consecutive rounds into one page.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn followed_by(mut self, later: Self) -> Self {
+        self.keys.extend(later.keys);
+        self.unreached.extend(later.unreached);
+        self.unreached.sort_unstable();
+        self.unreached.dedup();
+        self.unresolved_locks += later.unresolved_locks;
+        let is_complete = self.is_complete && later.is_complete;
+        Self { next: later.next, is_complete, is_overloaded: later.is_overloaded, ..self }
+    }
 }
 
 impl KeyListEntry {
@@ -113,7 +124,8 @@ impl KeyListEntry {
         Self { key, version, name, expiry_ms, is_locked: false, may_be_root: true }
     }
 
-    pub(crate) fn of_record(key: Key, record: &Record) -> Self {
+    /// The entry that describes this record.
+    pub fn of_record(key: Key, record: &Record) -> Self {
         let name = (!record.is_absent()).then(|| record.name());
         Self::new(key, record.version, name, record.visible_expiry_ms())
     }

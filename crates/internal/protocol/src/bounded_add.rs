@@ -3,7 +3,6 @@
 use crate::{ItemAction, Update, UpdateError};
 
 /// An [add](Update::Add) that applies only if the sum is from `min` to `max`.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BoundedAdd {
     /// The number to add.
@@ -21,7 +20,8 @@ impl BoundedAdd {
         Self { by, min: min.unwrap_or(i64::MIN), max: max.unwrap_or(i64::MAX) }
     }
 
-    pub(crate) const fn sum_with(self, number: i64) -> Result<i64, UpdateError> {
+    /// The sum, if it is within the bounds.
+    pub const fn sum_with(self, number: i64) -> Result<i64, UpdateError> {
         match number.checked_add(self.by) {
             None => Err(UpdateError::Overflow),
             Some(sum) if sum < self.min => Err(UpdateError::BelowMinimum),

@@ -14,12 +14,11 @@ use quorate_record::{
 };
 
 pub use self::standing::Standing;
-pub(crate) use self::standing::incarnations_digest;
+pub use self::standing::incarnations_digest;
 use crate::{
-    Forward, KeyListEntry, Level, LogChanges, LogRead, OperationOutcome, PutOutcome, Refusal,
-    SiblingOverflow, SiblingWrite, Usage,
-    api::operation::KeepResult,
-    internal::{CommitProposal, Delegation, DelegationEnd, Lookup, LookupResults},
+    CommitProposal, Delegation, DelegationEnd, Forward, KeyListEntry, Level, LogChanges, LogRead,
+    Lookup, LookupResults, OperationOutcome, PutOutcome, Refusal, SiblingOverflow, SiblingWrite,
+    Usage, operation::KeepResult,
 };
 
 /// The maximum size of the records in a [`PeerRequest::Merge`] or [`PeerResponse::Fetched`], unless there is only one.
@@ -70,7 +69,6 @@ pub enum PeerMessage {
 }
 
 /// The encoding of a message. It decides which peers can read it.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WireFormat {
     /// The fixed set of messages that every release can read.
@@ -81,7 +79,6 @@ pub enum WireFormat {
 }
 
 /// A request to a replica. A node sends the same requests to itself.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerRequest {
     /// Checks that the node is up. The response is [`PeerResponse::Pong`].
@@ -276,7 +273,7 @@ pub enum PeerRequest {
     /// Changes the scripts in the node's memory. The response is [`PeerResponse::ScriptsChanged`].
     #[doc(hidden)]
     ChangeScripts(ScriptChange),
-    /// Reads up to [`MAX_BATCHED_READS`](crate::internal::MAX_BATCHED_READS) keys. The response is [`PeerResponse::ReadBatch`].
+    /// Reads up to [`MAX_BATCHED_READS`](crate::MAX_BATCHED_READS) keys. The response is [`PeerResponse::ReadBatch`].
     #[doc(hidden)]
     ReadBatch(Vec<Lookup>),
     /// Asks whether the attempt that holds the lock of a key is running. If `older_waits`, the attempt yields the lock while it waits
@@ -300,7 +297,7 @@ pub enum PeerRequest {
     Sync(Vec<(Key, Version)>),
     /// A request of a follower. The response is [`PeerResponse::History`].
     #[doc(hidden)]
-    History(Box<crate::internal::HistoryRequest>),
+    History(Box<crate::HistoryRequest>),
     /// A request from a later release. The response is [`PeerResponse::Unsupported`].
     Unknown,
 }
@@ -332,7 +329,6 @@ pub struct PutDelta {
 }
 
 /// The response to a [`PeerRequest`].
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerResponse {
     /// The node is up.
@@ -465,7 +461,7 @@ pub enum PeerResponse {
     },
     /// The response to a [`PeerRequest::History`].
     #[doc(hidden)]
-    History(Box<crate::internal::HistoryResponse>),
+    History(Box<crate::HistoryResponse>),
     /// The node rejected the request and will not execute it.
     Refused(Refusal),
     /// The node does not know the request.
@@ -516,7 +512,7 @@ impl PeerMessage {
 
 impl PeerRequest {
     /// The request that stores the record of a round, and asks for a promise of `next` if that is set.
-    pub(crate) const fn of_round(key: Key, record: Record, next: Option<Timestamp>) -> Self {
+    pub const fn of_round(key: Key, record: Record, next: Option<Timestamp>) -> Self {
         match next {
             Some(next) => Self::PutAndPromise { key, record, next },
             None => Self::Put { key, record, hint_for: None },
@@ -544,7 +540,7 @@ impl PeerRequest {
     }
 
     /// Whether this is a replica's part in a plain read or write.
-    pub(crate) fn is_read_or_write(&self) -> bool {
+    pub fn is_read_or_write(&self) -> bool {
         matches!(
             self,
             Self::Put { .. }
@@ -558,12 +554,12 @@ impl PeerRequest {
     }
 
     /// Whether this request shows that the cluster has reached [`Level::STORED_RESULTS`].
-    pub(crate) const fn implies_stored_results(&self) -> bool {
+    pub const fn implies_stored_results(&self) -> bool {
         matches!(self, Self::Prepare(_) | Self::Announce { .. } | Self::ForwardWithTicket(..))
     }
 
     /// Whether this is a replica's part in any client request.
-    pub(crate) fn is_for_client(&self) -> bool {
+    pub fn is_for_client(&self) -> bool {
         self.is_read_or_write()
             || matches!(
                 self,
@@ -578,7 +574,8 @@ impl PeerRequest {
             )
     }
 
-    pub(crate) fn value_bytes(&self) -> usize {
+    /// The size of the values that it carries.
+    pub fn value_bytes(&self) -> usize {
         match self {
             Self::Put { record, .. }
             | Self::PutAndPromise { record, .. }
@@ -598,7 +595,7 @@ impl PeerRequest {
     }
 
     /// Whether the records can be sent. A merge of large sibling sets may be too large.
-    pub(crate) fn is_within_limit(&self) -> bool {
+    pub fn is_within_limit(&self) -> bool {
         let fits = |record: &Record| !record.is_sibling_set() || record.is_within_limit();
         match self {
             Self::Put { record, .. } | Self::WriteBack { record, .. } => fits(record),
@@ -610,7 +607,7 @@ impl PeerRequest {
 
 impl PeerResponse {
     /// This response without an [`Uncounted`](Self::Uncounted) wrapper.
-    pub(crate) fn counted(&self) -> &Self {
+    pub fn counted(&self) -> &Self {
         match self {
             Self::Uncounted(response) => response,
             response => response,
@@ -618,7 +615,7 @@ impl PeerResponse {
     }
 
     /// Marks this response as [`Uncounted`](Self::Uncounted) if it could count toward a quorum.
-    pub(crate) fn uncounted(self) -> Self {
+    pub fn uncounted(self) -> Self {
         match self {
             Self::Put(_)
             | Self::Found(_)
@@ -646,11 +643,13 @@ impl PeerResponse {
     }
 }
 
-pub(crate) fn value_bytes(record: &Record) -> usize {
+/// The size of a record's value, which is zero for a tombstone.
+pub fn value_bytes(record: &Record) -> usize {
     record.value.as_ref().map_or(0, |value| value.len())
 }
 
-pub(crate) fn all_value_bytes(records: &[(Key, Record)]) -> usize {
+/// The total size of the values of these records.
+pub fn all_value_bytes(records: &[(Key, Record)]) -> usize {
     records.iter().map(|(_, record)| value_bytes(record)).sum()
 }
 

@@ -15,14 +15,14 @@ use quorate_redis::{Completion, Environment};
 
 use crate::{
     BoundedAdd, Level, RequestFailure, Update, UpdateError,
-    api::{
-        peer::value_bytes,
-        step::{Step, StepResult},
-    },
+    peer::value_bytes,
+    step::{Step, StepResult},
 };
 
+/// For this long after a promise, its coordinator may use it, and other nodes leave the key to the preferred coordinator.
+pub const HOLD: Duration = Duration::from_secs(1);
+
 /// A linearizable operation on one key.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyOperation {
     /// What the operation does.
@@ -34,7 +34,6 @@ pub struct KeyOperation {
 }
 
 /// What a [`KeyOperation`] does.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyAction {
     /// Reads the current record.
@@ -59,7 +58,6 @@ pub enum KeyAction {
 }
 
 /// The result of applying a [`KeyOperation`] to a record.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationResult {
     /// The current record, in its stored form.
@@ -118,7 +116,6 @@ pub struct KeepResult {
 }
 
 /// How the round of a [`KeyOperation`] has ended.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationOutcome {
     /// A majority of the owners holds the record that the result rests on.
@@ -142,7 +139,6 @@ pub enum OperationOutcome {
 }
 
 /// An operation on its way to the preferred coordinator of its key.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forward {
     /// The key.
@@ -192,23 +188,23 @@ impl KeyOperation {
     }
 
     /// Whether this is a put or a delete that does not depend on the current value.
-    pub(crate) fn is_blind_write(&self) -> bool {
+    pub fn is_blind_write(&self) -> bool {
         matches!(self.action, KeyAction::Put { .. } | KeyAction::Delete) && self.condition.is_none()
     }
 
     /// Whether the operation sets or deletes the whole value, with or without a condition.
-    pub(crate) fn replaces_value(&self) -> bool {
+    pub fn replaces_value(&self) -> bool {
         matches!(self.action, KeyAction::Put { .. } | KeyAction::Delete)
             || self.redis().is_some_and(|it| it.replaces_value())
     }
 
     /// Whether this is a put of a key that must be absent.
-    pub(crate) fn is_create(&self) -> bool {
+    pub fn is_create(&self) -> bool {
         matches!(self.action, KeyAction::Put { .. }) && self.condition == Some(Condition::Absent)
     }
 
     /// Whether the operation leaves an absent key as it is, and its result then needs neither a record nor an interpreter.
-    pub(crate) fn needs_value(&self) -> bool {
+    pub fn needs_value(&self) -> bool {
         match (&self.condition, self.redis()) {
             (Some(condition), _) => !condition.holds(None),
             (None, Some(it)) => !it.may_create() && !it.has_script() && it.watch.is_none(),
@@ -218,11 +214,7 @@ impl KeyOperation {
 
     /// The result if the owners have rejected the condition of the operation's round. Either that is the operation's own
     /// condition, or the operation [needs a value](Self::needs_value) and there is none. `current` is the version of the value.
-    pub(crate) fn result_without_promise(
-        &self,
-        current: Option<Version>,
-        now_ms: u64,
-    ) -> OperationResult {
+    pub fn result_without_promise(&self, current: Option<Version>, now_ms: u64) -> OperationResult {
         match (&self.condition, self.redis()) {
             (Some(_), _) => OperationResult::ConditionFailed { current },
             (None, Some(operation)) => {
@@ -235,11 +227,13 @@ impl KeyOperation {
         }
     }
 
-    pub(crate) fn is_read(&self) -> bool {
+    /// Whether the operation changes nothing.
+    pub fn is_read(&self) -> bool {
         self.action == KeyAction::Read || matches!(self.step(), Some(Step::Read))
     }
 
-    pub(crate) fn step(&self) -> Option<&Step> {
+    /// The step of a transaction, if the operation is one.
+    pub fn step(&self) -> Option<&Step> {
         match &self.action {
             KeyAction::Step(step) => Some(step),
             _ => None,
@@ -247,12 +241,12 @@ impl KeyOperation {
     }
 
     /// Whether applying the operation twice does no harm, so that it needs no ticket.
-    pub(crate) const fn is_repeatable(&self) -> bool {
+    pub const fn is_repeatable(&self) -> bool {
         matches!(self.action, KeyAction::Read | KeyAction::Step(_))
     }
 
     /// Whether the operation must wait until this lock is released. Its holder may have taken effect already.
-    pub(crate) fn waits_for(&self, lock: &Lock) -> bool {
+    pub fn waits_for(&self, lock: &Lock) -> bool {
         planted!(
             UpdateIgnoresLock,
             if !self.is_repeatable() {
@@ -263,13 +257,13 @@ impl KeyOperation {
     }
 
     /// Whether the operation would wait for the flush of an [oversized root](super::roots::has_oversized_root), whatever that contains.
-    pub(crate) fn waits_for_oversized_root(&self) -> bool {
+    pub fn waits_for_oversized_root(&self) -> bool {
         matches!(self.step(), Some(Step::Lock(_)))
             || self.redis().is_some_and(|it| it.edits_value() && !it.is_read_only())
     }
 
     /// The level from which every node can execute the operation if it is forwarded.
-    pub(crate) fn level(&self) -> Level {
+    pub fn level(&self) -> Level {
         match &self.action {
             KeyAction::Read
             | KeyAction::Put { .. }
@@ -287,7 +281,8 @@ impl KeyOperation {
         }
     }
 
-    pub(crate) fn value_bytes(&self) -> usize {
+    /// The size of the values that the operation carries.
+    pub fn value_bytes(&self) -> usize {
         match &self.action {
             KeyAction::Put { value, .. } => value.len(),
             KeyAction::Update(update) => update.size_bytes(),
@@ -296,11 +291,13 @@ impl KeyOperation {
         }
     }
 
-    pub(crate) const fn is_append(&self) -> bool {
+    /// Whether the operation appends to a staged value.
+    pub const fn is_append(&self) -> bool {
         matches!(self.action, KeyAction::Update(Update::Append(_)))
     }
 
-    pub(crate) fn redis(&self) -> Option<&quorate_redis::Operation> {
+    /// The Redis commands, if the operation applies some.
+    pub fn redis(&self) -> Option<&quorate_redis::Operation> {
         match &self.action {
             KeyAction::Update(Update::Redis(operation)) => Some(operation),
             _ => None,
@@ -308,13 +305,13 @@ impl KeyOperation {
     }
 
     /// Whether the condition fails because of the key's `latest` change. For a key without a record, that is the purge horizon.
-    pub(crate) fn forbids_change(&self, latest: impl FnOnce() -> Option<Version>) -> bool {
+    pub fn forbids_change(&self, latest: impl FnOnce() -> Option<Version>) -> bool {
         let Some(Condition::AbsentSince(since)) = self.condition else { return false };
         latest() > Some(since)
     }
 
     /// Applies an operation other than a step or a Redis client's to a record that has not expired. A new record gets `version`.
-    pub(crate) fn apply(&self, record: &mut Option<Record>, version: Version) -> OperationResult {
+    pub fn apply(&self, record: &mut Option<Record>, version: Version) -> OperationResult {
         let current = Current::of(record.as_ref());
         if self.condition.as_ref().is_some_and(|condition| !current.meets(condition))
             || self.forbids_change(|| record.as_ref().map(Record::name))
@@ -377,7 +374,7 @@ impl KeyOperation {
 
 impl Update {
     /// The size of its arguments, unless that is small and fixed.
-    pub(crate) fn size_bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         match self {
             Self::Add(_) | Self::BoundedAdd(_) | Self::Expire => 0,
             Self::Redis(operation) => operation.size_bytes(),
@@ -387,7 +384,8 @@ impl Update {
 }
 
 impl OperationResult {
-    pub(crate) fn value_bytes(&self) -> usize {
+    /// The size of the values in the result.
+    pub fn value_bytes(&self) -> usize {
         match self {
             Self::Read(Some(record)) => value_bytes(record),
             Self::Step { result, .. } => result.value_bytes(),
@@ -399,7 +397,7 @@ impl OperationResult {
     }
 
     /// The version that the operation has written.
-    pub(crate) const fn written(&self) -> Option<Version> {
+    pub const fn written(&self) -> Option<Version> {
         match self {
             Self::Written { version, .. } => Some(*version),
             Self::Redis { written, .. } | Self::Step { written, .. } => *written,
@@ -408,7 +406,7 @@ impl OperationResult {
     }
 
     /// The version of the record that the operation has written or seen.
-    pub(crate) fn version_mut(&mut self) -> Option<&mut Version> {
+    pub fn version_mut(&mut self) -> Option<&mut Version> {
         match self {
             Self::Read(record) => record.as_mut().map(|record| &mut record.version),
             Self::Written { version, .. } => Some(version),
@@ -421,7 +419,8 @@ impl OperationResult {
 }
 
 impl OperationOutcome {
-    pub(crate) fn value_bytes(&self) -> usize {
+    /// The size of the values in the outcome.
+    pub fn value_bytes(&self) -> usize {
         match self {
             Self::Decided { result, .. } => result.value_bytes(),
             Self::Failed { .. } => 0,
@@ -458,7 +457,7 @@ impl Current {
 }
 
 /// A value in its stored form.
-pub(crate) fn live(
+pub fn live(
     version: Version,
     value: Bytes,
     expires_ms: Option<u64>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_record::{Key, Timestamp, Version};
 
-use crate::{KeyListEntry, api::watch_position::WatchPosition};
+use crate::{KeyListEntry, watch_position::WatchPosition};
 
 /// The last frame of a node's log that a watch has read. Only the store interprets it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,6 @@ pub enum LogStart {
 }
 
 /// A coordinator's request for the next changes in a node's log.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRead {
     /// The prefix of the keys.
@@ -46,7 +45,6 @@ pub struct LogRead {
 }
 
 /// A part of a node's log.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogPage {
     /// The records with the requested prefix, in the order of the log.
@@ -62,7 +60,6 @@ pub struct LogPage {
 }
 
 /// The response to a [`LogRead`].
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogChanges {
     /// The changes.
@@ -105,7 +102,6 @@ impl LogChanges {
 }
 
 /// The reply to a [`WatchCommand`](crate::WatchCommand).
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeBatch {
     /// The changes. They may repeat earlier ones, and those of a key may be out of order.
@@ -117,7 +113,6 @@ pub struct ChangeBatch {
 }
 
 /// A write or a delete.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyChange {
     /// The key.

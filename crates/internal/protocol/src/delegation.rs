@@ -3,16 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_record::{Key, Timestamp, Version, internal::LockHolder};
-use quorate_redis::{Completion, internal::MultiOperation};
+use quorate_redis::{Completion, MultiOperation};
 
 use crate::{ItemError, ItemResult, RedisReply, Reply, TransactionItem};
 
 /// The maximum size of a delegated transaction, and of its result. They need no reservation in the ledger.
-pub(crate) const MAX_DELEGATED_BYTES: usize = 16 << 10;
+pub const MAX_DELEGATED_BYTES: usize = 16 << 10;
 /// The text of its scripts has a limit of its own: a client that calls a script by its digest cannot make that smaller.
-pub(crate) const MAX_DELEGATED_SCRIPT_BYTES: usize = 1 << 20;
+pub const MAX_DELEGATED_SCRIPT_BYTES: usize = 1 << 20;
 /// The maximum number of its keys.
-pub(crate) const MAX_DELEGATED_KEYS: usize = 64;
+pub const MAX_DELEGATED_KEYS: usize = 64;
 
 /// A transaction on its way to the delegate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ pub enum TransactionResult {
 
 impl TransactionResult {
     /// Returns `None` if the reply is large or a failure. The sender then runs the transaction itself.
-    pub(crate) fn of(reply: &Reply) -> Option<Self> {
+    pub fn of(reply: &Reply) -> Option<Self> {
         Some(match reply {
             _ if reply.value_bytes() > MAX_DELEGATED_BYTES => return None,
             Reply::Committed(results) => Self::Committed(results.clone()),
@@ -113,7 +113,7 @@ pub enum Body {
 
 impl Body {
     /// The size of the text of its scripts.
-    pub(crate) fn script_bytes(&self) -> usize {
+    pub fn script_bytes(&self) -> usize {
         match self {
             Self::Items(_) => 0,
             Self::Redis(operation) => operation.script_bytes(),

@@ -13,14 +13,14 @@ pub struct Instance(u64);
 /// A process that runs a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Process {
-    pub(crate) instance: Instance,
+    /// The number that distinguishes it from other processes of its node.
+    pub instance: Instance,
     addr: Option<SocketAddr>,
 }
 
 /// Metadata that a node sends in addition to its messages: when a connection opens, and before each status request or response.
 ///
 /// Peers of the first release neither send nor receive facts. Later ones skip the fields that they do not know.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     /// A sequence number per process, because facts that are sent over two connections may be reordered.
@@ -88,7 +88,6 @@ impl Facts {
 }
 
 /// A node's statement that it has accepted a process of another node.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The node that the process runs.
@@ -102,7 +101,6 @@ pub struct Claim {
 }
 
 /// The node's decision on a connection.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The connection may be used.
@@ -186,7 +184,7 @@ impl Claim {
     }
 
     /// The fields whose change makes the node send its claims again.
-    pub(crate) fn summary(&self) -> (NodeId, Instance, bool) {
+    pub fn summary(&self) -> (NodeId, Instance, bool) {
         (self.node, self.process.instance, self.is_pending)
     }
 }

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use quorate_record::{Attributes, CausalContext, Key, MAX_SIBLINGS, MediaType, Record, Version};
 
 /// A write with a context, as a coordinator sends it to an owner.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SiblingWrite {
     /// The key.
@@ -22,7 +21,6 @@ pub struct SiblingWrite {
 }
 
 /// The size that a key would have after a write, which exceeds a limit.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the key would have {values} values with {bytes} bytes, and the limits for writes with a context are {MAX_SIBLINGS} \
@@ -38,7 +36,6 @@ pub struct SiblingOverflow {
 }
 
 /// How many values the writes with a context have left in their keys, on the owner that executed them.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SiblingCounts {
     /// The number of writes by the number of values that they left.
@@ -59,7 +56,8 @@ impl SiblingWrite {
         Self { key, context, value, media_type: None, timeout }
     }
 
-    pub(crate) fn record(&self, version: Version) -> Record {
+    /// The record that this write stores under `version`.
+    pub fn record(&self, version: Version) -> Record {
         let mut attributes = Attributes::default();
         attributes.media_type = self.media_type.clone();
         Record { version, expires_ms: None, value: self.value.clone() }.with_attributes(&attributes)

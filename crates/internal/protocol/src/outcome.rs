@@ -17,7 +17,7 @@ pub enum PutOutcome {
 
 impl PutOutcome {
     /// The result of a write that can only succeed or be refused, such as that of a hint or of the node's own state.
-    pub(crate) fn into_result(self) -> Result<(), Refusal> {
+    pub fn into_result(self) -> Result<(), Refusal> {
         match self {
             Self::Refused(why) => Err(why),
             Self::Stored | Self::Superseded(_) | Self::Below(_) => Ok(()),
@@ -77,7 +77,8 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    pub(crate) const fn is_about_clocks(&self) -> bool {
+    /// Whether the cause is a disagreement between clocks.
+    pub const fn is_about_clocks(&self) -> bool {
         matches!(self, Self::ClockAhead | Self::TooFarAhead)
     }
 }

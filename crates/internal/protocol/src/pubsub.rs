@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use quorate_redis::internal::{Message, TopicKind};
+use quorate_redis::{Message, TopicKind};
 
 /// A connection reports its progress whenever its client has read this much.
 #[doc(hidden)]
@@ -70,7 +70,7 @@ pub enum Delivery {
 
 impl RelayEvent {
     /// No encoding needs more.
-    pub(crate) fn size_bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
                 Self::Subscribers { name, .. } => name.len(),

@@ -6,10 +6,7 @@ use bytes::Bytes;
 use quorate_layout::{ChangeError, Placement};
 use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt};
 use quorate_record::{CausalContext, Key, MediaType, NodeId, Record, Sibling, SiblingSet, Version};
-use quorate_redis::{
-    Completion, Reply as RedisError,
-    internal::{Cause, is_root},
-};
+use quorate_redis::{Cause, Completion, Reply as RedisError, is_root};
 
 use crate::{
     ChangeBatch, ItemError, ItemResult, KeyList, Level, NoSpace, PeerResponse, Refusal,
@@ -17,7 +14,6 @@ use crate::{
 };
 
 /// The reply to a [`Command`](crate::Command).
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// A read or a long poll has succeeded.
@@ -87,14 +83,13 @@ pub enum Reply {
     Postponed,
     /// The end of a [`Command::Wait`](crate::Command::Wait).
     #[doc(hidden)]
-    Waited(quorate_redis::internal::Waited),
+    Waited(quorate_redis::Waited),
     /// The reply that an earlier command with the same idempotency key has had. This one has changed nothing.
     #[doc(hidden)]
     Replayed(Box<Reply>),
 }
 
 /// The result of a read.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadReply {
     /// The record that was read, which may be a tombstone, and the replicas that responded. The
@@ -111,11 +106,10 @@ pub struct ReadReply {
     /// Whether the quorum in the receipt is that of the coordinator's zone.
     pub is_local: bool,
     /// The key, if the record may be a root. The node needs it to start the read again, and removes it before it replies.
-    pub(crate) key: Option<Key>,
+    pub key: Option<Key>,
 }
 
 /// The concurrent values of a key.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Siblings {
     /// The values, newest first. There are none if the key is absent.
@@ -125,7 +119,6 @@ pub struct Siblings {
 }
 
 /// The result of a write.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteReply {
     /// The new version, and the replicas that acknowledged it.
@@ -139,7 +132,6 @@ pub struct WriteReply {
 }
 
 /// The result of an update.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateReply {
     /// The new version and expiry, and the replicas that acknowledged the write.
@@ -149,7 +141,6 @@ pub struct UpdateReply {
 }
 
 /// The result of an [`Update::Redis`](crate::Update::Redis).
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisReply {
     /// The replies, or why the operation was not applied.
@@ -157,11 +148,10 @@ pub struct RedisReply {
     /// The version that it has written, if it has changed the key.
     pub written: Option<Version>,
     /// Why a transaction was aborted.
-    pub(crate) cause: Option<quorate_redis::internal::Cause>,
+    pub cause: Option<quorate_redis::Cause>,
 }
 
 /// Why an update does not apply to the current value of its key.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpdateError {
     /// The update needs a value, and the key has none.
@@ -212,7 +202,6 @@ impl UpdateError {
 }
 
 /// The owners of a key in both layouts of a change. A request needs a quorum in each.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangingOwners {
     /// The owners before the change.
@@ -222,7 +211,6 @@ pub struct ChangingOwners {
 }
 
 /// Why a command was not started.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// An option is out of range or contradicts another one. A retry fails in the same way.
@@ -345,7 +333,6 @@ pub enum Rejection {
 }
 
 /// A feature that older releases do not support.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
     /// Conditional writes.
@@ -424,7 +411,7 @@ impl fmt::Display for Feature {
 
 impl Reply {
     /// The size of the values in this reply.
-    pub(crate) fn value_bytes(&self) -> usize {
+    pub fn value_bytes(&self) -> usize {
         let of_item = |result: &ItemResult| match result {
             ItemResult::Found { value, .. } => value.len(),
             _ => 0,
@@ -442,19 +429,17 @@ impl Reply {
     }
 
     /// Whether this is a failed transaction that the front end may retry key by key.
-    pub(crate) const fn may_lead_to_split(&self) -> bool {
+    pub const fn may_lead_to_split(&self) -> bool {
         matches!(
             self,
-            Self::Redis(RedisReply {
-                cause: Some(quorate_redis::internal::Cause::NoTransaction),
-                ..
-            })
+            Self::Redis(RedisReply { cause: Some(quorate_redis::Cause::NoTransaction), .. })
         )
     }
 }
 
 impl Rejection {
-    pub(crate) fn invalid(option: &'static str, reason: impl Into<String>) -> Self {
+    /// Rejects the value of an option.
+    pub fn invalid(option: &'static str, reason: impl Into<String>) -> Self {
         Self::Invalid { option, reason: reason.into() }
     }
 }
@@ -487,14 +472,14 @@ impl ReadReply {
     }
 
     /// Like [`new`](Self::new), for a record in its stored form.
-    pub(crate) fn of_key(key: &Key, receipt: GetReceipt<NodeId, Record>) -> Self {
+    pub fn of_key(key: &Key, receipt: GetReceipt<NodeId, Record>) -> Self {
         // Only a record with attributes has a media type.
         let may_be_root = receipt.found.as_ref().is_some_and(|it| it.expires_ms.is_some());
         Self { key: may_be_root.then(|| key.clone()), ..Self::new(receipt) }
     }
 
     /// Whether the value is the root of a collection, once its attributes are decoded.
-    pub(crate) fn is_root(&self) -> bool {
+    pub fn is_root(&self) -> bool {
         let value = self.receipt.found.as_ref().and_then(|it| it.value.as_ref());
         value.is_some_and(|it| is_root(it, self.media_type.as_ref()))
     }
@@ -512,7 +497,7 @@ impl ReadReply {
     }
 
     /// Sets `siblings` from the record of `key`, which must still be in its stored form.
-    pub(crate) fn list_siblings(&mut self, key: &Key) {
+    pub fn list_siblings(&mut self, key: &Key) {
         let set = self.receipt.found.as_ref().map(SiblingSet::from).unwrap_or_default();
         // A race can put a root among the siblings. Unless it is the newest, it counts as overwritten.
         let is_listed = |(position, it): &(usize, Sibling)| {
@@ -526,7 +511,7 @@ impl ReadReply {
 
 impl RedisReply {
     /// The reply for commands that have written nothing.
-    pub(crate) const fn unwritten(completion: quorate_redis::Completion) -> Reply {
+    pub const fn unwritten(completion: quorate_redis::Completion) -> Reply {
         Reply::Redis(Self { completion, written: None, cause: None })
     }
 }
@@ -568,7 +553,7 @@ pub struct RequestFailure<E> {
 
 impl<E> RequestFailure<E> {
     /// The failure of a request. `refusal` is the last one from a replica.
-    pub(crate) fn new(error: E, refusal: Option<Refusal>, is_contended: bool) -> Self {
+    pub fn new(error: E, refusal: Option<Refusal>, is_contended: bool) -> Self {
         // A replica that reports a passed deadline adds nothing to the error. That frees `TooLate` to mean contention, for which the
         // exhaustive public types cannot gain a variant.
         let refusal = refusal.filter(|refusal| *refusal != Refusal::TooLate);
@@ -584,7 +569,7 @@ impl<E> RequestFailure<E> {
 
 impl RequestFailure<PutError> {
     /// The end of an atomic write that has been overwritten before it learned its version. It needs no further acknowledgement.
-    pub(crate) fn without_version(acked: usize) -> Self {
+    pub fn without_version(acked: usize) -> Self {
         Self::new(
             PutError::TooFewReplicas {
                 needed: 0,
@@ -597,7 +582,7 @@ impl RequestFailure<PutError> {
     }
 
     /// Whether this is a success for a client that gets no version.
-    pub(crate) fn lacks_only_version(&self) -> bool {
+    pub fn lacks_only_version(&self) -> bool {
         self.is_contended() && matches!(self.error, PutError::TooFewReplicas { needed: 0, .. })
     }
 }
@@ -618,11 +603,12 @@ impl<E: fmt::Display> fmt::Display for RequestFailure<E> {
 }
 
 /// The reply for an operation that cannot run as a transaction, and has written nothing.
-pub(crate) const fn aborted(error: RedisError) -> Reply {
+pub const fn aborted(error: RedisError) -> Reply {
     failed(Cause::NoTransaction, error)
 }
 
-pub(crate) const fn failed(cause: Cause, error: RedisError) -> Reply {
+/// The reply to Redis commands that have had no effect.
+pub const fn failed(cause: Cause, error: RedisError) -> Reply {
     let completion = Completion::Aborted(error);
     Reply::Redis(RedisReply { completion, written: None, cause: Some(cause) })
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_record::Key;
-use quorate_tree::internal::{PageAddress, TreeId};
+use quorate_tree::{PageAddress, TreeId};
 
 /// The prefix of all [`TreeKey`]s.
 pub const TREE_PREFIX: &[u8] = b"\xffquorate/tree/";
@@ -15,9 +15,7 @@ pub const HOLD_TTL: Duration = Duration::from_secs(60);
 /// Whether a key is a [`TreeKey`] or a staging key. No tool copies, shows or undoes such a key like a client's.
 #[must_use]
 pub fn serves_trees(key: &Key) -> bool {
-    [TREE_PREFIX, crate::api::staging::STAGING_PREFIX]
-        .iter()
-        .any(|it| key.as_bytes().starts_with(it))
+    [TREE_PREFIX, crate::staging::STAGING_PREFIX].iter().any(|it| key.as_bytes().starts_with(it))
 }
 
 /// A key that belongs to the trees of a cluster.
@@ -109,7 +107,7 @@ impl Home {
 
 #[cfg(test)]
 mod tests {
-    use quorate_tree::internal::{FlushId, PageId};
+    use quorate_tree::{FlushId, PageId};
 
     use super::*;
 

@@ -7,7 +7,6 @@ use quorate_record::NodeId;
 use crate::Level;
 
 /// How much of a node's disk or memory is in use.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fullness {
     /// There is enough room.
@@ -22,7 +21,6 @@ pub enum Fullness {
 }
 
 /// How full a node is.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Shortage {
     /// The file system of its data directory.
@@ -43,7 +41,6 @@ impl Shortage {
 }
 
 /// Why there is no room for a write.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoSpace {
     /// An owner of the key that is full.
@@ -68,7 +65,6 @@ impl fmt::Display for NoSpace {
 }
 
 /// The disk usage of a node, and the data that it has received in a layout change.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// The disk space that is available to the node, in bytes.
@@ -93,7 +89,6 @@ pub struct Usage {
 }
 
 /// A node's statistics for monitoring. The node only passes them on to its peers.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Activity {
     /// The number of keys that the node stores, including tombstones.
@@ -142,7 +137,7 @@ impl Usage {
     }
 
     /// The usage as it is sent to peers at this level.
-    pub(crate) fn at_level(self, level: Level) -> Self {
+    pub fn at_level(self, level: Level) -> Self {
         Self { disk_id: self.disk_id.filter(|_| level >= Level::DISK_IDS), ..self }
     }
 

@@ -11,7 +11,6 @@ use crate::Refusal;
 pub struct Level(u32);
 
 /// The levels of one node.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Levels {
     /// The level that the cluster has reached.
@@ -23,7 +22,6 @@ pub struct Levels {
 }
 
 /// Why an upgrade cannot be finished yet.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpgradeError {
     /// These nodes are down, or have not reported their version yet.
@@ -68,33 +66,33 @@ impl Level {
     /// The first level with local quorums, and with layouts that spread replicas evenly over zones.
     pub const REGIONS: Self = Self(5);
     /// The first level at which a key that gets only unconditional writes leaves its rounds.
-    pub(crate) const LEAVING_ROUNDS: Self = Self(6);
+    pub const LEAVING_ROUNDS: Self = Self(6);
     /// The first level at which a round may send its record as a delta.
-    pub(crate) const DELTAS: Self = Self(6);
+    pub const DELTAS: Self = Self(6);
     /// The first level at which one message reads many keys.
-    pub(crate) const BATCHED_READS: Self = Self(6);
+    pub const BATCHED_READS: Self = Self(6);
     /// The first level with transactions over several keys.
     pub const TRANSACTIONS: Self = Self(6);
     /// The first level at which default requests are atomic, and a write without a majority is kept until one has decided on it.
     pub const PENDING_WRITES: Self = Self(7);
     /// The first level with replica groups.
-    pub(crate) const GROUPS: Self = Self(7);
+    pub const GROUPS: Self = Self(7);
     /// The first level at which a round that stores a value again replaces no siblings.
-    pub(crate) const MARKED_ROUNDS: Self = Self(8);
+    pub const MARKED_ROUNDS: Self = Self(8);
     /// The first level at which a journal shows which of its writes belong together.
-    pub(crate) const WRITE_GROUPS: Self = Self(8);
+    pub const WRITE_GROUPS: Self = Self(8);
     /// The first level at which publishers wait for the subscribers of other nodes.
-    pub(crate) const PAUSED_TOPICS: Self = Self(8);
+    pub const PAUSED_TOPICS: Self = Self(8);
     /// The first level at which a condition can require that an absent key has not changed.
-    pub(crate) const ABSENT_SINCE: Self = Self(8);
+    pub const ABSENT_SINCE: Self = Self(8);
     /// The first level at which a usage identifies its disk.
-    pub(crate) const DISK_IDS: Self = Self(8);
+    pub const DISK_IDS: Self = Self(8);
     /// The first level at which a collection can be a tree of pages.
-    pub(crate) const TREES: Self = Self(8);
+    pub const TREES: Self = Self(8);
     /// The first level at which journals, roots and pages may exceed the largest value.
-    pub(crate) const LARGE_RECORDS: Self = Self(9);
+    pub const LARGE_RECORDS: Self = Self(9);
     /// The first level at which every node honors idempotency keys, and hides their markers.
-    pub(crate) const MARKERS: Self = Self(9);
+    pub const MARKERS: Self = Self(9);
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self(9);
 

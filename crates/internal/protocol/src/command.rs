@@ -6,15 +6,16 @@ use bytes::Bytes;
 use quorate_layout::LayoutChange;
 use quorate_quorum::Condition;
 use quorate_record::{CausalContext, Key, MediaType, NodeId, Version};
-use quorate_redis::Operation;
 
 use crate::{
-    ChangeBatch, MAX_LISTED, NoSpace, PeerRequest, RequestOptions, TransactionCommand,
-    TransactionItem, WatchPosition,
+    ChangeBatch, MAX_LISTED, PeerRequest, RequestOptions, TransactionCommand, TransactionItem,
+    WatchPosition,
 };
 
+/// The longest TTL, which is ten years.
+pub const MAX_TTL_MS: u64 = 315_360_000_000;
+
 /// A request from a client or an operator. Any command can end in [`Reply::Rejected`](crate::Reply::Rejected).
-#[non_exhaustive]
 #[derive(Clone, Debug)]
 pub enum Command {
     /// Reads a key.
@@ -85,10 +86,10 @@ pub enum Command {
     /// A command of the connection with the number `subscriber`. `token` identifies its client token, if there are several. The
     /// reply is [`Reply::PubSub`](crate::Reply::PubSub).
     #[doc(hidden)]
-    PubSub { subscriber: u64, token: Option<u64>, command: quorate_redis::internal::PubSubCommand },
+    PubSub { subscriber: u64, token: Option<u64>, command: quorate_redis::PubSubCommand },
     /// Changes the scripts in the memory of all nodes. The reply is [`Reply::ScriptsChanged`](crate::Reply::ScriptsChanged).
     #[doc(hidden)]
-    ChangeScripts(crate::internal::ScriptChange),
+    ChangeScripts(crate::ScriptChange),
     /// Runs the commands of a Redis client as a transaction. The reply is [`Reply::Redis`](crate::Reply::Redis), or that of a failed
     /// [`Transaction`](Self::Transaction).
     #[doc(hidden)]
@@ -96,15 +97,15 @@ pub enum Command {
     /// Passes the request of a follower to a member, or to this node. The reply is like that of
     /// [`InspectReplica`](Self::InspectReplica).
     #[doc(hidden)]
-    ReadHistory { node: Option<NodeId>, request: crate::internal::HistoryRequest },
+    ReadHistory { node: Option<NodeId>, request: crate::HistoryRequest },
     /// Waits until the keys of a Redis client's blocking command have something for it. The reply is
     /// [`Reply::Waited`](crate::Reply::Waited), or that of a failed read. The sender ends the wait, or the turn that follows a
     /// release, with [`Input::Cancel`](crate::Input::Cancel).
     #[doc(hidden)]
-    Wait(quorate_redis::internal::Wait),
+    Wait(quorate_redis::Wait),
     /// A write that takes effect once, however often it is sent.
     #[doc(hidden)]
-    Idempotent(Box<crate::internal::IdempotentCommand>),
+    Idempotent(Box<crate::IdempotentCommand>),
 }
 
 name_variants! {
@@ -118,7 +119,7 @@ name_variants! {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisTransaction {
     /// The commands. The sender has checked the client's rights for the keys that they name.
-    pub operation: std::sync::Arc<quorate_redis::internal::MultiOperation>,
+    pub operation: std::sync::Arc<quorate_redis::MultiOperation>,
     /// The timeout. The consistency is always atomic.
     pub options: RequestOptions,
 }
@@ -127,12 +128,11 @@ impl RedisTransaction {
     /// The reply if a limit on keys or on their size is exceeded.
     #[must_use]
     pub const fn too_large() -> crate::Reply {
-        crate::api::reply::aborted(quorate_redis::internal::MultiOperation::TOO_LARGE)
+        crate::reply::aborted(quorate_redis::MultiOperation::TOO_LARGE)
     }
 }
 
 /// A read. The reply is [`Reply::Read`](crate::Reply::Read) or [`Reply::ReadFailed`](crate::Reply::ReadFailed).
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadCommand {
     /// The key.
@@ -141,14 +141,13 @@ pub struct ReadCommand {
     pub siblings: bool,
     /// What to return for a large collection.
     #[doc(hidden)]
-    pub of_root: crate::internal::RootRead,
+    pub of_root: crate::RootRead,
     /// The consistency and the timeout.
     pub options: RequestOptions,
 }
 
 /// A write or a delete. The reply is [`Reply::Written`](crate::Reply::Written),
 /// [`Reply::ConditionFailed`](crate::Reply::ConditionFailed) or [`Reply::WriteFailed`](crate::Reply::WriteFailed).
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteCommand {
     /// The key.
@@ -179,7 +178,6 @@ pub struct WriteCommand {
 /// An atomic read-modify-write of one key. It is linearizable together with atomic and conditional requests, and is applied at
 /// most once. The reply is [`Reply::Updated`](crate::Reply::Updated), [`Reply::NotUpdated`](crate::Reply::NotUpdated),
 /// [`Reply::ConditionFailed`](crate::Reply::ConditionFailed) or [`Reply::WriteFailed`](crate::Reply::WriteFailed).
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateCommand {
     /// The key.
@@ -195,7 +193,6 @@ pub struct UpdateCommand {
 }
 
 /// The change that an [`UpdateCommand`] makes. The value gets a new version.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Update {
     /// Adds a number to a value that is a decimal integer. An absent key counts as 0. The expiry is set only if this creates the key.
@@ -210,11 +207,10 @@ pub enum Update {
     BoundedAdd(crate::BoundedAdd),
     /// Adds a part to a staged collection, and sets its expiry. If the part does not belong there, the condition fails.
     #[doc(hidden)]
-    Append(Box<crate::internal::Append>),
+    Append(Box<crate::Append>),
 }
 
 /// When a value expires.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
     /// After this many milliseconds, counted from the time that a majority of the nodes' clocks agrees on.
@@ -227,7 +223,6 @@ pub enum Expiry {
 }
 
 /// A long poll: a read whose reply is delayed for as long as the key is unchanged. After `wait`, it returns the unchanged key.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PollCommand {
     /// The read. Its timeout applies to each attempt.
@@ -239,7 +234,6 @@ pub struct PollCommand {
 }
 
 /// A request for one page of keys. The reply is [`Reply::Listed`](crate::Reply::Listed).
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListCommand {
     /// The prefix of the keys.
@@ -255,7 +249,6 @@ pub struct ListCommand {
 
 /// A request for the next changes of a prefix watch. The reply is [`Reply::Changes`](crate::Reply::Changes), which is empty if
 /// nothing has changed for a few seconds. [`Input::Cancel`](crate::Input::Cancel) ends the wait.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchCommand {
     /// The prefix of the keys. Internal keys are hidden as in a list.
@@ -356,7 +349,6 @@ impl Command {
 }
 
 /// The data that a [`Command`] accesses.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope<'a> {
     /// The command reads one key.
@@ -428,8 +420,8 @@ impl UpdateCommand {
     /// Adds a part to the collection under a staging key.
     #[doc(hidden)]
     #[must_use]
-    pub fn append(key: Key, append: crate::internal::Append) -> Self {
-        let expiry = Expiry::AfterMs(crate::internal::STAGING_TTL.as_secs() * 1_000);
+    pub fn append(key: Key, append: crate::Append) -> Self {
+        let expiry = Expiry::AfterMs(crate::STAGING_TTL.as_secs() * 1_000);
         Self { update: Update::Append(append.into()), ..Self::expire(key, Some(expiry)) }
     }
 }
@@ -448,17 +440,4 @@ impl ListCommand {
     pub fn new(prefix: Bytes) -> Self {
         Self { prefix, after: None, limit: MAX_LISTED, options: RequestOptions::default() }
     }
-}
-
-/// An operation of a Redis client on a stored key.
-///
-/// A driver executes its [`command`](Self::command), and converts the reply with [`completion`](Self::completion).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RedisCall {
-    pub(crate) key: Key,
-    pub(crate) operation: Arc<Operation>,
-    /// Why the operation may not write, if it runs [as a read](Self::retry_as_read).
-    pub(crate) no_space: Option<Box<NoSpace>>,
-    /// The part of its command's deadline that earlier attempts have used.
-    pub(crate) age_ms: u16,
 }

@@ -55,7 +55,8 @@ pub struct LookupResults {
 }
 
 impl LookupResults {
-    pub(crate) fn value_bytes(&self) -> usize {
+    /// The size of the values that were found.
+    pub fn value_bytes(&self) -> usize {
         let bytes = |result: &LookupResult| match result {
             LookupResult::Record(record) => super::peer::value_bytes(record),
             _ => 0,

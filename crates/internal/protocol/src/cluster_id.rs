@@ -9,7 +9,7 @@ const LINEAGE_MASK: u64 = 0xff_ffff;
 const MARK_MASK: u64 = 0xffff << 48;
 
 /// It is small, so that a restored id wins against the random id of an empty node.
-pub(crate) const RESTORED_MARK: u64 = 1 << 48;
+pub const RESTORED_MARK: u64 = 1 << 48;
 
 /// The mark if the backup is of a cluster that was itself restored.
 const RESTORED_AGAIN_MARK: u64 = 2 << 48;
@@ -96,12 +96,12 @@ impl ClusterId {
     }
 
     /// Whether this id stands for an existing cluster, unlike the proposal of an empty node.
-    pub(crate) const fn has_lineage(self) -> bool {
+    pub const fn has_lineage(self) -> bool {
         self.is_confirmed || self.is_restored()
     }
 
     /// The id that a node adopts if it has this one and a peer reports `other`.
-    pub(crate) fn merged_with(self, other: Self) -> Self {
+    pub fn merged_with(self, other: Self) -> Self {
         match (self.is_confirmed, other.is_confirmed) {
             (true, _) => self,
             (false, true) => other,

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_record::{Key, Record, Version};
 use quorate_redis::Value;
-use quorate_tree::internal::{Part, Root};
+use quorate_tree::{Part, Root};
 
-use crate::api::{operation::live, roots::sole_root};
+use crate::{operation::live, roots::sole_root};
 
 /// The prefix of staging keys.
 pub const STAGING_PREFIX: &[u8] = b"\xffquorate/staging/";
@@ -34,13 +34,13 @@ pub fn staging_key(id: u128) -> Key {
 }
 
 /// The number of elements that a staging key has.
-pub(crate) fn staged_len(record: Option<&Record>) -> Option<usize> {
+pub fn staged_len(record: Option<&Record>) -> Option<usize> {
     sole_root(record?).as_ref().map(Root::sequence_len)
 }
 
 impl Append {
     /// The new record; `None` if the part is invalid, or does not belong at the end of `record`.
-    pub(crate) fn apply(
+    pub fn apply(
         &self,
         record: Option<&Record>,
         version: Version,
@@ -61,7 +61,7 @@ impl Append {
 #[cfg(test)]
 mod tests {
     use quorate_record::Timestamp;
-    use quorate_tree::internal::{Element, Kind};
+    use quorate_tree::{Element, Kind};
 
     use super::*;
 

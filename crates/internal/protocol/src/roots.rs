@@ -5,17 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_record::{Key, MediaType, Record, Sibling, Version, internal::FormatByte};
-use quorate_redis::{Value, internal::MAX_COLLECTION_BYTES};
-use quorate_tree::internal::{FlushId, Publication, Root, Sizes, TreeId};
+use quorate_redis::{MAX_COLLECTION_BYTES, Value};
+use quorate_tree::{FlushId, Publication, Root, Sizes, TreeId};
 
 use crate::{
     MAX_TRANSACTION_BYTES, RedisCall,
-    api::{
-        operation::live,
-        peer::value_bytes,
-        step::{StepResult, journal_of},
-        tree_keys::serves_trees,
-    },
+    operation::live,
+    peer::value_bytes,
+    step::{StepResult, journal_of},
+    tree_keys::serves_trees,
 };
 
 /// The sizes and intervals of trees. Only tests change them.
@@ -66,7 +64,6 @@ pub enum RootRead {
 }
 
 /// A Redis collection that is too large to be returned as one value.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LargeCollection {
     /// The version that clients see.
@@ -83,7 +80,7 @@ pub struct LargeCollection {
 
 impl LargeCollection {
     /// Describes the collection that has this root.
-    pub(crate) fn of(root: Value, version: Version) -> Option<Self> {
+    pub fn of(root: Value, version: Version) -> Option<Self> {
         let size = root.collection_size()?;
         let Value { media_type, expires_ms, .. } = root;
         Some(Self { version, media_type, expires_ms, elements: size.elements, bytes: size.bytes })
@@ -109,20 +106,20 @@ pub fn may_be_root(format: FormatByte) -> bool {
 }
 
 /// The value of a stored record as Redis commands see it.
-pub(crate) fn written_value(record: &Record) -> Option<Value> {
+pub fn written_value(record: &Record) -> Option<Value> {
     let (written, media_type) = record.clone().into_written();
     Some(Value::new(written.value?, media_type, written.expires_ms))
 }
 
 /// The tree of a value, if it is a root that has one.
-pub(crate) fn tree_of(value: &Value) -> Option<TreeId> {
+pub fn tree_of(value: &Value) -> Option<TreeId> {
     value.root()?.tree()
 }
 
 /// The root that a tool has read as the value of a key, if it is one.
 #[must_use]
 pub fn root_of(value: &Sibling) -> Option<Root> {
-    quorate_redis::internal::is_root(&value.value, value.media_type.as_ref())
+    quorate_redis::is_root(&value.value, value.media_type.as_ref())
         .then(|| Root::decode(value.value.clone()).ok())?
 }
 
@@ -136,7 +133,7 @@ pub fn is_part_of_tree(key: &Key, record: &Record) -> bool {
 }
 
 /// The root that a flush or a sweep may rely on. Reads of a sibling set are not linearizable.
-pub(crate) fn sole_root(record: &Record) -> Option<Root> {
+pub fn sole_root(record: &Record) -> Option<Root> {
     root_value(record).filter(|_| !record.is_sibling_set())?.root()
 }
 
@@ -148,7 +145,7 @@ fn root_to_page_out(record: &Record, min_bytes: u32) -> Option<Root> {
 }
 
 /// Whether a flush can shrink this record, so that a transaction has less to write (`docs/design/redis.md`).
-pub(crate) fn pages_out(record: &Record, min_bytes: u32) -> bool {
+pub fn pages_out(record: &Record, min_bytes: u32) -> bool {
     collection_to_page_out(record, min_bytes).is_some()
 }
 
@@ -161,7 +158,7 @@ fn collection_to_page_out(record: &Record, min_bytes: u32) -> Option<Value> {
 }
 
 /// Applies [`Step::Seal`](super::step::Step::Seal). Returns the new record, if any.
-pub(crate) fn seal(
+pub fn seal(
     record: Option<&Record>,
     replaces: Option<FlushId>,
     (salt, era): (u64, u32),
@@ -189,7 +186,7 @@ pub(crate) fn seal(
 }
 
 /// Applies [`Step::Publish`](super::step::Step::Publish). Returns the new record, if any.
-pub(crate) fn publish(
+pub fn publish(
     record: Option<&Record>,
     publication: &Publication,
     version: Version,
@@ -211,20 +208,20 @@ fn with_root(record: &Record, root: Bytes, version: Version) -> Record {
 }
 
 /// Whether a write leaves more in a root than it has found there. The size of the root itself does not show that.
-pub(crate) fn adds_elements(old: Option<&Value>, new: &Value) -> bool {
+pub fn adds_elements(old: Option<&Value>, new: &Value) -> bool {
     let bytes = |value: &Value| value.collection_size().map_or(value.bytes.len(), |it| it.bytes);
     bytes(new) > old.map_or(0, bytes)
 }
 
 /// Whether a record has a large root that a flush will shrink.
-pub(crate) fn has_full_root(record: &Record, full_bytes: usize) -> bool {
+pub fn has_full_root(record: &Record, full_bytes: usize) -> bool {
     let root =
         root_value(record).filter(|it| it.bytes.len() > full_bytes && !record.is_sibling_set());
     root.and_then(|it| it.root()).is_some_and(|it| it.has_edits())
 }
 
 /// The size above which a root is flushed before its next lock or update. With the default settings, that is the largest value.
-pub(crate) const fn oversized_root_bytes(full_bytes: usize) -> usize {
+pub const fn oversized_root_bytes(full_bytes: usize) -> usize {
     full_bytes.saturating_mul(8)
 }
 
@@ -232,13 +229,13 @@ const _: () =
     assert!(oversized_root_bytes(MAX_COLLECTION_BYTES) == quorate_record::MAX_VALUE_BYTES);
 
 /// Whether a record has a root above [`oversized_root_bytes`] that a flush will shrink.
-pub(crate) fn has_oversized_root(record: &Record, full_bytes: usize) -> bool {
+pub fn has_oversized_root(record: &Record, full_bytes: usize) -> bool {
     let max_bytes = oversized_root_bytes(full_bytes);
     value_bytes(record) > max_bytes && has_full_root(record, max_bytes)
 }
 
 /// Whether a write must wait until a flush has made room in the `stored` root. One that removes elements never does.
-pub(crate) fn must_wait_for_flush(stored: &Record, new: &Record, full_bytes: usize) -> bool {
+pub fn must_wait_for_flush(stored: &Record, new: &Record, full_bytes: usize) -> bool {
     // The stored value also has attributes, which no flush removes.
     let may_be_full = |record: &&Record| value_bytes(record) > full_bytes;
     let root = |record| Some(record).filter(may_be_full).and_then(root_value);

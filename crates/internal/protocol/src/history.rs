@@ -35,7 +35,8 @@ pub enum HistoryResponse {
 }
 
 impl HistoryResponse {
-    pub(crate) const fn record_bytes(&self) -> usize {
+    /// The size of the records in the response.
+    pub const fn record_bytes(&self) -> usize {
         match self {
             Self::Status(_) => 0,
             Self::Records(page) => page.records.len(),
