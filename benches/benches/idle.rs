@@ -62,7 +62,7 @@ impl Idle {
         config.notes.lives = incarnations[1..].iter().copied().collect();
         config.ceiling = Timestamp::from_wall_ms(START_MS - 1);
         config.identity = Some((Process::new(Instance::new(1), None), CLUSTER));
-        config.levels = Some(levels);
+        config.levels = levels;
         let mut state = EpochState::new(Epoch::founding(layout));
         state.votes_in = 1; // otherwise the node asks its peers for a vote that it may have lost
         config.layout = Some(state);

@@ -1615,7 +1615,6 @@ components:
         insecure: {description: Whether `--insecure` is in effect.}
         atomic_by_default: {description: Whether the node's `consistency` is `atomic`.}
         plain_by_default: {description: Whether the node's `consistency` is `plain`.}
-        redis_collection_record_bytes: {description: "That setting, if the node has it."}
         required_auth:
           description: Whether the node requires credentials from clients, and from operators and monitoring.
           type: object

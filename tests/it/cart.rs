@@ -18,7 +18,7 @@ use quorate_record::MAX_SIBLINGS;
 use quorate_tests::{Cluster, PATIENCE, Relay, eventually, eventually_some, now};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::{siblings::wait_for_siblings, upgrade::StopOnDrop};
+use crate::{load::StopOnDrop, siblings::wait_for_siblings};
 
 const CLIENTS: usize = 8;
 const NODES: [&str; 3] = ["n1", "n2", "n3"];

@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 
 use crate::{
     import::{finish, quorate, spawn},
-    transactions::wait_for_newest_level,
     warnings::set_field,
 };
 
@@ -86,7 +85,6 @@ fn a_changed_value_in_a_kept_backup_is_neither_verified_nor_imported() {
 #[test]
 fn a_backup_without_a_label_is_rejected_if_truncated_and_needs_accept_if_edited() {
     let cluster = cluster_with_a_value();
-    wait_for_newest_level(&cluster);
     let original = quorate(&cluster, &["backup", "--all", "--quick", "-"]);
     let (lines, _) = original.split_once(",\"checksum\"").unwrap();
     let added = "{\"key\":\"dog\",\"value\":\"woof\"}\n";
@@ -136,16 +134,11 @@ fn a_backup_without_a_label_is_rejected_if_truncated_and_needs_accept_if_edited(
 }
 
 #[test]
-fn a_backup_has_a_checksum_once_the_upgrade_is_finished() {
-    let mut cluster = Cluster::of(1).brief_write_grace().start();
-    crate::upgrade::restart_at_level(&mut cluster, 8);
+fn a_backup_has_a_checksum() {
+    let cluster = Cluster::of(1).brief_write_grace().start();
+
     cluster.node("n1").put("cat", "meow").expect_status(204);
     let verify = |backup: &str| finish(spawn(&cluster, &["backup", "--verify", "-"]), backup);
-    let old = quorate(&cluster, &["backup", "--all", "--quick", "-"]);
-    assert!(old.ends_with("{\"backup_values\":1}\n"), "{old}");
-    assert!(verify(&old).stderr.contains("has no checksum"));
-
-    quorate(&cluster, &["upgrade", "finish"]);
     for args in [&["backup", "--all", "-"][..], &["backup", "--all", "--quick", "-"]] {
         let verified = verify(&quorate(&cluster, args));
         assert_eq!((verified.code, &*verified.stderr), (Some(0), ""));
@@ -320,7 +313,6 @@ fn a_backup_that_could_have_parts_of_transactions_needs_quick() {
     (0..6).for_each(|at| nodes[at]["group"] = json!(format!("g{}", at / 3)));
     set_field(&cluster, "nodes", nodes);
     cluster.start_all();
-    wait_for_newest_level(&cluster);
     eventually("a write", PATIENCE, || cluster.node("n1").put("cat", "meow").status == 204);
     let daily = ["backup", "--all", "--keep", "1", "daily"];
     let good = quorate(&cluster, &daily);
@@ -347,7 +339,6 @@ fn a_backup_that_could_have_parts_of_transactions_needs_quick() {
 #[test]
 fn an_export_has_whole_transactions_of_its_prefix_and_is_rejected_if_truncated() {
     let cluster = Cluster::of(3).brief_write_grace().start();
-    wait_for_newest_level(&cluster);
     let node = cluster.node("n1");
     let transfer = |from: u64| {
         let add = |key: String, by: i64| json!({"op": "add", "key": key, "by": by});
@@ -375,24 +366,10 @@ fn an_export_has_whole_transactions_of_its_prefix_and_is_rejected_if_truncated()
 #[test]
 fn a_backup_without_room_to_sort_fails() {
     let cluster = Cluster::of(1).brief_write_grace().start();
-    wait_for_newest_level(&cluster);
     // These do not fit into the memory of the sort.
     for key in 0..6 {
         cluster.node("n1").put(key.to_string(), "0".repeat(1 << 20)).expect_status(204);
     }
     let failed = run_in(cluster.folder(), &["backup", "--all", "-"], &[("TMPDIR", "missing")]);
     assert!(failed.code == Some(1) && failed.stderr.contains("--quick"), "{}", failed.stderr);
-}
-
-#[test]
-fn a_cluster_whose_level_has_no_transactions_is_backed_up_without_a_snapshot() {
-    let mut cluster = Cluster::of(1).start();
-    cluster.stop("n1");
-    // A data directory without this file is at the oldest level.
-    fs::remove_file(cluster.node("n1").data_dir().join("level")).unwrap();
-    cluster.start("n1");
-    cluster.node("n1").put("cat", "meow").expect_status(204);
-    let done = run_in(cluster.folder(), &["backup", "--all", "-"], &[]);
-    assert!(done.code == Some(0) && done.stderr.contains("not of one point in time"), "{done:?}");
-    assert!(done.stdout.ends_with("{\"backup_values\":1}\n"), "{done:?}");
 }

@@ -14,10 +14,6 @@ fn expired_values_are_reported_while_a_node_that_is_down_prevents_purging() {
     // A short timeout keeps the purge horizon close to the present.
     let cluster = Cluster::of(3).field("timeout_ms", 1_000).field("max_clock_skew_ms", 1_000);
     let mut cluster = cluster.start();
-    eventually("all features are enabled", PATIENCE, || {
-        let mut pages = cluster.running().map(|node| node.json("/admin/status"));
-        pages.all(|page| page["level"] == page["newest_level"])
-    });
     cluster.kill("n3");
     let put = |path: &str| cluster.node("n1").request("PUT", path, "x").status == 204;
     for path in ["/kv/a?ttl_ms=1000", "/kv/b?ttl_ms=1000", "/kv/c?ttl_ms=3600000", "/kv/d"] {

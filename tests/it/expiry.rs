@@ -3,12 +3,8 @@ use std::fs;
 use quorate_tests::{Cluster, PATIENCE, Reply, eventually, request_with, run};
 use serde_json::json;
 
-/// A cluster that knows values that expire.
 pub(crate) fn cluster(nodes: usize) -> Cluster {
-    let cluster = Cluster::of(nodes).flag("--new-cluster").start();
-    let is_known = || cluster.node("n1").request("PUT", "/kv/first?ttl_ms=1", b"").status == 204;
-    eventually("all nodes have told their level", PATIENCE, is_known);
-    cluster
+    Cluster::of(nodes).flag("--new-cluster").start()
 }
 
 fn expires_ms(reply: &Reply) -> u64 {

@@ -10,15 +10,15 @@ use std::{
 };
 
 use quorate_client::{Client, ClientOptions, PutOptions};
-use quorate_tests::{Cluster, Node, PATIENCE, earlier_release, eventually, program, run_in};
+use quorate_tests::{Cluster, Node, PATIENCE, eventually, program, run_in};
 use serde_json::{Value, json};
 use tokio::runtime::{self, Runtime};
 
 use crate::{
     layout::{change, layout, wait_until_ready_to_join},
+    load::{StopOnDrop, count_up},
     moves::wait_until_all_are_connected,
     transactions,
-    upgrade::{StopOnDrop, count_up},
     warnings::await_warning,
 };
 
@@ -44,7 +44,6 @@ fn start_grouped() -> Cluster {
     fs::write(path, config.to_string()).unwrap();
     cluster.start_all();
     wait_until_all_are_connected(&cluster);
-    transactions::wait_for_newest_level(&cluster);
     cluster
 }
 
@@ -102,14 +101,11 @@ fn six_nodes_adopt_groups_grow_to_nine_and_shrink_and_no_request_fails() {
         cluster.node("n1").put(format!("old/{key}"), key.to_string()).expect_status(204);
     }
     let (stop, requests) = (&AtomicBool::new(false), &AtomicUsize::new(0));
-    let may_retry = &AtomicBool::new(false);
     let acknowledged = thread::scope(|scope| {
         let stopper = StopOnDrop(stop);
         let clients: [_; CLIENTS] = std::array::from_fn(|name| {
             let client = client(&cluster);
-            scope.spawn(move || {
-                runtime().block_on(count_up(&client, name, stop, may_retry, requests))
-            })
+            scope.spawn(move || runtime().block_on(count_up(&client, name, stop, requests)))
         });
         adopt_grow_and_shrink(&mut cluster, || {
             let before = requests.load(Ordering::Relaxed);
@@ -226,25 +222,4 @@ fn a_forced_change_regroups_the_remaining_nodes() {
     layout(n1, &["wait", "--timeout", "2m"]);
     assert_eq!(groups(&cluster), ["a: n1, n2, n4 (100.0 % of the keys)"]);
     keys().for_each(|key| assert_eq!(n1.get(key).text(), "v"));
-}
-
-#[test]
-fn an_earlier_release_reads_and_writes_but_does_not_judge_the_wrong_ring() {
-    let Some(earlier) = earlier_release() else { return };
-    let cluster = start_grouped();
-    let run = |args: &[&str]| Command::new(&earlier).args(args).output().unwrap();
-    let node = &format!("--node={}", cluster.node("n1").addr());
-    assert!(run(&["put", "cat", "meow", node]).status.success());
-    assert!(run(&["get", "cat", node]).stdout.starts_with(b"meow"));
-
-    let knows_groups =
-        String::from_utf8_lossy(&run(&["layout", "change", "--help"]).stdout).contains("--groups");
-    if run(&["ok-to-stop", "--help"]).status.success() && !knows_groups {
-        let done = run(&["ok-to-stop", "n1", node]);
-        let error = String::from_utf8_lossy(&done.stderr);
-        assert!(
-            !done.status.success() && error.contains("has replica groups: use quorate"),
-            "{done:?}"
-        );
-    }
 }

@@ -10,7 +10,6 @@ mod round_trip;
 mod teams;
 
 use std::{
-    fs,
     io::Write,
     process::{Child, Command, Stdio},
 };
@@ -361,25 +360,6 @@ fn a_prefix_that_misses_a_redis_database_shows_how_to_select_it() {
         quorate(&cluster, &["export", "--quick", "--db", "0", "--escaped", "--prefix", r"\xff"]),
         ""
     );
-}
-
-#[test]
-fn an_import_stops_if_the_level_of_the_cluster_has_no_locks() {
-    let mut cluster = Cluster::of(1).start();
-    cluster.stop("n1");
-    // A data directory without this file is at the oldest level.
-    fs::remove_file(cluster.node("n1").data_dir().join("level")).unwrap();
-    cluster.start("n1");
-    let stopped = try_import(&cluster, &[], &line("cat", "meow", 1, None));
-    assert_eq!(stopped.code, Some(1), "{stopped:?}");
-    for part in ["nothing was imported", "cannot take the cluster's lock", "upgrade finish"] {
-        assert!(stopped.stderr.contains(part), "{stopped:?}");
-    }
-    cluster.node("n1").get("cat").expect_status(404);
-
-    let typed = r#"{"key": "dog", "value": "woof", "content_type": "text/plain"}"#;
-    let finished = try_import(&cluster, &["--dry-run"], typed);
-    assert!(finished.stderr.contains("dog has an expiry or a content type"), "{finished:?}");
 }
 
 #[test]

@@ -42,6 +42,7 @@ mod limits;
 mod listed_addrs;
 mod listeners;
 mod lists;
+mod load;
 mod locks;
 mod logging;
 mod lost_disk;

@@ -3,15 +3,12 @@
 use std::{fs, process::Command, thread};
 
 use quorate_tests::{
-    Cluster, Finished, Node, PATIENCE, earlier_release, eventually, eventually_some, free_ports,
-    make_fifo, run_in, signal,
+    Cluster, Finished, Node, PATIENCE, eventually, eventually_some, free_ports, make_fifo, run_in,
+    signal,
 };
 use rustix::process::Signal;
 
-use crate::{
-    upgrade::{newest_level, set_program},
-    warnings::await_warning,
-};
+use crate::warnings::await_warning;
 
 fn check(cluster: &Cluster, args: &str) -> Finished {
     let args: Vec<_> = ["ok-to-stop"].into_iter().chain(args.split(' ')).collect();
@@ -53,18 +50,6 @@ fn n2_waits_for_a_restart_of_n1(mut cluster: Cluster) {
 #[test]
 fn a_node_is_needed_from_the_shutdown_of_another_until_its_return() {
     n2_waits_for_a_restart_of_n1(Cluster::of(3).field("shutdown_delay_s", 60).start());
-}
-
-#[test]
-fn nodes_of_an_earlier_release_are_checked_too() {
-    let Some(earlier) = earlier_release() else { return };
-    if newest_level(crate::upgrade::start_release(&earlier).node("n1")) < 3 {
-        return; // this release does not report its layout
-    }
-    let mut cluster = Cluster::of(3).field("shutdown_delay_s", 60).lay_out();
-    ["n1", "n2", "n3"].iter().for_each(|id| set_program(&mut cluster, id, Some(&earlier)));
-    cluster.start_all();
-    n2_waits_for_a_restart_of_n1(cluster);
 }
 
 #[test]
@@ -114,19 +99,6 @@ fn a_node_is_checked_with_the_others_of_its_process() {
     // These two are in different groups, so only their neighbors make the check fail.
     let text = "not ok to stop n1, n2, n3 and n4:\n  n1 and n2 share a process";
     assert_objects(&cluster, "n1,n4", text);
-}
-
-#[test]
-fn an_earlier_release_does_not_pass_a_node_whose_process_is_needed() {
-    let Some(earlier) = earlier_release() else { return };
-    let run = |args: &[&str]| Finished::from(Command::new(&earlier).args(args).output().unwrap());
-    if run(&["ok-to-stop", "--help"]).code != Some(0) {
-        return; // this release lacks the command
-    }
-    let cluster = Cluster::of(3).nodes_per_process(3).start();
-    let done = run(&["ok-to-stop", "n1", "--node", &cluster.node("n1").addr().to_string()]);
-    let output = done.stdout + &done.stderr;
-    assert!(done.code == Some(1) && output.contains("share a process"), "{output}");
 }
 
 fn hook(cluster: &Cluster, id: &'static str) -> thread::JoinHandle<Finished> {

@@ -9,13 +9,12 @@ use std::{
 };
 
 use quorate_record::Version;
-use quorate_tests::{Cluster, Node, PATIENCE, earlier_release, eventually, eventually_some, now};
+use quorate_tests::{Cluster, Node, PATIENCE, eventually, eventually_some, now};
 use serde_json::{Value, json};
 
 use crate::{
     expiry::cluster,
     layout::{change, wait_until_ready_to_join},
-    upgrade::{newest_level, set_program},
 };
 
 /// A stream of server-sent events.
@@ -261,31 +260,4 @@ fn a_token_limits_the_prefix_of_a_watch() {
     eventually("it opens", PATIENCE, || error("keys-of-the-app-only", "prefix=app/x").is_none());
     assert_eq!(error("keys-of-the-app-only", "prefix=app"), Some(403));
     assert_eq!(error("unknown", "prefix=app/"), Some(401));
-}
-
-#[test]
-fn a_cluster_with_an_earlier_release_serves_watches_if_enough_nodes_support_them() {
-    let Some(earlier) = earlier_release() else { return };
-    let mut cluster = Cluster::of(3).lay_out();
-    set_program(&mut cluster, "n3", Some(&earlier));
-    cluster.start_all();
-    let addr = cluster.node("n1").addr();
-    // The first release has no levels, so its clusters need a finished upgrade.
-    let level = newest_level(cluster.node("n3"));
-    if level == 1 {
-        return assert_eq!(Events::try_open(addr, "", "").err(), Some(503));
-    }
-    let mut events = Events::open(addr, "", "");
-    write(cluster.node("n3"), "PUT", "cat");
-    events.change_of("cat");
-    cluster.kill("n2");
-    if level < 4 {
-        return assert_eq!(Events::try_open(addr, "", "").err(), Some(503));
-    }
-    // Each release now depends on the log of the other.
-    for (watcher, writer) in [("n1", "n3"), ("n3", "n1")] {
-        let mut events = Events::open(cluster.node(watcher).addr(), "", "");
-        write(cluster.node(writer), "PUT", writer);
-        events.change_of(writer);
-    }
 }

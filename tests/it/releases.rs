@@ -94,16 +94,6 @@ impl Fixture {
     }
 }
 
-/// Starts the nodes on the directories of a release, and brings the cluster to the newest level.
-fn open(cluster: &mut Cluster) {
-    cluster.start_all();
-    // This is rejected until the nodes have heard of each other's releases.
-    eventually_some("the upgrade is finished", PATIENCE, || {
-        let done = run_in(cluster.folder(), &["upgrade", "finish"], &[]);
-        if done.code == Some(0) { Ok(()) } else { Err(done) }
-    });
-}
-
 #[track_caller]
 fn quorate(folder: &Path, args: &[&str]) {
     let done = run_in(folder, args, &[]);
@@ -138,14 +128,14 @@ fn assert_whole_and_usable(mut cluster: Cluster, fixture: &Fixture, versions: Ve
 /// Three nodes that were killed under load.
 fn crash(fixture: &Fixture) {
     let mut cluster = fixture.lay_out_with_data();
-    open(&mut cluster);
+    cluster.start_all();
     assert_whole_and_usable(cluster, fixture, Versions::Kept);
 }
 
 /// Writes with `w=1` that only the hints of one node have.
 fn outage(fixture: &Fixture) {
     let mut cluster = fixture.lay_out_with_data();
-    open(&mut cluster);
+    cluster.start_all();
     // No read has to see such a write before it is delivered.
     eventually_some("the hints are delivered", PATIENCE, || match cluster.hints() {
         0 => Ok(()),
@@ -157,7 +147,7 @@ fn outage(fixture: &Fixture) {
 /// A change from two replicas to three, which was waiting for n3.
 fn layout_change(fixture: &Fixture) {
     let mut cluster = fixture.lay_out_with_data();
-    open(&mut cluster);
+    cluster.start_all();
     layout::layout(cluster.node("n1"), &["wait", "--timeout", "2m"]);
     assert_eq!(cluster.node("n1").json("/admin/layout")["n"], 3);
     // The writes during the change were sloppy.
@@ -168,7 +158,7 @@ fn layout_change(fixture: &Fixture) {
 /// n3 is suspended, and has values whose tombstones the others have purged.
 fn suspension(fixture: &Fixture) {
     let mut cluster = fixture.lay_out_with_data();
-    open(&mut cluster);
+    cluster.start_all();
     // If n3 had kept those values, this would spread them.
     quorate(cluster.folder(), &["converge", "--wait"]);
     assert_whole_and_usable(cluster, fixture, Versions::Kept);
@@ -182,7 +172,7 @@ fn unfinished_upgrade(fixture: &Fixture) {
 /// An import that was killed, and whose input has a key that a client has deleted since an earlier import.
 fn interrupted_import(fixture: &Fixture) {
     let mut cluster = fixture.lay_out_with_data();
-    open(&mut cluster);
+    cluster.start_all();
     let input = fixture.file("input.jsonl");
     let mut args = vec!["import", &input];
     // Before 0.1.5, an import did not store that it was unfinished, so the next one sees only a cluster with keys.
@@ -206,7 +196,7 @@ fn node_backups(fixture: &Fixture) {
         }
         quorate(cluster.folder(), &args);
     }
-    open(&mut cluster);
+    cluster.start_all();
     assert_whole_and_usable(cluster, fixture, Versions::Kept);
 }
 
@@ -248,7 +238,7 @@ fn a_write_with_an_idempotency_key_is_replayed() {
     for id in ["n1", "n2", "n3"] {
         cluster.launch_by(id, launcher.split(' ').map(str::to_owned).collect());
     }
-    open(&mut cluster);
+    cluster.start_all();
 
     let header = format!("Quorate-Idempotency-Key: {}", write["key"].as_str().unwrap());
     let path = write["path"].as_str().unwrap();

@@ -3,14 +3,12 @@
 use std::{fs, net::TcpListener, path::PathBuf};
 
 use quorate_tests::{
-    Cluster, Finished, PATIENCE, copy_folder, earlier_release, eventually, request_with, run,
-    run_in,
+    Cluster, Finished, PATIENCE, copy_folder, eventually, request_with, run, run_in,
 };
 
 use crate::{
     layout::{change, layout},
     moves::{free_addr, grown, join_through, list_nodes, wait_until_all_are_connected},
-    upgrade::{newest_level, set_program},
 };
 
 const KEYS: usize = 60;
@@ -278,47 +276,6 @@ fn a_repaired_copy_keeps_the_level_and_the_layout() {
     cluster.start("n1");
     assert_eq!(cluster.node("n1").json("/admin/layout")["epoch"], 2);
     assert_has_keys(&cluster, "n1");
-}
-
-#[test]
-fn backups_restore_from_and_to_an_earlier_release() {
-    let Some(earlier) = earlier_release() else { return };
-    let mut cluster = Cluster::of(3).lay_out();
-    set_program(&mut cluster, "n1", Some(&earlier));
-    cluster.start_all();
-    // The first release has neither TTLs nor content types.
-    let has_attributes = newest_level(cluster.node("n1")) >= 3;
-    let assert_has_keys = |cluster: &Cluster, id| match has_attributes {
-        true => assert_has_keys(cluster, id),
-        false => assert_eq!(cluster.node(id).held_value("k").as_deref(), Some(&b"value"[..])),
-    };
-    match has_attributes {
-        true => write_keys(&cluster),
-        false => drop(cluster.node("n1").request("PUT", "/kv/k?w=all", "value").expect_status(204)),
-    }
-    ["n1", "n2"].iter().for_each(|id| back_up(&cluster, id, "monday"));
-
-    let lacks_layout = newest_level(cluster.node("n1")) < 4;
-    cluster.stop("n1");
-    let warning = restore_with(&cluster, "n1", "monday", &["--cluster=unknown"]).stderr;
-    assert_eq!(
-        warning.contains("neither the cluster's level nor its layout"),
-        lacks_layout,
-        "{warning}"
-    );
-    set_program(&mut cluster, "n1", None);
-    cluster.start("n1");
-    assert_has_keys(&cluster, "n1");
-
-    cluster.stop("n2");
-    let (backup, dir) = (backup_dir(&cluster, "n2", "monday"), cluster.node("n2").data_dir());
-    fs::remove_dir_all(dir).unwrap();
-    let restored =
-        std::process::Command::new(&earlier).arg("restore").args([&*backup, dir]).output();
-    assert!(restored.as_ref().unwrap().status.success(), "{restored:?}");
-    set_program(&mut cluster, "n2", Some(&earlier));
-    cluster.start("n2");
-    assert_has_keys(&cluster, "n2");
 }
 
 /// Stops a node, copies its data directory, and starts it again.

@@ -23,10 +23,10 @@ use serde_json::{Value, json};
 use crate::{
     archive::{Follower, next_second, wait_for_archive},
     layout::change,
+    load::StopOnDrop,
     ok_to_stop::{assert_ends_despite_hung_disk, hang_probes},
     redis::metric,
-    tls, transactions,
-    upgrade::StopOnDrop,
+    tls,
     warnings::{await_warning, set_field},
 };
 
@@ -101,7 +101,6 @@ fn send(http: &TcpStream, request: &str, body: &str) -> Reply {
 #[test]
 fn one_address_serves_all_groups_on_all_threads() {
     let mut cluster = three_hosts().start();
-    transactions::wait_for_newest_level(&cluster);
     let (host, first) = (&cluster.nodes()[..PER_HOST], cluster.node("n1"));
     let keys = keys_of(host);
 
@@ -203,7 +202,6 @@ fn a_connection_with_tls_keeps_its_rights_on_another_thread() {
 #[test]
 fn large_values_stay_with_their_connection_and_a_removed_node_gives_up_its_connections() {
     let cluster = pair().start();
-    transactions::wait_for_newest_level(&cluster);
     let (first, second) = (cluster.node("n1"), cluster.node("n2"));
     let key = &keys_of(cluster.nodes())[1];
     first.put(key, vec![b'x'; 500_000]).expect_status(204);
@@ -227,7 +225,6 @@ fn large_values_stay_with_their_connection_and_a_removed_node_gives_up_its_conne
 #[test]
 fn a_hung_disk_neither_closes_moved_connections_nor_keeps_the_process_alive() {
     let cluster = pair().start();
-    transactions::wait_for_newest_level(&cluster);
     let keys = keys_of(cluster.nodes());
     let [_stayed, mut moved] = [(); 2].map(|()| redis_using(cluster.node("n1"), &keys[1]));
     hang_probes(cluster.node("n2"));
@@ -242,7 +239,6 @@ fn a_hung_disk_neither_closes_moved_connections_nor_keeps_the_process_alive() {
 #[test]
 fn neighbors_serve_the_ports_of_a_node_with_a_failed_disk() {
     let cluster = Cluster::of(3).nodes_per_process(3).redis().field("sync", "os").start();
-    transactions::wait_for_newest_level(&cluster);
     let first = cluster.node("n1");
     first.put("key", "0").expect_status(204);
     let open = (redis_using(first, "key"), http_using(first, "key"));
@@ -274,7 +270,6 @@ fn neighbors_serve_the_ports_of_a_node_with_a_failed_disk() {
 #[test]
 fn idle_connections_are_spread_again() {
     let cluster = pair().start();
-    transactions::wait_for_newest_level(&cluster);
     let (first, key) = (cluster.node("n1"), &keys_of(cluster.nodes())[1]);
     let all = [(); 4].map(|()| (redis_using(first, key), http_using(first, key)));
     assert_eq!(metrics(cluster.nodes(), SPREAD), [4, 4]);
@@ -309,7 +304,6 @@ fn a_node_that_cannot_start_ends_its_process() {
 #[test]
 fn a_lost_host_stalls_neither_clients_nor_the_archive_nor_purging() {
     let mut cluster = three_hosts().brief_write_grace().start();
-    transactions::wait_for_newest_level(&cluster);
     keys_of(&cluster.nodes()[PER_HOST..2 * PER_HOST]);
     let keys = keys_of(&cluster.nodes()[..PER_HOST]);
     let follower = Follower::start(&cluster);

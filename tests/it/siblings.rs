@@ -6,15 +6,10 @@ use std::thread;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate_client::{BatchItem, CausalContext, Client, ClientOptions, PutOptions};
-use quorate_tests::{
-    Builder, Cluster, Node, PATIENCE, Reply, earlier_release, eventually, request_with, run_in,
-};
+use quorate_tests::{Builder, Cluster, Node, PATIENCE, Reply, eventually, request_with, run_in};
 use serde_json::{Value, json};
 
-use crate::{
-    import::quorate,
-    upgrade::{newest_level, set_program, start_release},
-};
+use crate::import::quorate;
 
 /// Starts a cluster, and waits until all its nodes accept contexts.
 pub(crate) fn start(builder: Builder) -> Cluster {
@@ -242,54 +237,4 @@ fn commands_print_siblings_and_write_with_contexts() {
         let usage = run_in(cluster.folder(), &[&["put", "k", "d"], options].concat(), &[]);
         assert!(usage.code == Some(2) && usage.stderr.contains("--context"), "{usage:?}");
     }
-}
-
-#[test]
-fn contexts_need_level_4_in_an_upgrade_from_an_earlier_release() {
-    let Some(earlier) = earlier_release() else { return };
-    let mut cluster = start_release(&earlier);
-    if newest_level(cluster.node("n1")) < 4 {
-        return contexts_are_rejected_until_the_upgrade_is_finished(cluster);
-    }
-    wait_for_siblings(&cluster);
-    for id in ["n1", "n2", "n3"] {
-        cluster.stop(id);
-        set_program(&mut cluster, id, None);
-        cluster.start(id);
-        crate::moves::wait_until_all_are_connected(&cluster);
-        cluster.nodes().iter().for_each(|node| add(node, id, &[node.id()]));
-        for node in cluster.nodes() {
-            let mut found = values(node, id);
-            found.sort();
-            assert_eq!(found, ["n1", "n2", "n3"]);
-        }
-    }
-}
-
-fn contexts_are_rejected_until_the_upgrade_is_finished(mut cluster: Cluster) {
-    cluster.node("n1").put("k", "old").expect_status(204);
-    for id in ["n1", "n2", "n3"] {
-        // The earlier release ignores the header, so clients also send the parameter.
-        write(cluster.node(id), "PUT", "k?siblings=true", "none", "new").expect_status(400);
-        cluster.stop(id);
-        set_program(&mut cluster, id, None);
-        cluster.start(id);
-        let problem = write(cluster.node(id), "PUT", "k", "none", "new").expect_status(503).json();
-        assert!(
-            problem["detail"].as_str().unwrap().contains("quorate upgrade finish"),
-            "{problem}"
-        );
-        assert_eq!(problem["outcome"], "rejected");
-        assert_eq!(values(cluster.node(id), "k"), ["old"]);
-    }
-    let line = transfer::line("imported", &["a", "b"], 1);
-    let rejected = crate::import::try_import(&cluster, &[], &line);
-    assert!(rejected.stderr.contains("imported has siblings"), "{rejected:?}");
-    cluster.node("n1").get("imported").expect_status(404);
-
-    let finish = || run_in(cluster.folder(), &["upgrade", "finish"], &[]).code == Some(0);
-    eventually("the upgrade is finished", PATIENCE, finish);
-    wait_for_siblings(&cluster);
-    add(cluster.node("n2"), "k", &["new"]);
-    assert_eq!(values(cluster.node("n3"), "k"), ["new", "old"]);
 }

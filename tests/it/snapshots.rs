@@ -9,7 +9,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use quorate_tests::{Cluster, Node, request_with};
 use serde_json::{Value, json};
 
-use crate::{transactions::start, upgrade::StopOnDrop};
+use crate::{load::StopOnDrop, transactions::start};
 
 fn get(node: &Node, keys: &[&str]) -> Value {
     let items: Vec<_> = keys.iter().map(|key| json!({"op": "get", "key": key})).collect();

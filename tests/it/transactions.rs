@@ -12,20 +12,9 @@ use quorate_tests::{
 };
 use serde_json::{Value, json};
 
-/// Starts a cluster, and waits until its nodes have reached the newest level.
+/// Starts a cluster whose requests do not time out on a busy machine.
 pub(crate) fn start(builder: Builder) -> Cluster {
-    let cluster = builder.field("timeout_ms", 30_000).flag("--new-cluster").start();
-    wait_for_newest_level(&cluster);
-    cluster
-}
-
-pub(crate) fn wait_for_newest_level(cluster: &Cluster) {
-    for node in cluster.nodes() {
-        eventually("the level rises", PATIENCE, || {
-            let status = node.json("/admin/status");
-            status["level"] == status["newest_level"]
-        });
-    }
+    builder.field("timeout_ms", 30_000).flag("--new-cluster").start()
 }
 
 fn send(node: &Node, headers: &[&str], items: impl Into<Value>) -> Reply {

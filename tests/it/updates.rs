@@ -11,16 +11,8 @@ use serde_json::{Value, json};
 /// A timeout that a busy machine does not reach.
 const LONG: &str = "timeout_ms=30000";
 
-/// Starts a cluster, and waits until its nodes have reached the newest level.
 fn cluster(nodes: usize) -> Cluster {
-    let cluster = Cluster::of(nodes).flag("--new-cluster").start();
-    for node in cluster.nodes() {
-        eventually("the level rises", PATIENCE, || {
-            let status = node.json("/admin/status");
-            status["level"] == status["newest_level"]
-        });
-    }
-    cluster
+    Cluster::of(nodes).flag("--new-cluster").start()
 }
 
 fn preference(cluster: &Cluster, key: &str) -> Vec<String> {

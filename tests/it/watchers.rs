@@ -12,8 +12,8 @@ use std::{
 
 use quorate_client::{Client, ClientOptions, WatchEvent};
 use quorate_tests::{
-    Cluster, Node, PATIENCE, earlier_release, eventually, eventually_some, program, remove_folder,
-    run, run_in, signal,
+    Cluster, Node, PATIENCE, eventually, eventually_some, program, remove_folder, run, run_in,
+    signal,
 };
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ struct Watch {
 
 impl Watch {
     /// Starts the command at n1, with stdout going to `stdout` or else to a file. Retries until the
-    /// nodes have agreed on their level and accept the watch.
+    /// nodes have connected and accept the watch.
     fn start(cluster: &Cluster, args: &[&str], stdout: impl Fn() -> Option<Stdio>) -> Self {
         eventually_some("the watch starts", PATIENCE, || {
             let dir = tempfile::tempdir().unwrap();
@@ -250,21 +250,6 @@ fn the_command_uses_tls_and_tokens_also_at_discovered_nodes() {
     put(&cluster, "app/1");
     cluster.kill("n1");
     put(&cluster, "app/2");
-}
-
-#[test]
-fn the_command_watches_an_earlier_release_or_explains_that_it_is_too_old() {
-    let Some(earlier) = earlier_release() else { return };
-    let mut cluster = Cluster::of(1).lay_out();
-    crate::upgrade::set_program(&mut cluster, "n1", Some(&earlier));
-    cluster.start_all();
-    if crate::upgrade::newest_level(cluster.node("n1")) >= 4 {
-        let watch = Watch::start(&cluster, &["k/"], || None);
-        write(cluster.node("n1"), "PUT", "k/new");
-        return assert_eq!(watch.line_with("put"), "put\tk/new\n");
-    }
-    let failed = run(&["watch", "--node", &cluster.node("n1").addr().to_string()]);
-    assert!(failed.code == Some(1) && failed.stderr.contains("newer version"), "{failed:?}");
 }
 
 #[test]

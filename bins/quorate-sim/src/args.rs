@@ -1,7 +1,7 @@
 use std::{fmt, num::NonZeroU8, ops::Range};
 
 use clap::{Args, Parser, Subcommand};
-use quorate_simulator::{ElasticMix, Fault, Level, Profile, Scenario, Site};
+use quorate_simulator::{ElasticMix, Fault, Profile, Scenario, Site};
 
 /// Simulates clusters in virtual time, injects faults that depend on a seed, and checks Quorate's guarantees.
 ///
@@ -156,14 +156,11 @@ pub(crate) struct RunOptions {
     #[arg(long)]
     pub(crate) late_reads: bool,
     /// Use replica groups, and enough nodes for two. A profile with layout changes also adopts, splits and drops groups.
-    #[arg(long, conflicts_with = "level")]
+    #[arg(long)]
     pub(crate) groups: bool,
     /// Put the nodes on three hosts, which fail and are suspended as a whole.
     #[arg(long, requires = "groups")]
     pub(crate) hosts: bool,
-    /// The level of the release that created the data directories. The default is the newest, or 1 in the profile `upgrade`.
-    #[arg(long, value_parser = parse_level)]
-    pub(crate) level: Option<Level>,
 }
 
 /// Overrides for the scenario that a seed produces.
@@ -276,12 +273,6 @@ fn parse_profile(name: &str) -> Result<Profile, String> {
     Profile::named(name).ok_or_else(|| format!("the profiles are {}", names.join(", ")))
 }
 
-fn parse_level(text: &str) -> Result<Level, String> {
-    let levels = Level::OLDEST.number()..=Level::NEWEST.number();
-    let number = text.parse().ok().filter(|number| levels.contains(number));
-    number.map(Level::new).ok_or_else(|| format!("the levels are 1 to {}", Level::NEWEST))
-}
-
 fn parse_fault(name: &str) -> Result<Fault, String> {
     let named = Fault::ALL.iter().find(|fault| format!("{fault:?}") == name);
     named.copied().ok_or_else(|| format!("there is no fault {name}"))
@@ -306,12 +297,6 @@ mod tests {
     fn seeds_are_a_range_that_holds_something() {
         assert_eq!(parse_seeds("3..5"), Ok(3..5));
         assert!(["5..3", "3..3", "3", "a..b"].iter().all(|bad| parse_seeds(bad).is_err()));
-    }
-
-    #[test]
-    fn only_known_levels_are_accepted() {
-        assert_eq!(parse_level("1"), Ok(Level::OLDEST));
-        assert!(["0", "99", "new"].iter().all(|bad| parse_level(bad).is_err()));
     }
 
     #[test]

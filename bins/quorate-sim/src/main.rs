@@ -156,7 +156,6 @@ fn show(report: &RunReport) {
 impl RunOptions {
     fn settings(&self) -> quorate_simulator::Settings {
         let mut settings = self.profile.settings();
-        settings.level = self.level.unwrap_or(settings.level);
         settings.has_late_reads = self.late_reads;
         settings.has_groups = self.groups;
         settings.has_hosts = self.hosts;
@@ -181,9 +180,8 @@ impl RunOptions {
         let late_reads = if self.late_reads { " --late-reads" } else { "" };
         let groups = if self.groups { " --groups" } else { "" };
         let hosts = if self.hosts { " --hosts" } else { "" };
-        let level = self.level.map(|level| format!(" --level {level}")).unwrap_or_default();
         format!(
-            "quorate-sim {verb} {seed} --profile {}{level}{liveness}{late_reads}{groups}{hosts}",
+            "quorate-sim {verb} {seed} --profile {}{liveness}{late_reads}{groups}{hosts}",
             self.profile.name
         )
     }

@@ -44,15 +44,14 @@ def test_a_stored_failure_settles_an_unknown_outcome(status: int, make_client: M
             store.add("n")
 
 
-def test_nothing_is_retried_unless_the_cluster_honors_keys(make_client: MakeClient) -> None:
+def test_nothing_is_sent_unless_the_cluster_honors_keys(make_client: MakeClient) -> None:
     with Stand(HANG_UP) as first, Stand(EARLIER) as other:
-        first.script = [EARLIER]
+        first.script = [EARLIER, EARLIER]
         with make_client([first.addr, other.addr], safe_retries=True) as store:
-            with pytest.raises(IndeterminateError):
-                store.add("n")
-            with pytest.raises(RefusedError, match="upgrade finish"):
-                store.add("n", idempotency_key="a")
-        assert [head[:4] for head in first.heads + other.heads].count(b"POST") == 1
+            for key in (None, "a"):
+                with pytest.raises(RefusedError, match="does not support idempotency keys"):
+                    store.add("n", idempotency_key=key)
+        assert [head[:4] for head in first.heads + other.heads].count(b"POST") == 0
         assert keys(first, other) == []
 
 

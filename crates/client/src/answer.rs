@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::{
     Acks, ClientError, Written,
-    internal::{ErrorCode, REQUIRED_LEVEL_HEADER, from_json, older_nodes},
+    internal::{ErrorCode, from_json},
     pool::{ConnectionError, HttpAnswer, SendState},
 };
 
@@ -83,9 +83,6 @@ impl CallFailure {
         let acks = number("needed").zip(number("acked"));
         let acks = acks.map(|(needed, acked)| Acks { needed, acked });
         let mut detail = detail(answer, &problem);
-        if answer.headers.contains_key(REQUIRED_LEVEL_HEADER) {
-            older_nodes::mark_needs_upgrade(&mut detail);
-        }
         if problem["reason"] == "large_collection" {
             detail += crate::collections::LARGE_COLLECTION_MARK;
         }
@@ -206,7 +203,6 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::internal::needs_upgrade;
 
     const AFTER: Duration = Duration::from_secs(2);
 
@@ -246,21 +242,6 @@ mod tests {
         assert_eq!(code(r#"{"reason":"upgrade_rejected"}"#), Some(ErrorCode::UpgradeRejected));
         assert_eq!(code(r#"{"reason":"new"}"#), Some(ErrorCode::Unknown));
         assert_eq!(code("{}"), None);
-    }
-
-    #[test]
-    fn an_unfinished_upgrade_is_recognized_however_the_node_words_it() {
-        let mut answer = HttpAnswer {
-            status: StatusCode::SERVICE_UNAVAILABLE,
-            headers: HeaderMap::new(),
-            body: "no".into(),
-        };
-        assert!(!needs_upgrade(&CallFailure::of(&answer, CallKind::Read, AFTER).error));
-        answer.headers.insert(REQUIRED_LEVEL_HEADER, 3.into());
-        assert!(needs_upgrade(&CallFailure::of(&answer, CallKind::Read, AFTER).error));
-        assert!(needs_upgrade(
-            &failure_of(503, "then `quorate upgrade finish`", CallKind::Read).error
-        ));
     }
 
     #[test]

@@ -78,7 +78,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As for [`add`](Self::add). A cluster below level 7 rejects a minimum and a maximum.
+    /// As for [`add`](Self::add).
     pub async fn add_within(
         &self,
         key: &[u8],

@@ -21,7 +21,6 @@ use crate::{
     lock::LockQueues,
     members::Members,
     node::Endpoint,
-    plain::PlainOmission,
     pool::{HttpAnswer, HttpCall, Pool, SendState},
     target, transaction, update, wait,
 };
@@ -65,7 +64,6 @@ pub struct Client {
     options: ClientOptions,
     quorums: Quorums,
     pub(crate) lock_queues: LockQueues,
-    pub(crate) plain_omission: PlainOmission,
     pub(crate) idempotency: Idempotency,
 }
 
@@ -148,7 +146,6 @@ impl Client {
             options,
             quorums: Quorums::default(),
             lock_queues,
-            plain_omission: PlainOmission::default(),
             idempotency: Idempotency::default(),
         }
     }
@@ -555,7 +552,6 @@ impl Client {
             options,
             quorums: Quorums::default(),
             lock_queues: self.lock_queues.clone(),
-            plain_omission: self.plain_omission.clone(),
             idempotency: Idempotency::default(),
         }
     }
@@ -583,10 +579,6 @@ impl Client {
             return Ok(answer);
         }
         let timeout = timeout.unwrap_or(self.options.timeout);
-        if self.quorums.plain {
-            // Boxed to keep the futures of all other calls small.
-            return Box::pin(self.call_plain(call, kind, timeout)).await;
-        }
         self.call_with_retries(call, kind, timeout).await
     }
 

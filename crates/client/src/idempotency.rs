@@ -1,7 +1,7 @@
 //! Writes with an idempotency key, which can be retried on any node after an unknown outcome.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -13,15 +13,13 @@ use crate::{
     Client, ClientError,
     answer::CallKind,
     client::{BACKOFF, instant_after},
-    internal::{ClusterView, older_nodes, unique_id},
+    internal::{ClusterView, unique_id},
     pool::{HttpAnswer, HttpCall},
     target::TRANSACTION_PATH,
 };
 
 /// How long a write with a key of the caller is retried, if no other time is set.
 const DEFAULT_RETRY_TIME: Duration = Duration::from_secs(10);
-/// After this time, the client asks again whether the cluster has finished its upgrade.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_KEY_BYTES: usize = 255;
 
 /// Which writes of a client have an idempotency key.
@@ -31,18 +29,8 @@ pub(crate) struct Idempotency {
     retry_time: Option<Duration>,
     /// The caller's key, for every write.
     key: Option<Bytes>,
-    support: Arc<Mutex<Support>>,
-}
-
-/// What the client knows about its cluster.
-#[derive(Clone, Copy, Debug, Default)]
-enum Support {
-    #[default]
-    Unknown,
-    /// Some node may ignore the header.
-    Missing { checked: Instant },
-    /// All nodes honor it. A cluster never returns to an earlier level.
-    Honored { ttl: Duration },
+    /// How long the cluster remembers a write, once a node has reported that.
+    ttl: Arc<OnceLock<Duration>>,
 }
 
 impl Idempotency {
@@ -72,8 +60,8 @@ impl Client {
     /// The timeout of a call replaces `time`, and half of the cluster's `idempotency_ttl_s` limits both. The next node is tried if one
     /// has not responded within half of [`ClientOptions::timeout`](crate::ClientOptions::timeout).
     ///
-    /// This applies to transactions, and to writes of one key that are atomic or have the default options. Batches, locks, other
-    /// writes, and all writes to a cluster that has not finished its upgrade to 0.1.6 are sent without a key.
+    /// This applies to transactions, and to writes of one key that are atomic or have the default options. Batches, locks and other
+    /// writes are sent without a key.
     #[must_use]
     pub fn with_safe_retries(mut self, time: Duration) -> Self {
         self.idempotency.retry_time = Some(time);
@@ -95,7 +83,7 @@ impl Client {
     /// ```
     ///
     /// A different write with the same key fails with [`ClientError::BadRequest`] and status 422. That error also reports a write that
-    /// cannot have a key, such as a batch or [`transact`](Self::transact), and a cluster that has not finished its upgrade.
+    /// cannot have a key, such as a batch or [`transact`](Self::transact).
     #[must_use]
     pub fn with_idempotency_key(&self, key: impl AsRef<[u8]>) -> Self {
         let mut client = self.share().with_quorums(self.quorums());
@@ -116,34 +104,17 @@ impl Client {
             None => return Ok(None),
         };
         let deadline = instant_after(timeout);
-        match self.idempotency_ttl(deadline).await? {
-            Some(ttl) => {
-                // A retry must arrive while the cluster still remembers the first attempt.
-                let time_left = deadline.saturating_duration_since(Instant::now()).min(ttl / 2);
-                let call = HttpCall { idempotency_key: Some(key), ..call.clone() };
-                self.call_with_retries(&call, CallKind::Write, time_left).await.map(Some)
-            }
-            None if self.idempotency.has_own_key() => {
-                let mut detail = "idempotency keys need a finished upgrade: upgrade all nodes, \
-                                  then run `quorate upgrade finish`"
-                    .to_owned();
-                older_nodes::mark_needs_upgrade(&mut detail);
-                Err(ClientError::BadRequest { status: 501, detail })
-            }
-            None => Ok(None),
-        }
+        let ttl = self.idempotency_ttl(deadline).await?;
+        // A retry must arrive while the cluster still remembers the first attempt.
+        let time_left = deadline.saturating_duration_since(Instant::now()).min(ttl / 2);
+        let call = HttpCall { idempotency_key: Some(key), ..call.clone() };
+        self.call_with_retries(&call, CallKind::Write, time_left).await.map(Some)
     }
 
-    /// How long the cluster remembers a write; `None` if some node may ignore the key.
-    async fn idempotency_ttl(&self, deadline: Instant) -> Result<Option<Duration>, ClientError> {
-        let support = || self.idempotency.support.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = *support();
-        match known {
-            Support::Honored { ttl } => return Ok(Some(ttl)),
-            Support::Missing { checked } if checked.elapsed() < RECHECK_INTERVAL => {
-                return Ok(None);
-            }
-            Support::Unknown | Support::Missing { .. } => {}
+    /// How long the cluster remembers a write. It is an error if the cluster does not say, because it would then ignore the key.
+    async fn idempotency_ttl(&self, deadline: Instant) -> Result<Duration, ClientError> {
+        if let Some(ttl) = self.idempotency.ttl.get() {
+            return Ok(*ttl);
         }
         let call = self.client_call(Method::GET, "/cluster".to_owned(), Bytes::new());
         let mut backoff = BACKOFF;
@@ -152,7 +123,6 @@ impl Client {
             let time = deadline.saturating_duration_since(Instant::now()).min(self.timeout());
             let error = match self.call_with_retries(&call, CallKind::Read, time).await {
                 Ok(answer) => break serde_json::from_slice(&answer.body).ok(),
-                Err(ClientError::BadRequest { status: 404, .. }) => break None,
                 Err(error @ (ClientError::Unavailable { .. } | ClientError::TimedOut { .. })) => {
                     error
                 }
@@ -164,12 +134,11 @@ impl Client {
             }
             sleep(pause).await;
         };
-        let ttl = view.and_then(|it| it.idempotency_ttl_ms).map(Duration::from_millis);
-        *support() = match ttl {
-            Some(ttl) => Support::Honored { ttl },
-            None => Support::Missing { checked: Instant::now() },
+        let Some(ttl_ms) = view.and_then(|it| it.idempotency_ttl_ms) else {
+            let detail = "the cluster does not support idempotency keys; upgrade it".to_owned();
+            return Err(ClientError::BadRequest { status: 501, detail });
         };
-        Ok(ttl)
+        Ok(*self.idempotency.ttl.get_or_init(|| Duration::from_millis(ttl_ms)))
     }
 }
 

@@ -5,7 +5,6 @@
 
 mod cluster;
 mod layout;
-pub(crate) mod older_nodes;
 mod repair;
 mod status;
 mod top;
@@ -16,7 +15,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-pub use self::{cluster::*, layout::*, older_nodes::needs_upgrade, repair::*, status::*, top::*};
+pub use self::{cluster::*, layout::*, repair::*, status::*, top::*};
 use crate::{Client, ClientError, ClientOptions, Quorums, Replicas, members::Members};
 pub use crate::{
     batch::{ItemOperation, ItemParts},
@@ -24,9 +23,6 @@ pub use crate::{
     lock::LockQueues,
     transaction::{TransactionSource, transact},
 };
-
-/// The header of a rejection that lasts until an upgrade is finished. Its value is the feature level that the request needs.
-pub const REQUIRED_LEVEL_HEADER: &str = "quorate-required-level";
 
 /// The header for the client token of a request that also needs an operator's.
 pub const CLIENT_TOKEN_HEADER: &str = "quorate-client-token";
@@ -94,10 +90,7 @@ pub async fn finish_upgrade(
     let (path, timeout) =
         ("/admin/upgrade/finish", client.timeout().max(crate::client::UPGRADE_TIMEOUT));
     let response = client.ask(addr, hyper::Method::POST, path, bytes::Bytes::new(), timeout).await;
-    response.map(drop).map_err(|failure| {
-        let code = failure.code.or_else(|| older_nodes::upgrade_code(&failure.error));
-        (failure.error, code)
-    })
+    response.map(drop).map_err(|failure| (failure.error, failure.code))
 }
 
 /// The second that a follower reports while it has no base. Any real one is later, and takes precedence.

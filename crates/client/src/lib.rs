@@ -44,7 +44,6 @@ mod lock;
 mod members;
 mod node;
 mod options;
-mod plain;
 mod pool;
 mod resolver;
 mod siblings;

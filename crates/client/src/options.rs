@@ -138,7 +138,7 @@ pub struct Quorums {
     /// always atomic.
     pub local: bool,
     /// Whether requests are plain (`consistency=plain`): they take one round trip, do not wait for locks, and are not ordered with
-    /// atomic requests. It also works with nodes of earlier releases, whose requests are plain by default.
+    /// atomic requests.
     ///
     /// It does not apply to calls that have a consistency level or are [`local`](Self::local), nor to conditional writes, updates,
     /// batches that contain them, transactions and locks.

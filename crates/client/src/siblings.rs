@@ -157,8 +157,7 @@ impl Client {
         let content = content.unwrap_or_else(|| Content::new(Bytes::new()));
         let call = self.write_call(method, key, content, options, self.quorums())?;
         let context = HeaderValue::try_from(context.to_string()).expect("a context is base64url");
-        // A node of an earlier release would ignore the header and replace all values. It rejects
-        // the parameter.
+        // With the parameter, the write fails if a proxy drops the header, instead of replacing all values.
         Ok(HttpCall { target: with_siblings(call.target), context: Some(context), ..call })
     }
 }

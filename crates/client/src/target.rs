@@ -70,14 +70,6 @@ pub(crate) fn with_parameter(mut target: String, name: &str, value: impl Display
     target
 }
 
-/// Removes `consistency=plain` from `target`. Returns `None` if it has no such parameter.
-pub(crate) fn without_plain(target: &str) -> Option<String> {
-    let (path, query) = target.split_once('?')?;
-    let (plain, others): (Vec<_>, Vec<_>) = query.split('&').partition(|it| *it == PLAIN);
-    let mark = if others.is_empty() { "" } else { "?" };
-    plain.first().map(|_| format!("{path}{mark}{}", others.join("&")))
-}
-
 fn of_key(
     key: &[u8],
     Quorums { consistency, r, w, local, plain }: Quorums,

@@ -104,6 +104,7 @@ fn store(disk: &mut Disk, op: StoreOp) -> StoreResult {
             StoreResult::Written(PutOutcome::Stored)
         }
         StoreOp::LastSequence => StoreResult::Counted(disk.len() as u64),
+        StoreOp::ReviewPromises { .. } => StoreResult::PromiseTable(Box::default()),
         other => unreachable!("this example needs no {other:?}"),
     }
 }

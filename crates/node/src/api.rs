@@ -32,18 +32,17 @@ pub(crate) mod promises;
 pub(crate) mod store;
 
 pub use quorate_protocol::{
-    BoundedAdd, ChangingOwners, Command, Consistency, Envelope, Expiry, Feature, ItemAction,
-    ItemError, ItemResult, LargeCollection, ListCommand, MAX_TRANSACTION_BYTES,
-    MAX_TRANSACTION_ITEMS, MAX_TRANSACTION_READ_BYTES, PollCommand, ReadCommand, ReadReply,
-    RedisCall, RedisReply, RedisTransaction, Rejection, Replicas, Reply, RequestFailure,
-    RequestOptions, Scope, Siblings, StuckLock, TransactionCommand, TransactionCounters,
-    TransactionItem, Update, UpdateCommand, UpdateError, UpdateReply, WatchCommand, WriteCommand,
-    WriteReply,
+    BoundedAdd, ChangingOwners, Command, Consistency, Envelope, Expiry, ItemAction, ItemError,
+    ItemResult, LargeCollection, ListCommand, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS,
+    MAX_TRANSACTION_READ_BYTES, PollCommand, ReadCommand, ReadReply, RedisCall, RedisReply,
+    RedisTransaction, Rejection, Replicas, Reply, RequestFailure, RequestOptions, Scope, Siblings,
+    StuckLock, TransactionCommand, TransactionCounters, TransactionItem, Update, UpdateCommand,
+    UpdateError, UpdateReply, WatchCommand, WriteCommand, WriteReply,
 };
 pub(crate) use quorate_protocol::{
     cluster_id, command, delegation, facts, history, idempotency, level, lists, operation, outcome,
-    peer, pubsub, read_batch, redis_call, reply, roots, siblings, staging, step, trace,
-    transaction, tree_keys, usage, watch, watch_position,
+    peer, pubsub, read_batch, redis_call, reply, roots, siblings, staging, step, trace, tree_keys,
+    usage, watch, watch_position,
 };
 
 pub(crate) use self::limits::TimesFull;

@@ -57,7 +57,7 @@ pub(crate) use self::{
     zones::{local_owners, zone_in},
 };
 use crate::{
-    Capacity, ChangingOwners, Counters, Level, Limits, NodeOptions, Now, Output, PeerRequest,
+    Capacity, ChangingOwners, Counters, Limits, NodeOptions, Now, Output, PeerRequest,
     PeerResponse, PutOutcome, Reply, RequestSettings, StoreOp,
     api::TimesFull,
     context::{
@@ -92,14 +92,6 @@ pub(crate) struct Environment {
     pub(crate) clock: NodeClock,
     pub(crate) counters: Counters,
     pub(crate) routing: Routing,
-    /// Whether the cluster's level allows conditional writes.
-    pub(crate) has_promises: bool,
-    /// The level that the cluster has reached.
-    pub(crate) level: Level,
-    /// Whether the driver supports [`Level::STORED_RESULTS`].
-    pub(crate) supports_stored_results: bool,
-    /// Whether this node coordinates by the rules of that level.
-    pub(crate) stores_results: bool,
     pub(crate) recent_rounds: RecentRounds,
     pub(crate) memory: Ledger,
     pub(crate) pages: Pages,
@@ -123,13 +115,6 @@ pub(crate) struct Context<'a> {
     pub(crate) is_voting: bool,
     /// The client load, to which background work yields.
     pub(crate) load: Load,
-    /// Whether the cluster's level allows conditional writes, and so promises.
-    pub(crate) has_promises: bool,
-    pub(crate) level: Level,
-    /// Whether this node coordinates by the rules of [`Level::STORED_RESULTS`].
-    pub(crate) stores_results: bool,
-    /// See [`Environment::has_pending_writes`].
-    pub(crate) has_pending_writes: bool,
     pub(crate) recent_rounds: &'a mut RecentRounds,
     pub(crate) memory: &'a mut Ledger,
     pub(crate) pages: &'a mut Pages,
@@ -141,11 +126,6 @@ pub(crate) struct Context<'a> {
 }
 
 impl Environment {
-    /// Whether this node coordinates by the rules of [`Level::PENDING_WRITES`].
-    pub(crate) fn has_pending_writes(&self) -> bool {
-        self.stores_results && self.level >= Level::PENDING_WRITES
-    }
-
     pub(crate) fn context(&mut self, is_voting: bool, load: Load, now: Now) -> Context<'_> {
         Context {
             now,
@@ -160,10 +140,6 @@ impl Environment {
             health: &self.health,
             is_voting,
             load,
-            has_promises: self.has_promises,
-            level: self.level,
-            stores_results: self.stores_results,
-            has_pending_writes: self.has_pending_writes(),
             recent_rounds: &mut self.recent_rounds,
             memory: &mut self.memory,
             pages: &mut self.pages,
@@ -287,14 +263,9 @@ impl Context<'_> {
             .filter(|it| !self.is_suspended(*it))
     }
 
-    /// Whether the store may be asked to use the formats of level 5.
-    pub(crate) fn has_level_5_store(&self) -> bool {
-        self.stores_results && self.level >= Level::SUSPENSION
-    }
-
     /// The values that have expired by this time need no contents; 0 if none may be stripped.
     pub(crate) fn strippable_ms(&self) -> u64 {
-        if self.has_level_5_store() { self.clock.expired_everywhere_ms(self.now) } else { 0 }
+        self.clock.expired_everywhere_ms(self.now)
     }
 
     /// The number of voting owners that is sure to include one with any given acknowledged write or promise.
@@ -302,7 +273,7 @@ impl Context<'_> {
     /// Conditional writes use a majority of the owners, whatever the cluster's W is.
     pub(crate) fn enough_owners(&self) -> usize {
         let (owners, w) = (self.ring.owners(), self.options.write_quorum);
-        let w = if self.has_promises { w.min(Quorum::majority(owners)) } else { w };
+        let w = w.min(Quorum::majority(owners));
         (owners + 1).saturating_sub(w)
     }
 
@@ -324,11 +295,6 @@ impl Context<'_> {
     /// Asks the driver to run a job.
     pub(crate) fn evaluate(&mut self, job: EvaluationJob) {
         self.routing.output(Output::Evaluate(Box::new(job)));
-    }
-
-    /// Whether this node may forward operations to the preferred coordinators of their keys.
-    pub(crate) fn can_forward(&self) -> bool {
-        self.level >= Level::FORWARDING && self.routing.can_forward
     }
 
     /// This node's fence; see [`Standing::notes`](crate::Standing::notes).

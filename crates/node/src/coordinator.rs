@@ -57,7 +57,7 @@ use crate::{
     rounds::{
         delivery::Deliveries,
         forwarder::{
-            Forwarder, may_join_round, {self},
+            Forwarder, {self},
         },
         proposer::{
             Proposer, {self},
@@ -119,18 +119,15 @@ impl Coordinator {
             cx.counters.writes += 1;
             return self.forwarder.submit_redis_update(new, commit_time, &mut self.proposer, cx);
         }
-        let (key, may_join) = (&new.header.key, may_join_round(&new, cx));
+        let key = &new.header.key;
+        let is_atomic = new.header.mode.is_atomic();
         if !new.operation.is_blind_write()
-            || (may_join && !exceeds_majority(new.header.quorum) && self.is_contended(key, cx))
+            || (is_atomic && !exceeds_majority(new.header.quorum) && self.is_contended(key, cx))
         {
             cx.counters.writes += 1;
             return self.forwarder.submit(new, Earlier::Nothing, &mut self.proposer, cx);
         }
-        let entry = match may_join {
-            true if cx.stores_results => Entry::Announced,
-            true if !cx.owns(cx.id, key) => Entry::MaybeContended,
-            _ => Entry::New,
-        };
+        let entry = if is_atomic { Entry::Announced } else { Entry::New };
         self.start_write(new, entry, cx);
     }
 
@@ -200,8 +197,7 @@ impl Coordinator {
             } else if let Some(holder) = cx.memory.poll_granted(&[Share::Readers, Share::Rounds]) {
                 self.memory_granted(holder, cx);
             } else if let Some(key) = self.proposer.poll_ready() {
-                let (preference, tickets) = self.forwarder.for_new_round();
-                self.proposer.start_round(key, preference, tickets, cx);
+                self.proposer.start_round(key, self.forwarder.preference(), cx);
             } else {
                 return;
             }
@@ -237,11 +233,8 @@ impl Coordinator {
     fn forwarder_event(&mut self, event: forwarder::Event, cx: &mut Context<'_>) {
         match event {
             forwarder::Event::Declined(write) => {
-                let entry = match write.header.mode.is_atomic() {
-                    true if cx.stores_results => Entry::LeftRounds,
-                    true => Entry::Declined,
-                    false => Entry::Repeated,
-                };
+                let is_atomic = write.header.mode.is_atomic();
+                let entry = if is_atomic { Entry::LeftRounds } else { Entry::Repeated };
                 self.start_write(*write, entry, cx);
             }
             forwarder::Event::StepEnded { id, outcome } => self.step_ended(id, *outcome, cx),
@@ -376,11 +369,6 @@ impl Coordinator {
     /// Notes a write outside this node's rounds.
     pub(crate) fn note_write(&mut self, key: &Key, version: Version) {
         self.proposer.note_write(key, version);
-    }
-
-    /// Notes that another node runs a round for this key.
-    pub(crate) fn note_contention(&mut self, key: &Key, cx: &Context<'_>) {
-        self.forwarder.note_contention(key, cx);
     }
 
     /// Declines the operations that peers forward from now on.

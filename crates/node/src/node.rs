@@ -44,8 +44,8 @@ pub use self::{
     status::PeerStatus,
 };
 use crate::{
-    Counters, Input, Level, NodeConfig, Now, Output, PeerMessage, PeerResponse, PutOutcome,
-    Refusal, StoreOp, StoreResult, WireFormat,
+    Counters, Input, NodeConfig, Now, Output, PeerMessage, PeerResponse, PutOutcome, Refusal,
+    StoreOp, StoreResult, WireFormat,
     admission::{
         Admission,
         memory::{LargeRequests, change_buffer},
@@ -204,13 +204,11 @@ impl Node {
         let is_in_ring = config.ring.nodes().iter().any(|node| node.id == id);
         assert!(is_in_ring || config.layout.is_some(), "the ring has no node {id}");
 
-        let (levels, identity) = (config.levels, config.identity);
+        let identity = config.identity;
         let (layout, addr, restore) =
             (config.layout.take(), config.addr.take(), config.restore.take());
         let mut node = Self::with_parts(config, now);
-        if let Some(levels) = levels {
-            node.start_levels(levels);
-        }
+        node.incarnations.expect_promises();
         if let Some(layout) = layout {
             node.start_layout(layout, addr, restore, now);
         }
@@ -221,8 +219,8 @@ impl Node {
         node
     }
 
-    /// A node at level 1 with a fixed ring.
-    pub(crate) fn with_parts(config: NodeConfig, now: Now) -> Self {
+    /// A node with a fixed ring.
+    fn with_parts(config: NodeConfig, now: Now) -> Self {
         let NodeConfig { writer, ring, options, requests, limits, ceiling, notes, hints, .. } =
             config;
         let (id, limits) = (writer.node, limits.clamped());
@@ -259,7 +257,7 @@ impl Node {
             anti_entropy: AntiEntropy::new(id, &ring, &options, limits.exchanges, start),
             purge: Purge::new(&options, start),
             repair: Repair::default(),
-            level: ClusterLevel::default(),
+            level: ClusterLevel::new(config.levels),
             promises: Upkeep::default(),
             promises_ahead: PromisesAhead::default(),
             delta_bases: DeltaBases::default(),
@@ -291,10 +289,6 @@ impl Node {
                 ),
                 counters: Counters::default(),
                 routing: Routing::new(id, &options),
-                has_promises: false,
-                level: Level::OLDEST,
-                supports_stored_results: config.supports_stored_results,
-                stores_results: false,
                 recent_rounds: RecentRounds::new(requests.timeout, start),
                 ring,
                 hedge: HedgePolicy::new(limits.hedge_burst),

@@ -14,8 +14,8 @@ use quorate_record::{Key, NodeId, Record, Timestamp, Version, Writer};
 use quorate_ring::{Ring, RingNode};
 
 use crate::{
-    Capacity, Counters, Envelope, Level, Limits, NodeOptions, Now, Output, PeerMessage,
-    PeerRequest, PeerResponse, Reply, RequestSettings, StoreOp,
+    Capacity, Counters, Envelope, Limits, NodeOptions, Now, Output, PeerMessage, PeerRequest,
+    PeerResponse, Reply, RequestSettings, StoreOp,
     api::TimesFull,
     context::{
         Context, CurrentEpoch, Environment, Load,
@@ -91,7 +91,7 @@ impl Surroundings {
         ids[1..].iter().for_each(|peer| peers.connected(*peer, now.instant));
         while peers.poll_action().is_some() {}
         let routing = Routing::new(ids[0], &options);
-        let (counters, has_promises) = (Counters::default(), false);
+        let counters = Counters::default();
         let environment = Environment {
             health: crate::context::health::Health::new(id("n1")),
             id: ids[0],
@@ -109,10 +109,6 @@ impl Surroundings {
             clock,
             counters,
             routing,
-            has_promises,
-            level: Level::OLDEST,
-            supports_stored_results: false,
-            stores_results: false,
             recent_rounds: RecentRounds::new(800 * MS, now.instant),
         };
         let load =
@@ -154,36 +150,8 @@ impl Surroundings {
         self.environment.clock.reserved(ceiling, is_persisted);
     }
 
-    /// Enables tagged requests and conditional writes.
-    pub(crate) fn enable_conditions(&mut self) {
-        self.environment.routing.enable_levels();
-        self.environment.has_promises = true;
-    }
-
-    /// Enables conditional writes, and the level at which operations are forwarded.
-    pub(crate) fn enable_forwarding(&mut self) {
-        self.enable_conditions();
-        self.environment.level = Level::FORWARDING;
-    }
-
-    /// Enables the level at which records list the results of operations.
-    pub(crate) fn enable_stored_results(&mut self) {
-        self.enable_conditions();
-        (self.environment.level, self.environment.stores_results) = (Level::STORED_RESULTS, true);
-    }
-
-    pub(crate) fn enable_paused_topics(&mut self) {
-        self.enable_conditions();
-        self.environment.level = Level::PAUSED_TOPICS;
-    }
-
     pub(crate) fn enable_scripts(&mut self) {
         self.environment.requests.runs_scripts = true;
-    }
-
-    pub(crate) fn enable_pending_writes(&mut self) {
-        self.enable_stored_results();
-        self.environment.level = Level::PENDING_WRITES;
     }
 
     /// A peer reports the same wall clock as this node has.
@@ -242,7 +210,8 @@ impl Surroundings {
     pub(crate) fn stores(&mut self) -> Vec<(StoreOp, StoreWaiter)> {
         let mut stores = Vec::new();
         for action in self.actions() {
-            if let Output::Store { id, op: request } = action {
+            // An operation without a result has the id 0.
+            if let Output::Store { id: id @ 1.., op: request } = action {
                 let waiter = self.environment.routing.end_store(id).expect("it is asked once");
                 stores.push((request, waiter));
             }

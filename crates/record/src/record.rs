@@ -8,7 +8,7 @@ use crate::{Timestamp, Version, results::is_tombstone_with_results, siblings::is
 /// The hard limit on the size of a value, in bytes. A node's configured limit cannot exceed it.
 pub const MAX_VALUE_BYTES: usize = 8 * 1024 * 1024;
 
-/// The maximum size of the value of a journal, a root or a page, from level 9 on. Other values stay within [`MAX_VALUE_BYTES`].
+/// The maximum size of the value of a journal, a root or a page. Other values stay within [`MAX_VALUE_BYTES`].
 pub const MAX_LARGE_VALUE_BYTES: usize = (64 << 20) + (4 << 10);
 
 /// The content hash of a tombstone that never expires.

@@ -48,6 +48,12 @@ impl NodeAddresses {
         load(data_dir).remove(&node).map(|announcement| announcement.addresses)
     }
 
+    /// The addresses of all nodes that a data directory has saved.
+    #[must_use]
+    pub fn all_saved(data_dir: &Path) -> Vec<(NodeId, Self)> {
+        load(data_dir).into_iter().map(|(node, it)| (node, it.addresses)).collect()
+    }
+
     /// The address that peers connect to.
     #[must_use]
     pub fn for_peers(&self) -> &Address {

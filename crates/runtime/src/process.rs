@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_node::{Command, Level, Reply, RequestOptions, internal::Sender};
+use quorate_node::{Command, Reply, RequestOptions, internal::Sender};
 use quorate_record::{Key, NodeId};
 use tokio::sync::Notify;
 
@@ -50,8 +50,6 @@ struct Contents {
 #[derive(Clone, Copy)]
 pub(crate) struct Origin {
     pub(crate) index: usize,
-    /// The level for which its listeners have built their commands.
-    pub(crate) level: Level,
 }
 
 /// Everything that a node sends to a neighbor in one turn of its event loop.
@@ -145,10 +143,10 @@ impl ProcessMember {
     }
 
     /// Returns the parcel if the neighbor does not run.
-    pub(crate) fn send(&self, to: usize, level: Level, parcel: Parcel) -> Result<(), Parcel> {
+    pub(crate) fn send(&self, to: usize, parcel: Parcel) -> Result<(), Parcel> {
         let mut contents = self.lock(to);
         let Some(parcels) = &mut contents.parcels else { return Err(parcel) };
-        parcels.push((Origin { index: self.index, level }, parcel));
+        parcels.push((Origin { index: self.index }, parcel));
         let is_first = parcels.len() == 1;
         drop(contents);
         if is_first {
@@ -212,7 +210,7 @@ mod tests {
         let work = Work::Read(Key::new("cat").unwrap(), RequestOptions::default());
         let reply_to = ReplyTo::Channel(oneshot::channel().0);
         let requests = vec![Request { sender: Sender::ANONYMOUS, work, reply_to }];
-        from.send(to, Level::NEWEST, Parcel { requests, ..Parcel::default() }).is_ok()
+        from.send(to, Parcel { requests, ..Parcel::default() }).is_ok()
     }
 
     #[test]

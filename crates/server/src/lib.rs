@@ -3,6 +3,7 @@
 pub mod config;
 mod discovery;
 mod embed;
+mod old_members;
 mod open_files;
 mod own_addresses;
 mod run;

@@ -17,17 +17,18 @@ use quorate_config::{
 use quorate_http::{ConnectionSources, HttpLimits, HttpSettings, serve_node};
 use quorate_layout::Layout;
 use quorate_listener::{Bound, ClientContext, ListenError};
-use quorate_local::{LocalOptions, StartConfig};
+use quorate_local::{LocalOptions, StartConfig, awaits_migration};
 use quorate_node::{NodeOptions, RequestSettings};
 use quorate_quorum::{Quorum, Repair};
 use quorate_record::NodeId;
 use quorate_runtime::{Handle, Runtime, RuntimeConfig, now, this_process};
-use quorate_storage::SyncPolicy as LogSync;
+use quorate_storage::{RealFs, SyncPolicy as LogSync};
 use quorate_transport::{Acceptor, Address, StreamOptions, Tls, Trust};
 use tokio::sync::mpsc;
 
 use crate::{
-    ServeConfig, discovery::Discovery, embed::Running, open_files::FileBudget, own_addresses,
+    ServeConfig, discovery::Discovery, embed::Running, old_members, open_files::FileBudget,
+    own_addresses,
 };
 
 /// Why a node failed to start or to shut down cleanly.
@@ -56,6 +57,13 @@ pub enum ServeError {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
+    /// The data directory is one of release 0.1, and these members still run that release. Nothing has been changed.
+    #[error(
+        "Quorate 0.1 still runs on {}. This upgrade is not a rolling one: stop all nodes, and then start them with the new binary \
+         (docs/upgrade.md). The data directory is unchanged, so you can also start the old binary again",
+        .0.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
+    )]
+    OldMembers(Vec<NodeId>),
     /// The node cannot bind a listening address.
     #[error(
         "cannot listen on {addr}; if another process uses it, stop that or choose another port"
@@ -205,6 +213,14 @@ async fn serve(
     node.fingerprint = options.join.as_ref().map(|join| join.fingerprint);
 
     let trust = trust(&config, &access, tls.clone());
+    if let Some(meta) =
+        awaits_migration(&RealFs, &data_dir).map_err(|error| failed(error.into()))?
+    {
+        let old = old_members::find(meta, &data_dir, &config, &trust, &*resolver).await;
+        if !old.is_empty() {
+            return Err(ServeError::OldMembers(old));
+        }
+    }
     let mut runtime = RuntimeConfig::new(&data_dir, node);
     runtime.addresses = config.nodes.iter().map(|node| (node.id, node.into())).collect();
     (runtime.trust, runtime.resolver) = (trust.clone(), resolver);

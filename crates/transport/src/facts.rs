@@ -320,7 +320,7 @@ mod tests {
             NodeId::new("n1").unwrap(),
             Process::new(Instance::new(8), "127.0.0.1:1".parse().ok()),
         )]);
-        facts.levels = Some(Levels::new(Level::OLDEST, Level::new(3)));
+        facts.levels = Some(Levels::new(Level::new(1), Level::new(3)));
         facts.known = Some(6);
         let hex: String = encoded(&facts).iter().map(|byte| format!("{byte:02x}")).collect();
         let number = "01080000000700000000000000";

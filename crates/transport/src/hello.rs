@@ -103,7 +103,7 @@ pub enum HandshakeError {
     },
     /// The two nodes have no protocol version in common.
     #[error(
-        "node {is} speaks protocols {} to {}, node {of} speaks {} to {}; upgrade the older one",
+        "node {is} speaks protocols {} to {}, node {of} speaks {} to {}; upgrade the older one, as docs/upgrade.md describes",
         theirs.start(), theirs.end(), ours.start(), ours.end()
     )]
     NoCommonProtocol {
@@ -335,11 +335,11 @@ mod tests {
 
     #[test]
     fn nodes_that_agree_learn_of_each_other() {
-        let agreed = Accepted { node: id("n1"), incarnation: 0x5f0c_21aa, protocol: Protocol::V4 };
+        let agreed = Accepted { node: id("n1"), incarnation: 0x5f0c_21aa, protocol: Protocol::V5 };
         assert_eq!(check(&identity("n1").hello(id("n2"))), Ok(agreed));
         let answer = Hello::answer(agreed, &identity("n2"));
         let agreed = answer.check(&identity("n1"), |node| node == id("n2")).unwrap();
-        assert_eq!((agreed.node, agreed.protocol), (id("n2"), Protocol::V4));
+        assert_eq!((agreed.node, agreed.protocol), (id("n2"), Protocol::V5));
     }
 
     #[test]
@@ -353,8 +353,8 @@ mod tests {
                 "n1 has cluster fingerprint 0000000000000008, node n2 has 0000000000000007",
             ),
             (
-                Hello { protocols: 5..=6, ..hello.clone() },
-                "n1 speaks protocols 5 to 6, node n2 speaks 4 to 4",
+                Hello { protocols: 6..=7, ..hello.clone() },
+                "n1 speaks protocols 6 to 7, node n2 speaks 5 to 5",
             ),
             (Hello { protocols: 1..=1, ..hello }, "n1 speaks protocols 1 to 1"),
         ] {
@@ -366,13 +366,13 @@ mod tests {
     #[test]
     fn the_newest_common_protocol_is_chosen() {
         let next = Protocol::NEWEST.number() + 1;
-        // The ranges of released versions, of a future version, and of a peer that supports every
+        // The ranges of this version, of a future version, and of a peer that supports every
         // version.
-        for theirs in [2..=4, 4..=next, 0..=9] {
+        for theirs in [5..=5, 5..=next, 0..=9] {
             let hello = Hello { protocols: theirs, ..identity("n1").hello(id("n2")) };
-            assert_eq!(check(&hello).unwrap().protocol, Protocol::V4);
+            assert_eq!(check(&hello).unwrap().protocol, Protocol::V5);
         }
-        for theirs in [2..=3, next..=next] {
+        for theirs in [2..=4, next..=next] {
             let hello = Hello { protocols: theirs, ..identity("n1").hello(id("n2")) };
             assert!(matches!(check(&hello), Err(HandshakeError::NoCommonProtocol { .. })));
         }

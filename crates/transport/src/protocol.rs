@@ -5,21 +5,21 @@
 /// which allows rolling upgrades.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
-    /// The first released version.
-    V4,
+    /// The version of release 0.2. All releases of 0.1 speak version 4.
+    V5,
 }
 
 impl Protocol {
     /// The oldest version that this build supports.
-    pub const OLDEST: Self = Self::V4;
+    pub const OLDEST: Self = Self::V5;
     /// The newest version that this build supports.
-    pub const NEWEST: Self = Self::V4;
+    pub const NEWEST: Self = Self::V5;
 
     /// The version number that is sent in the handshake.
     #[must_use]
     pub const fn number(self) -> u16 {
         match self {
-            Self::V4 => 4,
+            Self::V5 => 5,
         }
     }
 
@@ -27,7 +27,7 @@ impl Protocol {
     #[must_use]
     pub const fn from_number(number: u16) -> Option<Self> {
         match number {
-            4 => Some(Self::V4),
+            5 => Some(Self::V5),
             _ => None,
         }
     }

@@ -42,16 +42,12 @@ use crate::{
 const REQUEST: u8 = 0x7d;
 const RESPONSE: u8 = 0xfd;
 
-/// A trailing byte that marks a Paxos prepare (promise) request as
-/// [`PeerRequest::PromiseToSettle`]. Older receivers skip it and see an ordinary promise request.
-const TO_SETTLE: u8 = 1;
-
 /// The tag with which an unknown request or response is encoded. No release may assign it.
 const UNKNOWN: u16 = 0xfffe;
 
 mod request {
     pub(super) const RAISE_LEVEL: u16 = 1;
-    pub(super) const PROMISE: u16 = 2;
+    pub(super) const PROMISE_TO_SETTLE: u16 = 2;
     pub(super) const WRITE_BACK: u16 = 3;
     pub(super) const LIST_PROMISES: u16 = 4;
     pub(super) const LAYOUT: u16 = 5;
@@ -63,7 +59,6 @@ mod request {
     pub(super) const READ_LOG: u16 = 10;
     pub(super) const ISSUE: u16 = 11;
     pub(super) const FORWARD: u16 = 13;
-    pub(super) const VERSION_OR_CONTENDED: u16 = 14;
     pub(super) const PREPARE: u16 = 15;
     pub(super) const PUT_AND_PROMISE: u16 = 16;
     pub(super) const RELEASE: u16 = 17;
@@ -145,18 +140,10 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             out.extend(request::RAISE_LEVEL.to_le_bytes());
             out.extend(level.number().to_le_bytes());
         }
-        PeerRequest::Promise { key, version, condition } => {
-            out.extend(request::PROMISE.to_le_bytes());
-            put_key(key, out);
-            put_version(version, out);
-            put_condition(condition.as_ref(), out);
-        }
         PeerRequest::PromiseToSettle { key, version } => {
-            out.extend(request::PROMISE.to_le_bytes());
+            out.extend(request::PROMISE_TO_SETTLE.to_le_bytes());
             put_key(key, out);
             put_version(version, out);
-            put_condition(None, out);
-            out.push(TO_SETTLE);
         }
         PeerRequest::WriteBack { key, record } => {
             out.extend(request::WRITE_BACK.to_le_bytes());
@@ -202,10 +189,6 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
         PeerRequest::Forward(forward) => {
             out.extend(request::FORWARD.to_le_bytes());
             forward::put_forward(forward, out);
-        }
-        PeerRequest::VersionOrContended { key } => {
-            out.extend(request::VERSION_OR_CONTENDED.to_le_bytes());
-            put_key(key, out);
         }
         PeerRequest::Prepare(prepare) => {
             out.extend(request::PREPARE.to_le_bytes());
@@ -573,14 +556,8 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
     let (id, time_left) = (input.u64()?, Duration::from_nanos(input.u64()?));
     let body = match u16::from_le_bytes(input.array()?) {
         request::RAISE_LEVEL => PeerRequest::RaiseLevel { level: read_level(input)? },
-        request::PROMISE => {
-            let (key, version) = (read_key(input)?, read_version(input)?);
-            match read_condition(input)? {
-                None if input.array() == Some([TO_SETTLE]) => {
-                    PeerRequest::PromiseToSettle { key, version }
-                }
-                condition => PeerRequest::Promise { key, version, condition },
-            }
+        request::PROMISE_TO_SETTLE => {
+            PeerRequest::PromiseToSettle { key: read_key(input)?, version: read_version(input)? }
         }
         request::WRITE_BACK => {
             PeerRequest::WriteBack { key: read_key(input)?, record: read_record(input)? }
@@ -628,7 +605,6 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
         request::READ_LOG => PeerRequest::ReadLog(Box::new(read_log_read(input)?)),
         request::ISSUE => PeerRequest::Issue(Box::new(siblings::read_write(input)?)),
         request::FORWARD => PeerRequest::Forward(Box::new(forward::read_forward(input)?)),
-        request::VERSION_OR_CONTENDED => PeerRequest::VersionOrContended { key: read_key(input)? },
         request::PREPARE => PeerRequest::Prepare(Box::new(rounds::read_prepare(input)?)),
         request::PUT_AND_PROMISE => {
             let (key, next) = (read_key(input)?, rounds::read_timestamp(input)?);

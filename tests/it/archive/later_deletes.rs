@@ -30,11 +30,6 @@ fn undo_leaves_the_keys_whose_deletes_neither_the_cluster_nor_the_archive_would_
 }
 
 #[test]
-fn undo_repeats_purged_deletes_at_a_level_without_the_condition() {
-    delete_during_undo(Trouble::PurgeAtLevel7);
-}
-
-#[test]
 fn undo_restores_absent_keys_only_once_a_stopped_follower_has_caught_up() {
     let cluster = Cluster::of(1).brief_write_grace().start();
     let follower = Follower::start(&cluster);
@@ -161,7 +156,6 @@ enum Trouble {
     FollowerStops,
     Purge,
     PurgeWithoutFollower,
-    PurgeAtLevel7,
 }
 
 #[test]
@@ -172,11 +166,6 @@ fn absent_since_fails_after_another_delete_on_every_node() {
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = Client::new([n1.addr().to_string()], ClientOptions::default()).unwrap();
         drop(client.watch(b"").await.unwrap());
-    });
-    eventually("the cluster has its level", ARCHIVED_WITHIN, || {
-        ["n1", "n2", "n3"]
-            .iter()
-            .all(|id| cluster.node(id).json("/cluster")["level"].as_u64() >= Some(8))
     });
     let delete =
         || format!("absent-since:{}", n1.delete("k").expect_status(204).header("quorate-version"));
@@ -198,9 +187,6 @@ fn absent_since_fails_after_another_delete_on_every_node() {
 fn delete_during_undo(trouble: Trouble) {
     let purges = trouble != Trouble::FollowerStops;
     let mut cluster = Cluster::of(1).redis().brief_write_grace().start();
-    if trouble == Trouble::PurgeAtLevel7 {
-        crate::upgrade::restart_at_level(&mut cluster, 7);
-    }
     let follower = Follower::start(&cluster);
     let node = cluster.node("n1");
     // The lines of one step, which has 128 keys, do not fit into a pipe.
@@ -211,8 +197,6 @@ fn delete_during_undo(trouble: Trouble) {
     let from = next_second().to_string();
     singles.iter().for_each(|key| _ = node.delete(key).expect_status(204));
     node.redis().expect("DEL grouped partner", ":2");
-    // Below level 8, transactions that are committed together form one group.
-    next_second();
     node.redis().expect("DEL left right", ":2");
     let to = next_second().to_string();
     wait_for_archive(&cluster, next_second());
@@ -254,7 +238,6 @@ fn delete_during_undo(trouble: Trouble) {
     let (count, others, partner) = match trouble {
         Trouble::FollowerStops | Trouble::Purge => (131, 200, 404),
         Trouble::PurgeWithoutFollower => (128, 404, 404),
-        Trouble::PurgeAtLevel7 => (132, 200, 200),
     };
     let totals = json!({"restored": count, "deleted": 0, "unchanged": 0, "conflicts": 135 - count});
     assert_eq!((output.status.code(), &last["totals"]), (Some(1), &totals));

@@ -5,7 +5,6 @@ use std::fs;
 use quorate_tests::{Cluster, run_in};
 
 use super::{finish, import, line, quorate, spawn, try_import};
-use crate::transactions::wait_for_newest_level;
 
 #[test]
 fn a_directory_with_a_truncated_backup_fails_verification() {
@@ -33,7 +32,6 @@ fn a_backup_reads_a_piped_configuration_once() {
 #[test]
 fn a_damaged_backup_in_a_pipe_or_after_another_file_does_not_begin_the_import() {
     let cluster = crate::expiry::cluster(1);
-    wait_for_newest_level(&cluster);
     let node = cluster.node("n1");
     node.put("cat", "meow").expect_status(204);
     let backup = quorate(&cluster, &["backup", "--all", "--quick", "-"]);

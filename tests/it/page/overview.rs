@@ -1,10 +1,10 @@
 //! The overview, and the API behind it.
 
-use quorate_tests::{Cluster, Node, PATIENCE, earlier_release, eventually, eventually_some};
-use serde_json::{Value, json};
+use quorate_tests::{Cluster, Node, PATIENCE, eventually_some};
+use serde_json::Value;
 
 use super::Console;
-use crate::{archive_status, layout, moves, upgrade};
+use crate::{archive_status, layout, moves};
 
 fn row(id: &str) -> String {
     format!("#nodes [data-id={id}]")
@@ -67,28 +67,4 @@ pub(super) fn figures_of(at: &Node, id: &str) -> Value {
         let node = page["nodes"].as_array().unwrap().iter().find(|node| node["id"] == id);
         node.filter(|node| node["disk_free_bytes"].is_u64()).cloned().ok_or(page)
     })
-}
-
-fn replica_states(at: &Node, key: &str) -> Value {
-    let page = at.json(&format!("/cluster?key={key}&replicas=true"));
-    let replicas = page["replicas"].as_array().unwrap().iter();
-    replicas.map(|it| (it["node"].as_str().unwrap().to_owned(), it["state"].clone())).collect()
-}
-
-#[test]
-fn nodes_of_an_earlier_release_report_their_disk_usage_and_their_replicas() {
-    let Some(earlier) = earlier_release() else { return };
-    let mut cluster = Cluster::of(3).lay_out();
-    upgrade::set_program(&mut cluster, "n3", Some(&earlier));
-    cluster.start_all();
-    moves::wait_until_all_are_connected(&cluster);
-    let node = cluster.node("n1");
-    let current = json!({ "n1": "current", "n2": "current", "n3": "current" });
-    eventually("all replicas respond", PATIENCE, || replica_states(node, "probe") == current);
-    assert_eq!(figures_of(node, "n2")["version"], env!("CARGO_PKG_VERSION"));
-    // The first release does not report its usage, and the second one omits its version.
-    let level = upgrade::newest_level(cluster.node("n3"));
-    if level > 1 {
-        assert_eq!(figures_of(node, "n3")["version"].is_string(), level >= 4);
-    }
 }

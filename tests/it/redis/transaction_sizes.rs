@@ -17,8 +17,7 @@ use super::{
 };
 use crate::{
     archive::{Follower, next_second, wait_for_archive},
-    upgrade::restart_at_level,
-    warnings::{await_no_warning, await_warning, set_field},
+    warnings::{await_warning, set_field},
 };
 
 const SETTING: &str = "max_transaction_bytes";
@@ -280,27 +279,4 @@ fn a_hash_value_and_a_stream_entry_of_8_mib_are_exported_and_imported() {
     assert!(call_patiently(&mut redis, &words("HGET job result")).text == value);
     let entries = call_patiently(&mut redis, &words("XRANGE log - +"));
     assert!(entries.items[0].items[1].items[1].text == value);
-}
-
-#[test]
-fn nothing_above_8_mib_is_stored_until_the_upgrade_is_finished() {
-    let mut cluster = cluster(1, "16MiB").start();
-    restart_at_level(&mut cluster, 8);
-    let mut redis = cluster.node("n1").redis();
-    schedule(&mut redis, 0..JOBS);
-    assert_move_is_rejected(&mut redis);
-    let copy = call_patiently(&mut redis, &words("COPY delayed copy")).to_string();
-    assert!(
-        copy.starts_with("-ERR") && copy.ends_with("until `quorate upgrade finish`)"),
-        "{copy}"
-    );
-    redis.expect("EXISTS copy", ":0");
-    await_warning(cluster.node("n1"), WARNING, "quorate upgrade finish");
-
-    quorate(&cluster, "upgrade finish", 0);
-    eventually("the jobs are moved", PATIENCE, || move_due(&mut redis).code().is_empty());
-    assert_moved(&mut redis);
-    cluster.stop("n1");
-    cluster.start("n1");
-    await_no_warning(cluster.node("n1"), WARNING);
 }

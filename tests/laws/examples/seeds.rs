@@ -12,9 +12,9 @@ use quorate_layout::{
     Vote,
 };
 use quorate_node::{
-    Cell, Claim, ClusterId, Condition, Facts, GroupSketch, Instance, KeyListEntry, Level, Levels,
-    Overview, PeerMessage, PeerRequest, PeerResponse, Process, PutOutcome, Refusal, Sketch,
-    Standing, TraceId, Usage, WireFormat,
+    Cell, Claim, ClusterId, Facts, GroupSketch, Instance, KeyListEntry, Level, Levels, Overview,
+    PeerMessage, PeerRequest, PeerResponse, Process, PutOutcome, Refusal, Sketch, Standing,
+    TraceId, Usage, WireFormat,
 };
 use quorate_record::{
     Digest, Hint, HintKind, Key, NodeId, Record, Stamp, Timestamp, Version, Writer, encode_hint,
@@ -101,16 +101,11 @@ fn tagged_messages() -> Vec<(&'static str, PeerMessage)> {
     let key = || Key::new("cat").unwrap();
     let record =
         || Record { expires_ms: Some(1_700_000_000_000), ..Record::live(version(), "meow") };
-    let promise = |condition| PeerRequest::Promise { key: key(), version: version(), condition };
     let (level, timestamp) = (Level::new(3), Timestamp::from_bits(5));
     let usage = Usage::new(1, 2).with_received(3, 4);
     let timeout = Duration::from_secs(30);
     let requests = [
         ("raise_level", PeerRequest::RaiseLevel { level }),
-        ("promise", promise(None)),
-        ("promise_absent", promise(Some(Condition::Absent))),
-        ("promise_present", promise(Some(Condition::Present))),
-        ("promise_any_of", promise(Some(Condition::AnyOf(vec![version(); 2])))),
         ("promise_to_settle", PeerRequest::PromiseToSettle { key: key(), version: version() }),
         ("write_back", PeerRequest::WriteBack { key: key(), record: record() }),
         ("list_promises", PeerRequest::ListPromises { after: Some(7) }),

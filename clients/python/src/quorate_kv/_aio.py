@@ -11,7 +11,7 @@ from quorate_kv._arguments import check_seconds, to_bytes
 from quorate_kv._attempts import TRANSPORT_ERRORS, Attempts, Nodes
 from quorate_kv._counter import Counter, add_call, add_fields, expire_call, read_counter, read_expired
 from quorate_kv._discovery import Discovery
-from quorate_kv._errors import ConditionError, RefusedError, TooManySiblingsError, UnavailableError
+from quorate_kv._errors import ConditionError, TooManySiblingsError, UnavailableError
 from quorate_kv._idempotency import Idempotency
 from quorate_kv._items import Item, ItemResult, read_results, transaction_call
 from quorate_kv._keys import ListedKey, Pages
@@ -454,13 +454,8 @@ class AsyncClient:
             return await self._call(call)
         deadline = self._idempotency.deadline(call, timeout)
         if question := self._idempotency.question(deadline):
-            answer: Answer | RefusedError
-            try:
-                answer = await self._call(question)
-            except RefusedError as error:
-                answer = error
-            self._idempotency.learn(answer)
-        return await self._call(self._idempotency.with_key(call, key, deadline, is_own=own_key is not None))
+            self._idempotency.learn(await self._call(question))
+        return await self._call(self._idempotency.with_key(call, key, deadline))
 
     async def _call(self, call: Call) -> Answer:
         pool = self._pool.get() if call.is_cleanup else self._open_pool()

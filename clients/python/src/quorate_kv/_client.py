@@ -12,7 +12,7 @@ from quorate_kv._arguments import check_seconds, to_bytes
 from quorate_kv._attempts import TRANSPORT_ERRORS, Attempts, Nodes
 from quorate_kv._counter import Counter, add_call, add_fields, expire_call, read_counter, read_expired
 from quorate_kv._discovery import Discovery
-from quorate_kv._errors import ConditionError, RefusedError, TooManySiblingsError, UnavailableError
+from quorate_kv._errors import ConditionError, TooManySiblingsError, UnavailableError
 from quorate_kv._idempotency import Idempotency
 from quorate_kv._items import Item, ItemResult, read_results, transaction_call
 from quorate_kv._keys import ListedKey, Pages
@@ -452,13 +452,8 @@ class Client:
             return self._call(call)
         deadline = self._idempotency.deadline(call, timeout)
         if question := self._idempotency.question(deadline):
-            answer: Answer | RefusedError
-            try:
-                answer = self._call(question)
-            except RefusedError as error:
-                answer = error
-            self._idempotency.learn(answer)
-        return self._call(self._idempotency.with_key(call, key, deadline, is_own=own_key is not None))
+            self._idempotency.learn(self._call(question))
+        return self._call(self._idempotency.with_key(call, key, deadline))
 
     def _call(self, call: Call) -> Answer:
         pool = self._pool.get() if call.is_cleanup else self._open_pool()

@@ -93,8 +93,6 @@ class Discovery:
         deadline = monotonic() + _TIMEOUT_S
         with limited(Limits(deadline, deadline, [])):
             answer = Answer.of(pool.request(**self._nodes.request(address, call, call.target)))
-        if with_ring and answer.status == HTTPStatus.BAD_REQUEST:  # an earlier release
-            return self._describe(pool, address, with_ring=False)
         if answer.status != HTTPStatus.OK or "via" in answer.headers:
             raise ValueError("no node responded directly")
         return dict(json.loads(answer.body))

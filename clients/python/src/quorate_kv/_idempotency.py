@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import secrets
+from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
 from time import monotonic
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
 
 _RETRY_S = 10.0
 """How long a write with a key is retried, unless the call or the client has a longer timeout."""
-_RECHECK_S = 1.0
 """After this time, the client asks again whether the cluster has finished its upgrade."""
 _MAX_KEY_BYTES = 255
 _ATOMIC_VALUES = {"w": ("quorum",), "consistency": ("atomic", "quorum"), "sloppy": ("false",), "wait": ()}
@@ -36,7 +36,6 @@ class Idempotency:
         self._safe_retries = safe_retries
         self._ttl: float | None = None
         """How long the cluster remembers a write. A cluster never returns to an earlier level."""
-        self._recheck_at = 0.0
 
     def key_for(self, call: Call, own_key: str | None) -> str | None:
         """Return the caller's key, or a random one if the write is to have one."""
@@ -52,33 +51,22 @@ class Idempotency:
         return monotonic() + (timeout or max(call.timeout, _RETRY_S))
 
     def question(self, deadline: float) -> Call | None:
-        """Return the call that asks whether the cluster honors keys, unless that is known."""
-        if self._ttl is not None or monotonic() < self._recheck_at:
+        """Return the call that asks how long the cluster remembers keys, unless that is known."""
+        if self._ttl is not None:
             return None
         timeout = max(deadline - monotonic(), 0.001)
         return Call("GET", b"/cluster", timeout, patience=min(self._client_timeout, timeout) / 2)
 
-    def learn(self, answer: Answer | RefusedError) -> None:
-        """Note the response to `question`. Earlier releases lack the field, or the path."""
-        if isinstance(answer, RefusedError):
-            if answer.status != HTTPStatus.NOT_FOUND:
-                raise answer
-        else:
-            try:
-                self._ttl = json.loads(answer.body)["idempotency_ttl_ms"] / 1000
-            except (ValueError, KeyError, TypeError):
-                self._ttl = None
-        self._recheck_at = monotonic() + _RECHECK_S
+    def learn(self, answer: Answer) -> None:
+        """Note the response to `question`."""
+        with suppress(ValueError, KeyError, TypeError):
+            self._ttl = json.loads(answer.body)["idempotency_ttl_ms"] / 1000
 
-    def with_key(self, call: Call, key: str, deadline: float, *, is_own: bool) -> Call:
-        """Return the call with its key. If some node may ignore that, return it unchanged, or raise `RefusedError`."""
+    def with_key(self, call: Call, key: str, deadline: float) -> Call:
+        """Return the call with its key. Raise `RefusedError` if the server may ignore that."""
         if self._ttl is None:
-            if is_own:
-                message = (
-                    "idempotency keys need a finished upgrade: upgrade all nodes, then run `quorate upgrade finish`"
-                )
-                raise RefusedError(message, status=HTTPStatus.NOT_IMPLEMENTED)
-            return call
+            message = "the server does not support idempotency keys: it runs Quorate 0.1, or is no Quorate node"
+            raise RefusedError(message, status=HTTPStatus.NOT_IMPLEMENTED)
         # A retry must arrive while the cluster still remembers the first attempt.
         timeout = min(max(deadline - monotonic(), 0.001), self._ttl / 2)
         patience = min(self._client_timeout, timeout) / 2

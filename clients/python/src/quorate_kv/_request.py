@@ -24,7 +24,7 @@ were acknowledged in that zone.
 """
 
 ABSENT = "absent"
-"""The `if_match` for a key without a value. It is sent as `If-None-Match: *`, which earlier releases support too."""
+"""The `if_match` for a key without a value. It is sent as `If-None-Match: *`."""
 
 IDEMPOTENCY_KEY = "Quorate-Idempotency-Key"
 
@@ -82,8 +82,8 @@ class Options:
     ttl: float | None = None
     expires_ms: int | None = None
     siblings: bool = False
-    """Makes a read return all values. Every write with a context sets it too, because a node of an earlier release
-    rejects the parameter, but would ignore the context and replace all values."""
+    """Makes a read return all values. Every write with a context sets it too, so that it fails if a proxy drops the
+    header, instead of replacing all values."""
 
     def __post_init__(self) -> None:
         """Check the types."""

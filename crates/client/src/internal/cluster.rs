@@ -98,7 +98,7 @@ pub struct KeyPlace {
     pub owners: Vec<usize>,
 }
 
-/// The health of a cluster, in sentences for display. Older nodes send only `level` and `text`.
+/// The health of a cluster, in sentences for display.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Summary {

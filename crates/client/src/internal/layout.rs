@@ -37,13 +37,13 @@ pub struct LayoutView {
     pub progress: Vec<NodeProgress>,
     /// The nodes that are ready to be added.
     pub joining: Vec<String>,
-    /// The current addresses by node id. Older nodes report none.
+    /// The current addresses by node id.
     pub addresses: BTreeMap<String, Addresses>,
     /// The server's `JoinInfo`, whose `founding` field has the format of `nodes.json`.
     pub join: Value,
     pub summary: String,
-    /// See [`Self::brief_summary`].
-    pub summary_brief: Option<String>,
+    /// The summary without the amount of data that is left to move.
+    pub summary_brief: String,
 }
 
 /// The field `vnodes` of a [`LayoutView`].

@@ -24,8 +24,7 @@ pub struct NodeStatus {
     pub newest_level: u32,
     /// The latest epoch that the node has saved.
     pub epoch: u64,
-    /// See [`Self::is_member`].
-    pub member: Option<bool>,
+    pub member: bool,
     pub state: Readiness,
     /// Why the node is not ready.
     pub reason: Option<String>,
@@ -38,9 +37,6 @@ pub struct NodeStatus {
     pub plain_by_default: bool,
     /// Whether the node has the setting `"consistency": "atomic"`.
     pub atomic_by_default: bool,
-    /// The setting `redis_collection_record_bytes`, if the node has it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub redis_collection_record_bytes: Option<usize>,
     pub authenticated: bool,
     pub tls: bool,
     pub insecure: bool,
@@ -181,4 +177,13 @@ pub enum Liveness {
     #[default]
     #[serde(other)]
     Unknown,
+}
+
+impl PeerView {
+    /// The last error, if it shows that the peer belongs to another cluster.
+    #[must_use]
+    pub fn other_cluster_error(&self) -> Option<&str> {
+        let is_foreign = self.last_error_code == Some(super::ErrorCode::OtherCluster);
+        self.last_error.as_deref().filter(|_| is_foreign)
+    }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use quorate_client::internal as wire;
 use quorate_config::size;
 use quorate_http::{Elsewhere, NodeChanges};
-use quorate_layout::{ChangeError, Epoch, Grouping, Layout, LayoutNode};
+use quorate_layout::{Epoch, Grouping, Layout, LayoutNode};
 use quorate_membership::PeerState;
-use quorate_node::{LayoutStatus, Level, Usage};
+use quorate_node::{LayoutStatus, Usage};
 use quorate_quorum::Quorum;
 use quorate_record::NodeId;
 use quorate_ring::RingNode;
@@ -252,7 +252,7 @@ impl View<'_> {
             addresses: self.addresses(&status),
             join: self.join_info(),
             summary: summary.text,
-            summary_brief: Some(summary.brief),
+            summary_brief: summary.brief,
         })
     }
 
@@ -325,9 +325,6 @@ impl View<'_> {
             return format!(
                 "{id} is not in the cluster yet; add it with: quorate layout change --add {id}"
             );
-        }
-        if self.node.level() < Level::LAYOUTS {
-            return format!("the layout cannot change: {}", ChangeError::NotUpgraded);
         }
         let (down, up): (Vec<_>, Vec<_>) =
             status.epoch.voters().partition(|node| self.is_down(*node));

@@ -269,7 +269,7 @@ impl View<'_> {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             level: self.node.level().number(),
             epoch: self.node.epoch(),
-            member: Some(self.node.layout().is_none_or(|layout| layout.is_member)),
+            member: self.node.layout().is_none_or(|layout| layout.is_member),
             newest_level: Level::NEWEST.number(),
             state: if ready.is_ok() { wire::Readiness::Ready } else { wire::Readiness::NotReady },
             reason: ready.err(),
@@ -284,7 +284,6 @@ impl View<'_> {
             tls: self.config.tls.is_some(),
             atomic_by_default: self.config.is_atomic_by_default,
             plain_by_default: self.config.is_plain_by_default,
-            redis_collection_record_bytes: self.config.redis_collection_record_bytes,
             insecure: self.config.insecure,
             open_to_clients: self
                 .config

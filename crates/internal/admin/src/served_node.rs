@@ -20,9 +20,7 @@ use quorate_http::{
 use quorate_layout::LayoutChange;
 use quorate_listener::{ClientContext, Contention, RedisStatus, Report, SAMPLE_EVERY, merge_tops};
 use quorate_membership::PeerState;
-use quorate_node::{
-    Command, Node, NotReady, Refusal, Rejection, Reply, RequestRules, internal::ReadyFor,
-};
+use quorate_node::{Command, Node, Refusal, Rejection, Reply, RequestRules, internal::ReadyFor};
 use quorate_record::{Key, NodeId};
 use quorate_runtime::{Access, Handle, PendingReply, Principal, Stopped, now};
 use quorate_storage::BackupError;
@@ -140,11 +138,7 @@ impl ServedNode {
         loop {
             tokio::time::sleep(SAMPLE_EVERY).await;
             let stats = self.handle.data_dir().store().stats();
-            let has_trees =
-                self.handle.inspect(|it| it.rules().require(quorate_node::Feature::Trees).is_ok());
-            if has_trees
-                && std::mem::replace(&mut counted, (stats.keys, stats.tombstones)) != counted
-            {
+            if std::mem::replace(&mut counted, (stats.keys, stats.tombstones)) != counted {
                 let handle = self.handle.clone();
                 let count =
                     tokio::task::spawn_blocking(move || KeyCount::take(handle.data_dir().store()));
@@ -321,11 +315,6 @@ impl NodeApi for ServedNode {
 
     fn unfinished_records(&self) -> usize {
         self.handle.data_dir().store().unfinished().len()
-    }
-
-    fn may_lack_level(&self) -> bool {
-        let readiness = self.handle.inspect(|node| node.readiness(now()));
-        matches!(readiness, Err(NotReady::Recovering(_) | NotReady::Founding))
     }
 
     fn keys(&self, after: Option<Key>, limit: usize) -> Result<KeysPage, Refusal> {

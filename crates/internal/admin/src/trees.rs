@@ -98,8 +98,7 @@ pub(crate) async fn damaged_keys(handle: &Handle) -> Vec<Key> {
 
 /// Whether the cluster has had a page. It is `false` if that cannot be read.
 pub(crate) async fn has_pages(handle: &Handle) -> bool {
-    handle.inspect(|node| node.rules().require(quorate_node::Feature::Trees).is_ok())
-        && read(handle, TreeKey::Marker).await.is_some()
+    read(handle, TreeKey::Marker).await.is_some()
 }
 
 async fn read(handle: &Handle, key: TreeKey) -> Option<Vec<u8>> {

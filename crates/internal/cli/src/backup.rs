@@ -25,7 +25,6 @@ mod whole_cluster;
 const OLD_BACKUP: &str = "\
 warning: an earlier release wrote this backup, so it contains neither the cluster's level nor its layout.
 In a running cluster, the node gets both from its peers. If you are restoring every node:
-- Run `quorate upgrade finish` afterwards, to enable conditions, TTLs, lists and content types.
 - If the layout was ever changed, do not use these backups: keys would be missing. Import a `backup --all` file instead.
 ";
 

@@ -65,7 +65,7 @@ const NO_RESPONSE: &str = "does not answer";
 /// Requests the pages of all members concurrently. With `compares`, also starts an exchange on each.
 async fn look(nodes: &Nodes, finder: &mut Finder<'_>, compares: bool) -> Result<Pages> {
     let first = finder.member().await?;
-    let (id, is_member) = (first.status.node.clone(), first.status.is_member());
+    let (id, is_member) = (first.status.node.clone(), first.status.member);
     let own = is_member.then_some((id, first.addr, Ok(first.client)));
     let peers = peers_of(&first.status).map(|(id, peer)| {
         let client = nodes.client_for(&peer);

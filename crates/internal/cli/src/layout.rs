@@ -89,10 +89,6 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
         let refused = || "the layout was not changed";
         let plan = client.change_layout(addr, &format!("plan=true&{changes}")).await;
         let mut plan: LayoutPlan = from_json(&plan.with_context(refused)?)?;
-        ensure!(
-            !plan.after_nodes.is_empty(),
-            "{addr} runs an earlier version; use that version's quorate binary, or upgrade the node"
-        );
         plan.warnings.extend(plan::zone_warning(&present, &plan, args.spread_zones));
         print(describe(&present, &plan))?;
         if is_forced {

@@ -211,7 +211,7 @@ pub(super) fn build(
     let bytes = &mut config.redis_collection_record_bytes;
     fields.set("redis_collection_record_bytes", bytes, problems, |Bytes(bytes)| {
         let bytes = usize::try_from(bytes).ok().filter(|it| *it <= 1 << 20);
-        bytes.map(Some).ok_or("must be at most 1 MiB".to_owned())
+        bytes.ok_or("must be at most 1 MiB".to_owned())
     });
     fields.finish(FIELDS, problems);
     config.warnings = warnings(&config);

@@ -129,9 +129,8 @@ pub struct ClusterConfig {
     pub redis_allow_scripts: bool,
     /// The CPU time that one run of a Lua script may take.
     pub redis_script_time_limit: Duration,
-    /// The size above which a collection is stored in pages. `None` leaves that to the cluster: 32 KiB, or 1 MiB if it was created
-    /// by a release without pages.
-    pub redis_collection_record_bytes: Option<usize>,
+    /// The size above which a collection is stored in pages.
+    pub redis_collection_record_bytes: usize,
     /// The size of the writes of one Redis transaction, from 8 to 64 MiB. Its other limits derive from this, and the lowest value in
     /// the cluster applies. `None` selects 1/32 of the memory limit, from 8 to 32 MiB.
     pub max_transaction_bytes: Option<usize>,
@@ -274,7 +273,7 @@ impl ClusterConfig {
             redis_ordered_pipelines: false,
             redis_allow_scripts: true,
             redis_script_time_limit: Duration::from_secs(1),
-            redis_collection_record_bytes: None,
+            redis_collection_record_bytes: 32 << 10,
             max_transaction_bytes: None,
             idempotency_ttl: quorate_node::internal::DEFAULT_IDEMPOTENCY_TTL,
             warnings: Vec::new(),

@@ -33,7 +33,7 @@ impl ClusterConfig {
             "redis_allow_flush" => self.redis_allow_flush,
             "redis_allow_scripts" => self.redis_allow_scripts,
             "redis_script_time_limit_ms" => self.redis_script_time_limit.as_millis(),
-            "redis_collection_record_bytes" => self.redis_collection_record_bytes.map_or("default".to_owned(), |it| it.to_string()),
+            "redis_collection_record_bytes" => self.redis_collection_record_bytes.to_string(),
             "redis_ordered_pipelines" => self.redis_ordered_pipelines,
             "redis_split_transactions" => self.redis_split_transactions,
         })

@@ -4,7 +4,6 @@ mod group;
 mod later_deletes;
 mod links;
 
-use quorate_protocol::Level;
 use quorate_record::{Key, Sibling, Timestamp, Version};
 
 pub use self::{
@@ -76,30 +75,16 @@ pub struct KeyChange {
 }
 
 impl KeyChange {
-    /// The time that stands for a later change that is certainly a client's.
-    const WRITTEN: u64 = 0;
-
-    /// The `later_ms` of a version after the window, which has `values` and the time `at_ms`. Below level 7, a tombstone may not
-    /// be a client's: it also gets a new version when it replaces an expired value, or is stored again.
-    #[must_use]
-    pub fn later_ms(values: &[Sibling], at_ms: u64, level: u32) -> u64 {
-        let may_be_internal = values.is_empty() && Level::new(level) < Level::PENDING_WRITES;
-        if may_be_internal { at_ms } else { Self::WRITTEN }
-    }
-
     /// `end_ms` is the end of the window. Values that have expired since count too, because a client may have renewed them.
-    /// `later_ms` is the lowest [`later_ms`](Self::later_ms) of the key's archived versions after the window.
+    /// `was_rewritten` is whether the archive has a version of the key after the window.
     #[must_use]
     pub fn new(
         key: Key,
         [before, mut after]: [Vec<Sibling>; 2],
         end_ms: u64,
-        later_ms: Option<u64>,
+        was_rewritten: bool,
     ) -> Self {
         let differs = !have_same_contents(&before, &after, end_ms);
-        // A read also writes a tombstone, but only once the value has expired.
-        let was_rewritten =
-            later_ms.is_some_and(|ms| ms == Self::WRITTEN || live(&after, ms).next().is_some());
         after.iter_mut().for_each(|it| it.value.clear());
         Self {
             key,
@@ -201,28 +186,11 @@ mod tests {
     }
 
     #[test]
-    fn a_later_delete_is_a_conflict_if_it_precedes_the_expiry() {
-        let was_rewritten = |after: &[Sibling], later_ms| {
-            let values = [Vec::new(), after.to_vec()];
-            KeyChange::new(Key::new("k").unwrap(), values, 5, Some(later_ms)).was_rewritten
-        };
-        let (after, written) = ([value(2, "bad", Some(9))], KeyChange::WRITTEN);
-        assert_eq!([written, 8, 9].map(|it| was_rewritten(&after, it)), [true, true, false]);
-        assert_eq!([written, 8].map(|it| was_rewritten(&[], it)), [true, false]);
-    }
-
-    #[test]
-    fn a_later_delete_of_an_absent_or_expired_key_is_a_conflict_from_level_7_on() {
+    fn a_later_delete_of_an_absent_or_expired_key_is_a_conflict() {
         for after in [vec![], vec![value(2, "bad", Some(6))]] {
-            let outcome = |level| {
-                let values = [vec![value(1, "good", None)], after.clone()];
-                let later_ms = Some(KeyChange::later_ms(&[], 8, level));
-                KeyChange::new(Key::new("k").unwrap(), values, 5, later_ms).decide(&[], 10)
-            };
-            assert_eq!(
-                [6, 7].map(outcome),
-                [Restored, UndoOutcome::Conflict(Conflict::ChangedAgain)]
-            );
+            let values = [vec![value(1, "good", None)], after];
+            let outcome = KeyChange::new(Key::new("k").unwrap(), values, 5, true).decide(&[], 10);
+            assert_eq!(outcome, UndoOutcome::Conflict(Conflict::ChangedAgain));
         }
     }
 
@@ -244,7 +212,7 @@ mod tests {
             (vec![good()], vec![], vec![value(3, "new", None)], changed_again()),
             (vec![good()], vec![bad(), good()], vec![bad(), good()], siblings),
         ] {
-            let change = KeyChange::new(Key::new("k").unwrap(), [before, after], 5, None);
+            let change = KeyChange::new(Key::new("k").unwrap(), [before, after], 5, false);
             assert_eq!(change.decide(&current, 10), expected, "{current:?}");
         }
     }

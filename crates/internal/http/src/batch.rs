@@ -310,7 +310,7 @@ pub(super) fn response(
 
 /// The single request for an item.
 fn command(mut form: ItemForm, service: &Service, params: &KeyParams) -> Result<Command, Problem> {
-    let TransactionItem { key, action, condition, expiry, .. } = form.parse(service)?;
+    let TransactionItem { key, action, condition, expiry, .. } = form.parse()?;
     let mut command = match action {
         ItemAction::Get => {
             let mut read = ReadCommand::new(key);
@@ -344,11 +344,7 @@ fn command(mut form: ItemForm, service: &Service, params: &KeyParams) -> Result<
     }
     match service.node().check(&command) {
         Ok(()) => Ok(command),
-        Err(why) => Err(failure::not_started(
-            failure::rejection_by(service.node(), &why),
-            &command,
-            service,
-        )),
+        Err(why) => Err(failure::not_started(failure::rejection(&why), &command, service)),
     }
 }
 

@@ -72,12 +72,6 @@ pub(super) async fn stage(
             "the body must be a part of a collection",
         ));
     }
-    if !service.node().rules().allows_large_records()
-        && Part::decode(received.bytes.clone()).is_ok_and(|part| part.has_large_element())
-    {
-        let detail = "a stream entry, or a field with its value, can have at most 1 MiB until `quorate upgrade finish`";
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
-    }
     let mut update = UpdateCommand::append(key, Append { offset, part: received.bytes.clone() });
     update.options.timeout = timeout;
     let principal = service.current_rights(parts)?;

@@ -1,7 +1,7 @@
 //! Waits for the reply to a read or a write, and renders every reply other than a success as a [`Problem`].
 
-use hyper::{StatusCode, header::HeaderName};
-use quorate_client::internal::REQUIRED_LEVEL_HEADER;
+use hyper::StatusCode;
+
 use quorate_node::{
     Command, Condition, ReadReply, Refusal, Rejection, Reply, RequestFailure, RequestOptions,
     UpdateError, UpdateReply, WriteReply,
@@ -10,9 +10,7 @@ use quorate_quorum::{GetError, Outcome, PutError};
 use quorate_record::{NodeId, Version};
 use quorate_runtime::{PendingReply, Principal, Stopped};
 
-use super::{
-    NodeApi, idempotency, problem::Problem, receipt, sender::Observed, service::Service, update,
-};
+use super::{idempotency, problem::Problem, receipt, sender::Observed, service::Service, update};
 
 pub(super) const NO_MATCH: &str =
     "the value's version is not among those in If-Match, or the key has siblings";
@@ -177,7 +175,7 @@ impl Summary {
             Reply::Rejected(why @ Rejection::NotReady { .. }) => {
                 self.not_started(self.naming_plain(rejection(&why), service), service)
             }
-            Reply::Rejected(why) => self.not_started(rejection_by(service.node(), &why), service),
+            Reply::Rejected(why) => self.not_started(rejection(&why), service),
             _ => unexpected_reply(),
         }
     }
@@ -216,16 +214,6 @@ pub(super) fn not_started(problem: Problem, command: &Command, service: &Service
     }
 }
 
-/// Like [`rejection`], but does not report an unfinished upgrade, on which clients give up, if `node` cannot know of one.
-pub(super) fn rejection_by(node: &dyn NodeApi, why: &Rejection) -> Problem {
-    match why {
-        Rejection::NeedsUpgrade(_) if node.may_lack_level() => {
-            Problem::unavailable("this node is not ready: it is waiting for its peers")
-        }
-        _ => rejection(why),
-    }
-}
-
 /// The error response for a command that the node rejected.
 pub(super) fn rejection(rejection: &Rejection) -> Problem {
     let detail = rejection.to_string();
@@ -234,10 +222,6 @@ pub(super) fn rejection(rejection: &Rejection) -> Problem {
         Rejection::ValueTooLarge { limit_bytes, .. } => Problem::too_large(*limit_bytes),
         Rejection::Forbidden => Problem::new(StatusCode::FORBIDDEN, detail),
         Rejection::TooManySiblings { .. } => Problem::new(StatusCode::CONFLICT, detail),
-        Rejection::NeedsUpgrade(feature) => Problem::unavailable(detail).header(
-            HeaderName::from_static(REQUIRED_LEVEL_HEADER),
-            feature.level().number().into(),
-        ),
         Rejection::NotAMember => Problem::unavailable(detail).field("reason", "not_a_member"),
         Rejection::TooManyPolls | Rejection::TooManyWatches | Rejection::NoMemory => {
             Problem::overloaded(detail)

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorate_node::{Consistency, Level, RequestRules, RequestSettings};
+use quorate_node::{Consistency, RequestRules, RequestSettings};
 use quorate_quorum::Quorum;
 use quorate_record::{Key, Record};
 use serde_json::{Map, Value};
@@ -36,7 +36,7 @@ pub fn asked(query: &str, settings: &HttpSettings) -> Result<Asked, Box<Answer>>
     let params = params::of_key(query).map_err(refused)?;
     let mut defaults = RequestSettings::new(settings.quorum);
     defaults.timeout = settings.timeout;
-    let (rules, options) = (RequestRules::new(defaults, Level::NEWEST), &params.options);
+    let (rules, options) = (RequestRules::new(defaults), &params.options);
     Ok(Asked {
         quorum: rules.quorum(options, false).map_err(|why| refused(failure::rejection(&why)))?,
         atomic: options.consistency == Some(Consistency::Atomic),

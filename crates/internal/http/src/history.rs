@@ -2,11 +2,8 @@
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use hyper::{StatusCode, http::request::Parts};
-use quorate_client::internal::{ARCHIVE_FORMAT_HEADER, CLIENT_TOKEN_HEADER, LARGE_RECORDS_FORMAT};
-use quorate_node::{
-    Command, Feature, PeerResponse, Reply,
-    internal::{HistoryRecords, HistoryRequest, HistoryResponse, TreeKey, is_part_of_tree},
-};
+use quorate_client::internal::{ARCHIVE_FORMAT, ARCHIVE_FORMAT_HEADER, CLIENT_TOKEN_HEADER};
+use quorate_node::{Command, PeerResponse, Reply, internal::HistoryRequest};
 use quorate_record::NodeId;
 
 use super::{
@@ -23,6 +20,7 @@ pub(super) async fn call(service: &Service, parts: &Parts, query: &str) -> Resul
             "reading the log requires the cluster secret, or also a client token for all keys";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }
+    check_format(parts)?;
     let [node, request] = params::named(query, ["node", "request"])?;
     let node = node.map(|name| {
         let node = str::from_utf8(&name).ok().and_then(|name| NodeId::new(name).ok());
@@ -36,10 +34,6 @@ pub(super) async fn call(service: &Service, parts: &Parts, query: &str) -> Resul
     let name = node.unwrap_or(service.settings().node);
     match operator::execute(service, Command::ReadHistory { node, request }).await? {
         Reply::Replica(PeerResponse::History(response)) => {
-            if !parts.headers.contains_key(ARCHIVE_FORMAT_HEADER) {
-                check_no_trees(service, &response).await?;
-            }
-            check_record_sizes(parts, &response)?;
             let mut body = Vec::new();
             response.encode(&mut body);
             Ok(answer::with_body(StatusCode::OK, Some("application/octet-stream"), body.into()))
@@ -49,33 +43,13 @@ pub(super) async fn call(service: &Service, parts: &Parts, query: &str) -> Resul
     }
 }
 
-/// A follower of an earlier release would take roots for values, and omit pages from its bases. It can continue until it meets the first
-/// root, or until the cluster has had a page.
-async fn check_no_trees(service: &Service, response: &HistoryResponse) -> Result<(), Problem> {
-    let HistoryResponse::Records(page) = response else { return Ok(()) };
-    if service.node().rules().require(Feature::Trees).is_err() {
-        return Ok(());
-    }
-    let mut records = HistoryRecords(page.records.clone()).flatten();
-    if records.any(|(key, record, _)| is_part_of_tree(&key, &record))
-        || super::collections::exists(service, TreeKey::Marker).await?
-    {
-        let detail = "the cluster has large Redis collections, which this release of `quorate backup` cannot save; upgrade it";
-        return Err(Problem::new(StatusCode::FORBIDDEN, detail));
-    }
-    Ok(())
-}
-
-/// A follower of an earlier release cannot decode a record above 8 MiB. It can continue until it meets the first one.
-fn check_record_sizes(parts: &Parts, response: &HistoryResponse) -> Result<(), Problem> {
-    let HistoryResponse::Records(page) = response else { return Ok(()) };
+/// A follower with an earlier format would take roots for values, and could not decode large records.
+fn check_format(parts: &Parts) -> Result<(), Problem> {
     let format = parts.headers.get(ARCHIVE_FORMAT_HEADER);
     let format = format.and_then(|it| it.to_str().ok()?.parse::<u32>().ok());
-    let mut records = HistoryRecords(page.records.clone()).flatten();
-    if format.is_none_or(|it| it < LARGE_RECORDS_FORMAT)
-        && records.any(|(_, record, _)| !record.is_within_limit())
-    {
-        let detail = "the cluster has a record above 8 MiB, which this release of `quorate backup` cannot save; upgrade it";
+    if format.is_none_or(|it| it < ARCHIVE_FORMAT) {
+        let detail =
+            "this release of `quorate backup` cannot save all of the cluster's data; upgrade it";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }
     Ok(())

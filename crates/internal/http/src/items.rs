@@ -16,7 +16,6 @@ use super::{
     conditions, idempotency, json,
     params::{self, KeyParams},
     problem::Problem,
-    service::Service,
     trace, update,
     value::{self, Ttl},
 };
@@ -99,7 +98,7 @@ impl ItemForm {
     ///
     /// # Errors
     /// `400` if a field is missing or malformed, or does not belong to the operation.
-    pub(super) fn parse(&mut self, service: &Service) -> Result<TransactionItem, Problem> {
+    pub(super) fn parse(&mut self) -> Result<TransactionItem, Problem> {
         let op = self.op;
         let key = json::key(["key", "key_base64"], self.key.take(), self.key_base64.take())?
             .ok_or_else(|| Problem::bad("key", "missing"))?;
@@ -141,7 +140,7 @@ impl ItemForm {
             Op::Check => ItemAction::Check,
             Op::Put => ItemAction::Put {
                 value: self.take_value()?.into(),
-                media_type: value::media_type(self.content_type.as_deref(), service)?,
+                media_type: value::media_type(self.content_type.as_deref())?,
             },
             Op::Delete => ItemAction::Delete,
             Op::Add => {

@@ -59,7 +59,7 @@ pub(super) fn command(raw_key: &str, parts: &Parts, service: &Service) -> Result
         write.condition = conditions::of_write(headers)?;
         write.context = siblings::context_of_write(headers, siblings)?;
         if is_put {
-            write.media_type = value::media_type(value::content_type(headers)?, service)?;
+            write.media_type = value::media_type(value::content_type(headers)?)?;
         }
         Command::Write(write)
     } else {

@@ -23,7 +23,7 @@ pub(super) async fn call(
     let (command, is_strict) = parse(parts.uri.query().unwrap_or_default())?;
     let list = match service.node().execute(principal, Command::List(command).into()).await {
         Ok(Reply::Listed(list)) => list,
-        Ok(Reply::Rejected(why)) => return Err(failure::rejection_by(service.node(), &why)),
+        Ok(Reply::Rejected(why)) => return Err(failure::rejection(&why)),
         Ok(_) => return Err(failure::unexpected_reply()),
         Err(stopped) => return Err(Problem::unavailable(stopped.to_string())),
     };

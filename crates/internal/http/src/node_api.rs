@@ -25,11 +25,6 @@ pub trait NodeApi: Send + Sync + 'static {
     /// The defaults and limits of requests.
     fn rules(&self) -> RequestRules;
 
-    /// Whether the node is being rebuilt or looks for its cluster, so that the cluster's level may be higher than its own.
-    fn may_lack_level(&self) -> bool {
-        false
-    }
-
     /// The number of locks and pending commits that the node stores.
     fn unfinished_records(&self) -> usize {
         0

@@ -268,9 +268,7 @@ pub(super) async fn finish_upgrade(service: &Service, query: &str) -> Result<Ans
         }
         Reply::Upgrade(Err(error)) => {
             let code = match error {
-                UpgradeError::NotUp(_) | UpgradeError::Older(_) | UpgradeError::Unsupported => {
-                    ErrorCode::UpgradeRejected
-                }
+                UpgradeError::NotUp(_) | UpgradeError::Older(_) => ErrorCode::UpgradeRejected,
                 _ => ErrorCode::UpgradeUnconfirmed,
             };
             Err(Problem::new(StatusCode::CONFLICT, error.to_string())
@@ -321,7 +319,7 @@ pub(super) async fn collect_usage(service: &Service) {
 /// Executes a command for a route that has already authorized its sender.
 pub(super) async fn execute(service: &Service, command: Command) -> Result<Reply, Problem> {
     match service.node().execute(&Principal::operator(), command.into()).await {
-        Ok(Reply::Rejected(why)) => Err(failure::rejection_by(service.node(), &why)),
+        Ok(Reply::Rejected(why)) => Err(failure::rejection(&why)),
         Ok(reply) => Ok(reply),
         Err(stopped) => Err(Problem::failed(stopped.to_string())),
     }

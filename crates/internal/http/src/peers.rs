@@ -110,7 +110,7 @@ pub(super) async fn keys(service: &Service, upload: &mut Upload) -> Result<Answe
         };
     }
     let (mut named, mut unnamed) = (Map::new(), Vec::new());
-    // The exports of earlier releases would copy pages and markers like values.
+    // Pages and markers are not keys of users.
     for (key, record) in page.iter().filter(|(key, _)| !serves_trees(key) && !is_marker(key)) {
         let mut stamp = json::shown_stamp(record);
         match ShownKey::new(key) {

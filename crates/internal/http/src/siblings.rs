@@ -55,8 +55,8 @@ impl SiblingForm {
 
 /// Parses the `Quorate-Context` header of a write.
 ///
-/// `is_required` is set by `siblings=true`. Clients send that parameter with a context, because an
-/// earlier release rejects an unknown parameter, but would ignore the header and replace all values.
+/// `is_required` is set by `siblings=true`. Clients send that parameter with a context, so that
+/// a write whose header a proxy has dropped fails, instead of replacing all values.
 ///
 /// # Errors
 /// `400` if the header is malformed, repeated, or required and missing.

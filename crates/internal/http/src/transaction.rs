@@ -71,7 +71,7 @@ pub(super) async fn call(
             turn = Some(service.batch_turn(upload.token, bytes, timeout).await.map_err(rejected)?);
         }
         let form = json::parse(&mem::take(&mut received.bytes))?;
-        let command = command(service, form, params.options, elapsed)?;
+        let command = command(form, params.options, elapsed)?;
         if let Some(turn) = &mut turn {
             turn.shrink_to(command.items.len() / ITEMS_PER_SLOT);
         }
@@ -92,7 +92,6 @@ pub(super) async fn call(
 }
 
 fn command(
-    service: &Service,
     form: Form<MAX_TRANSACTION_ITEMS>,
     options: RequestOptions,
     elapsed: Duration,
@@ -102,7 +101,7 @@ fn command(
             let detail = "a transaction cannot write siblings; use if_match instead of a context";
             return Err(Problem::bad("context", detail).of_item(index));
         }
-        item.parse(service).map_err(|problem| rejected(problem).of_item(index))
+        item.parse().map_err(|problem| rejected(problem).of_item(index))
     };
     let mut items: Vec<_> =
         form.items.into_iter().enumerate().map(parse).collect::<Result<_, _>>()?;
@@ -177,7 +176,7 @@ fn rejection(
             *limit_bytes,
         ),
         Rejection::ValueTooLarge { limit_bytes, .. } => too_large(why.to_string(), *limit_bytes),
-        _ => rejected(service.with_members(failure::rejection_by(service.node(), why))),
+        _ => rejected(service.with_members(failure::rejection(why))),
     };
     index.into_iter().fold(problem, Problem::of_item)
 }

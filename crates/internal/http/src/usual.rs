@@ -130,7 +130,7 @@ impl Usual {
             return None;
         }
         let key = Key::new(Bytes::copy_from_slice(raw_key.as_bytes())).ok()?;
-        let media_type = value::media_type(content_type.filter(|_| is_put), service).ok()?;
+        let media_type = value::media_type(content_type.filter(|_| is_put)).ok()?;
         let extras = if has_extras { Some(Extras::of(parts, is_put)?) } else { None };
         let token = if is_put && tokens == 1 {
             admit::bearer_token(&parts.headers).map(Box::from)

@@ -3,14 +3,14 @@
 use std::fmt;
 
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use quorate_node::{Expiry, Feature};
+use quorate_node::Expiry;
 use quorate_record::{MAX_MEDIA_TYPE_BYTES, MediaType};
 use serde::{
     Deserialize, Deserializer,
     de::{self, Unexpected, Visitor},
 };
 
-use super::{problem::Problem, service::Service};
+use super::problem::Problem;
 
 const QUORATE_EXPIRES: HeaderName = HeaderName::from_static("quorate-expires");
 /// The `Content-Type` of values that were stored without one.
@@ -96,14 +96,10 @@ pub(super) fn content_type(headers: &HeaderMap) -> Result<Option<&str>, Problem>
 /// The media type to store for this `Content-Type`.
 ///
 /// # Errors
-/// `400` if it is too long or not printable ASCII. If the cluster has not been upgraded to support
-/// media types yet, an invalid one is ignored instead.
-pub(super) fn media_type(
-    text: Option<&str>,
-    service: &Service,
-) -> Result<Option<MediaType>, Problem> {
+/// `400` if it is too long or not printable ASCII.
+pub(super) fn media_type(text: Option<&str>) -> Result<Option<MediaType>, Problem> {
     match text.filter(|text| says_something(text)).map(MediaType::new) {
-        Some(None) if service.node().rules().require(Feature::Expiry).is_ok() => {
+        Some(None) => {
             let detail = format!("must be at most {MAX_MEDIA_TYPE_BYTES} bytes of printable ASCII");
             Err(Problem::bad(CONTENT_TYPE.as_str(), detail))
         }

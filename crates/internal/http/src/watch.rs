@@ -124,7 +124,7 @@ impl Watch {
             Ok(Reply::Rejected(why @ Rejection::PositionGone)) => {
                 Err(Problem::new(StatusCode::GONE, why.to_string()))
             }
-            Ok(Reply::Rejected(why)) => Err(failure::rejection_by(&*self.node, &why)),
+            Ok(Reply::Rejected(why)) => Err(failure::rejection(&why)),
             Ok(_) => Err(failure::unexpected_reply()),
             Err(stopped) => Err(Problem::unavailable(stopped.to_string())),
         }

@@ -10,7 +10,7 @@ use quorate_storage::{
     VerifiedBackup, fs::Fs,
 };
 
-use crate::{DataDir, level_file};
+use crate::{DataDir, level_file, migration::FIRST_LEVEL};
 
 /// The names of a backup's attachments.
 const LEVEL: &str = "level";
@@ -105,14 +105,16 @@ pub fn restore(
             let id = ClusterId::after_restore(origin, wall_ms).number();
             ClusterNote { id, is_confirmed: false }.write(&*fs, dir)?;
         }
-        let Some((levels, state)) = &attached else { return Ok(()) };
+        let Some((levels, state)) = &attached else {
+            return level_file::save(&*fs, dir, Levels::new(FIRST_LEVEL, FIRST_LEVEL));
+        };
         LayoutFile::open(Arc::clone(&fs), dir)?
             .0
             .write(&state.restored(source, meta.node).encode())?;
         level_file::save(&*fs, dir, *levels)
     })?;
-    if attached.as_ref().is_some_and(|(levels, _)| levels.reached > Level::OLDEST) {
-        Meta::exclude_older_programs(&*fs, to).map_err(BackupError::from)?;
+    if attached.as_ref().is_some_and(|(levels, _)| levels.reached >= Level::OLDEST) {
+        Meta::raise_version(&*fs, to).map_err(BackupError::from)?;
     }
     Ok(RestoredNode { store, epoch: state.map(|state| state.epoch.number), cluster_id })
 }

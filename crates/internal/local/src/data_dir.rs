@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorate_layout::{Epoch, EpochState, Layout};
-use quorate_node::{Level, Refusal, StoreOp, StoreResult, internal::RecordSizes};
+use quorate_node::{Refusal, StoreOp, StoreResult, internal::RecordSizes};
 use quorate_record::NodeId;
 use quorate_storage::{
     ClusterNote, HintLog, LayoutFile, LogError, Meta, SnapshotError, Store, StoreCapacity,
@@ -154,17 +154,16 @@ impl DataDir {
         }
         match op {
             StoreOp::SaveLevels { levels } => {
-                let saved = level_file::save(&*self.fs, &self.path, levels);
-                if saved.is_ok() && levels.reached >= Level::PROMISES {
-                    self.store().expect_promises();
-                }
-                Some(written("level", saved))
+                Some(written("level", level_file::save(&*self.fs, &self.path, levels)))
             }
             StoreOp::SaveLayout { state } => {
                 let mut layout = self.layout_file.lock().unwrap_or_else(PoisonError::into_inner);
                 let saved =
                     self.update_restore(&layout.1, &state).and_then(|()| layout.0.write(&state));
-                let saved = saved.map(|()| layout.1 = state);
+                // From now on, a missing file means that a vote is lost.
+                let raise_version =
+                    |()| Meta::raise_version(&*self.fs, &self.path).map_err(io::Error::other);
+                let saved = saved.map(|()| layout.1 = state).and_then(raise_version);
                 Some(written("layout", saved))
             }
             StoreOp::SaveClusterId { id } => {

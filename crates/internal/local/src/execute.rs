@@ -110,18 +110,17 @@ impl Local {
             StoreOp::ListPromises { after, limit } => {
                 StoreResult::Promises(store.list_promises(after, limit))
             }
-            StoreOp::ReviewPromises { floor } => review_promises(store, floor, 0, usize::MAX),
-            StoreOp::ReviewSomePromises { floor, from } => {
+            StoreOp::ReviewPromises { floor, from } => {
                 let count = store.max_promises().div_ceil(REVIEW_STEPS).max(MIN_REVIEW_STEP);
                 review_promises(store, floor, from, count)
             }
             StoreOp::CountPurgeable { at_ms } => {
-                let expired = u64::from(at_ms.is_some_and(|at_ms| store.has_expired(at_ms)));
+                let expired = u64::from(store.has_expired(at_ms));
                 StoreResult::Counted(store.tombstones() + store.promises() as u64 + expired)
             }
             StoreOp::Purge { from, at_ms } => {
                 let limit = store.capacities().get(StoreCapacity::PurgeBatch);
-                let (_, next) = store.purge(from, limit, at_ms.unwrap_or(0));
+                let (_, next) = store.purge(from, limit, at_ms);
                 StoreResult::Purged { next }
             }
             StoreOp::LastSequence => StoreResult::Counted(store.last_seq()),

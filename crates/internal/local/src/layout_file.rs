@@ -3,11 +3,11 @@
 use std::{io, path::Path, sync::Arc};
 
 use quorate_layout::{Epoch, EpochState, Layout};
-use quorate_node::{Level, Levels};
+use quorate_node::Levels;
 use quorate_record::NodeId;
 use quorate_storage::{LayoutFile, fs::Fs};
 
-use crate::StartError;
+use crate::{StartError, migration};
 
 /// What an existing data directory has in its `layout` file.
 #[derive(Debug, PartialEq, Eq)]
@@ -15,17 +15,16 @@ pub(crate) enum Stored {
     State(Box<EpochState>),
     /// There is no file, and the node cannot have voted.
     Absent,
-    /// The file is damaged, or missing although every data directory has one from
-    /// [`Level::LAYOUTS`] on.
+    /// The file is damaged, or missing although the directory has had one.
     Lost,
 }
 
 /// Reads the `layout` file of a data directory that is not new.
 pub(crate) fn read(fs: Arc<dyn Fs>, dir: &Path, levels: Levels) -> Result<Stored, StartError> {
-    match LayoutFile::open(fs, dir) {
+    match LayoutFile::open(Arc::clone(&fs), dir) {
         Ok((_, Some(content))) => Ok(Stored::State(Box::new(decode(&content)?))),
-        Ok((_, None)) if levels.reached < Level::LAYOUTS => Ok(Stored::Absent),
-        Ok((_, None)) => Ok(Stored::Lost),
+        Ok((_, None)) if migration::has_had_layout(&*fs, dir, levels.reached) => Ok(Stored::Lost),
+        Ok((_, None)) => Ok(Stored::Absent),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Stored::Lost),
         Err(error) => Err(error.into()),
     }
@@ -104,7 +103,8 @@ mod tests {
     fn a_file_that_was_damaged_or_removed_is_lost_once_nodes_may_have_voted() {
         let (fs, dir, node) = (FaultFs::new(), Path::new("/data"), id("n1"));
         fs.create_dir_all(dir).unwrap();
-        let [new, old] = [Level::LAYOUTS, Level::PROMISES].map(|level| Levels::new(level, level));
+        let [new, old] =
+            [3, 2].map(quorate_node::Level::new).map(|level| Levels::new(level, level));
         let is_lost = |levels| read(Arc::new(fs.clone()), dir, levels).unwrap() == Stored::Lost;
         assert!(is_lost(new) && !is_lost(old));
         open(Arc::new(fs.clone()), dir, node, founding()).unwrap();

@@ -13,6 +13,7 @@ mod history;
 mod layout_file;
 mod level_file;
 mod log_holds;
+mod migration;
 mod open;
 mod pinned_fs;
 mod pins;
@@ -26,6 +27,7 @@ pub use self::{backup::cluster_of, disk_fault::DiskFault, replaced::renew_if_rep
 pub use backup::{RestoreError, RestoredNode, restore};
 pub use data_dir::{DataDir, Lane};
 pub use disk_read::DiskRead;
+pub use migration::awaits_migration;
 pub use open::{HINTS_DIR, LocalOptions, OpenError, Opened};
 use quorate_record::MAX_NODE_ID_BYTES;
 use quorate_ring::MAX_NODES;

@@ -3,9 +3,8 @@
 //! A purge changes only the index, so the log would bring its values back after a restart. They would take memory, and could
 //! even look alive after the clocks were corrected.
 //!
-//! A starting node cannot yet tell what has expired. From level 5 on, it therefore persists the horizon and the time of its
-//! purges, and repeats them when it opens the store. Below that level, a purged value can reappear if a read quorum restarts and
-//! most clocks are set back before the next cycle.
+//! A starting node cannot yet tell what has expired. It therefore persists the horizon and the time of its purges, and repeats them when it
+//! opens the store.
 
 use quorate_node::{Notes, NotesError};
 use quorate_record::Timestamp;

@@ -1,7 +1,7 @@
 //! Measures how full a node is, and protects the reserve that lets it be emptied (`docs/design/memory.md`).
 //!
-//! Coordinators stop writes first. The limits here catch what they cannot: a disk that is full on a minority of the owners, peers
-//! of an earlier release, and repair of a node that is smaller than the others.
+//! Coordinators stop writes first. The limits here catch what they cannot: a disk that is full on a minority of the owners, and
+//! repair of a node that is smaller than the others.
 
 use std::{
     num::NonZeroU32,

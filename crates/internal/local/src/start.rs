@@ -24,6 +24,7 @@ use crate::{
     layout_file::{self, Initial, Stored},
     level_file,
     log_holds::LogHolds,
+    migration,
     pinned_fs::PinnedFs,
     purges::Purges,
     replaced::Owner,
@@ -112,6 +113,9 @@ pub enum StartError {
          data directory to rebuild the node from them, or list only this node in the configuration to run that cluster"
     )]
     RestoredAlone,
+    /// A directory of release 0.1 could not be migrated. No data is lost, and the next start tries again.
+    #[error("cannot migrate the directory from release 0.1")]
+    Migration(#[source] io::Error),
     /// The file `layout` is unreadable.
     #[error("cannot read the file `layout`")]
     Layout(#[source] io::Error),
@@ -175,7 +179,7 @@ pub fn start(
     let pinned = Arc::new(PinnedFs::new(fs));
     let fs = Arc::clone(&pinned) as Arc<dyn Fs>;
     create_dir_durably(&*fs, dir)?;
-    let levels = level_file::open(&*fs, dir)?;
+    let mut levels = level_file::open(&*fs, dir)?;
     let meta = Meta::read(&*fs, dir).map_err(OpenError::from)?;
     let stored = meta.map(|_| layout_file::read(Arc::clone(&fs), dir, levels)).transpose()?;
     let restore = backup::read_restore(Arc::clone(&fs), dir)?;
@@ -218,12 +222,11 @@ pub fn start(
         None if is_founding => Initial::Founding(config.founding.clone()),
         None => Initial::Unknown(config.founding.clone()),
     };
-    let (layout_file, layout) = layout_file::open(Arc::clone(&fs), dir, id, initial)?;
+    let (mut layout_file, layout) = layout_file::open(Arc::clone(&fs), dir, id, initial)?;
     if !is_founding {
         ring = layout.epoch.before.ring();
         config.use_quorums_of(&layout.epoch.before);
     }
-    let layout_file = (layout_file, layout.encode());
     let cluster = match ClusterNote::try_read(&*fs, dir)? {
         Some(ClusterNote { id, is_confirmed: true }) => ClusterId::confirmed(id),
         Some(ClusterNote { id, is_confirmed: false }) => ClusterId::provisional(id),
@@ -235,10 +238,22 @@ pub fn start(
         return Err(StartError::RestoredAlone);
     }
 
+    let has_layout_file = fs.open(&dir.join("layout")).is_ok();
+    if levels.reached < Level::OLDEST {
+        // A vote that is lost must stay lost, and one that was never cast must not look like that afterward.
+        let needs_file = !has_layout_file && stored != Some(Stored::Lost);
+        let save_layout = || if needs_file { layout_file.write(&layout.encode()) } else { Ok(()) };
+        levels = migration::migrate(&*fs, dir, levels, &opened.local.hints, save_layout)
+            .map_err(StartError::Migration)?;
+    } else if has_layout_file {
+        // A failure is safe: this is repeated before the node votes.
+        let _ = Meta::raise_version(&*fs, dir);
+    }
+    let layout_file = (layout_file, layout.encode());
+
     let is_alone = layout.epoch.members() == [id].into();
 
     let mut node = NodeConfig::new(opened.writer, ring);
-    node.supports_stored_results = true;
     // With a relaxed `sync`, the truncated frames may have been acknowledged.
     let has_lost_nothing = opened.notes.counted == opened.writer.incarnation
         && config.files.store.log.sync == SyncPolicy::Always;
@@ -247,7 +262,7 @@ pub fn start(
     node.damaged_segments = opened.damaged_segments();
     let Opened { local, notes, store_found, hints_found, .. } = opened;
     (node.notes, node.hints) = (notes, local.hints.summary());
-    (node.levels, node.layout, node.addr) = (Some(levels), Some(layout), config.addr);
+    (node.levels, node.layout, node.addr) = (levels, Some(layout), config.addr);
     let restored_node = restore.is_some().then_some(id);
     node.restore = restore;
     node.identity = Some((config.process, cluster));
@@ -264,9 +279,7 @@ pub fn start(
     // Recovery may have taken seconds, which must not count against the time that the node gives its peers to connect.
     let node = Node::start(node, clock());
 
-    if node.has_conditions() {
-        local.store.expect_promises();
-    }
+    local.store.expect_promises();
     local.store.set_max_promises(config.max_promises);
     for (capacity, limit) in config.store_limits {
         local.store.capacities().set(capacity, limit);
@@ -401,7 +414,7 @@ mod tests {
             store.apply(id, key(id), record).and_then(|()| store.sync()).is_ok()
         };
         let saves_level = || {
-            let op = StoreOp::SaveLevels { levels: quorate_node::Levels::of_new_folder() };
+            let op = StoreOp::SaveLevels { levels: quorate_node::Levels::of_new_directory() };
             data_dir.execute(0, op) == Some(StoreResult::Written(Ok(()).into()))
         };
         assert!(stores(1));

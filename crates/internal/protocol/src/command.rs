@@ -162,8 +162,7 @@ pub struct WriteCommand {
     pub context: Option<CausalContext>,
     /// When the value expires.
     pub expiry: Option<Expiry>,
-    /// The media type of the value. It is discarded until the cluster has been upgraded to
-    /// [`Level::EXPIRY`](crate::Level::EXPIRY).
+    /// The media type of the value.
     pub media_type: Option<MediaType>,
     /// Whether to keep waiting after the quorum is met, until all owners have the write. If that
     /// times out, the receipt lists the owners that have not confirmed it.

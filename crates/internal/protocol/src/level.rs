@@ -36,9 +36,6 @@ pub enum UpgradeError {
     /// The level could not be written to the disk.
     #[error("the new level could not be persisted: {0}")]
     Refused(Refusal),
-    /// The driver does not support levels.
-    #[error("this program does not support it")]
-    Unsupported,
 }
 
 fn list(nodes: &[NodeId]) -> String {
@@ -47,59 +44,15 @@ fn list(nodes: &[NodeId]) -> String {
 }
 
 impl Level {
-    /// The level of the first release.
-    pub const OLDEST: Self = Self(1);
-    /// The first level with conditional writes.
-    pub const PROMISES: Self = Self(2);
-    /// The first level with expiring values and media types.
-    pub const EXPIRY: Self = Self(3);
-    /// The first level with layout changes.
-    pub const LAYOUTS: Self = Self(3);
-    /// The first level with writes that keep concurrent values as siblings.
-    pub const SIBLINGS: Self = Self(4);
-    /// The first level at which a coordinator forwards writes to another one.
-    pub const FORWARDING: Self = Self(4);
-    /// The first level at which records store the results of recent operations, so that any node can retry an update.
-    pub const STORED_RESULTS: Self = Self(5);
-    /// The first level at which members can be suspended, and expired values are stripped of their contents.
-    pub const SUSPENSION: Self = Self(5);
-    /// The first level with local quorums, and with layouts that spread replicas evenly over zones.
-    pub const REGIONS: Self = Self(5);
-    /// The first level at which a key that gets only unconditional writes leaves its rounds.
-    pub const LEAVING_ROUNDS: Self = Self(6);
-    /// The first level at which a round may send its record as a delta.
-    pub const DELTAS: Self = Self(6);
-    /// The first level at which one message reads many keys.
-    pub const BATCHED_READS: Self = Self(6);
-    /// The first level with transactions over several keys.
-    pub const TRANSACTIONS: Self = Self(6);
-    /// The first level at which default requests are atomic, and a write without a majority is kept until one has decided on it.
-    pub const PENDING_WRITES: Self = Self(7);
-    /// The first level with replica groups.
-    pub const GROUPS: Self = Self(7);
-    /// The first level at which a round that stores a value again replaces no siblings.
-    pub const MARKED_ROUNDS: Self = Self(8);
-    /// The first level at which a journal shows which of its writes belong together.
-    pub const WRITE_GROUPS: Self = Self(8);
-    /// The first level at which publishers wait for the subscribers of other nodes.
-    pub const PAUSED_TOPICS: Self = Self(8);
-    /// The first level at which a condition can require that an absent key has not changed.
-    pub const ABSENT_SINCE: Self = Self(8);
-    /// The first level at which a usage identifies its disk.
-    pub const DISK_IDS: Self = Self(8);
-    /// The first level at which a collection can be a tree of pages.
-    pub const TREES: Self = Self(8);
-    /// The first level at which journals, roots and pages may exceed the largest value.
-    pub const LARGE_RECORDS: Self = Self(9);
-    /// The first level at which every node honors idempotency keys, and hides their markers.
-    pub const MARKERS: Self = Self(9);
+    /// The lowest level at which a node runs. A data directory with a lower one is migrated when it opens.
+    pub const OLDEST: Self = Self(10);
     /// The newest level that this release supports.
-    pub const NEWEST: Self = Self(9);
+    pub const NEWEST: Self = Self(10);
 
-    /// The level with this number, at least [`OLDEST`](Self::OLDEST).
+    /// The level with this number.
     #[must_use]
     pub const fn new(number: u32) -> Self {
-        if number < Self::OLDEST.0 { Self::OLDEST } else { Self(number) }
+        Self(number)
     }
 
     /// The level as a number.
@@ -124,7 +77,7 @@ impl Levels {
 
     /// The levels of a node with a new data directory.
     #[must_use]
-    pub const fn of_new_folder() -> Self {
+    pub const fn of_new_directory() -> Self {
         Self::new(Level::OLDEST, Level::NEWEST)
     }
 }

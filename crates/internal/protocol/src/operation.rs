@@ -14,7 +14,7 @@ use quorate_record::{
 use quorate_redis::{Completion, Environment};
 
 use crate::{
-    BoundedAdd, Level, RequestFailure, Update, UpdateError,
+    BoundedAdd, RequestFailure, Update, UpdateError,
     peer::value_bytes,
     step::{Step, StepResult},
 };
@@ -198,11 +198,6 @@ impl KeyOperation {
             || self.redis().is_some_and(|it| it.replaces_value())
     }
 
-    /// Whether this is a put of a key that must be absent.
-    pub fn is_create(&self) -> bool {
-        matches!(self.action, KeyAction::Put { .. }) && self.condition == Some(Condition::Absent)
-    }
-
     /// Whether the operation leaves an absent key as it is, and its result then needs neither a record nor an interpreter.
     pub fn needs_value(&self) -> bool {
         match (&self.condition, self.redis()) {
@@ -260,25 +255,6 @@ impl KeyOperation {
     pub fn waits_for_oversized_root(&self) -> bool {
         matches!(self.step(), Some(Step::Lock(_)))
             || self.redis().is_some_and(|it| it.edits_value() && !it.is_read_only())
-    }
-
-    /// The level from which every node can execute the operation if it is forwarded.
-    pub fn level(&self) -> Level {
-        match &self.action {
-            KeyAction::Read
-            | KeyAction::Put { .. }
-            | KeyAction::Delete
-            | KeyAction::Update(Update::Add(_) | Update::Expire) => Level::FORWARDING,
-            KeyAction::Update(Update::Redis(operation)) => Level::new(operation.level()),
-            KeyAction::Update(Update::BoundedAdd(_)) => Level::PENDING_WRITES,
-            KeyAction::Update(Update::Append(_)) => Level::TREES,
-            KeyAction::Step(step) => match **step {
-                Step::Deliver(_) => Level::PENDING_WRITES,
-                Step::Seal { .. } | Step::Publish { .. } => Level::TREES,
-                _ => Level::TRANSACTIONS,
-            },
-            KeyAction::Unknown => Level::new(u32::MAX),
-        }
     }
 
     /// The size of the values that the operation carries.

@@ -11,7 +11,6 @@ pub struct RequestOptions {
     /// Sets the defaults of `r`, `w` and `sloppy`. A conditional write is always atomic.
     ///
     /// With `None`, a read whose R, or a write whose W, is at least a majority is linearizable unless its receipt is marked as sloppy.
-    /// That needs [`Level::PENDING_WRITES`](crate::Level::PENDING_WRITES).
     pub consistency: Option<Consistency>,
     /// How many replicas must respond to a read.
     pub r: Option<Replicas>,

@@ -163,17 +163,6 @@ pub enum PeerRequest {
         /// The new feature level.
         level: Level,
     },
-    /// The Paxos prepare step of a conditional write: asks the node to promise to reject records of
-    /// a key that are older than a version. The response is [`PeerResponse::Promised`],
-    /// [`PeerResponse::ConditionFailed`] or [`PeerResponse::Below`].
-    Promise {
-        /// The key.
-        key: Key,
-        /// The version to promise.
-        version: Version,
-        /// The write's condition. If the node's record does not meet it, the node makes no promise.
-        condition: Option<Condition<Version>>,
-    },
     /// Requests a Paxos promise even if the receiver's promise table is full. An owner sends this
     /// to resolve an unfinished conditional write, which lets it drop the promise that it made to
     /// that write.
@@ -231,14 +220,8 @@ pub enum PeerRequest {
     /// delivered twice. The response is [`PeerResponse::Forwarded`], or else
     /// [`PeerResponse::Declined`] or [`PeerResponse::Refused`] if the operation has no effect.
     Forward(Box<Forward>),
-    /// The first step of an atomic write whose coordinator does not own the key. The response is
-    /// [`PeerResponse::Contended`], or else the same as to [`Version`](Self::Version).
-    VersionOrContended {
-        /// The key.
-        key: Key,
-    },
-    /// The first phase of a round at level 5. The response is [`PeerResponse::Known`], [`PeerResponse::Taken`], or as to
-    /// [`Promise`](Self::Promise).
+    /// The Paxos prepare step of a round: asks the node to promise to reject records of a key that are older than a version. The response is
+    /// [`PeerResponse::Promised`], [`PeerResponse::Known`], [`PeerResponse::ConditionFailed`], [`PeerResponse::Below`] or [`PeerResponse::Taken`].
     #[doc(hidden)]
     Prepare(Box<Prepare>),
     /// Stores the record of a round, and asks for a promise of `next` for the next round of its writer. The response is
@@ -253,7 +236,8 @@ pub enum PeerRequest {
     /// [`PeerResponse::Released`].
     #[doc(hidden)]
     Release { promises: Vec<(Key, Version)> },
-    /// Like [`VersionOrContended`](Self::VersionOrContended), but the node then rejects promises up to the `timestamp` of the write.
+    /// The first step of an atomic write. The response is [`PeerResponse::Contended`], or as to [`Version`](Self::Version). The node then
+    /// rejects promises up to the `timestamp` of the write.
     #[doc(hidden)]
     Announce { key: Key, timestamp: Timestamp },
     /// Like [`Forward`](Self::Forward), for an operation that its sender may retry elsewhere. [`PeerResponse::Below`] asks for it
@@ -553,24 +537,17 @@ impl PeerRequest {
         )
     }
 
-    /// Whether this request shows that the cluster has reached [`Level::STORED_RESULTS`].
-    pub const fn implies_stored_results(&self) -> bool {
-        matches!(self, Self::Prepare(_) | Self::Announce { .. } | Self::ForwardWithTicket(..))
-    }
-
     /// Whether this is a replica's part in any client request.
     pub fn is_for_client(&self) -> bool {
         self.is_read_or_write()
             || matches!(
                 self,
-                Self::Promise { .. }
-                    | Self::Prepare(_)
+                Self::Prepare(_)
                     | Self::PromiseToSettle { .. }
                     | Self::WriteBack { .. }
                     | Self::Issue(_)
                     | Self::ListKeys { .. }
                     | Self::CheckLock { .. }
-                    | Self::VersionOrContended { .. }
             )
     }
 

@@ -277,9 +277,7 @@ impl RedisCall {
                 }
                 Rejection::NoMemory => RedisReply::NO_MEMORY,
                 Rejection::TooManyWaiters => RedisReply::TOO_MANY_WAITERS,
-                Rejection::Refused(_) | Rejection::Stopping | Rejection::SavingLevel => {
-                    RedisReply::error("TRYAGAIN", why)
-                }
+                Rejection::Refused(_) | Rejection::Stopping => RedisReply::error("TRYAGAIN", why),
                 _ => RedisReply::error("ERR", why),
             },
             _ => RedisReply::indeterminate("the node returned an unexpected reply"),
@@ -309,7 +307,6 @@ impl RedisTransaction {
             }
             | Reply::Rejected(Rejection::NotAMember) => Cause::NoMajority,
             Reply::Rejected(Rejection::NoSpace(_)) => Cause::NoSpace,
-            Reply::Rejected(Rejection::NeedsUpgrade(_)) => Cause::NoTransaction,
             _ => Cause::Other,
         };
         Ending::failed(cause, RedisCall::error(&reply))

@@ -232,9 +232,6 @@ pub enum Rejection {
     /// A write with a context would leave too many values in the key, or too many bytes of them.
     #[error(transparent)]
     TooManySiblings(SiblingOverflow),
-    /// The command uses a feature that requires a cluster upgrade.
-    #[error("{0} need a finished upgrade: upgrade all nodes, then run `quorate upgrade finish`")]
-    NeedsUpgrade(Feature),
     /// The sender may not execute this command. Only drivers report this.
     #[error("this token does not allow that; it may be limited to reading, or to other keys")]
     Forbidden,
@@ -287,9 +284,6 @@ pub enum Rejection {
         "the key is locked by a transaction whose journal has no majority; start the nodes that are down"
     )]
     StuckLock,
-    /// The cluster supports the command, but this node has not saved the cluster's level yet.
-    #[error("this node is still saving the cluster's upgrade level; retry")]
-    SavingLevel,
     /// The request would not fit in the node's memory even if it ran alone.
     #[error(
         "the request needs {needed_bytes} bytes of memory, and max_memory_bytes leaves {available_bytes} beside the keys; \
@@ -330,83 +324,6 @@ pub enum Rejection {
     /// The node has not run for so long that the request may be a copy whose idempotency key has expired meanwhile.
     #[error("this node has just resumed after a long pause; retry on another one")]
     JustResumed,
-}
-
-/// A feature that older releases do not support.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Feature {
-    /// Conditional writes.
-    Conditions,
-    /// Values that expire.
-    Expiry,
-    /// Key lists.
-    Lists,
-    /// Long polls.
-    Polls,
-    /// Prefix watches.
-    Watches,
-    /// Writes with a context.
-    Siblings,
-    /// Atomic updates.
-    Updates,
-    /// The writes of Redis clients, other than a plain `SET`.
-    Redis,
-    /// Requests with [`Consistency::Local`](crate::Consistency::Local).
-    LocalQuorums,
-    /// Transactions over several keys.
-    Transactions,
-    /// Reading the logs for an archive, from which any second can be restored.
-    History,
-    /// Adds with a minimum or a maximum.
-    BoundedAdds,
-    /// The condition that a key has been absent since a version.
-    #[doc(hidden)]
-    AbsentSince,
-    /// Collections of more than 1 MiB.
-    #[doc(hidden)]
-    Trees,
-    /// Writes with an idempotency key.
-    IdempotencyKeys,
-}
-
-impl Feature {
-    /// The feature level that a cluster must be upgraded to before it can use this feature.
-    #[must_use]
-    pub const fn level(self) -> Level {
-        match self {
-            Self::Conditions | Self::Updates => Level::PROMISES,
-            Self::Expiry | Self::Lists | Self::Polls | Self::Watches | Self::Redis => Level::EXPIRY,
-            Self::Siblings => Level::SIBLINGS,
-            Self::LocalQuorums => Level::REGIONS,
-            Self::Transactions | Self::History => Level::TRANSACTIONS,
-            Self::BoundedAdds => Level::PENDING_WRITES,
-            Self::AbsentSince => Level::ABSENT_SINCE,
-            Self::Trees => Level::TREES,
-            Self::IdempotencyKeys => Level::MARKERS,
-        }
-    }
-}
-
-impl fmt::Display for Feature {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Conditions => "conditional writes",
-            Self::Expiry => "values that expire",
-            Self::Lists => "key lists",
-            Self::Polls => "long polls",
-            Self::Watches => "watches",
-            Self::Siblings => "writes with a context",
-            Self::Updates => "atomic updates",
-            Self::Redis => "Redis commands",
-            Self::LocalQuorums => "local quorums",
-            Self::Transactions => "transactions",
-            Self::History => "point-in-time backups",
-            Self::BoundedAdds => "adds with a minimum or a maximum",
-            Self::AbsentSince => "conditions with absent-since",
-            Self::Trees => "large collections",
-            Self::IdempotencyKeys => "idempotency keys",
-        })
-    }
 }
 
 impl Reply {

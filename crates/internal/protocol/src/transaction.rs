@@ -5,23 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_quorum::Condition;
 use quorate_record::{Key, MAX_VALUE_BYTES, MediaType, NodeId, Version};
-use quorate_redis::TransactionLimits;
 
-use crate::{BoundedAdd, Expiry, Level, RequestOptions, UpdateError};
+use crate::{BoundedAdd, Expiry, RequestOptions, UpdateError};
 
-/// The maximum number of items in a transaction, and so of its keys. Below level 7, the limit is 2,048.
+/// The maximum number of items in a transaction, and so of its keys.
 pub const MAX_TRANSACTION_ITEMS: usize = 10_240;
-
-/// The maximum number of items or keys at a level. Nodes of earlier releases need quadratic time to recover a transaction.
-pub fn max_transaction_keys(level: Level) -> usize {
-    if level >= Level::PENDING_WRITES { MAX_TRANSACTION_ITEMS } else { 2_048 }
-}
-
-/// The maximum number of keys that a Redis transaction names or writes. Nodes below level 9 may be unable to recover more than
-/// [`max_transaction_keys`].
-pub fn max_written_keys(limits: TransactionLimits, level: Level) -> usize {
-    if level >= Level::LARGE_RECORDS { limits.keys() } else { max_transaction_keys(level) }
-}
 
 /// The maximum size of the writes of a transaction, and of the values that it returns. Each write counts with its key, its media
 /// type and 128 bytes. This is enough to move the largest value from one key to another. Redis transactions have

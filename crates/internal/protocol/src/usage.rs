@@ -4,8 +4,6 @@ use std::{fmt, num::NonZeroU32};
 
 use quorate_record::NodeId;
 
-use crate::Level;
-
 /// How much of a node's disk or memory is in use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fullness {
@@ -134,11 +132,6 @@ impl Usage {
     #[must_use]
     pub const fn with_received(self, received_bytes: u64, since_ms: u64) -> Self {
         Self { received_bytes, since_ms, ..self }
-    }
-
-    /// The usage as it is sent to peers at this level.
-    pub fn at_level(self, level: Level) -> Self {
-        Self { disk_id: self.disk_id.filter(|_| level >= Level::DISK_IDS), ..self }
     }
 
     /// Sets the node's statistics.

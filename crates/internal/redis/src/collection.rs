@@ -21,17 +21,16 @@ use crate::{
 /// The maximum size of a root outside a transaction, and of a collection in `DUMP` and `RESTORE`.
 pub(crate) const MAX_ROOT_BYTES: usize = MAX_VALUE_BYTES;
 /// By how much an element of a hash or a sorted set may exceed its nominal limit. Workers move a job from a list into those types,
-/// together with an id or an envelope. Every release can read such elements.
+/// together with an id or an envelope.
 pub const ENVELOPE_BYTES: usize = 512;
 
 pub(crate) const TOO_LARGE: CommandError = CommandError::SizeLimit(error::fixed(
-    "ERR collection would exceed the maximum size of 1 MiB; split it over several keys, or run \
-     `quorate upgrade finish`",
+    "ERR collection would exceed the maximum size of 1 MiB; split it over several keys",
 ));
 pub(crate) const ROOT_EXCEEDS_SETTING: Reply = error::fixed(
     "ERR the request adds or copies more of a collection than max_transaction_bytes allows; do it in parts",
 );
-/// If it aborts an operation, a pipeline runs that as a transaction. Nodes of all releases send this text, so it must not change.
+/// If it aborts an operation, a pipeline runs that as a transaction.
 pub(crate) const ROOT_TOO_LARGE: Reply = error::fixed(
     "ERR a request can add, copy or dump at most 8 MiB of a collection; do it in parts",
 );
@@ -41,8 +40,6 @@ const ELEMENT_TOO_LARGE: CommandError = CommandError::SizeLimit(error::fixed(
 const FIELD_TOO_LARGE: CommandError =
     CommandError::SizeLimit(error::fixed("ERR a field with its value can have at most 8 MiB"));
 const ENTRY_TOO_LARGE: CommandError =
-    CommandError::SizeLimit(error::fixed("ERR a stream entry can have at most 1 MiB"));
-const LARGE_ENTRY_TOO_LARGE: CommandError =
     CommandError::SizeLimit(error::fixed("ERR a stream entry can have at most 8 MiB"));
 const NO_PAGES: Reply =
     error::fixed("ERR the collection is stored in pages, which only a node can read");
@@ -89,17 +86,12 @@ pub(crate) struct Form {
     pub(crate) threshold: Option<Threshold>,
     pub(crate) max_value_bytes: usize,
     pub(crate) max_root_bytes: usize,
-    pub(crate) has_large_elements: bool,
 }
 
 impl Form {
     /// For callers without [`Paging`].
-    pub(crate) const FLAT: Self = Self {
-        threshold: None,
-        max_value_bytes: MAX_VALUE_BYTES,
-        max_root_bytes: MAX_ROOT_BYTES,
-        has_large_elements: false,
-    };
+    pub(crate) const FLAT: Self =
+        Self { threshold: None, max_value_bytes: MAX_VALUE_BYTES, max_root_bytes: MAX_ROOT_BYTES };
 
     /// Checks the size of an element, of a field with its value, or of a stream entry.
     pub(crate) const fn check_element(
@@ -109,13 +101,12 @@ impl Form {
     ) -> Result<(), CommandError> {
         const LARGE_BYTES: usize = MAX_VALUE_BYTES + ENVELOPE_BYTES;
         const WRAPPED_BYTES: usize = MAX_ELEMENT_BYTES + ENVELOPE_BYTES;
-        match (of, self.has_large_elements, bytes) {
-            (_, _, ..=MAX_ELEMENT_BYTES)
-            | (ValueType::Hash | ValueType::SortedSet, _, ..=WRAPPED_BYTES)
-            | (ValueType::Hash | ValueType::Stream, true, ..=LARGE_BYTES) => Ok(()),
-            (ValueType::Hash, true, _) => Err(FIELD_TOO_LARGE),
-            (ValueType::Stream, true, _) => Err(LARGE_ENTRY_TOO_LARGE),
-            (ValueType::Stream, false, _) => Err(ENTRY_TOO_LARGE),
+        match (of, bytes) {
+            (_, ..=MAX_ELEMENT_BYTES)
+            | (ValueType::Hash | ValueType::SortedSet, ..=WRAPPED_BYTES)
+            | (ValueType::Hash | ValueType::Stream, ..=LARGE_BYTES) => Ok(()),
+            (ValueType::Hash, _) => Err(FIELD_TOO_LARGE),
+            (ValueType::Stream, _) => Err(ENTRY_TOO_LARGE),
             _ => Err(ELEMENT_TOO_LARGE),
         }
     }

@@ -55,7 +55,6 @@ pub(crate) struct KeyState {
     max_value_bytes: usize,
     max_built_bytes: usize,
     pub(crate) limits: TransactionLimits,
-    has_large_elements: bool,
     paging: Option<Paging>,
     /// The name of the running command, for error replies.
     command_name: &'static str,
@@ -85,7 +84,6 @@ impl KeyState {
             max_value_bytes,
             max_built_bytes: environment.max_built_bytes,
             limits: environment.limits,
-            has_large_elements: environment.has_large_elements,
             paging: environment.paging.cloned(),
             command_name: "",
         }

@@ -14,7 +14,7 @@ use crate::{
     Watch,
     error::{self, CommandError},
     family::script::{self, ScriptKeys},
-    operation::{ReplyLimit, level_of, run_commands},
+    operation::{ReplyLimit, run_commands},
     script_texts::ScriptTexts,
     split::Cause,
     workload::{TokenId, Workload},
@@ -269,12 +269,6 @@ impl MultiOperation {
         let [command] = &self.commands[..] else { return None };
         let keys = command.stored_keys(self.scope.database).flatten();
         command.is_script().then(|| (&command.args()[1][..], keys))
-    }
-
-    /// See [`Operation::level`].
-    #[must_use]
-    pub fn level(&self) -> u32 {
-        level_of(&self.commands)
     }
 
     /// See [`Operation::calls_time`].

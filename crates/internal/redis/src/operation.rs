@@ -15,8 +15,6 @@ use crate::{
         script::{self, OneKey},
         string,
     },
-    script_texts::ScriptTexts,
-    table::LEVEL_4,
     transaction_limits::TransactionLimits,
     workload::TokenId,
 };
@@ -103,8 +101,6 @@ pub struct Environment<'a> {
     pub cpu_time: Option<&'a dyn Fn() -> Duration>,
     /// The value of `redis_script_time_limit_ms`.
     pub time_limit: Duration,
-    /// Whether a hash value or a stream entry may be as large as a string.
-    pub has_large_elements: bool,
 }
 
 /// The result of applying an [`Operation`].
@@ -209,7 +205,6 @@ impl Environment<'_> {
             limits: TransactionLimits::MIN,
             cpu_time: None,
             time_limit: Duration::from_millis(100),
-            has_large_elements: false,
         }
     }
 
@@ -347,12 +342,6 @@ impl Operation {
     pub fn set_token(&mut self, token: Option<TokenId>) {
         let scripts = self.commands.iter_mut().filter(|it| it.spec().family() == Family::Script);
         scripts.for_each(|script| script.token = token);
-    }
-
-    /// The level of a cluster from which every node can execute the operation.
-    #[must_use]
-    pub fn level(&self) -> u32 {
-        level_of(&self.commands)
     }
 
     /// Whether a script of the operation has the name of the `TIME` command in a string.
@@ -504,18 +493,6 @@ pub(crate) fn run_commands(
         replies.push(reply);
     }
     Ok(replies)
-}
-
-pub(crate) fn level_of(commands: &[Command]) -> u32 {
-    let mut texts = ScriptTexts::default();
-    let level = |command: &Command| match command.spec().family() {
-        Family::Script if texts.is_repeated(command) => {
-            script::level_of_words(&command.args()[2..])
-        }
-        Family::Script => script::level(command),
-        _ => command.spec().level,
-    };
-    commands.iter().map(level).fold(LEVEL_4, u32::max)
 }
 
 pub(crate) fn not_for_one_key(command: &Command) -> Reply {

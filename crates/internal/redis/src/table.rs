@@ -93,14 +93,6 @@ pub(crate) enum Keys {
     ShardChannels,
 }
 
-/// The first level of a cluster at which nodes forward commands to each other.
-pub(crate) const LEVEL_4: u32 = 4;
-
-const LEVEL_5: u32 = 5;
-const LEVEL_6: u32 = 6;
-pub(crate) const LEVEL_7: u32 = 7;
-const LEVEL_8: u32 = 8;
-
 /// An entry of the command table.
 pub struct CommandSpec {
     name: &'static str,
@@ -115,10 +107,6 @@ pub struct CommandSpec {
     pub(crate) handler: Option<Handler>,
     /// Executes a command that cannot be divided by key. The caller executes one that has neither handler.
     pub(crate) keys_handler: Option<KeysHandler>,
-    /// The level of a cluster from which every node knows the command and all of its options. Below
-    /// it, the command is not forwarded. A new command, or one with a new option, needs a level that
-    /// no earlier release has.
-    pub(crate) level: u32,
 }
 
 impl CommandSpec {
@@ -281,48 +269,24 @@ const fn external(name: &'static str, arity: i64, family: Family) -> CommandSpec
         handler: None,
         keys_handler: None,
         may_create: false,
-        level: LEVEL_4,
     }
 }
 
 const fn pubsub(name: &'static str, arity: i64) -> CommandSpec {
-    CommandSpec { level: LEVEL_5, ..external(name, arity, Family::PubSub) }
+    external(name, arity, Family::PubSub)
 }
 
-const fn read(
-    name: &'static str,
-    arity: i64,
-    family: Family,
-    handler: Handler,
-    level: u32,
-) -> CommandSpec {
-    CommandSpec {
-        keys: Keys::First,
-        handler: Some(handler),
-        level,
-        ..external(name, arity, family)
-    }
+const fn read(name: &'static str, arity: i64, family: Family, handler: Handler) -> CommandSpec {
+    CommandSpec { keys: Keys::First, handler: Some(handler), ..external(name, arity, family) }
 }
 
-const fn write(
-    name: &'static str,
-    arity: i64,
-    family: Family,
-    handler: Handler,
-    level: u32,
-) -> CommandSpec {
-    read(name, arity, family, handler, level).writes()
+const fn write(name: &'static str, arity: i64, family: Family, handler: Handler) -> CommandSpec {
+    read(name, arity, family, handler).writes()
 }
 
 /// A command that writes only a key that exists.
-const fn edit(
-    name: &'static str,
-    arity: i64,
-    family: Family,
-    handler: Handler,
-    level: u32,
-) -> CommandSpec {
-    CommandSpec { may_create: false, ..write(name, arity, family, handler, level) }
+const fn edit(name: &'static str, arity: i64, family: Family, handler: Handler) -> CommandSpec {
+    CommandSpec { may_create: false, ..write(name, arity, family, handler) }
 }
 
 /// A command that cannot be divided by key.
@@ -331,22 +295,19 @@ const fn joint(
     arity: i64,
     family: Family,
     (keys, handler): (Keys, KeysHandler),
-    level: u32,
 ) -> CommandSpec {
-    CommandSpec { keys, keys_handler: Some(handler), level, ..external(name, arity, family) }
+    CommandSpec { keys, keys_handler: Some(handler), ..external(name, arity, family) }
 }
 
-/// A pop that waits for an element. Its level matters only in transactions and scripts, because peers otherwise get its
-/// non-blocking form.
+/// A pop that waits for an element.
 const fn blocking_pop(name: &'static str, arity: i64, family: Family, keys: Keys) -> CommandSpec {
-    let spec = joint(name, arity, family, (keys, blocking::execute), LEVEL_8).edits();
+    let spec = joint(name, arity, family, (keys, blocking::execute)).edits();
     CommandSpec { is_blocking: true, ..spec }
 }
 
 /// A read of streams, which waits if it has the option `BLOCK`.
 const fn stream_read(name: &'static str, arity: i64) -> CommandSpec {
-    let spec =
-        joint(name, arity, Family::Stream, (Keys::AfterStreams, stream::read::execute), LEVEL_8);
+    let spec = joint(name, arity, Family::Stream, (Keys::AfterStreams, stream::read::execute));
     CommandSpec { is_blocking: true, ..spec }
 }
 
@@ -378,10 +339,9 @@ static TABLE: &[CommandSpec] = &[
     external("slowlog", -2, Family::Connection),
     external("dbsize", 1, Family::Keyspace),
     external("scan", -2, Family::Keyspace),
-    // Its level matters only in scripts.
-    CommandSpec { level: LEVEL_8, ..external("keys", 2, Family::Keyspace) },
+    external("keys", 2, Family::Keyspace),
     external("randomkey", 1, Family::Keyspace),
-    joint("rename", 3, Family::Keyspace, (Keys::FirstTwo, moves::rename), LEVEL_6).edits(),
+    joint("rename", 3, Family::Keyspace, (Keys::FirstTwo, moves::rename)).edits(),
     external("flushdb", -1, Family::Keyspace).writes(),
     external("flushall", -1, Family::Keyspace).writes(),
     external("multi", 1, Family::Transaction),
@@ -403,186 +363,166 @@ static TABLE: &[CommandSpec] = &[
     pubsub("pubsub", -2),
     pubsub("publish", 3),
     pubsub("spublish", 3).keys(Keys::ShardChannels),
-    read("get", 2, Family::String, string::get, LEVEL_4),
-    read("mget", -2, Family::String, string::mget, LEVEL_4).keys(Keys::All),
-    read("strlen", 2, Family::String, string::strlen, LEVEL_4),
-    read("getrange", 4, Family::String, string::getrange, LEVEL_4),
-    write("set", -3, Family::String, string::set, LEVEL_4),
-    write("setnx", 3, Family::String, string::setnx, LEVEL_4),
-    write("setex", 4, Family::String, string::setex, LEVEL_4),
-    write("psetex", 4, Family::String, string::psetex, LEVEL_4),
-    write("mset", -3, Family::String, string::set, LEVEL_4).keys(Keys::Pairs),
-    write("getset", 3, Family::String, string::getset, LEVEL_4),
-    edit("getdel", 2, Family::String, string::getdel, LEVEL_4),
-    edit("getex", -2, Family::String, string::getex, LEVEL_4),
-    write("incr", 2, Family::String, string::incr, LEVEL_4),
-    write("incrby", 3, Family::String, string::incrby, LEVEL_4),
-    write("decr", 2, Family::String, string::decr, LEVEL_4),
-    write("decrby", 3, Family::String, string::decrby, LEVEL_4),
-    write("incrbyfloat", 3, Family::String, string::incrbyfloat, LEVEL_4),
-    write("append", 3, Family::String, string::append, LEVEL_4),
-    write("setrange", 4, Family::String, string::setrange, LEVEL_4),
-    read("substr", 4, Family::String, string::getrange, LEVEL_5),
-    joint("msetnx", -3, Family::String, (Keys::Pairs, string::msetnx), LEVEL_5).writes(),
-    read("getbit", 3, Family::String, bitmap::getbit, LEVEL_5),
-    read("bitcount", -2, Family::String, bitmap::bitcount, LEVEL_5),
-    read("bitpos", -3, Family::String, bitmap::bitpos, LEVEL_5),
-    read("bitfield_ro", -2, Family::String, bitmap::bitfield, LEVEL_5),
-    write("setbit", 4, Family::String, bitmap::setbit, LEVEL_5),
-    write("bitfield", -2, Family::String, bitmap::bitfield, LEVEL_5),
-    joint("bitop", -4, Family::String, (Keys::AfterOperator, bitmap::bitop), LEVEL_5).edits(),
-    joint("pfcount", -2, Family::String, (Keys::All, hyperloglog::pfcount), LEVEL_5),
-    write("pfadd", -2, Family::String, hyperloglog::pfadd, LEVEL_5),
-    joint("pfmerge", -2, Family::String, (Keys::All, hyperloglog::pfmerge), LEVEL_5).writes(),
-    read("exists", -2, Family::Key, key::exists, LEVEL_4).keys(Keys::All),
-    read("touch", -2, Family::Key, key::exists, LEVEL_4).keys(Keys::All),
-    read("type", 2, Family::Key, key::type_name, LEVEL_4),
-    read("memory", -2, Family::Key, key::memory_usage, LEVEL_4)
+    read("get", 2, Family::String, string::get),
+    read("mget", -2, Family::String, string::mget).keys(Keys::All),
+    read("strlen", 2, Family::String, string::strlen),
+    read("getrange", 4, Family::String, string::getrange),
+    write("set", -3, Family::String, string::set),
+    write("setnx", 3, Family::String, string::setnx),
+    write("setex", 4, Family::String, string::setex),
+    write("psetex", 4, Family::String, string::psetex),
+    write("mset", -3, Family::String, string::set).keys(Keys::Pairs),
+    write("getset", 3, Family::String, string::getset),
+    edit("getdel", 2, Family::String, string::getdel),
+    edit("getex", -2, Family::String, string::getex),
+    write("incr", 2, Family::String, string::incr),
+    write("incrby", 3, Family::String, string::incrby),
+    write("decr", 2, Family::String, string::decr),
+    write("decrby", 3, Family::String, string::decrby),
+    write("incrbyfloat", 3, Family::String, string::incrbyfloat),
+    write("append", 3, Family::String, string::append),
+    write("setrange", 4, Family::String, string::setrange),
+    read("substr", 4, Family::String, string::getrange),
+    joint("msetnx", -3, Family::String, (Keys::Pairs, string::msetnx)).writes(),
+    read("getbit", 3, Family::String, bitmap::getbit),
+    read("bitcount", -2, Family::String, bitmap::bitcount),
+    read("bitpos", -3, Family::String, bitmap::bitpos),
+    read("bitfield_ro", -2, Family::String, bitmap::bitfield),
+    write("setbit", 4, Family::String, bitmap::setbit),
+    write("bitfield", -2, Family::String, bitmap::bitfield),
+    joint("bitop", -4, Family::String, (Keys::AfterOperator, bitmap::bitop)).edits(),
+    joint("pfcount", -2, Family::String, (Keys::All, hyperloglog::pfcount)),
+    write("pfadd", -2, Family::String, hyperloglog::pfadd),
+    joint("pfmerge", -2, Family::String, (Keys::All, hyperloglog::pfmerge)).writes(),
+    read("exists", -2, Family::Key, key::exists).keys(Keys::All),
+    read("touch", -2, Family::Key, key::exists).keys(Keys::All),
+    read("type", 2, Family::Key, key::type_name),
+    read("memory", -2, Family::Key, key::memory_usage)
         .keys(Keys::AfterSubcommand(&[("usage", -3)])),
-    read("ttl", 2, Family::Key, key::ttl, LEVEL_4),
-    read("pttl", 2, Family::Key, key::pttl, LEVEL_4),
-    read("expiretime", 2, Family::Key, key::expiretime, LEVEL_4),
-    read("pexpiretime", 2, Family::Key, key::pexpiretime, LEVEL_4),
-    edit("del", -2, Family::Key, key::del, LEVEL_4).keys(Keys::All),
-    edit("unlink", -2, Family::Key, key::del, LEVEL_4).keys(Keys::All),
-    edit("expire", -3, Family::Key, key::expire, LEVEL_4),
-    edit("pexpire", -3, Family::Key, key::pexpire, LEVEL_4),
-    edit("expireat", -3, Family::Key, key::expireat, LEVEL_4),
-    edit("pexpireat", -3, Family::Key, key::pexpireat, LEVEL_4),
-    edit("persist", 2, Family::Key, key::persist, LEVEL_4),
-    read("dump", 2, Family::Key, key::dump, LEVEL_5),
-    write("restore", -4, Family::Key, key::restore, LEVEL_5),
-    joint("renamenx", 3, Family::Key, (Keys::FirstTwo, moves::rename), LEVEL_6).edits(),
-    joint("copy", -3, Family::Key, (Keys::FirstTwo, moves::copy), LEVEL_6).edits(),
-    joint("move", 3, Family::Key, (Keys::First, moves::move_key), LEVEL_6).edits(),
-    read("hget", 3, Family::Hash, hash::hget, LEVEL_4),
-    read("hmget", -3, Family::Hash, hash::hmget, LEVEL_4),
-    read("hgetall", 2, Family::Hash, hash::hgetall, LEVEL_4),
-    read("hexists", 3, Family::Hash, hash::hexists, LEVEL_4),
-    read("hlen", 2, Family::Hash, hash::hlen, LEVEL_4),
-    read("hkeys", 2, Family::Hash, hash::hkeys, LEVEL_4),
-    read("hvals", 2, Family::Hash, hash::hvals, LEVEL_4),
-    read("hstrlen", 3, Family::Hash, hash::hstrlen, LEVEL_4),
-    read("hscan", -3, Family::Hash, hash::hscan, LEVEL_4),
-    write("hset", -4, Family::Hash, hash::hset, LEVEL_4),
-    write("hsetnx", 4, Family::Hash, hash::hsetnx, LEVEL_4),
-    write("hmset", -4, Family::Hash, hash::hmset, LEVEL_4),
-    edit("hdel", -3, Family::Hash, hash::hdel, LEVEL_4),
-    write("hincrby", 4, Family::Hash, hash::hincrby, LEVEL_4),
-    write("hincrbyfloat", 4, Family::Hash, hash::hincrbyfloat, LEVEL_4),
-    read("hrandfield", -2, Family::Hash, random::hrandfield, LEVEL_5),
-    read("smembers", 2, Family::Set, set::smembers, LEVEL_4),
-    read("sismember", 3, Family::Set, set::sismember, LEVEL_4),
-    read("smismember", -3, Family::Set, set::smismember, LEVEL_4),
-    read("scard", 2, Family::Set, set::scard, LEVEL_4),
-    read("sscan", -3, Family::Set, set::sscan, LEVEL_4),
-    write("sadd", -3, Family::Set, set::sadd, LEVEL_4),
-    edit("srem", -3, Family::Set, set::srem, LEVEL_4),
-    edit("spop", -2, Family::Set, set::spop, LEVEL_4),
-    read("srandmember", -2, Family::Set, random::srandmember, LEVEL_5),
-    joint("sunion", -2, Family::Set, (Keys::All, combine::sets), LEVEL_5),
-    joint("sinter", -2, Family::Set, (Keys::All, combine::sets), LEVEL_5),
-    joint("sdiff", -2, Family::Set, (Keys::All, combine::sets), LEVEL_5),
-    joint("sintercard", -3, Family::Set, (Keys::CountedFirst, combine::sintercard), LEVEL_5),
-    joint("smove", 4, Family::Set, (Keys::FirstTwo, moves::smove), LEVEL_5).edits(),
-    joint("sunionstore", -3, Family::Set, (Keys::All, combine::sets), LEVEL_5).edits(),
-    joint("sinterstore", -3, Family::Set, (Keys::All, combine::sets), LEVEL_5).edits(),
-    joint("sdiffstore", -3, Family::Set, (Keys::All, combine::sets), LEVEL_5).edits(),
-    read("llen", 2, Family::List, list::llen, LEVEL_4),
-    read("lindex", 3, Family::List, list::lindex, LEVEL_4),
-    read("lrange", 4, Family::List, list::lrange, LEVEL_4),
-    write("lpush", -3, Family::List, list::lpush, LEVEL_4),
-    write("rpush", -3, Family::List, list::rpush, LEVEL_4),
-    edit("lpop", -2, Family::List, list::lpop, LEVEL_4),
-    edit("rpop", -2, Family::List, list::rpop, LEVEL_4),
-    edit("ltrim", 4, Family::List, list::ltrim, LEVEL_4),
-    edit("lrem", 4, Family::List, list::lrem, LEVEL_4),
-    edit("lset", 4, Family::List, list::lset, LEVEL_4),
-    read("lpos", -3, Family::List, list::lpos, LEVEL_5),
-    edit("linsert", 5, Family::List, list::linsert, LEVEL_5),
-    edit("lpushx", -3, Family::List, list::lpushx, LEVEL_5),
-    edit("rpushx", -3, Family::List, list::rpushx, LEVEL_5),
-    joint("rpoplpush", 3, Family::List, (Keys::FirstTwo, moves::lmove), LEVEL_5).edits(),
-    joint("lmove", 5, Family::List, (Keys::FirstTwo, moves::lmove), LEVEL_5).edits(),
-    joint("lmpop", -4, Family::List, (Keys::CountedFirst, moves::lmpop), LEVEL_5).edits(),
+    read("ttl", 2, Family::Key, key::ttl),
+    read("pttl", 2, Family::Key, key::pttl),
+    read("expiretime", 2, Family::Key, key::expiretime),
+    read("pexpiretime", 2, Family::Key, key::pexpiretime),
+    edit("del", -2, Family::Key, key::del).keys(Keys::All),
+    edit("unlink", -2, Family::Key, key::del).keys(Keys::All),
+    edit("expire", -3, Family::Key, key::expire),
+    edit("pexpire", -3, Family::Key, key::pexpire),
+    edit("expireat", -3, Family::Key, key::expireat),
+    edit("pexpireat", -3, Family::Key, key::pexpireat),
+    edit("persist", 2, Family::Key, key::persist),
+    read("dump", 2, Family::Key, key::dump),
+    write("restore", -4, Family::Key, key::restore),
+    joint("renamenx", 3, Family::Key, (Keys::FirstTwo, moves::rename)).edits(),
+    joint("copy", -3, Family::Key, (Keys::FirstTwo, moves::copy)).edits(),
+    joint("move", 3, Family::Key, (Keys::First, moves::move_key)).edits(),
+    read("hget", 3, Family::Hash, hash::hget),
+    read("hmget", -3, Family::Hash, hash::hmget),
+    read("hgetall", 2, Family::Hash, hash::hgetall),
+    read("hexists", 3, Family::Hash, hash::hexists),
+    read("hlen", 2, Family::Hash, hash::hlen),
+    read("hkeys", 2, Family::Hash, hash::hkeys),
+    read("hvals", 2, Family::Hash, hash::hvals),
+    read("hstrlen", 3, Family::Hash, hash::hstrlen),
+    read("hscan", -3, Family::Hash, hash::hscan),
+    write("hset", -4, Family::Hash, hash::hset),
+    write("hsetnx", 4, Family::Hash, hash::hsetnx),
+    write("hmset", -4, Family::Hash, hash::hmset),
+    edit("hdel", -3, Family::Hash, hash::hdel),
+    write("hincrby", 4, Family::Hash, hash::hincrby),
+    write("hincrbyfloat", 4, Family::Hash, hash::hincrbyfloat),
+    read("hrandfield", -2, Family::Hash, random::hrandfield),
+    read("smembers", 2, Family::Set, set::smembers),
+    read("sismember", 3, Family::Set, set::sismember),
+    read("smismember", -3, Family::Set, set::smismember),
+    read("scard", 2, Family::Set, set::scard),
+    read("sscan", -3, Family::Set, set::sscan),
+    write("sadd", -3, Family::Set, set::sadd),
+    edit("srem", -3, Family::Set, set::srem),
+    edit("spop", -2, Family::Set, set::spop),
+    read("srandmember", -2, Family::Set, random::srandmember),
+    joint("sunion", -2, Family::Set, (Keys::All, combine::sets)),
+    joint("sinter", -2, Family::Set, (Keys::All, combine::sets)),
+    joint("sdiff", -2, Family::Set, (Keys::All, combine::sets)),
+    joint("sintercard", -3, Family::Set, (Keys::CountedFirst, combine::sintercard)),
+    joint("smove", 4, Family::Set, (Keys::FirstTwo, moves::smove)).edits(),
+    joint("sunionstore", -3, Family::Set, (Keys::All, combine::sets)).edits(),
+    joint("sinterstore", -3, Family::Set, (Keys::All, combine::sets)).edits(),
+    joint("sdiffstore", -3, Family::Set, (Keys::All, combine::sets)).edits(),
+    read("llen", 2, Family::List, list::llen),
+    read("lindex", 3, Family::List, list::lindex),
+    read("lrange", 4, Family::List, list::lrange),
+    write("lpush", -3, Family::List, list::lpush),
+    write("rpush", -3, Family::List, list::rpush),
+    edit("lpop", -2, Family::List, list::lpop),
+    edit("rpop", -2, Family::List, list::rpop),
+    edit("ltrim", 4, Family::List, list::ltrim),
+    edit("lrem", 4, Family::List, list::lrem),
+    edit("lset", 4, Family::List, list::lset),
+    read("lpos", -3, Family::List, list::lpos),
+    edit("linsert", 5, Family::List, list::linsert),
+    edit("lpushx", -3, Family::List, list::lpushx),
+    edit("rpushx", -3, Family::List, list::rpushx),
+    joint("rpoplpush", 3, Family::List, (Keys::FirstTwo, moves::lmove)).edits(),
+    joint("lmove", 5, Family::List, (Keys::FirstTwo, moves::lmove)).edits(),
+    joint("lmpop", -4, Family::List, (Keys::CountedFirst, moves::lmpop)).edits(),
     blocking_pop("blpop", -3, Family::List, Keys::BeforeTimeout),
     blocking_pop("brpop", -3, Family::List, Keys::BeforeTimeout),
     blocking_pop("brpoplpush", 4, Family::List, Keys::FirstTwo),
     blocking_pop("blmove", 6, Family::List, Keys::FirstTwo),
     blocking_pop("blmpop", -5, Family::List, Keys::CountedAfterTimeout),
-    read("zscore", 3, Family::SortedSet, zset::zscore, LEVEL_4),
-    read("zcard", 2, Family::SortedSet, zset::zcard, LEVEL_4),
-    read("zcount", 4, Family::SortedSet, zset::zcount, LEVEL_4),
-    read("zrank", 3, Family::SortedSet, zset::zrank, LEVEL_4),
-    read("zrevrank", 3, Family::SortedSet, zset::zrevrank, LEVEL_4),
-    read("zrange", -4, Family::SortedSet, zset::zrange, LEVEL_4),
-    read("zrevrange", -4, Family::SortedSet, zset::zrevrange, LEVEL_4),
-    read("zrangebyscore", -4, Family::SortedSet, zset::zrangebyscore, LEVEL_4),
-    read("zrevrangebyscore", -4, Family::SortedSet, zset::zrevrangebyscore, LEVEL_4),
-    read("zscan", -3, Family::SortedSet, zset::zscan, LEVEL_4),
-    write("zadd", -4, Family::SortedSet, zset::zadd, LEVEL_4),
-    write("zincrby", 4, Family::SortedSet, zset::zincrby, LEVEL_4),
-    edit("zrem", -3, Family::SortedSet, zset::zrem, LEVEL_4),
-    edit("zremrangebyscore", 4, Family::SortedSet, zset::zremrangebyscore, LEVEL_4),
-    edit("zremrangebyrank", 4, Family::SortedSet, zset::zremrangebyrank, LEVEL_4),
-    edit("zpopmin", -2, Family::SortedSet, zset::zpopmin, LEVEL_4),
-    edit("zpopmax", -2, Family::SortedSet, zset::zpopmax, LEVEL_4),
-    read("zmscore", -3, Family::SortedSet, zset::zmscore, LEVEL_5),
-    read("zlexcount", 4, Family::SortedSet, zset::zlexcount, LEVEL_5),
-    read("zrangebylex", -4, Family::SortedSet, zset::zrangebylex, LEVEL_5),
-    read("zrevrangebylex", -4, Family::SortedSet, zset::zrevrangebylex, LEVEL_5),
-    read("zrandmember", -2, Family::SortedSet, random::zrandmember, LEVEL_5),
-    edit("zremrangebylex", 4, Family::SortedSet, zset::zremrangebylex, LEVEL_5),
-    joint("zmpop", -4, Family::SortedSet, (Keys::CountedFirst, moves::zmpop), LEVEL_5).edits(),
-    joint("zrangestore", -5, Family::SortedSet, (Keys::FirstTwo, zset::zrangestore), LEVEL_5)
+    read("zscore", 3, Family::SortedSet, zset::zscore),
+    read("zcard", 2, Family::SortedSet, zset::zcard),
+    read("zcount", 4, Family::SortedSet, zset::zcount),
+    read("zrank", 3, Family::SortedSet, zset::zrank),
+    read("zrevrank", 3, Family::SortedSet, zset::zrevrank),
+    read("zrange", -4, Family::SortedSet, zset::zrange),
+    read("zrevrange", -4, Family::SortedSet, zset::zrevrange),
+    read("zrangebyscore", -4, Family::SortedSet, zset::zrangebyscore),
+    read("zrevrangebyscore", -4, Family::SortedSet, zset::zrevrangebyscore),
+    read("zscan", -3, Family::SortedSet, zset::zscan),
+    write("zadd", -4, Family::SortedSet, zset::zadd),
+    write("zincrby", 4, Family::SortedSet, zset::zincrby),
+    edit("zrem", -3, Family::SortedSet, zset::zrem),
+    edit("zremrangebyscore", 4, Family::SortedSet, zset::zremrangebyscore),
+    edit("zremrangebyrank", 4, Family::SortedSet, zset::zremrangebyrank),
+    edit("zpopmin", -2, Family::SortedSet, zset::zpopmin),
+    edit("zpopmax", -2, Family::SortedSet, zset::zpopmax),
+    read("zmscore", -3, Family::SortedSet, zset::zmscore),
+    read("zlexcount", 4, Family::SortedSet, zset::zlexcount),
+    read("zrangebylex", -4, Family::SortedSet, zset::zrangebylex),
+    read("zrevrangebylex", -4, Family::SortedSet, zset::zrevrangebylex),
+    read("zrandmember", -2, Family::SortedSet, random::zrandmember),
+    edit("zremrangebylex", 4, Family::SortedSet, zset::zremrangebylex),
+    joint("zmpop", -4, Family::SortedSet, (Keys::CountedFirst, moves::zmpop)).edits(),
+    joint("zrangestore", -5, Family::SortedSet, (Keys::FirstTwo, zset::zrangestore)).edits(),
+    joint("zintercard", -3, Family::SortedSet, (Keys::CountedFirst, combine::zintercard)),
+    joint("zunion", -3, Family::SortedSet, (Keys::CountedFirst, combine::sorted_sets)),
+    joint("zunionstore", -4, Family::SortedSet, (Keys::FirstAndCounted, combine::sorted_sets))
         .edits(),
-    joint("zintercard", -3, Family::SortedSet, (Keys::CountedFirst, combine::zintercard), LEVEL_5),
-    joint("zunion", -3, Family::SortedSet, (Keys::CountedFirst, combine::sorted_sets), LEVEL_5),
-    joint(
-        "zunionstore",
-        -4,
-        Family::SortedSet,
-        (Keys::FirstAndCounted, combine::sorted_sets),
-        LEVEL_5,
-    )
-    .edits(),
-    joint("zinter", -3, Family::SortedSet, (Keys::CountedFirst, combine::sorted_sets), LEVEL_5),
-    joint(
-        "zinterstore",
-        -4,
-        Family::SortedSet,
-        (Keys::FirstAndCounted, combine::sorted_sets),
-        LEVEL_5,
-    )
-    .edits(),
-    joint("zdiff", -3, Family::SortedSet, (Keys::CountedFirst, combine::sorted_sets), LEVEL_5),
-    joint(
-        "zdiffstore",
-        -4,
-        Family::SortedSet,
-        (Keys::FirstAndCounted, combine::sorted_sets),
-        LEVEL_5,
-    )
-    .edits(),
+    joint("zinter", -3, Family::SortedSet, (Keys::CountedFirst, combine::sorted_sets)),
+    joint("zinterstore", -4, Family::SortedSet, (Keys::FirstAndCounted, combine::sorted_sets))
+        .edits(),
+    joint("zdiff", -3, Family::SortedSet, (Keys::CountedFirst, combine::sorted_sets)),
+    joint("zdiffstore", -4, Family::SortedSet, (Keys::FirstAndCounted, combine::sorted_sets))
+        .edits(),
     blocking_pop("bzpopmin", -3, Family::SortedSet, Keys::BeforeTimeout),
     blocking_pop("bzpopmax", -3, Family::SortedSet, Keys::BeforeTimeout),
     blocking_pop("bzmpop", -5, Family::SortedSet, Keys::CountedAfterTimeout),
-    read("xlen", 2, Family::Stream, stream::xlen, LEVEL_8),
-    read("xrange", -4, Family::Stream, stream::xrange, LEVEL_8),
-    read("xrevrange", -4, Family::Stream, stream::xrevrange, LEVEL_8),
+    read("xlen", 2, Family::Stream, stream::xlen),
+    read("xrange", -4, Family::Stream, stream::xrange),
+    read("xrevrange", -4, Family::Stream, stream::xrevrange),
     stream_read("xread", -4),
-    joint("xpending", -3, Family::Stream, (Keys::First, stream::group::xpending), LEVEL_8),
-    joint("xinfo", -2, Family::Stream, (XINFO, stream::info::xinfo), LEVEL_8),
-    write("xadd", -5, Family::Stream, stream::xadd, LEVEL_8),
-    edit("xdel", -3, Family::Stream, stream::xdel, LEVEL_8),
-    edit("xtrim", -4, Family::Stream, stream::xtrim, LEVEL_8),
-    edit("xsetid", -3, Family::Stream, stream::xsetid, LEVEL_8),
-    joint("xgroup", -2, Family::Stream, (XGROUP, stream::group::xgroup), LEVEL_8).writes(),
+    joint("xpending", -3, Family::Stream, (Keys::First, stream::group::xpending)),
+    joint("xinfo", -2, Family::Stream, (XINFO, stream::info::xinfo)),
+    write("xadd", -5, Family::Stream, stream::xadd),
+    edit("xdel", -3, Family::Stream, stream::xdel),
+    edit("xtrim", -4, Family::Stream, stream::xtrim),
+    edit("xsetid", -3, Family::Stream, stream::xsetid),
+    joint("xgroup", -2, Family::Stream, (XGROUP, stream::group::xgroup)).writes(),
     stream_read("xreadgroup", -7).edits(),
-    edit("xack", -4, Family::Stream, stream::group::xack, LEVEL_8),
-    joint("xclaim", -6, Family::Stream, (Keys::First, stream::claim::xclaim), LEVEL_8).edits(),
-    joint("xautoclaim", -6, Family::Stream, (Keys::First, stream::claim::xautoclaim), LEVEL_8)
-        .edits(),
+    edit("xack", -4, Family::Stream, stream::group::xack),
+    joint("xclaim", -6, Family::Stream, (Keys::First, stream::claim::xclaim)).edits(),
+    joint("xautoclaim", -6, Family::Stream, (Keys::First, stream::claim::xautoclaim)).edits(),
 ];
 
 #[cfg(test)]

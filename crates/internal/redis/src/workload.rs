@@ -10,7 +10,7 @@ pub type TokenId = u32;
 /// The client and the script that a job runs for. The default stands for work without a script.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Workload {
-    /// `None` if a node with an earlier release has forwarded the script.
+    /// The token of the client, if the job has a script.
     pub token: Option<TokenId>,
     /// A hash of the script's text.
     pub script: Option<u64>,

@@ -184,8 +184,7 @@ impl Host for Client<'_> {
 
     fn transaction_rights(&self) -> Option<Rights> {
         let prefix = self.principal.key_prefix();
-        let rights = || Rights { prefix: prefix.clone(), may_write: self.allows(prefix, true) };
-        self.service.store.has_transactions().then(rights)
+        Some(Rights { prefix: prefix.clone(), may_write: self.allows(prefix, true) })
     }
 
     fn transaction_limits(&self) -> TransactionLimits {

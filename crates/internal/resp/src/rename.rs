@@ -18,7 +18,7 @@ use super::{Service, store::Store};
 pub(super) async fn execute(from: Key, to: Key, service: &Service) -> Reply {
     let store = &service.store;
     let mut error = None;
-    if store.has_transactions() && !service.splits_transactions {
+    if !service.splits_transactions {
         match as_transaction(&from, &to, store).await {
             Ok(reply) => return reply,
             Err(cause) => error = Some(cause),

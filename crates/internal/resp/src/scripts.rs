@@ -126,13 +126,7 @@ impl ScriptCache {
                 Err(error) => return Resolved::Reply(error),
             },
         };
-        let command = eval.with_body_and_token(body, caller.token);
-        if command.keys().next().is_some() || self.store.has_transactions() {
-            return Resolved::Run(command);
-        }
-        let reply = self.store.handle.run_script(command.clone()).await;
-        let fits = self.store.has_room_for(&[command], std::slice::from_ref(&reply), 0);
-        Resolved::Reply(if fits { reply } else { Reply::NO_MEMORY })
+        Resolved::Run(eval.with_body_and_token(body, caller.token))
     }
 
     /// Adds the script of an `EVAL` if it is new to this node. Returns its text.

@@ -1,9 +1,6 @@
 //! The node's commands, with their failures as Redis errors.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -27,8 +24,6 @@ pub(super) struct Store {
     pub(super) handle: Handle,
     pub(super) times: Arc<RequestTimes>,
     pub(super) max_value_bytes: usize,
-    /// Set once the cluster has been seen to have transactions.
-    has_transactions: Arc<AtomicBool>,
     /// Its sender is the client whose share of the node the commands use.
     principal: Principal,
 }
@@ -36,22 +31,7 @@ pub(super) struct Store {
 impl Store {
     pub(super) fn new(handle: Handle, times: Arc<RequestTimes>) -> Self {
         let max_value_bytes = handle.inspect(|node| node.rules().settings().max_value_bytes);
-        Self {
-            handle,
-            times,
-            max_value_bytes,
-            has_transactions: Arc::default(),
-            principal: Principal::client(),
-        }
-    }
-
-    pub(super) fn has_transactions(&self) -> bool {
-        if !self.has_transactions.load(Ordering::Relaxed)
-            && self.handle.inspect(Node::accepts_transactions)
-        {
-            self.has_transactions.store(true, Ordering::Relaxed);
-        }
-        self.has_transactions.load(Ordering::Relaxed)
+        Self { handle, times, max_value_bytes, principal: Principal::client() }
     }
 
     /// The current deadline of a command. This locks the node.

@@ -45,8 +45,6 @@ enum Setting {
     Profile(&'static str),
     /// In this profile, with the fast path on all nodes.
     FastPath(&'static str),
-    /// In this profile, before the upgrade to level 5.
-    Level4(&'static str),
     /// Under steady traffic.
     SteadyTraffic,
     /// In the table of costs.
@@ -60,7 +58,7 @@ enum Setting {
 #[must_use]
 pub fn known(bug: Bug) -> (Profile, u64) {
     let profile = match setting(bug) {
-        Setting::Profile(name) | Setting::FastPath(name) | Setting::Level4(name) => {
+        Setting::Profile(name) | Setting::FastPath(name) => {
             Profile::named(name).expect("the profile exists")
         }
         _ => Profile::default(),
@@ -81,7 +79,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::IssuerDropsExpiringValue => Setting::Profile("carts"),
         Bug::OutbidWriteNotRetried => Setting::Profile("updates"),
         Bug::OnlyOneFallback => Setting::Profile("sloppy"),
-        Bug::ListNeedsAllNodes => Setting::Profile("upgrade"),
+        Bug::ListNeedsAllNodes => Setting::Profile("migration"),
         Bug::RelayPausesBetweenBatches => Setting::Profile("pubsub"),
         Bug::WatchResumesAtEnd => Setting::Profile("watches"),
         Bug::WatchReportsKeyOnce => Setting::Profile("positions"),
@@ -111,7 +109,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::CallIdReused => Setting::Profile("default"),
         Bug::PushToNonOwner => Setting::Profile("default"),
         Bug::NoFirstPhase => Setting::Profile("atomic"),
-        Bug::AtomicHasManyVersions => Setting::Level4("atomic"),
+        Bug::AtomicHasManyVersions => Setting::Profile("atomic"),
         Bug::NoWriteBack => Setting::Profile("atomic"),
         Bug::ClockForgetsCeiling => Setting::Profile("clock"),
         Bug::VersionReused => Setting::Profile("default"),
@@ -163,7 +161,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::SupersededBelowPromise => Setting::Profile("conditions"),
         Bug::PromiseEndsEarly => Setting::Profile("conditions"),
         Bug::RefusedWithoutSettling => Setting::Profile("conditions"),
-        Bug::WrittenAgainBlindly => Setting::Level4("conditions"),
+        Bug::WrittenAgainBlindly => Setting::Profile("conditions"),
         Bug::PromiseInTheWay => Setting::Profile("conditions"),
         Bug::ExpiryFromArrival => Setting::Profile("expiry"),
         Bug::DroppedAtExpiry => Setting::Profile("expiry"),
@@ -201,8 +199,8 @@ fn setting(bug: Bug) -> Setting {
         Bug::HeldBelowFloorStored => Setting::Script(floors::slow_write_is_repeated_below_a_floor),
         Bug::LostNodeCountsEmpty => Setting::Script(changes::lost_node_is_empty_at_an_abort),
         Bug::EpochWithoutIncarnations => Setting::Profile("restores"),
-        Bug::RelocatedBlindly => Setting::Level4("layout-conditions"),
-        Bug::ConditionNamedAgain => Setting::Level4("layout-conditions"),
+        Bug::RelocatedBlindly => Setting::Profile("layout-conditions"),
+        Bug::ConditionNamedAgain => Setting::Profile("layout-conditions"),
         Bug::PromisedByLaterOwners => Setting::Profile("layout-conditions"),
         Bug::PromisedByEarlierOwners => Setting::Profile("layout-conditions"),
         Bug::PromisedByUnion => Setting::Profile("layout-conditions"),
@@ -230,8 +228,8 @@ fn setting(bug: Bug) -> Setting {
         Bug::WatchIgnoresNewer => Setting::FastPath("polls"),
         Bug::PollEndsEarly => Setting::FastPath("polls"),
         Bug::PollIgnoresExpiry => Setting::FastPath("leases"),
-        Bug::UpdateAppliedTwice => Setting::Level4("updates"),
-        Bug::ForwardedTwice => Setting::Level4("updates"),
+        Bug::UpdateAppliedTwice => Setting::Profile("updates"),
+        Bug::ForwardedTwice => Setting::Profile("updates"),
         Bug::DeltaOnWrongBase => Setting::Profile("updates"),
         Bug::RepliedBeforeDurable => Setting::Profile("updates"),
         Bug::ReadOnlyRoundUnsettled => Setting::Profile("updates"),
@@ -431,7 +429,6 @@ fn hunt_in(
         let violations = || match setting {
             Setting::Profile(..) => run(usual),
             Setting::FastPath(_) => run(Settings { fast_path: FastPath::AllNodes, ..usual }),
-            Setting::Level4(_) => run(Settings { level: Level::FORWARDING, ..usual }),
             Setting::SteadyTraffic => run_steady_traffic(seed).broken().to_vec(),
             Setting::Costs if cost_table() == RECORDED_COSTS => Vec::new(),
             Setting::Costs => vec!["[cost] the table has changed".to_owned()],

@@ -10,11 +10,9 @@ pub(crate) fn keys_of_request(request: &PeerRequest) -> Vec<&Key> {
     vec![match request {
         PeerRequest::Get { key, .. }
         | PeerRequest::Version { key }
-        | PeerRequest::VersionOrContended { key }
         | PeerRequest::Announce { key, .. }
         | PeerRequest::Put { key, .. }
         | PeerRequest::PutAndPromise { key, .. }
-        | PeerRequest::Promise { key, .. }
         | PeerRequest::PromiseToSettle { key, .. }
         | PeerRequest::WriteBack { key, .. } => key,
         PeerRequest::Merge { records } if records.len() == 1 => &records[0].0,

@@ -25,7 +25,7 @@ pub(crate) enum Skip {
     ShortTimeout,
     /// An injection site has made one of its replicas look faulty.
     InjectedFault,
-    /// It was cancelled, needs an upgrade or more space, would leave too many siblings or a root among them, or has reached a node that is leaving the
+    /// It was cancelled, needs more space, would leave too many siblings or a root among them, or has reached a node that is leaving the
     /// cluster. Or it needs fallbacks, and has asked to be rejected until its node has seen a quorum of owners.
     NotExecuted,
 }
@@ -46,11 +46,6 @@ impl Skip {
 /// Why a checked request may fail, or a healthy node may not be ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exception {
-    // Races and failures.
-    /// Below level 5, an atomic request races on a key with rounds, or depends on a faulty owner.
-    ///
-    /// Earlier releases store no results.
-    BelowLevel5,
     /// A node fails during an operation, while an atomic write overwrites a key that has had no recent update (P13).
     ///
     /// An unconditional write of an idle key takes no promise, which saves a sync on every `SET`. It can therefore overwrite the result
@@ -149,7 +144,6 @@ impl Exception {
     /// The name under which [`Coverage`](crate::Coverage) counts it.
     pub(crate) const fn name(self) -> &'static str {
         match self {
-            Self::BelowLevel5 => "exception: atomic request below level 5",
             Self::FailureBesideWrite => "exception: coordinator fails beside an atomic write",
             Self::FailureBehindClock => "exception: coordinator fails with a clock that is behind",
             Self::InjectedForgottenRound => "exception: injected write over a round",
@@ -202,7 +196,6 @@ pub(crate) struct FailedRequest {
     pub(crate) has_timed_out: bool,
     pub(crate) is_atomic: bool,
     pub(crate) has_context: bool,
-    pub(crate) is_below_level_5: bool,
     pub(crate) races: Races,
     pub(crate) faults: Faults,
     pub(crate) clocks: Clocks,
@@ -295,7 +288,7 @@ impl FailedRequest {
         use Exception as E;
         use Refusal::{ClockAhead, Overloaded, TooFarAhead};
 
-        let &Self { ref cause, is_atomic, is_below_level_5, .. } = self;
+        let &Self { ref cause, is_atomic, .. } = self;
         let has_timed_out = self.has_timed_out && *cause != Cause::Impossible;
         let Self { races, faults, clocks, limits, .. } = self;
         let is_outbid = matches!(cause, Contended | ResultErased | VersionErased);
@@ -328,12 +321,6 @@ impl FailedRequest {
                 (lacks_replicas || *cause == Contended) && faults.needs_cut_off_new_owner,
             ),
             (E::IssuerFailsAfterResponse, lacks_replicas && faults.has_lost_issuer),
-            (
-                E::BelowLevel5,
-                is_below_level_5
-                    && (lacks_replicas || is_outbid || needs_other_owner)
-                    && (races.has_raced_with_rounds || (is_atomic && faults.has_faulty_node)),
-            ),
             (
                 E::FailureBesideWrite,
                 *cause == ResultErased

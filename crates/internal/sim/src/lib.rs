@@ -89,7 +89,6 @@ pub use process::FileOptions;
 pub use profile::{Profile, layouts::ElasticMix};
 #[doc(inline)]
 pub use quorate_checkers::Random;
-pub use quorate_node::Level;
 pub use quorate_planted::Site;
 pub use run::{RunReport, run, run_with};
 pub use scenario::Scenario;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
-use quorate_node::{Level, NodeOptions};
+use quorate_node::NodeOptions;
 use quorate_record::{Key, NodeId, Version};
 use quorate_storage::{
     ScrubPosition,
@@ -77,8 +77,6 @@ pub(crate) struct Machine {
     pub(crate) promising: BTreeMap<u64, (Key, Version)>,
     /// The position at which scrubbing continues.
     pub(crate) scrubbed: Option<ScrubPosition>,
-    /// The most recent level (the cluster's feature version) that the node had on the current disk.
-    pub(crate) level: Level,
     /// Whether a fault has corrupted its files, so that it may have lost any data.
     pub(crate) damaged: bool,
     /// Whether its disk is set to fail every operation until the process ends.
@@ -117,7 +115,6 @@ impl Machine {
             promised: BTreeMap::new(),
             promising: BTreeMap::new(),
             scrubbed: None,
-            level: Level::OLDEST,
             damaged: false,
             has_broken_disk: false,
             log_reads: LogReads::default(),
@@ -138,7 +135,6 @@ impl Machine {
 
     /// Replaces the disk while no process runs. The new disk is not expected to hold what the node has acknowledged.
     pub(crate) fn replace_disk(&mut self, fs: FaultFs) {
-        self.level = Level::OLDEST;
         self.fs = fs;
         self.scrubbed = None;
         self.promised.clear();

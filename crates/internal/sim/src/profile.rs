@@ -11,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-use quorate_node::Level;
 use quorate_planted::Site;
 
 use crate::{
@@ -504,8 +503,8 @@ impl Profile {
                 atomic: 1.0,
                 swarm: 0.7,
                 ..Self::of(
-                    "upgrade",
-                    "an operator finishes the upgrade from level 1 under faults; clients use new features as soon as they can",
+                    "migration",
+                    "every restart migrates its data directory, under faults",
                     &[NETWORK, PARTITION, PROCESS, DISK, FEATURES, &[(Fault::Wipe, 0.0, 4.0)]],
                 )
             },
@@ -622,7 +621,6 @@ impl Profile {
                 "the requests of the profile updates, mostly as Redis commands, transactions and scripts",
                 &[TTLS, &[(Fault::Redis, 0.5, 1.0)]].concat(),
             ),
-            Self::of_updates("upgrade-updates", "the profile updates while an upgrade from level 4 is finished", TTLS),
             Self::of_deployment("outages", "3 to 12 nodes, of which up to two stay down", &[DEPLOYED]),
             Self {
                 timeout: Duration::from_secs(5),
@@ -666,10 +664,7 @@ impl Profile {
     pub fn settings(&self) -> Settings {
         let default = Settings::default();
         match self.name {
-            "upgrade" => Settings { level: Level::OLDEST, finishes_upgrade: true, ..default },
-            "upgrade-updates" => {
-                Settings { level: Level::FORWARDING, finishes_upgrade: true, ..default }
-            }
+            "migration" => Settings { migrates: true, ..default },
             "polls" | "leases" => Settings { stresses_polls: true, ..default },
             "queues" | "tables" | "counters" => Settings { has_small_limits: true, ..default },
             "memory" => Settings { has_little_memory: true, has_small_limits: true, ..default },

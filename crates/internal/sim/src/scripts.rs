@@ -40,7 +40,7 @@ pub(crate) mod votes;
 use std::time::Duration;
 
 use quorate_layout::{Layout, Question};
-use quorate_node::{Command, Level, NodeOptions, Operation, PeerRequest, Reply};
+use quorate_node::{Command, NodeOptions, Operation, PeerRequest, Reply};
 use quorate_record::Key;
 
 use crate::{
@@ -121,11 +121,6 @@ impl Scripted {
         self.world.change_layouts(members, 3);
         self.world.start_all(members..members + joining);
         self.wait_ms(2_000);
-    }
-
-    /// Stays at the last level without pending writes, which would be a further copy of a write with one ack.
-    fn without_pending_writes(&mut self) {
-        self.world.set_level(Level::TRANSACTIONS);
     }
 
     /// Sets the options of the nodes that start from now on.
@@ -267,7 +262,6 @@ mod tests {
         floors::slow_write_meets_new_owners,
         idempotency::concurrent_copies_run_once,
         idempotency::copy_outlasts_its_marker_in_a_paused_node,
-        idempotency::key_needs_level_9,
         idempotency::marker_is_hidden_and_expires,
         idempotency::marker_meets_full_memory,
         idempotency::response_is_too_large_for_a_marker,
@@ -287,7 +281,6 @@ mod tests {
         large_transactions::large_commit_is_awaited,
         large_transactions::large_commit_is_swept,
         large_transactions::large_commit_is_taken_over,
-        large_transactions::large_transaction_needs_level_7,
         large_transactions::lone_client_times_out,
         large_transactions::timeout_names_a_conflict,
         lost_records::forced_change_revives_an_old_name,

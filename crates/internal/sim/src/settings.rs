@@ -1,18 +1,14 @@
 //! The settings of a run that its seed does not decide.
 
-use quorate_node::Level;
-
 use crate::ElasticMix;
 
 /// The settings of a run that its seed does not decide. The default is a new cluster as it is shipped.
 ///
 /// [`Profile::settings`](crate::Profile::settings) returns those that a profile needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// The level of the release that created the data directories. The cluster stays at it until an upgrade is finished.
-    pub level: Level,
-    /// Whether an operator finishes the upgrade while faults happen.
-    pub finishes_upgrade: bool,
+    /// Whether restarts find data directories of level 6, which they migrate, and an operator then finishes the upgrade.
+    pub migrates: bool,
     /// Which nodes use the fast path.
     pub fast_path: FastPath,
     /// Whether tables and queues are so small that they fill up.
@@ -82,41 +78,4 @@ pub enum FastPath {
     AllNodes,
     /// None of them.
     Off,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            level: Level::NEWEST,
-            finishes_upgrade: false,
-            fast_path: FastPath::default(),
-            has_small_limits: false,
-            stresses_polls: false,
-            has_watchers: false,
-            has_siblings: false,
-            has_late_reads: false,
-            layout_changes: None,
-            restores_cluster: false,
-            loses_majority: false,
-            loses_owners: false,
-            suspends: false,
-            has_local_quorums: false,
-            has_pubsub: false,
-            has_little_memory: false,
-            has_sick_disks: false,
-            has_transactions: false,
-            mixes_modes: false,
-            has_only_defaults: false,
-            is_plain_by_default: false,
-            has_follower: false,
-            has_redis_connections: false,
-            has_workers: false,
-            has_retriers: false,
-            has_collections: false,
-            has_tiny_transactions: false,
-            cuts_power_before_syncs: false,
-            has_groups: false,
-            has_hosts: false,
-        }
-    }
 }

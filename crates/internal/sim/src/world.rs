@@ -10,7 +10,6 @@
 //! - No replica stores a version from the far future, or shows clients a version above that of its record.
 //! - No two attempts of transactions have the same journal and number.
 //! - A node reports corruption if and only if its files are corrupt.
-//! - The upgrade level of a data directory never decreases.
 //! - A node is connected to only one process of each peer, and to no node of another cluster.
 
 mod acknowledged;

@@ -218,11 +218,6 @@ impl Entry {
         damaged.map(|it| ValueType::of(it.media_type.as_ref()))
     }
 
-    /// Whether the entry has an expiry or a content type.
-    pub(crate) const fn has_attributes(&self) -> bool {
-        self.expires_ms.is_some() || self.media_type.is_some()
-    }
-
     /// The latest expiry time of any value.
     pub(crate) fn latest_expiry_ms(&self) -> Option<u64> {
         self.older.iter().filter_map(|sibling| sibling.expires_ms).chain(self.expires_ms).max()

@@ -54,14 +54,6 @@ pub enum TransferError {
         /// The keys of up to 100 of them, each with the reason.
         first: Vec<(Key, ClientError)>,
     },
-    /// The named key has an expiry or a content type, which the cluster cannot store yet.
-    #[error(
-        "{0} has an expiry or a content type, which the cluster cannot store before `quorate upgrade finish`"
-    )]
-    NeedsUpgrade(String),
-    /// The named key has siblings, which the cluster cannot store yet.
-    #[error("{0} has siblings, which the cluster cannot store before `quorate upgrade finish`")]
-    SiblingsNeedUpgrade(String),
     /// The Redis collections under these keys have lost pages. Their other elements, and all other keys, have been copied.
     #[error("{} collections have lost pages, so elements are missing from: {}", .0.len(), names(.0))]
     LostPages(Vec<Key>),

@@ -42,7 +42,7 @@ use crate::{
     ledger::{self, Id, Namespace, Noted, StoredPart},
     limits::Limits,
     patience::{at_once, groups, read_values},
-    probe::{Probe, require_siblings},
+    probe::Probe,
 };
 
 /// The maximum number of keys in [`TransferError::Rejected`].
@@ -85,8 +85,6 @@ pub struct Import {
     defers_writes: bool,
     /// Why a dry run has no `probe`.
     probe_error: Option<ClientError>,
-    /// Whether the cluster is known to accept writes with a context.
-    accepts_siblings: bool,
     done: Imported,
 }
 
@@ -182,7 +180,6 @@ impl Import {
             is_restore: false,
             defers_writes: false,
             probe_error: None,
-            accepts_siblings: false,
             done,
         }
     }
@@ -201,14 +198,6 @@ impl Import {
     /// [`TransferError`] if a request fails.
     pub async fn start(&mut self) -> Result<(), TransferError> {
         self.probe().await.map(drop)
-    }
-
-    /// Whether the import has found that the cluster's upgrade is not finished. Such a cluster has
-    /// no conditional writes, so the import may replace a value that a client writes at the same
-    /// moment.
-    #[must_use]
-    pub fn is_degraded(&self) -> bool {
-        self.probe.is_some_and(|probe| !probe.is_upgraded)
     }
 
     /// Why a dry run could not make test writes, for example because its token is read-only. It then
@@ -337,16 +326,9 @@ impl Import {
         if self.probe_error.is_some() || entry.has_expired(self.clock.now_ms()) {
             return Ok(());
         }
-        if !entry.older.is_empty() && !self.accepts_siblings {
-            require_siblings(&self.client, &self.namespace, &entry.key).await?;
-            self.accepts_siblings = true;
-        }
-        if self.is_degraded() && entry.has_attributes() {
-            self.require_upgrade(entry).await?;
-        }
         if self.options.overwrite
-            && let Some(probe) = self.probe().await?
-            && let Err(source) = self.limits.check(entry, probe).await?
+            && self.probe().await?.is_some()
+            && let Err(source) = self.limits.check(entry).await?
         {
             // The key may still have the value, from before the limit was lowered.
             if !self.is_stored(entry).await? {
@@ -391,19 +373,8 @@ impl Import {
         Ok(entry.digests() == held.iter().map(sibling_digest).collect())
     }
 
-    /// Fails unless the upgrade has been finished since the import started. The cluster would
-    /// otherwise accept `entry` and drop its content type.
-    async fn require_upgrade(&mut self, entry: &Entry) -> Result<(), TransferError> {
-        if !Probe::run(&self.client, &self.namespace).await?.is_upgraded {
-            return Err(TransferError::NeedsUpgrade(entry.key.to_string()));
-        }
-        self.probe = self.probe.map(|probe| Probe { is_upgraded: true, ..probe });
-        Ok(())
-    }
-
     fn writer(&self, probe: Option<Probe>) -> Writer {
         let started = probe.map(|probe| probe.started);
-        let is_upgraded = probe.is_some_and(|probe| probe.is_upgraded);
         let ImportOptions { overwrite, dry_run, .. } = self.options;
         let policy = match overwrite {
             true if self.is_restore => Policy::Restore,
@@ -412,7 +383,7 @@ impl Import {
         };
         let writes = match dry_run {
             true => Writes::None,
-            false if is_upgraded && !overwrite => Writes::Conditional,
+            false if !overwrite => Writes::Conditional,
             false => Writes::Unconditional,
         };
         Writer { client: Arc::clone(&self.client), policy, writes }
@@ -441,7 +412,7 @@ impl Import {
             let stored = &parts[&id.part()];
             let noted = stored.part.get(id, entry.written());
             let verdict = match probe {
-                Some(probe) => self.limits.check(&entry, probe).await?,
+                Some(_) => self.limits.check(&entry).await?,
                 None => Ok(()),
             };
             jobs.push(Job {
@@ -459,10 +430,8 @@ impl Import {
             note(&mut parts, job.id, noted);
             jobs.push(job);
         }
-        if !self.options.overwrite
-            && let Some(probe) = probe
-        {
-            self.check_parts(&parts, probe).await?;
+        if !self.options.overwrite && probe.is_some() {
+            self.check_parts(&parts).await?;
         }
         // Update the ledger first, so that after an interruption it shows which values this import
         // may have written.
@@ -480,10 +449,10 @@ impl Import {
     }
 
     /// Fails if a part of the ledger is full.
-    async fn check_parts(&mut self, parts: &Parts, probe: Probe) -> Result<(), TransferError> {
+    async fn check_parts(&mut self, parts: &Parts) -> Result<(), TransferError> {
         let writes = parts.values().filter_map(StoredPart::pending_write);
         let Some((key, bytes)) = writes.max_by_key(|(_, bytes)| *bytes) else { return Ok(()) };
-        self.limits.check_size(bytes, probe).await?.map_err(|source| failed("write", &key, source))
+        self.limits.check_size(bytes).await?.map_err(|source| failed("write", &key, source))
     }
 
     async fn read_parts(&self, ids: impl Iterator<Item = &Id>) -> Result<Parts, TransferError> {

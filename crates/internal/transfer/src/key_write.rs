@@ -85,7 +85,6 @@ impl KeyWrite<'_> {
         // `max_value_bytes` does not limit a collection that is stored in pages.
         if let Err(ClientError::TooLarge { .. }) = sent
             && let Some(collection) = self.content.as_ref().and_then(Collection::of_flat)
-            && crate::collection::staging::Staged::test(client).await.is_ok()
         {
             return self.send_collection(client, &collection).await;
         }

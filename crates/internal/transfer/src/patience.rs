@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_backoff::Backoff;
 use quorate_client::{
     BatchItem, BatchResult, Client, ClientError, Consistency, GetOptions, PutOptions,
-    internal::{ItemOperation, batch_of_stored, needs_upgrade, with_plain_majorities},
+    internal::{ItemOperation, batch_of_stored, with_plain_majorities},
 };
 use quorate_record::{Key, MediaType, Sibling, Version};
 use tokio::{task::JoinSet, time::sleep};
@@ -33,7 +33,6 @@ where
     let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     for _ in 1..ATTEMPTS {
         match call().await {
-            Err(error) if needs_upgrade(&error) => return Err(error),
             Err(
                 ClientError::Unavailable { .. }
                 | ClientError::TimedOut { .. }
@@ -230,7 +229,7 @@ async fn read_flat_values(
 ) -> Result<Vec<Sibling>, TransferError> {
     let (bytes, (client, options)) = (key.as_bytes(), reader(client, consistency));
     let read_error = |source| failed("read", key, source);
-    // Start with a read of the newest value, because nodes of earlier releases reject a read of siblings.
+    // Start with a read of the newest value, which a batch may already have returned.
     let (count, newest, media_type, expires_ms) = match batched {
         Some(it) => (it.sibling_count, it.version.zip(it.value), it.media_type, it.expires_ms),
         None => {
@@ -287,7 +286,6 @@ mod tests {
         for error in [
             ClientError::BadRequest { status: 403, detail: String::new() },
             ClientError::TooLarge { detail: String::new(), limit_bytes: None },
-            ClientError::Rejected { detail: "run `quorate upgrade finish`".into(), acks: None },
         ] {
             assert_eq!(run(&error, 1).await, (Err(error.clone()), 1));
         }

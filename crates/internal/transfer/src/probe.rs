@@ -1,9 +1,9 @@
-//! Finds out, before an import writes, what time it is in the cluster and which features it has.
+//! Finds out, before an import writes, what time it is in the cluster .
 
 use std::time::Duration;
 
-use quorate_client::{Client, ClientError, Consistency, Content, internal::needs_upgrade};
-use quorate_record::{CausalContext, Key, Timestamp};
+use quorate_client::{Client, Consistency, Content};
+use quorate_record::{Key, Timestamp};
 
 use crate::{
     TransferError,
@@ -16,8 +16,6 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Probe {
     pub(crate) started: Timestamp,
-    /// Whether the cluster supports conditional writes, expiry and content types.
-    pub(crate) is_upgraded: bool,
 }
 
 /// Returns an internal key for test writes, in which no client has stored a value.
@@ -32,42 +30,13 @@ pub(crate) async fn probe_key(
 }
 
 impl Probe {
-    /// Writes a value that expires at once. Only an upgraded cluster accepts that, and the version
-    /// is the cluster's time.
+    /// Writes a value that expires at once. Its version is the cluster's time.
     pub(crate) async fn run(client: &Client, namespace: &Namespace) -> Result<Self, TransferError> {
         let (key, options) =
             (probe_key(client, namespace).await?, write_options(Consistency::Quorum));
         let content = Content::new("").with_ttl(Duration::from_millis(1));
-        // The client retries a rejection until the timeout, which covers the moment between a new
-        // cluster's nodes becoming ready and enabling their features.
-        match patiently(|| client.put(key.as_bytes(), content.clone(), &options)).await {
-            Ok(it) => return Ok(Self { started: it.version.timestamp, is_upgraded: true }),
-            Err(error) if needs_upgrade(&error) => {}
-            // A release without expiry.
-            Err(ClientError::BadRequest { status: 400 | 501, .. }) => {}
-            Err(source) => return Err(failed("write", &key, source)),
-        }
-        let deleted = patiently(|| client.delete(key.as_bytes(), &options)).await;
-        let deleted = deleted.map_err(|source| failed("write", &key, source))?;
-        Ok(Self { started: deleted.version.timestamp, is_upgraded: false })
-    }
-}
-
-/// Checks that the cluster accepts writes with a context. `key` is an entry that needs them.
-pub(crate) async fn require_siblings(
-    client: &Client,
-    namespace: &Namespace,
-    key: &Key,
-) -> Result<(), TransferError> {
-    let (target, options) =
-        (probe_key(client, namespace).await?, write_options(Consistency::Quorum));
-    let none = CausalContext::default();
-    let needs_siblings = || TransferError::SiblingsNeedUpgrade(key.to_string());
-    match patiently(|| client.delete_with_context(target.as_bytes(), &none, &options)).await {
-        Ok(_) => Ok(()),
-        Err(error) if needs_upgrade(&error) => Err(needs_siblings()),
-        // A release without siblings.
-        Err(ClientError::BadRequest { status: 400, .. }) => Err(needs_siblings()),
-        Err(source) => Err(failed("write", &target, source)),
+        let written = patiently(|| client.put(key.as_bytes(), content.clone(), &options)).await;
+        let written = written.map_err(|source| failed("write", &key, source))?;
+        Ok(Self { started: written.version.timestamp })
     }
 }

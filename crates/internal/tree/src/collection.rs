@@ -35,7 +35,7 @@ use crate::{codec::DecodeError, reader::Reader, root::Root};
 /// The limit that callers must enforce for an element, a member, or a field with its value. [`MAX_LARGE_ELEMENT_BYTES`] has the exceptions.
 pub const MAX_ELEMENT_BYTES: usize = 1 << 20;
 
-/// The limit for a stream's entry, or a hash's field with its value, from level 9 on: the largest string, and room for a field.
+/// The limit for a stream's entry, or a hash's field with its value: the largest string, and room for a field.
 pub const MAX_LARGE_ELEMENT_BYTES: usize = (8 << 20) + (64 << 10);
 
 /// A collection of any size. None of these methods reads a page.

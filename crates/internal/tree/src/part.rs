@@ -23,7 +23,7 @@ pub struct Part(Box<Root>);
 impl Part {
     /// The maximum encoded size.
     pub const MAX_BYTES: usize = MAX_LARGE_ELEMENT_BYTES + Self::MAX_ORDINARY_BYTES;
-    /// The maximum encoded size below level 9.
+    /// The maximum encoded size without a large element.
     const MAX_ORDINARY_BYTES: usize = 4 << 20;
 
     /// A part without elements.
@@ -105,7 +105,7 @@ impl Part {
         Ok(part)
     }
 
-    /// Whether it has an element that a cluster accepts only from level 9 on.
+    /// Whether it has an element above [`MAX_ELEMENT_BYTES`].
     #[must_use]
     pub fn has_large_element(&self) -> bool {
         self.has_element_above(MAX_ELEMENT_BYTES)

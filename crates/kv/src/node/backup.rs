@@ -13,7 +13,6 @@ use quorate_client::{
     Client,
     internal::{ClusterView, get_json, read_log, report_backup},
 };
-use quorate_node::Level;
 use quorate_record::NodeId;
 use quorate_transfer::{
     BackedUp, BackupError, BackupPlan, BackupSource, BackupWriter, Export, Exported, Output,
@@ -42,8 +41,7 @@ pub struct Backup {
     pub values: u64,
     /// The size of the file, in bytes.
     pub bytes: u64,
-    /// The second whose state the file has. It is `None` with [`BackupOptions::quick`], and while the cluster's upgrade level is
-    /// too low for transactions.
+    /// The second whose state the file has. It is `None` with [`BackupOptions::quick`].
     pub as_of: Option<SystemTime>,
 }
 
@@ -126,10 +124,6 @@ impl BackupSource for OwnCluster<'_> {
         let (mut export, (nodes, spare)) = (Export::new(self.0, b"", sink), self.nodes().await?);
         let done = export.read_listings(nodes, spare).await.map_err(source_error)?;
         Ok((done, export.partial_keys().to_vec()))
-    }
-
-    async fn level(&self) -> Result<Level, SourceError> {
-        Ok(Level::new(self.view().await?.level))
     }
 }
 

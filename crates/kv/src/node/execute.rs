@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_client::{Consistency, GetOptions, PutOptions, Replicas};
 use quorate_node::{
-    Command, Feature, Rejection, Reply, RequestOptions, RequestRules, Scope, TransactionItem,
+    Command, Rejection, Reply, RequestOptions, RequestRules, Scope, TransactionItem,
 };
 use quorate_quorum::Outcome;
 use quorate_record::Key;
@@ -58,23 +58,11 @@ impl Node {
     ) -> Result<Reply, NodeError> {
         let retry = Retry::start(limit, RETRY_INTERVAL);
         let mut indeterminate = None;
-        let mut drops_key = false;
         loop {
-            let command = match command(retry.time_left()) {
-                Command::Idempotent(it) if drops_key => it.command,
-                command => command,
-            };
+            let command = command(retry.time_left());
             let is_idempotent = matches!(command, Command::Idempotent(_));
             let has_time = || retry.has_time_for_pauses(1);
             match self.attempt(command).await {
-                // The level cannot be checked in advance, because it is unknown while the cluster is starting.
-                Ok(Reply::Rejected(why @ Rejection::NeedsUpgrade(_))) => {
-                    if self.has_own_idempotency_key() || indeterminate.is_some() {
-                        return Err(indeterminate.unwrap_or_else(|| rejected(why)));
-                    }
-                    drops_key = true;
-                    continue;
-                }
                 Ok(reply) => return Ok(reply),
                 Err(NodeError::Unavailable(_)) if has_time() => {}
                 Err(error @ NodeError::Indeterminate(_)) if is_idempotent && has_time() => {
@@ -94,9 +82,6 @@ impl Node {
         };
         let pending = self.node.execute(&Principal::client(), command);
         match pending.ok_or_else(|| unavailable(NOT_RUNNING))?.await {
-            Ok(reply @ Reply::Rejected(Rejection::NeedsUpgrade(Feature::IdempotencyKeys))) => {
-                Ok(reply)
-            }
             Ok(Reply::Replayed(first)) => Ok(*first),
             Ok(Reply::WriteFailed { failure, .. }) => {
                 let cause = failure.to_string().into();
@@ -206,7 +191,6 @@ fn rejected(rejection: Rejection) -> NodeError {
         Rejection::TooManySiblings { .. } => NodeError::TooManySiblings(rejection.to_string()),
         Rejection::LargeCollection(_) => NodeError::LargeCollection(rejection.to_string()),
         Rejection::Invalid { .. }
-        | Rejection::NeedsUpgrade(_)
         | Rejection::LostPage(_)
         | Rejection::IdempotencyKeyReused
         | Rejection::ResponseTooLarge { .. } => NodeError::BadRequest(rejection.to_string()),

@@ -159,9 +159,7 @@ impl Node {
                 return Err(LayoutError::NotRunning);
             };
             match outcome {
-                Err(ChangeError::NoVoter | ChangeError::NotUpgraded | ChangeError::NotReady(_))
-                    if !retry.is_over() =>
-                {
+                Err(ChangeError::NoVoter | ChangeError::NotReady(_)) if !retry.is_over() => {
                     retry.pause().await
                 }
                 outcome => return outcome.map_err(|it| LayoutError::Rejected(it.to_string())),

@@ -48,7 +48,7 @@ impl Node {
     /// Adds to a counter like [`add`](Self::add), but only if that meets `bounds`.
     ///
     /// # Errors
-    /// As for [`add`](Self::add). A cluster below level 7 rejects a minimum and a maximum.
+    /// As for [`add`](Self::add).
     pub async fn add_within(
         &self,
         key: impl AsRef<[u8]>,

@@ -8,12 +8,12 @@ use std::time::Duration;
 use quorate_planted::planted;
 use quorate_quorum::{Condition, Quorum, QuorumError};
 use quorate_record::{CausalContext, Key, MAX_EXPIRY_MS, MediaType, Version, internal::JournalId};
-use quorate_redis::{ValueType, is_root};
+use quorate_redis::is_root;
 
 use crate::{
-    BoundedAdd, Command, Consistency, Expiry, Feature, Level, ListCommand, ListRequest, MAX_LISTED,
-    PeerRequest, PollCommand, ReadCommand, Refusal, Rejection, Replicas, RequestOptions,
-    RequestSettings, Update, UpdateCommand, WatchCommand, WriteCommand,
+    BoundedAdd, Command, Consistency, Expiry, ListCommand, ListRequest, MAX_LISTED, PollCommand,
+    ReadCommand, Refusal, Rejection, Replicas, RequestOptions, RequestSettings, Update,
+    UpdateCommand, WatchCommand, WriteCommand,
     api::{idempotency::is_marker, tree_keys::TreeKey},
     request::{Action, KeyRequest, MAX_TTL_MS, TimeoutScale, WriteExtras, header::Mode, timeout},
     timing::MAX_REQUEST_DURATION,
@@ -28,43 +28,20 @@ const MIN_EXPIRES_MS: u64 = 100_000_000_000;
 /// The maximum number of versions in a condition.
 const MAX_VERSIONS: usize = 16;
 
-/// The rules by which a node resolves commands: its current defaults, and the level of its cluster.
+/// The rules by which a node resolves commands, given its current defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestRules {
     settings: RequestSettings,
-    level: Level,
-    /// Whether default requests are atomic.
-    has_atomic_defaults: bool,
 }
 
 impl RequestRules {
     /// The longest timeout, and the longest wait of a long poll.
     pub const MAX_DURATION: Duration = MAX_REQUEST_DURATION;
 
-    /// The rules of a node with these settings in a cluster at `level`.
+    /// The rules of a node with these settings.
     #[must_use]
-    pub const fn new(settings: RequestSettings, level: Level) -> Self {
-        let has_atomic_defaults = level.number() >= Level::PENDING_WRITES.number();
-        Self { settings, level, has_atomic_defaults }
-    }
-
-    /// Overrides what the level implies, for a node whose driver does not support all of it.
-    pub(crate) const fn with_atomic_defaults(self, has_atomic_defaults: bool) -> Self {
-        Self { has_atomic_defaults, ..self }
-    }
-
-    /// Whether the cluster's level allows large records, and hash values and stream entries of 8 MiB.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn allows_large_records(&self) -> bool {
-        self.level.number() >= Level::LARGE_RECORDS.number()
-    }
-
-    /// Whether the cluster's level lets default requests be atomic, whatever the node's settings are.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn has_atomic_defaults(&self) -> bool {
-        self.has_atomic_defaults
+    pub const fn new(settings: RequestSettings) -> Self {
+        Self { settings }
     }
 
     /// The level of a request: its own, or `Atomic` if that is the node's default.
@@ -95,8 +72,7 @@ impl RequestRules {
             None => !self.settings.is_plain_by_default && options.sloppy != Some(true),
         };
         let has_majority = replicas >= Quorum::majority(self.settings.quorum.n());
-        let is_supported = self.has_atomic_defaults || self.settings.is_atomic_by_default;
-        Mode::atomic_if(is_level_atomic && has_majority && is_supported)
+        Mode::atomic_if(is_level_atomic && has_majority)
     }
 
     /// The mode of a read with these options and this quorum.
@@ -129,18 +105,10 @@ impl RequestRules {
         &self.settings
     }
 
-    /// Checks that the cluster supports a feature.
-    ///
-    /// # Errors
-    /// [`Rejection::NeedsUpgrade`].
-    pub fn require(&self, feature: Feature) -> Result<(), Rejection> {
-        if self.level >= feature.level() { Ok(()) } else { Err(Rejection::NeedsUpgrade(feature)) }
-    }
-
     /// Checks a command without running it. `unix_ms` returns the current time; it is called only for [`Expiry::AtMs`].
     ///
     /// # Errors
-    /// [`Rejection::Invalid`] or [`Rejection::ValueTooLarge`], and otherwise [`Rejection::NeedsUpgrade`].
+    /// [`Rejection::Invalid`] or [`Rejection::ValueTooLarge`].
     pub fn check(&self, command: &Command, unix_ms: impl FnOnce() -> u64) -> Result<(), Rejection> {
         match command {
             Command::Write(write) => self.check_write(write, unix_ms).map(drop),
@@ -150,7 +118,6 @@ impl RequestRules {
             Command::Poll(poll) => self.check_poll(poll),
             Command::List(list) => self.check_list(list).map(drop),
             Command::Watch(watch) => self.check_watch(watch),
-            Command::Replica(body) => self.check_replica(body),
             _ => command.options().map_or(Ok(()), |options| self.quorum(options, false).map(drop)),
         }
     }
@@ -251,7 +218,6 @@ impl RequestRules {
                 "consistency=local always waits for a majority of the owners in this zone",
             ));
         }
-        self.require(Feature::LocalQuorums)?;
         Ok(Quorum::local(self.settings.quorum.n()))
     }
 
@@ -337,8 +303,7 @@ impl RequestRules {
                 mode = Mode::Plain
             }
         );
-        // Releases without types ignore them, and so does a cluster that may be downgraded to one.
-        let media_type = media_type.filter(|_| value.is_some() && self.level >= Level::EXPIRY);
+        let media_type = media_type.filter(|_| value.is_some());
         let extras = WriteExtras { condition, context, expiry, media_type, commit_time: None };
         Ok(KeyRequest {
             key,
@@ -405,7 +370,6 @@ impl RequestRules {
         }
         if let Some(context) = &write.context {
             check_context(context, write)?;
-            self.require(Feature::Siblings)?;
         }
         if let Some(expiry) = write.expiry {
             check_expiry(expiry, write.value.is_some(), unix_ms)?;
@@ -416,10 +380,6 @@ impl RequestRules {
                 return Err(Rejection::invalid("wait", reason));
             }
             self.check_condition(condition)?;
-            self.require(Feature::Conditions)?;
-        }
-        if write.expiry.is_some() {
-            self.require(Feature::Expiry)?;
         }
         Ok(quorum)
     }
@@ -430,7 +390,7 @@ impl RequestRules {
                 let reason = format!("a condition can name at most {MAX_VERSIONS} versions");
                 Err(Rejection::invalid("if-match", reason))
             }
-            Condition::AbsentSince(_) => self.require(Feature::AbsentSince),
+
             _ => Ok(()),
         }
     }
@@ -439,19 +399,18 @@ impl RequestRules {
         if !key.as_bytes().starts_with(crate::internal::STAGING_PREFIX) {
             return Err(Rejection::invalid("key", "this is not a staging key"));
         }
-        self.require(Feature::Trees)
+        Ok(())
     }
 
-    /// A root that a client has made could name the pages of another key, and earlier releases would take a stream for a string.
+    /// A root that a client has made could name the pages of another key.
     fn check_value(&self, value: &[u8], media_type: Option<&MediaType>) -> Result<(), Rejection> {
-        match ValueType::of(media_type) {
-            _ if is_root(value, media_type) => Err(Rejection::invalid(
+        if is_root(value, media_type) {
+            return Err(Rejection::invalid(
                 "content-type",
                 "the value is not a collection of this type",
-            )),
-            ValueType::Stream => self.require(Feature::Trees),
-            _ => Ok(()),
+            ));
         }
+        Ok(())
     }
 
     fn check_update(
@@ -463,22 +422,17 @@ impl RequestRules {
         check_writable(&command.key)?;
         command.expiry.map(|expiry| check_expiry(expiry, true, unix_ms)).transpose()?;
         command.condition.as_ref().map(|it| self.check_condition(it)).transpose()?;
-        if let Update::Redis(_) = command.update {
-            if command.condition.is_some() || command.expiry.is_some() {
-                let reason = "a Redis operation cannot have a condition or an expiry";
-                return Err(Rejection::invalid("update", reason));
-            }
-            self.require(Feature::Redis)?;
+        if let Update::Redis(_) = command.update
+            && (command.condition.is_some() || command.expiry.is_some())
+        {
+            let reason = "a Redis operation cannot have a condition or an expiry";
+            return Err(Rejection::invalid("update", reason));
         }
         if let Update::Append(_) = command.update {
             self.check_staging(&command.key)?;
         }
         if let Update::BoundedAdd(add) = command.update {
             self.check_bounds(add)?;
-        }
-        self.require(Feature::Updates)?;
-        if command.expiry.is_some() || command.update == Update::Expire {
-            self.require(Feature::Expiry)?;
         }
         Ok(quorum)
     }
@@ -487,32 +441,17 @@ impl RequestRules {
         if add.min > add.max {
             return Err(Rejection::invalid("min", "the minimum is above the maximum"));
         }
-        self.require(Feature::BoundedAdds)
+        Ok(())
     }
 
     pub(crate) fn check_poll(&self, poll: &PollCommand) -> Result<(), Rejection> {
         self.quorum(&poll.read.options, false)?;
-        check_duration("wait_ms", poll.wait)?;
-        self.require(Feature::Polls)
+        check_duration("wait_ms", poll.wait)
     }
 
     pub(crate) fn check_watch(&self, watch: &WatchCommand) -> Result<(), Rejection> {
         self.quorum(&watch.options, false)?;
-        check_prefix(&watch.prefix)?;
-        self.require(Feature::Watches)
-    }
-
-    pub(crate) fn check_replica(&self, body: &PeerRequest) -> Result<(), Rejection> {
-        match body {
-            PeerRequest::Put { record, .. } if record.is_sibling_set() => {
-                self.require(Feature::Siblings)
-            }
-            // The field also marks a record that has a type.
-            PeerRequest::Put { record, .. } if record.expires_ms.is_some() => {
-                self.require(Feature::Expiry)
-            }
-            _ => Ok(()),
-        }
+        check_prefix(&watch.prefix)
     }
 
     fn check_list(&self, list: &ListCommand) -> Result<Quorum, Rejection> {
@@ -524,7 +463,6 @@ impl RequestRules {
         if !(1..=MAX_LISTED).contains(&list.limit) {
             return Err(Rejection::invalid("limit", format!("must be 1 to {MAX_LISTED}")));
         }
-        self.require(Feature::Lists)?;
         Ok(quorum)
     }
 }

@@ -38,9 +38,8 @@ pub struct NodeConfig {
     pub hints: HintSummary,
     /// How many log segments recovery found damaged. Their records are fetched from the other owners.
     pub damaged_segments: u64,
-    /// The persisted feature levels, which track rolling upgrades. With `None`, the node stays at
-    /// level 1 and uses only the operations and messages of that level.
-    pub levels: Option<Levels>,
+    /// The persisted levels, which track rolling upgrades.
+    pub levels: Levels,
     /// The persisted layout. With `None`, the ring never changes.
     pub layout: Option<EpochState>,
     /// The backup that the data directory was created from, if any.
@@ -52,10 +51,6 @@ pub struct NodeConfig {
     /// another cluster, and the driver need not report
     /// [`Input::ConnectionOpened`](crate::Input::ConnectionOpened).
     pub identity: Option<(Process, ClusterId)>,
-    /// Whether the driver can send the messages and execute the store operations of level 5. If not, the node coordinates as at
-    /// level 4.
-    #[doc(hidden)]
-    pub supports_stored_results: bool,
     /// The previous incarnation, if it has ended only because of a torn write. The log then still has all that it has acknowledged.
     #[doc(hidden)]
     pub continues_log_of: Option<u64>,
@@ -89,9 +84,8 @@ pub struct RequestSettings {
     /// Whether requests without a consistency level get [`Atomic`](crate::Consistency::Atomic), which rejects a weaker quorum
     /// instead of making the request plain. It overrides `is_plain_by_default`.
     pub is_atomic_by_default: bool,
-    /// The size above which a write moves a Redis collection into pages. With `None`, that is 32 KiB, or 1 MiB in a cluster that was
-    /// created by a release without pages.
-    pub collection_record_bytes: Option<usize>,
+    /// The size above which a write moves a Redis collection into pages.
+    pub collection_record_bytes: usize,
     /// The size of the writes of one Redis transaction, from which its other limits derive. The lowest value in the cluster applies.
     pub max_transaction_bytes: usize,
     /// How long a write with an idempotency key is remembered.
@@ -120,12 +114,11 @@ impl NodeConfig {
             notes: Notes::default(),
             hints: HintSummary::default(),
             damaged_segments: 0,
-            levels: None,
+            levels: Levels::of_new_directory(),
             layout: None,
             restore: None,
             addr: None,
             identity: None,
-            supports_stored_results: false,
             continues_log_of: None,
         }
     }
@@ -144,7 +137,7 @@ impl RequestSettings {
             watch_retention: Duration::from_secs(7 * 60),
             runs_scripts: false,
             script_time_limit: Duration::ZERO,
-            collection_record_bytes: None,
+            collection_record_bytes: 32 << 10,
             max_transaction_bytes: MAX_VALUE_BYTES,
             idempotency_ttl: super::idempotency::DEFAULT_IDEMPOTENCY_TTL,
             trees: super::roots::TreeSettings::DEFAULT,

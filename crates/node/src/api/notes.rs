@@ -16,8 +16,7 @@ pub struct Notes {
     pub horizon: Timestamp,
     /// The latest known incarnation of each peer.
     ///
-    /// It includes the node's own incarnation while the [cluster is new](Self::is_new_cluster). Earlier releases read and send
-    /// that entry like any other.
+    /// It includes the node's own incarnation while the [cluster is new](Self::is_new_cluster).
     pub lives: BTreeMap<NodeId, u64>,
 }
 

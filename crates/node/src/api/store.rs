@@ -185,23 +185,22 @@ pub enum StoreOp {
     ReviewPromises {
         /// The durable write floor.
         floor: Timestamp,
+        /// The token at which to start. The review covers as many promises as take about a millisecond.
+        from: u64,
     },
-    /// Like [`ReviewPromises`](Self::ReviewPromises), for as many promises from the token `from` on as take about a millisecond.
-    #[doc(hidden)]
-    ReviewSomePromises { floor: Timestamp, from: u64 },
     /// Counts the items that are waiting to be purged: tombstones and conditional-write promises,
     /// plus one if any value has expired. The result is [`StoreResult::Counted`].
     CountPurgeable {
-        /// The Unix time in milliseconds by which expiry is judged; `None` to ignore expired values.
-        at_ms: Option<u64>,
+        /// The Unix time in milliseconds by which expiry is judged.
+        at_ms: u64,
     },
     /// Drops a batch of tombstones and expired values below the durable purge horizon. The result
     /// is [`StoreResult::Purged`].
     Purge {
         /// The token to continue at; `None` for the first batch.
         from: Option<u64>,
-        /// The Unix time in milliseconds by which expiry is judged; `None` to keep expired values.
-        at_ms: Option<u64>,
+        /// The Unix time in milliseconds by which expiry is judged.
+        at_ms: u64,
     },
     /// Adds a purge to all later [`SaveNotes`](Self::SaveNotes), so that it is repeated after a restart. Has no result.
     #[doc(hidden)]

@@ -146,7 +146,7 @@ mod tests {
         let mut node = Agreement::new(ClusterId::provisional(5));
         assert!(!node.heard(id("n2"), ClusterId::provisional(7), members()));
         assert!(!node.heard(id("n2"), ClusterId::provisional(5), members()));
-        assert!(!node.id().is_confirmed(), "n3 has an older version and tells none");
+        assert!(!node.id().is_confirmed(), "n3 has not told its id");
         assert!(node.heard(id("n3"), ClusterId::provisional(4), members()));
         assert!(!node.heard(id("n3"), ClusterId::provisional(4), members()));
         assert_eq!(node.id(), ClusterId::provisional(4), "n2 had another one when it told");

@@ -42,7 +42,7 @@ const CHECK_CLAIMS_EVERY: Duration = Duration::from_millis(500);
 /// How long this process counts as rejected after a peer has rejected it. It retries every two seconds.
 const REFUSED_FOR: Duration = Duration::from_secs(10);
 
-/// The processes of all nodes. If the driver has not identified its own process, all are accepted, as in earlier releases.
+/// The processes of all nodes. If the driver has not identified its own process, all are accepted.
 #[derive(Debug, Default)]
 pub(crate) struct Instances {
     own: Option<Process>,

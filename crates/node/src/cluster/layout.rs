@@ -74,8 +74,6 @@ pub(crate) struct ClusterLayout {
     adopted: Option<Arc<Epoch>>,
     filling: Filling,
     connected: BTreeSet<NodeId>,
-    /// A later epoch, which this node enters once it has reached the level for it.
-    above_level: Option<Arc<Epoch>>,
     later: Queue<EarlyMessage>,
     deferred: Queue<DeferredRequest>,
     forget_at: Option<Instant>,
@@ -219,15 +217,6 @@ impl ClusterLayout {
     pub(crate) fn take_later(&mut self) -> VecDeque<EarlyMessage> {
         self.later.take()
     }
-
-    /// Enters a later epoch once the node has reached the level for it.
-    pub(crate) fn wait_for_level(&mut self, epoch: Arc<Epoch>) {
-        self.above_level = Some(epoch);
-    }
-
-    pub(crate) fn take_above_level(&mut self) -> Option<Arc<Epoch>> {
-        self.above_level.take()
-    }
 }
 
 /// Entering new epochs.
@@ -354,7 +343,7 @@ impl ClusterLayout {
 
     /// Whether this node is a new owner of a token, and has adopted the promises of too few earlier owners.
     pub(crate) fn lacks_promises(&self, token: u64, floor: Timestamp, cx: &Context<'_>) -> bool {
-        if !cx.has_promises || !cx.is_new_owner(token) {
+        if !cx.is_new_owner(token) {
             return false;
         }
         let earlier = || cx.ring.owners_of(token).copied().filter(|owner| !cx.is_lost(*owner));

@@ -31,10 +31,10 @@ const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Tracks and raises the level of the cluster.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ClusterLevel {
-    /// The persisted levels; `None` if the driver does not support levels.
-    own: Option<Levels>,
+    /// The persisted levels.
+    own: Levels,
     wanted: Option<Level>,
     is_saving: bool,
     retry_at: Option<Instant>,
@@ -56,30 +56,34 @@ struct Finishing {
 }
 
 impl ClusterLevel {
-    pub(crate) fn start(&mut self, levels: Levels) {
-        self.own = Some(Levels { newest: Level::NEWEST, ..levels });
+    pub(crate) const fn new(own: Levels) -> Self {
+        Self {
+            own,
+            wanted: None,
+            is_saving: false,
+            retry_at: None,
+            waiting: Vec::new(),
+            peers: BTreeMap::new(),
+            older: BTreeMap::new(),
+            finishing: BTreeMap::new(),
+        }
     }
 
     /// The levels to report to peers.
-    pub(crate) fn levels(&self) -> Option<Levels> {
+    pub(crate) const fn levels(&self) -> Levels {
         self.own
     }
 
     /// The level that the cluster has reached.
-    pub(crate) fn reached(&self) -> Level {
-        self.own.map_or(Level::OLDEST, |own| own.reached)
-    }
-
-    /// The highest level that this node has heard of. It may not be durable here yet.
-    pub(crate) fn heard(&self) -> Level {
-        self.reached().max(self.wanted.unwrap_or(Level::OLDEST))
+    pub(crate) const fn reached(&self) -> Level {
+        self.own.reached
     }
 
     /// Notes the levels that a peer has reported.
     pub(crate) fn told(&mut self, peer: NodeId, levels: Levels, now: Instant) {
         self.peers.insert(peer, (levels, now));
         self.want(levels.reached);
-        match levels.newest < Level::NEWEST {
+        match levels.newest < self.own.newest {
             true => self.older.insert(peer, levels.newest),
             false => self.older.remove(&peer),
         };
@@ -96,38 +100,32 @@ impl ClusterLevel {
     }
 
     /// Schedules a rise to this level.
-    pub(crate) fn want(&mut self, level: Level) {
-        if level > self.reached() && level <= Level::NEWEST {
+    fn want(&mut self, level: Level) {
+        if level > self.reached() && level <= self.own.newest {
             self.wanted = self.wanted.max(Some(level));
         }
     }
 
     /// Whether all members have reported that their data directories were created by a release with the newest level.
     fn is_all_new(&self, cx: &Context<'_>) -> bool {
-        let is_new = |levels: &Levels| levels.founded >= Level::NEWEST;
+        let is_new = |levels: &Levels| levels.founded >= self.own.newest;
         let mut others = cx.ring.nodes().iter().filter(|node| node.id != cx.id);
-        self.own.as_ref().is_some_and(is_new)
+        is_new(&self.own)
             && others.all(|node| self.peers.get(&node.id).is_some_and(|(levels, _)| is_new(levels)))
-    }
-
-    /// Whether no known data directory of the cluster was created by a release without [trees](Level::TREES).
-    pub(crate) fn is_founded_with_trees(&self) -> bool {
-        let peers = self.peers.values().map(|(levels, _)| levels);
-        self.own.iter().chain(peers).all(|it| it.founded >= Level::TREES)
     }
 
     /// Whether there is a newer level than the one reached, and none is being persisted.
     pub(crate) fn may_rise(&self) -> bool {
-        self.own.is_some_and(|own| own.reached < Level::NEWEST) && !self.is_saving
+        self.own.reached < self.own.newest && !self.is_saving
     }
 
     /// Persists a new level if there is one. `is_new_cluster` is true if this node votes in a cluster that an operator has
     /// declared new.
     pub(crate) fn run(&mut self, is_new_cluster: bool, cx: &mut Context<'_>) {
-        let Some(own) = self.own else { return };
-        let is_founded_now = is_new_cluster && own.founded >= Level::NEWEST;
+        let own = self.own;
+        let is_founded_now = is_new_cluster && own.founded >= self.own.newest;
         if is_founded_now || self.is_all_new(cx) {
-            self.want(Level::NEWEST);
+            self.want(self.own.newest);
         }
         let Some(wanted) = self.wanted else { return };
         if self.retry_at.is_some_and(|at| cx.now.instant < at) {
@@ -148,7 +146,7 @@ impl ClusterLevel {
         self.is_saving = false;
         match outcome {
             Ok(()) => {
-                self.own = Some(levels);
+                self.own = levels;
                 self.wanted = self.wanted.filter(|wanted| *wanted > levels.reached);
                 self.retry_at = None;
             }
@@ -168,7 +166,7 @@ impl ClusterLevel {
 
     /// Handles a request to rise to this level.
     pub(crate) fn raise(&mut self, origin: Origin, level: Level, cx: &mut Context<'_>) {
-        if self.own.is_none() || level > Level::NEWEST {
+        if level > self.own.newest {
             cx.respond(origin, PeerResponse::Unsupported);
         } else if level <= self.reached() {
             cx.respond(origin, PeerResponse::Level(self.reached()));
@@ -190,19 +188,16 @@ impl ClusterLevel {
             Finishing { request, responses_due, unconfirmed: Vec::new(), refusal: None };
         self.finishing.insert(id, finishing);
         for node in nodes {
-            let body = PeerRequest::RaiseLevel { level: Level::NEWEST };
+            let body = PeerRequest::RaiseLevel { level: self.own.newest };
             cx.call_within(RAISE_TIMEOUT, node, body, ClusterCall::RaiseLevel { id });
         }
     }
 
     /// Checks that all members are up and support the newest level.
     fn check_members(&self, cx: &Context<'_>) -> Result<(), UpgradeError> {
-        if self.own.is_none() {
-            return Err(UpgradeError::Unsupported);
-        }
         let is_newest = |peer: &NodeId| {
             let told = self.peers.get(peer).filter(|(_, at)| cx.now.instant < *at + MAX_LEVELS_AGE);
-            told.is_some_and(|(levels, _)| levels.newest >= Level::NEWEST)
+            told.is_some_and(|(levels, _)| levels.newest >= self.own.newest)
         };
         let peers = cx.peers.iter().map(|(peer, _)| peer);
         let (up, down): (Vec<_>, Vec<_>) = peers.partition(|peer| cx.peers.is_up(*peer));
@@ -252,12 +247,14 @@ mod tests {
         testing::{MS, Surroundings, id},
     };
 
-    const OLD: Levels = Levels::new(Level::OLDEST, Level::OLDEST);
+    /// The level of the next release.
+    const NEXT: Level = Level::new(Level::NEWEST.number() + 1);
+    /// A node of that release, with a data directory of this one.
+    const OLD: Levels = Levels { reached: Level::OLDEST, founded: Level::OLDEST, newest: NEXT };
 
     /// The level of n1 after its peers have told theirs.
     fn levels(own: Levels, told: &[(&str, Levels)], surroundings: &mut Surroundings) -> Level {
-        let mut part = ClusterLevel::default();
-        part.start(own);
+        let mut part = ClusterLevel::new(own);
         for (peer, levels) in told {
             part.told(id(peer), *levels, surroundings.now.instant);
         }
@@ -271,14 +268,14 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_whose_folders_are_all_new_is_at_the_newest_level_and_an_upgraded_one_is_not() {
+    fn a_cluster_whose_directories_are_all_new_is_at_the_newest_level_and_an_upgraded_one_is_not() {
         let mut surroundings = Surroundings::new(3);
-        let new = Levels::of_new_folder();
+        let new = Levels { founded: NEXT, ..OLD };
         for (own, told, expected) in [
-            (new, [("n2", new), ("n3", new)], Level::NEWEST),
+            (new, [("n2", new), ("n3", new)], NEXT),
             (new, [("n2", new), ("n3", OLD)], Level::OLDEST),
             (OLD, [("n2", new), ("n3", new)], Level::OLDEST),
-            (OLD, [("n2", OLD), ("n3", Levels::new(Level::NEWEST, Level::OLDEST))], Level::NEWEST),
+            (OLD, [("n2", OLD), ("n3", Levels { reached: NEXT, ..OLD })], NEXT),
         ] {
             assert_eq!(levels(own, &told, &mut surroundings), expected, "{told:?}");
         }
@@ -287,10 +284,10 @@ mod tests {
 
     #[test]
     fn a_peer_is_outdated_while_its_release_lacks_the_level_of_the_cluster() {
-        let (mut part, now) = (ClusterLevel::default(), Surroundings::new(3).now.instant);
-        part.start(Levels::new(Level::new(5), Level::OLDEST));
-        for (newest, outdated) in [(5, 0), (4, 1), (6, 0)] {
-            part.told(id("n2"), Levels { newest: Level::new(newest), ..OLD }, now);
+        let mut part = ClusterLevel::new(Levels { reached: NEXT, ..OLD });
+        let now = Surroundings::new(3).now.instant;
+        for (newest, outdated) in [(NEXT, 0), (Level::NEWEST, 1), (NEXT, 0)] {
+            part.told(id("n2"), Levels { newest, ..OLD }, now);
             part.parted(id("n2"));
             assert_eq!(part.outdated_peers().count(), outdated);
         }
@@ -299,8 +296,7 @@ mod tests {
     #[test]
     fn an_upgrade_is_not_finished_while_a_member_is_older_or_has_not_told_its_version() {
         let mut surroundings = Surroundings::new(3);
-        let mut part = ClusterLevel::default();
-        part.start(OLD);
+        let mut part = ClusterLevel::new(OLD);
         let older = Levels { newest: Level::OLDEST, ..OLD };
         part.told(id("n2"), older, surroundings.now.instant);
         let refused = |part: &ClusterLevel, surroundings: &mut Surroundings| {

@@ -135,11 +135,6 @@ impl NodeClock {
         self.unix.expired_everywhere_ms(now)
     }
 
-    /// Whether `peer` is known to report its wall clock. Earlier releases do not.
-    pub(crate) fn reports_wall_clock(&self, peer: NodeId) -> bool {
-        self.unix.reports_wall_clock(peer)
-    }
-
     /// Notes a peer's wall clock, which precedes the response that [`peer_reported`](Self::peer_reported) gets.
     pub(crate) fn wall_clock_announced(&mut self, peer: NodeId, wall_ms: u64) {
         self.unix.announce(peer, wall_ms);

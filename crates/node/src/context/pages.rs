@@ -20,12 +20,10 @@ pub(crate) use self::access::{Absence, PageAccess, PageFault, PageUsage, Validit
 use self::{access::Source, cache::PageCache};
 use super::{Context, ids::IdMap, memory::Share, routing::Internal};
 use crate::{
-    Capacity, Level, TreeCounters,
+    Capacity, TreeCounters,
     context::{trees::Event, waiters::Timer},
 };
 
-/// The largest collection that a new cluster keeps in one record.
-const DEFAULT_RECORD_BYTES: usize = 32 << 10;
 /// A page is reserved at this many times its stored size, which it reaches in memory if its elements are empty. Most take a tenth more
 /// than their stored size.
 const DECODED_COPIES: usize = 2;
@@ -42,8 +40,6 @@ pub(crate) struct Pages {
     fetching: BTreeMap<PageAddress, Vec<u64>>,
     /// The keys whose flushes a transaction is waiting for, because it would be too large with their elements.
     pub(crate) paging_out: BTreeSet<Key>,
-    /// Whether all known data directories of the cluster were created by a release with trees.
-    pub(crate) is_new_cluster: bool,
     /// See [`Home::era`](crate::internal::Home::era).
     pub(crate) era: u32,
     /// The trees whose lost pages have failed a request or a flush, newest first.
@@ -95,20 +91,9 @@ impl Pages {
 }
 
 impl Context<'_> {
-    /// Whether every node knows roots.
-    pub(crate) fn has_trees(&self) -> bool {
-        self.stores_results && self.level >= Level::TREES
-    }
-
-    fn collection_record_bytes(&self) -> usize {
-        let default_bytes =
-            if self.pages.is_new_cluster { DEFAULT_RECORD_BYTES } else { MAX_COLLECTION_BYTES };
-        self.requests.collection_record_bytes.unwrap_or(default_bytes)
-    }
-
     /// The size above which a collection may be paged out. `None` if the cluster keeps collections in one record as long as they fit.
     pub(crate) fn page_out_bytes(&self) -> Option<u32> {
-        let is_allowed = self.has_trees() && self.collection_record_bytes() < MAX_COLLECTION_BYTES;
+        let is_allowed = self.requests.collection_record_bytes < MAX_COLLECTION_BYTES;
         is_allowed.then_some(self.requests.trees.page_out_bytes)
     }
 
@@ -117,8 +102,8 @@ impl Context<'_> {
         let load = self.pages.loads.get(&id);
         let (held, absent) =
             load.map(|it| (Arc::clone(&it.held), it.absent.clone())).unwrap_or_default();
-        let threshold = self.has_trees().then(|| Threshold {
-            bytes: self.collection_record_bytes(),
+        let threshold = Some(Threshold {
+            bytes: self.requests.collection_record_bytes,
             elements: self.requests.trees.record_elements,
             whole_scan_bytes: self.requests.trees.whole_scan_bytes,
         });
@@ -132,7 +117,6 @@ impl Context<'_> {
             broken_tops: self.pages.damaged.iter().filter_map(|it| it.broken_top).collect(),
             full_root_bytes: self.requests.trees.full_root_bytes,
             limits: self.transaction_limits(),
-            has_large_elements: self.level >= Level::LARGE_RECORDS,
         }
     }
 

@@ -90,10 +90,6 @@ pub(crate) struct Routing {
     pub(crate) outputs: VecDeque<Output>,
     /// The open commands whose replies or messages need more than the default handling, by request id.
     deliveries: IdMap<Delivery>,
-    /// Whether the driver supports levels, and with them [`WireFormat::Tagged`].
-    has_levels: bool,
-    /// Whether the driver can send [`PeerRequest::Forward`].
-    pub(crate) can_forward: bool,
     /// 1, plus the number of times that incarnations of peers were persisted since the start. Every response carries it.
     fence: u32,
     /// The nodes that several processes run as. Responses from and to them do not count toward quorums.
@@ -125,8 +121,6 @@ impl Routing {
             internal: VecDeque::new(),
             outputs: VecDeque::new(),
             deliveries: IdMap::default(),
-            has_levels: false,
-            can_forward: true,
             fence: 1,
             disputed: BTreeSet::new(),
         }
@@ -194,10 +188,7 @@ impl Routing {
             None => true,
         };
         let (is_accepted, mut is_sent) = (has_room || is_for_client, false);
-        if !is_accepted
-            || !body.is_within_limit()
-            || (format != WireFormat::Base && !self.has_levels)
-        {
+        if !is_accepted || !body.is_within_limit() {
             self.report(Internal::Unsent { call: id });
         } else if to == self.id {
             self.report(Internal::Request { call: id, body });
@@ -215,10 +206,6 @@ impl Routing {
             Call { to, waiter, sent: now, format, value_bytes, is_sent, deadline: None },
         );
         (id, is_accepted)
-    }
-
-    pub(crate) fn enable_levels(&mut self) {
-        self.has_levels = true;
     }
 
     /// The number of pending requests to `peer`.

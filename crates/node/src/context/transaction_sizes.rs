@@ -23,7 +23,7 @@ use quorate_redis::{MultiOperation, TransactionLimits};
 
 use super::Context;
 use crate::{
-    Level, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_READ_BYTES, RequestSettings,
+    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_READ_BYTES, RequestSettings,
     api::oversized::{OversizedTransaction, OversizedTransactions},
 };
 
@@ -57,10 +57,10 @@ impl TransactionSizes {
     }
 
     /// The limits that apply now.
-    pub(crate) fn limits(&self, own: &RequestSettings, level: Level) -> TransactionLimits {
+    pub(crate) fn limits(&self, own: &RequestSettings) -> TransactionLimits {
         let bytes = self.announced.values().copied().fold(own.max_transaction_bytes, usize::min);
         let limits = TransactionLimits::new(bytes);
-        if level < Level::LARGE_RECORDS || self.is_disk_low {
+        if self.is_disk_low {
             return limits.without_large_records();
         }
         limits
@@ -83,7 +83,7 @@ impl TransactionSizes {
 impl Context<'_> {
     /// The limits of a Redis transaction that runs now.
     pub(crate) fn transaction_limits(&self) -> TransactionLimits {
-        self.memory.transactions.limits(self.requests, self.level)
+        self.memory.transactions.limits(self.requests)
     }
 
     /// Whether a node has announced that it is working on a large transaction.
@@ -138,18 +138,18 @@ mod tests {
         own.max_transaction_bytes = 32 << 20;
         let peer = NodeId::new("peer").unwrap();
         let mut sizes = TransactionSizes::default();
-        let mib = |sizes: &TransactionSizes, level| {
-            let limits = sizes.limits(&own, level);
+        let mib = |sizes: &TransactionSizes| {
+            let limits = sizes.limits(&own);
             (limits.bytes >> 20, limits.stored_bytes >> 20)
         };
-        assert_eq!(mib(&sizes, Level::LARGE_RECORDS), (32, 32));
-        assert_eq!(mib(&sizes, Level::TREES), (32, 8));
+        assert_eq!(mib(&sizes), (32, 32));
+
         sizes.announce(peer, None);
-        assert_eq!(mib(&sizes, Level::TREES), (8, 8));
+        assert_eq!(mib(&sizes), (8, 8));
         sizes.announce(peer, Some(16 << 20));
-        assert_eq!(mib(&sizes, Level::LARGE_RECORDS), (16, 16));
+        assert_eq!(mib(&sizes), (16, 16));
         sizes.retain(|node| node != peer);
         sizes.is_disk_low = true;
-        assert_eq!(mib(&sizes, Level::LARGE_RECORDS), (32, 8));
+        assert_eq!(mib(&sizes), (32, 8));
     }
 }

@@ -45,7 +45,7 @@ use self::{
     write::are_owners_ready,
 };
 use crate::{
-    Capacity, Level, PeerResponse, PutOutcome, Reply, StoreResult,
+    Capacity, PeerResponse, PutOutcome, Reply, StoreResult,
     api::peer::value_bytes,
     context::Environment,
     coordinator::resolve_ttl,
@@ -115,10 +115,7 @@ impl FastPath {
 
     /// Whether the request, this node and the cluster qualify for the fast path.
     fn may_be_fast(&self, body: &KeyRequest, cx: &FastContext<'_>) -> bool {
-        body.is_plain()
-            && (body.extras.is_none() || cx.environment.level >= Level::EXPIRY)
-            && !body.wait_for_owners
-            && self.allows(body.quorum, cx)
+        body.is_plain() && !body.wait_for_owners && self.allows(body.quorum, cx)
     }
 
     /// Whether the state of this node and of the cluster allows the fast path for this quorum.

@@ -272,7 +272,7 @@ impl Direct {
             }
             Ok(PeerResponse::Merged(outcomes)) if outcomes.len() == 1 => outcomes.first(),
             Ok(PeerResponse::Put(outcome)) => {
-                if read.is_blocked_by(outcome, cx) {
+                if read.is_blocked_by(outcome) {
                     read.is_blocked = true;
                     return self.read_event(id, GetEvent::RepairFailed { from }, cx);
                 }
@@ -382,7 +382,7 @@ impl Direct {
             let wait = MIN_BLOCKED_WAIT.max(cx.distances.farthest(owners));
             cx.set_timer(*read.blocked_until.insert(now + wait), DirectTimer::BlockedRead(id));
         }
-        let mut deletes_expired = read.header.mode.is_atomic() && cx.has_promises;
+        let mut deletes_expired = read.header.mode.is_atomic();
         planted!(ExpiredLeftAsItIs, deletes_expired = false);
         let mut minds_locks = read.header.mode.is_atomic();
         planted!(ReadIgnoresLock, minds_locks = read.is_step);
@@ -532,10 +532,9 @@ fn has_expired(receipt: &GetReceipt<NodeId, Record>, cx: &Context<'_>) -> Option
     }
 }
 
-/// Whether this is certainly the original record of a plain put or delete. At lower levels, a round may not have marked its version.
-fn is_plain_write(record: &Record, cx: &Context<'_>) -> bool {
-    cx.has_pending_writes
-        && record.name() == record.version
+/// Whether this is certainly the original record of a plain put or delete.
+fn is_plain_write(record: &Record) -> bool {
+    record.name() == record.version
         && !(record.version.is_atomic() || record.version.is_buried() || record.is_sibling_set())
         && !record.has_results()
 }
@@ -545,12 +544,11 @@ impl Read {
     /// one in which a round has stored the previous value again.
     fn writes_back(&self, record: &Record, cx: &Context<'_>) -> bool {
         if self.header.mode.is_atomic() {
-            return cx.has_promises;
+            return true;
         }
         let quorum = self.header.quorum;
         cx.options.read_repair == Repair::Blocking
             && !self.has_replied
-            && cx.has_pending_writes
             && quorum.r() >= Quorum::majority(quorum.n())
             && !quorum.is_local()
             && !record.is_sibling_set()
@@ -560,7 +558,7 @@ impl Read {
     /// Asks for the delivery of a plain write that cannot be written back, if R is large enough to promise the writes of a minority.
     fn delivery(&self, cx: &mut Context<'_>) -> Option<Event> {
         let quorum = self.header.quorum;
-        let write = self.written_back.as_ref().filter(|it| is_plain_write(it, cx))?;
+        let write = self.written_back.as_ref().filter(|it| is_plain_write(it))?;
         (quorum.r() > Quorum::majority(quorum.n())).then(|| {
             let step = early_delivery(self.header.key.clone(), write.clone(), cx);
             Event::NeedsRound(step, Earlier::Nothing)
@@ -676,14 +674,14 @@ impl Read {
     ///
     /// A write that is superseded can be ordered just before the newer one, because it began before that one ended. The record of
     /// a round cannot: an operation may have joined the round after the newer write was acknowledged.
-    fn is_blocked_by(&self, outcome: &PutOutcome, cx: &Context<'_>) -> bool {
+    fn is_blocked_by(&self, outcome: &PutOutcome) -> bool {
         match outcome {
             PutOutcome::Below(_) => true,
             PutOutcome::Superseded(_) => {
                 planted!(NewerRecordAcksWriteBack, return false);
                 self.written_back
                     .as_ref()
-                    .is_some_and(|it| may_be_from_round(it) && !is_plain_write(it, cx))
+                    .is_some_and(|it| may_be_from_round(it) && !is_plain_write(it))
             }
             PutOutcome::Stored | PutOutcome::Refused(_) => false,
         }

@@ -72,11 +72,7 @@ pub(super) struct Write {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
     New,
-    /// It is a new atomic write, and only the owners know whether its key is contended.
-    MaybeContended,
-    /// The preferred coordinator has declined it.
-    Declined,
-    /// It is an atomic write at level 5, which announces its version in the first phase, and joins any round that it meets.
+    /// It is an atomic write, which announces its version in the first phase, and joins any round that it meets.
     Announced,
     /// Its first version was too low. The second is above all writes that had completed when it began.
     AnnouncedAgain,
@@ -89,7 +85,7 @@ pub(crate) enum Entry {
 impl Entry {
     /// Whether the write has been counted before.
     pub(crate) const fn is_restart(self) -> bool {
-        matches!(self, Self::Declined | Self::AnnouncedAgain | Self::LeftRounds | Self::Repeated)
+        matches!(self, Self::AnnouncedAgain | Self::LeftRounds | Self::Repeated)
     }
 
     const fn is_in_doubt(self) -> bool {
@@ -200,7 +196,7 @@ impl Direct {
             let stored = PutEvent::Stored { from: *owner, round: Round::First };
             put.handle(stored, cx.now.instant);
         }
-        let entry = if atomic && cx.stores_results { Entry::Announced } else { Entry::New };
+        let entry = if atomic { Entry::Announced } else { Entry::New };
         let write = Write {
             calls: owners.iter().filter_map(|(_, call)| *call).collect(),
             already_sent: owners.into_iter().map(|(owner, _)| owner).collect(),
@@ -587,7 +583,6 @@ impl Write {
             && self.put.is_contended()
             && !self.header.mode.is_atomic()
             && !self.record.is_sibling_set()
-            && cx.has_pending_writes
             && cx.now.instant < self.header.deadline
     }
 

@@ -42,8 +42,7 @@ fn skipped(horizon_ms: u64) -> LogChanges {
 
 impl Case {
     fn new() -> Self {
-        let mut surroundings = Surroundings::new(3);
-        surroundings.enable_conditions();
+        let surroundings = Surroundings::new(3);
         let command = WatchCommand::new(Bytes::new());
         let mut case = Self { surroundings, streams: Streams::default(), command, stream: 0 };
         case.resume();

@@ -7,7 +7,7 @@ use quorate_record::{Key, NodeId, Version};
 
 use super::{Node, readiness::KeyShare};
 use crate::{
-    Command, Feature, Fullness, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply,
+    Command, Fullness, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply,
     RequestOptions, Scope, SiblingCounts, WriteCommand,
     admission::{memory::Need, rules::RequestRules},
     api::memory::Sender,
@@ -21,19 +21,15 @@ impl Node {
     /// The rules by which commands are resolved now.
     #[must_use]
     pub fn rules(&self) -> RequestRules {
-        let Environment { requests, level, .. } = self.environment;
-        RequestRules::new(requests, level)
-            .with_atomic_defaults(self.environment.has_pending_writes())
+        RequestRules::new(self.environment.requests)
     }
 
     /// Checks a command without running it, for example before its value has been received.
     ///
     /// # Errors
-    /// Those of [`RequestRules::check`], or [`Rejection::SavingLevel`].
+    /// Those of [`RequestRules::check`].
     pub fn check(&self, command: &Command, now: Now) -> Result<(), Rejection> {
-        self.rules()
-            .check(command, || self.unix_ms(now))
-            .map_err(|it| self.allow_for_unsaved_level(it))
+        self.rules().check(command, || self.unix_ms(now))
     }
 
     /// Whether a batch may start, whose items run in this many `stages`, one after another. Admission then rejects none of them on
@@ -93,7 +89,6 @@ impl Node {
 
     fn execute(&mut self, request: u64, command: Box<Command>, now: Now) -> bool {
         self.try_execute(request, command, now).unwrap_or_else(|rejection| {
-            let rejection = self.allow_for_unsaved_level(rejection);
             self.environment.routing.reply(request, rejection.into());
             false
         })
@@ -142,10 +137,6 @@ impl Node {
                 None
             }
             Command::Wait(wait) => {
-                // The level may still rise, and the reads are held until then.
-                if !self.is_starting(now) {
-                    rules.require(Feature::Redis)?;
-                }
                 self.waiters.join(request, wait, context!(self, now))?;
                 None
             }
@@ -165,7 +156,6 @@ impl Node {
                 None
             }
             Command::Replica(body) => {
-                rules.check_replica(&body)?;
                 self.serve_directly(request, body, now);
                 None
             }
@@ -174,7 +164,6 @@ impl Node {
                 None
             }
             Command::ReadHistory { node, request: body } => {
-                rules.require(Feature::History)?;
                 let node = node.unwrap_or(self.environment.id);
                 crate::logs::follower::relay(request, node, body, context!(self, now));
                 None
@@ -320,7 +309,6 @@ impl Node {
         self.startup.is_overdue(now.instant)
             || (self.is_settled()
                 && !self.may_lack_members(now)
-                && self.level.heard() == self.level.reached()
                 && self.can_read(quorum.r().max(quorum.w()))
                 && self.clock(now).expiry_ms.is_some()
                 && !self.environment.clock.awaits_deciding_clock(now))
@@ -390,8 +378,7 @@ impl Node {
             }
         }
         Err(match self.check(command, now) {
-            // The level of a cluster that is still forming may be too low.
-            Ok(()) | Err(Rejection::NeedsUpgrade(_)) => Rejection::NotReady { needed },
+            Ok(()) => Rejection::NotReady { needed },
             Err(invalid) => invalid,
         })
     }

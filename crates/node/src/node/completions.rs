@@ -138,10 +138,6 @@ impl Node {
             }
             ReplicaStore::PromisesTended => {
                 let table = content!(result, PromiseTable);
-                // A store without a limit was written for an earlier release, whose purge operation takes no time argument.
-                if table.limit.is_none() {
-                    self.purge.purge_without_time();
-                }
                 self.promises_reviewed(*table, now);
             }
             ReplicaStore::PromiseAdopted { from, page } => {
@@ -207,7 +203,6 @@ impl Node {
             }
             ClusterStore::Levels { levels } => {
                 self.level.saved(levels, &content!(result, Written).into_result(), cx);
-                self.note_level();
             }
             ClusterStore::Layout => {
                 self.layout.persisted(content!(result, Written).into_result().is_ok(), now.instant);

@@ -5,7 +5,7 @@ use quorate_record::Key;
 
 use super::Node;
 use crate::{
-    Command, Level, Now, ReadCommand, RequestOptions,
+    Command, Now, ReadCommand, RequestOptions,
     api::read_batch::MAX_BATCHED_READS,
     cluster::founding::Founding,
     coordinator::fast::{Purpose, ReadTerms, step_batches},
@@ -83,9 +83,7 @@ impl Node {
     }
 
     fn accepts_batch(&mut self, quorum: Quorum, now: Now) -> bool {
-        self.environment.level >= Level::BATCHED_READS
-            && self.environment.stores_results
-            && self.fast.accepts(quorum, fast_context!(self, now))
+        self.fast.accepts(quorum, fast_context!(self, now))
     }
 
     /// Starts the queued requests for which slots have become free. Reads that have arrived together still share a batch.

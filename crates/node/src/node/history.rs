@@ -14,11 +14,8 @@ use crate::{
 
 impl Node {
     pub(super) fn serve_history(&mut self, origin: Origin, request: &HistoryRequest, now: Now) {
-        let (is_supported, cluster) = (self.has_transactions(), self.cluster_id());
-        let (cluster, cx) = (cluster.map_or(0, ClusterId::number), context!(self, now));
-        if !is_supported {
-            return cx.respond(origin, PeerResponse::Unsupported);
-        }
+        let cluster = self.cluster_id().map_or(0, ClusterId::number);
+        let cx = context!(self, now);
         if self.history.is_full() {
             return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
         }

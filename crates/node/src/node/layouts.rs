@@ -16,7 +16,7 @@ use quorate_record::NodeId;
 
 use super::Node;
 use crate::{
-    Capacity, Level, Now, Output, PeerRequest, PeerResponse, Refusal, StoreOp, Usage,
+    Capacity, Now, Output, PeerRequest, PeerResponse, Refusal, StoreOp, Usage,
     cluster::{
         founding::Founding,
         layout::{EarlyMessage, LayoutStatus},
@@ -100,16 +100,8 @@ impl Node {
         change: LayoutChange,
         now: Now,
     ) -> Result<(), ChangeError> {
-        let needed = match &change.after {
-            after if after.has_groups() => Level::GROUPS,
-            after if after.spreads_zones() => Level::REGIONS,
-            _ => Level::LAYOUTS,
-        };
-        if self.level() < needed {
-            return Err(ChangeError::NotUpgraded);
-        }
         let recovering = self.unavailable_members();
-        let epochs = self.layout.epochs_mut().ok_or(ChangeError::NotUpgraded)?;
+        let epochs = self.layout.epochs_mut().ok_or(ChangeError::NoVoter)?;
         epochs.change(change, &recovering, now.instant)
     }
 
@@ -136,16 +128,7 @@ impl Node {
         if !up.is_empty() {
             return Err(ChangeError::StillUp(up));
         }
-        let adopts_groups = change.after.has_groups() && !self.environment.ring.has_groups();
-        if adopts_groups && self.level() < Level::GROUPS {
-            return Err(ChangeError::NotUpgraded);
-        }
-        // A vote would end the upgrade on each voter, whatever version the other nodes run.
-        let nodes = self.environment.ring.nodes().len();
-        if self.level() < Level::LAYOUTS && nodes >= change.lost.len() + Quorum::majority(nodes) {
-            return Err(ChangeError::NotUpgraded);
-        }
-        let epochs = self.layout.epochs_mut().ok_or(ChangeError::NotUpgraded)?;
+        let epochs = self.layout.epochs_mut().ok_or(ChangeError::NoVoter)?;
         epochs.force(change, now.instant)
     }
 
@@ -161,11 +144,6 @@ impl Node {
             return;
         }
         self.update_layout(now);
-        if self.level.reached() >= Level::LAYOUTS
-            && let Some(epoch) = self.layout.take_above_level()
-        {
-            self.carry_out_layout(EpochAction::Found(epoch), now);
-        }
         if let Some(epoch) = self.layout.take_unprepared(now.instant) {
             self.carry_out_layout(EpochAction::Found(epoch), now);
         }
@@ -217,9 +195,7 @@ impl Node {
             self.incarnations.set_standing(epochs.is_recovering(), may_rejoin);
             epochs.retain_gone(|node| self.incarnations.is_declared_gone(node));
         }
-        if self.environment.has_promises {
-            self.incarnations.expect_promises();
-        }
+        self.incarnations.expect_promises();
     }
 
     fn carry_out_layout(&mut self, action: EpochAction, now: Now) {
@@ -229,7 +205,7 @@ impl Node {
                 if let Question::Join(_) = letter.body
                     && let Some(own) = self.layout.usages.own(0, now.instant)
                 {
-                    let body = PeerRequest::Usage { own: Some(own.at_level(cx.level)) };
+                    let body = PeerRequest::Usage { own: Some(own) };
                     cx.call_within(RESPONSE_TIMEOUT, to, body, ClusterCall::Usage { id: 0 });
                 }
                 let body = PeerRequest::Layout(Box::new(letter));
@@ -243,11 +219,6 @@ impl Node {
             EpochAction::Persist(state) => {
                 let request = StoreOp::SaveLayout { state: state.encode() };
                 cx.store(request, ClusterStore::Layout);
-            }
-            // Later epochs use formats that earlier releases cannot read, so the level must rise first.
-            EpochAction::Found(epoch) if self.level.reached() < Level::LAYOUTS => {
-                self.level.want(Level::LAYOUTS);
-                self.layout.wait_for_level(epoch);
             }
             EpochAction::Found(epoch) => {
                 let ranges = self.layout.prepare(cx.id, Arc::clone(&epoch));
@@ -335,7 +306,6 @@ impl Node {
         }
         environment.clock.set_nodes(members.len().max(1), &environment.peers, now);
 
-        self.note_level();
         self.review_transaction_limits();
         self.incarnations.begin_epoch(epoch.floor, context!(self, now));
         self.update_layout(now);

@@ -6,7 +6,7 @@ use quorate_record::NodeId;
 
 use super::Node;
 use crate::{
-    ClusterId, Command, Facts, Level, Now, PeerMessage, PeerResponse, Process, Rejection, Scope,
+    ClusterId, Command, Facts, Now, PeerMessage, PeerResponse, Process, Rejection, Scope,
     cluster::founding::{AWAIT_MEMBERS, Founding},
     context::waiters::AdmissionTimer,
 };
@@ -104,8 +104,7 @@ impl Node {
             self.instances.facts_before(message, &self.environment.peers, now.instant)
         else {
             // Expiry needs the wall clocks of peers even if the driver does not tell processes apart.
-            let is_needed = is_status && self.environment.level >= Level::EXPIRY;
-            return is_needed.then(|| Facts { wall_ms, ..Facts::default() });
+            return is_status.then(|| Facts { wall_ms, ..Facts::default() });
         };
         self.parts_wake.take();
         let known = match message {
@@ -130,7 +129,7 @@ impl Node {
         let bytes = self.environment.requests.max_transaction_bytes;
         let busy_for = self.environment.memory.transactions.busy_for(id, now.instant);
         Facts {
-            levels: self.level.levels(),
+            levels: Some(self.level.levels()),
             shortage: self.shortage(id),
             to_majority: self.environment.distances.to_majority(id),
             health: Some(self.environment.health.report(&self.environment.peers))
@@ -158,16 +157,9 @@ impl Node {
             sizes.note_busy(from, now.instant + Duration::from_millis(facts.busy_ms.into()));
             self.review_transaction_limits();
             self.environment.distances.reported(from, facts.to_majority);
-            if levels.newest >= Level::PENDING_WRITES {
-                self.health_reported(
-                    from,
-                    facts.health.take().map(|it| *it).unwrap_or_default(),
-                    now,
-                );
-            }
+            self.health_reported(from, facts.health.take().map(|it| *it).unwrap_or_default(), now);
             facts.era.as_deref().inspect(|report| self.trees.era.merge(**report));
             self.level.told(from, levels, now.instant);
-            self.note_level();
         }
         if let Some(known) = facts.known {
             self.incarnations.note_knowledge(from, known);

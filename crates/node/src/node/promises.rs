@@ -10,9 +10,6 @@ use crate::{
 impl Node {
     /// Reviews the promise table when that is due, and adopts the promises of other owners if this node needs them.
     pub(super) fn run_promises(&mut self, now: Now) {
-        if !self.environment.has_promises {
-            return;
-        }
         let cx = context!(self, now);
         let floor = self.incarnations.durable_floor();
         self.promises.run(floor, cx);

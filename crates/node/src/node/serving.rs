@@ -1,13 +1,13 @@
 //! Receives the messages of peers, and executes requests as a replica.
 
-use quorate_layout::{Epochs, Question};
+use quorate_layout::Epochs;
 use quorate_planted::{buggify, planted};
 use quorate_quorum::internal::Ticket;
 use quorate_record::{Key, NodeId, Timestamp, Version};
 
 use super::{Node, settling};
 use crate::{
-    Forward, Level, Now, PeerMessage, PeerRequest, PeerResponse, Refusal,
+    Forward, Now, PeerMessage, PeerRequest, PeerResponse, Refusal,
     api::peer::Prepare,
     cluster::layout::{DeferredRequest, EarlyMessage},
     context::{
@@ -199,9 +199,6 @@ impl Node {
         if body.is_read_or_write() && origin.is_coordinator() {
             self.admission.serves(now.instant);
         }
-        if body.implies_stored_results() {
-            self.begin_storing_results();
-        }
         let cx = context!(self, now);
         if cx.epoch.change.is_some() && self.lacks_promises(&body, now) {
             return self.layout.defer(DeferredRequest { origin, body }, context!(self, now));
@@ -239,7 +236,7 @@ impl Node {
                 }
             }
             PeerRequest::PutAndPromise { key, record, next }
-                if cx.stores_results && !self.incarnations.lacks_promises(&key, cx) =>
+                if !self.incarnations.lacks_promises(&key, cx) =>
             {
                 let status = self.incarnations.replica_status(&key, record.version.timestamp, cx);
                 if matches!(origin, Origin::Peer { .. }) {
@@ -271,12 +268,10 @@ impl Node {
                 let votes = self.incarnations.votes_for(&key, cx);
                 replica::get(origin, key, known, votes, cx);
             }
-            PeerRequest::ReadBatch(lookups) if cx.stores_results => {
+            PeerRequest::ReadBatch(lookups) => {
                 replica::read_batch(origin, lookups, cx);
             }
-            PeerRequest::VersionOrContended { key } | PeerRequest::Announce { key, .. }
-                if self.coordinator.is_contended(&key, cx) =>
-            {
+            PeerRequest::Announce { key, .. } if self.coordinator.is_contended(&key, cx) => {
                 cx.respond(origin, PeerResponse::Contended);
             }
             PeerRequest::Announce { key, timestamp } => {
@@ -287,7 +282,7 @@ impl Node {
                 let votes = self.incarnations.votes_for(&key, cx);
                 replica::version(origin, key, votes, true, cx);
             }
-            PeerRequest::Version { key } | PeerRequest::VersionOrContended { key } => {
+            PeerRequest::Version { key } => {
                 let votes = self.incarnations.votes_for(&key, cx);
                 replica::version(origin, key, votes, false, cx);
             }
@@ -307,14 +302,6 @@ impl Node {
             | PeerRequest::ListStamps { .. }
             | PeerRequest::Fetch { .. } => self.anti_entropy.serve(origin, body, cx),
             PeerRequest::RaiseLevel { level } => self.level.raise(origin, level, cx),
-            // Earlier releases would ignore a persisted vote, so the level must lock them out of the directory first.
-            PeerRequest::Layout(letter)
-                if matches!(letter.body, Question::Prepare(_) | Question::Accept(..))
-                    && self.level.reached() < Level::LAYOUTS =>
-            {
-                self.level.want(Level::LAYOUTS);
-                cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
-            }
             PeerRequest::Layout(letter) => {
                 let from = match origin {
                     Origin::Peer { node, .. } => node,
@@ -351,7 +338,7 @@ impl Node {
                     self.layout.usages.told(node, usage, now.instant);
                 }
                 let own = self.layout.usages.own(self.replica.received_bytes(), now.instant);
-                let response = own.map(|it| PeerResponse::Usage(it.at_level(cx.level)));
+                let response = own.map(PeerResponse::Usage);
                 cx.respond(origin, response.unwrap_or(PeerResponse::Unsupported));
             }
             PeerRequest::ListKeys { prefix, after, limit } => {
@@ -361,40 +348,31 @@ impl Node {
                 self.waits.watch(origin, key, above, timeout, cx);
             }
             PeerRequest::Forward(forward) => self.serve_forward(origin, *forward, None, now),
-            PeerRequest::ForwardWithTicket(forward, ticket) if cx.stores_results => {
+            PeerRequest::ForwardWithTicket(forward, ticket) => {
                 self.serve_forward(origin, *forward, Some(ticket), now);
             }
             PeerRequest::ReadLog(read) => self.log_reads.serve(origin, *read, cx),
             PeerRequest::History(request) => self.serve_history(origin, &request, now),
-            PeerRequest::Issue(write) if cx.level >= Level::SIBLINGS => {
+            PeerRequest::Issue(write) => {
                 self.issuer.serve(origin, *write, cx);
             }
             PeerRequest::ListPromises { after } => adoption::serve_page(origin, after, cx),
             PeerRequest::Prepare(prepare) => self.serve_prepare(origin, *prepare, now),
-            PeerRequest::Promise { key, version, condition } => {
-                let prepare = Prepare { key, version, condition, known: None, gives_way: false };
-                self.serve_prepare(origin, prepare, now);
-            }
             PeerRequest::PromiseToSettle { key, .. } | PeerRequest::WriteBack { key, .. }
                 if self.incarnations.lacks_promises(&key, cx) =>
             {
                 cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
             }
-            PeerRequest::PromiseToSettle { key, version } if cx.has_promises => {
+            PeerRequest::PromiseToSettle { key, version } => {
                 self.promises.count_request();
                 let status = self.incarnations.status_for_settling(&key, version.timestamp, cx);
                 promises::promise_to_settle(origin, key, version, status, cx);
             }
-            PeerRequest::WriteBack { key, record } if cx.has_promises => {
+            PeerRequest::WriteBack { key, record } => {
                 let status = self.incarnations.replica_status(&key, record.version.timestamp, cx);
                 promises::write_back(origin, key, record, status, cx);
             }
-            PeerRequest::ForwardWithTicket(..)
-            | PeerRequest::PromiseToSettle { .. }
-            | PeerRequest::WriteBack { .. }
-            | PeerRequest::ReadBatch(_)
-            | PeerRequest::Issue(_)
-            | PeerRequest::Unknown => cx.respond(origin, PeerResponse::Unsupported),
+            PeerRequest::Unknown => cx.respond(origin, PeerResponse::Unsupported),
         }
     }
 
@@ -402,12 +380,6 @@ impl Node {
         let (key, cx) = (&prepare.key, context!(self, now));
         if self.incarnations.lacks_promises(key, cx) || self.promises.rejects(key, cx) {
             return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
-        }
-        if !cx.has_promises {
-            return cx.respond(origin, PeerResponse::Unsupported);
-        }
-        if matches!(origin, Origin::Peer { .. }) {
-            self.coordinator.note_contention(key, cx);
         }
         self.promises.count_request();
         let status = self.incarnations.replica_status(key, prepare.version.timestamp, cx);
@@ -436,7 +408,6 @@ impl Node {
     fn lacks_promises(&mut self, body: &PeerRequest, now: Now) -> bool {
         let records = match body {
             PeerRequest::Put { key, hint_for: None, .. }
-            | PeerRequest::Promise { key, .. }
             | PeerRequest::PromiseToSettle { key, .. }
             | PeerRequest::PutAndPromise { key, .. }
             | PeerRequest::WriteBack { key, .. } => vec![key],
@@ -457,6 +428,6 @@ impl Node {
         let least = self.handoff.oldest_hint().map_or(floor, |oldest| oldest.min(floor));
         let cx = context!(self, now);
         let least = self.log_reads.limit_report(least, retention, is_space_short, cx);
-        cx.respond(origin, PeerResponse::Floor(purge::limit_report(least, origin, cx)));
+        cx.respond(origin, PeerResponse::Floor(least));
     }
 }

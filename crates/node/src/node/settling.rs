@@ -91,8 +91,6 @@ pub(super) const fn concerns_one_request(body: &PeerRequest) -> bool {
             | PeerRequest::Get { .. }
             | PeerRequest::Version { .. }
             | PeerRequest::ReadBatch(_)
-            | PeerRequest::VersionOrContended { .. }
-            | PeerRequest::Promise { .. }
             | PeerRequest::Prepare(_)
             | PeerRequest::PutAndPromise { .. }
             | PeerRequest::PutDelta(_)

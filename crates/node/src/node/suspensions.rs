@@ -8,7 +8,7 @@ use quorate_planted::planted;
 use quorate_record::{Hint, NodeId};
 
 use super::Node;
-use crate::{Level, Now, context::Environment};
+use crate::{Now, context::Environment};
 
 impl Node {
     /// The members that are suspended, or are being suspended.
@@ -33,9 +33,6 @@ impl Node {
         absent: &[NodeId],
         now: Now,
     ) -> Result<(), ChangeError> {
-        if self.level() < Level::SUSPENSION {
-            return Err(ChangeError::NotUpgraded);
-        }
         if node == self.environment.id
             || self.environment.peers.is_up(node)
             || self.absences.is_only_cut_off(node, now.instant)
@@ -43,7 +40,7 @@ impl Node {
             return Err(ChangeError::NotDown(node));
         }
         let unavailable = self.unavailable_members();
-        self.layout.epochs_mut().ok_or(ChangeError::NotUpgraded)?.suspend_domain(
+        self.layout.epochs_mut().ok_or(ChangeError::NoVoter)?.suspend_domain(
             node,
             absent,
             &unavailable,

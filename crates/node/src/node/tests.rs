@@ -10,7 +10,7 @@ use quorate_ring::{Ring, RingNode};
 
 use super::*;
 use crate::{
-    Capacity, Command, Expiry, KeyList, Levels, ListCommand, NotReady, PeerRequest, PollCommand,
+    Capacity, Command, Expiry, KeyList, ListCommand, NotReady, PeerRequest, PollCommand,
     ReadCommand, Rejection, Replicas, Reply, RequestOptions, TraceId, WriteCommand,
     testing::{MS, START_MS, id, key, record, start, version},
 };
@@ -36,7 +36,9 @@ impl Case {
         let ring = Ring::new(ids.collect(), 8, nodes).unwrap();
         let mut config = NodeConfig::new(Writer { node: id("n1"), incarnation: 1 }, ring);
         config.notes.counted = 1;
-        config.levels = Some(Levels::new(Level::EXPIRY, Level::EXPIRY));
+        // This store has no promises, which the rounds of atomic requests need.
+        config.requests.is_plain_by_default = true;
+
         adjust(&mut config);
         let now = start();
         let (node, syncing, sent) = (Node::start(config, now), Vec::new(), Vec::new());
@@ -237,10 +239,7 @@ fn a_poll_ends_when_the_value_expires() {
 
 #[test]
 fn a_read_only_transaction_frees_its_memory_when_its_client_leaves() {
-    let mut case = Case::starting(3, |it| {
-        it.levels = Some(Levels::new(Level::NEWEST, Level::NEWEST));
-        it.supports_stored_results = true;
-    });
+    let mut case = Case::starting(3, |_| ());
     case.node.startup = Startup::default();
     case.connect(3);
     let items =
@@ -485,22 +484,4 @@ fn a_joining_node_is_not_ready_before_its_membership_is_durable() {
     case.command(1, Command::Read(read()));
     assert_eq!(case.replies, [(1, Rejection::NotAMember.into())]);
     assert_eq!(case.node.readiness(case.now), Err(NotReady::NotAMember));
-}
-
-#[test]
-fn a_node_that_is_saving_its_level_does_not_ask_for_an_upgrade() {
-    let needs_upgrade = Rejection::NeedsUpgrade(crate::Feature::Conditions);
-    for (founded, expected) in
-        [(Level::NEWEST, Rejection::SavingLevel), (Level::OLDEST, needs_upgrade)]
-    {
-        let mut case =
-            Case::starting(1, |it| it.levels = Some(Levels::new(Level::OLDEST, founded)));
-        // The store never completes the write of the level.
-        case.pass(Duration::from_secs(3));
-        let create =
-            Command::Write(WriteCommand { condition: Some(Condition::Absent), ..write(Some("v")) });
-        assert_eq!(case.node.check(&create, case.now), Err(expected.clone()));
-        case.command(1, create);
-        assert_eq!(case.replies, [(1, expected.into())]);
-    }
 }

@@ -5,13 +5,12 @@ use quorate_redis::{MultiOperation, TransactionLimits};
 
 use super::Node;
 use crate::{
-    Feature, Fullness, Level, Now, RedisTransaction, Rejection, Reply, StuckLock,
-    TransactionCommand, TransactionCounters,
+    Fullness, Now, RedisTransaction, Rejection, Reply, StuckLock, TransactionCommand,
+    TransactionCounters,
     admission::space::Effect,
     api::{
         delegation::Body,
         oversized::{OversizedTransaction, OversizedTransactions},
-        transaction::max_written_keys,
     },
     request::{Action, KeyRequest, restriction::Restriction},
     transactions::program::redis,
@@ -42,7 +41,7 @@ impl Node {
     #[must_use]
     pub fn transaction_limits(&self) -> TransactionLimits {
         let environment = &self.environment;
-        environment.memory.transactions.limits(&environment.requests, environment.level)
+        environment.memory.transactions.limits(&environment.requests)
     }
 
     /// The transactions that this node has rejected for their size.
@@ -96,13 +95,13 @@ impl Node {
         let limits = self.transaction_limits();
         let writes_too_much = redis::write_bytes(operation) > limits.write_bytes();
         if writes_too_much
-            || operation.keys().len() > max_written_keys(limits, self.environment.level)
+            || operation.keys().len() > limits.keys()
             || (operation.may_split() && self.reads_too_much(operation))
         {
             context!(self, now).note_oversized(operation, false);
             let mut reply = RedisTransaction::too_large();
             if writes_too_much {
-                redis::explain_write_limit(&mut reply, limits, self.environment.level);
+                redis::explain_write_limit(&mut reply, limits);
             }
             self.environment.routing.reply(request, reply);
             return Ok(false);
@@ -127,26 +126,10 @@ impl Node {
         mut body: KeyRequest,
         now: Now,
     ) -> Result<bool, Rejection> {
-        if !self.has_transactions() {
-            return Err(Rejection::NeedsUpgrade(Feature::Transactions));
-        }
         if !self.shortages.is_empty() {
             self.check_space(&mut body, now)?;
         }
         Ok(self.submit(request, body, now))
-    }
-
-    /// Whether a transaction that is submitted now can run. A node that starts holds it until the level has been saved.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn accepts_transactions(&self) -> bool {
-        let is_rising = self.startup.is_holding() && self.level.heard() >= Level::TRANSACTIONS;
-        self.has_transactions() || (is_rising && self.environment.supports_stored_results)
-    }
-
-    /// Whether the cluster's level and this node's driver support transactions.
-    pub(super) fn has_transactions(&self) -> bool {
-        self.environment.stores_results && self.environment.level >= Level::TRANSACTIONS
     }
 
     /// Applies the rules for a single write to each write of a transaction.
@@ -189,9 +172,9 @@ impl Node {
         Ok(())
     }
 
-    /// Starts the sweeps, once records can have locks.
+    /// Starts the sweeps for abandoned locks.
     pub(super) fn run_transactions(&mut self, now: Now) {
-        if self.has_transactions() && !self.coordinator.transactions().sweeper.has_started() {
+        if !self.coordinator.transactions().sweeper.has_started() {
             self.coordinate(now, |it, cx| it.start_sweeps(cx));
         }
     }

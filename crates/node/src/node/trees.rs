@@ -90,7 +90,6 @@ impl Node {
         let cx = context!(self, now);
         let cache_bytes = cx.page_cache_bytes();
         self.trees.era.update(cluster, &self.incarnations, cx);
-        cx.pages.is_new_cluster = self.level.is_founded_with_trees();
         cx.pages.cache.shrink_to(cache_bytes);
         cx.memory.lend_to_pages(cx.pages.cache.bytes() + self.trees.flush_bytes());
         cx.grant_page_memory();

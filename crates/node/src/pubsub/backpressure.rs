@@ -9,7 +9,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use quorate_redis::Message;
 
 use super::PubSub;
-use crate::{Level, api::pubsub::MAX_SUBSCRIBER_STALL, context::Context};
+use crate::{api::pubsub::MAX_SUBSCRIBER_STALL, context::Context};
 
 /// How often the paused topics are sent again. Peers forget them after [`MAX_SUBSCRIBER_STALL`], in case this node has failed.
 const RENEW_INTERVAL: Duration =
@@ -69,7 +69,7 @@ impl PubSub {
         let now = cx.now.instant;
         let is_due =
             self.subscribers.backlogs.review(cx) || self.renew_pause_at.is_some_and(|at| at <= now);
-        if is_due && cx.level >= Level::PAUSED_TOPICS {
+        if is_due {
             let topics = self.subscribers.awaited_topics(MAX_PAUSED_TOPICS);
             self.renew_pause_at = (!topics.is_empty()).then_some(now + RENEW_INTERVAL);
             self.links.values_mut().for_each(|link| link.pause(&topics, cx));

@@ -471,7 +471,6 @@ mod tests {
     #[test]
     fn a_closed_link_awaits_no_response() {
         let (mut surroundings, own) = (Surroundings::new(2), Subscribers::default());
-        surroundings.enable_conditions();
         let cx = &mut surroundings.context();
         let mut link = Link::new(id("n2"), 0, None, RemovedLink::default(), &own, cx.now.instant);
         link.send(1, &own, cx);

@@ -22,9 +22,9 @@ struct Case {
 }
 
 impl Case {
-    fn new(enable: fn(&mut Surroundings)) -> Self {
-        let mut nodes = [1, 2].map(|process| (PubSub::new(process), Surroundings::new(2)));
-        nodes.iter_mut().for_each(|(_, it)| enable(it));
+    fn new() -> Self {
+        let nodes = [1, 2].map(|process| (PubSub::new(process), Surroundings::new(2)));
+
         let mut case = Self { nodes, requests: 0, delivered: Vec::new() };
         case.command(0, SLOW, PubSubCommand::Subscribe(TopicKind::Pattern, vec!["s*".into()]));
         case.command(0, 2, PubSubCommand::Subscribe(TopicKind::Channel, vec!["other".into()]));
@@ -33,7 +33,7 @@ impl Case {
 
     /// The slow subscriber has a large message, and `node` holds one of a single byte.
     fn behind(node: usize) -> Self {
-        let mut case = Self::new(Surroundings::enable_paused_topics);
+        let mut case = Self::new();
         case.publish(node, PUBLISHER, "slow", LARGE);
         case.publish(node, PUBLISHER, "slow", 1);
         assert_eq!(std::mem::take(&mut case.delivered), [LARGE]);
@@ -135,11 +135,4 @@ fn the_pause_of_a_peer_that_hangs_expires() {
     surroundings.pass(MAX_SUBSCRIBER_STALL);
     pubsub.run(&mut surroundings.context());
     assert!(pubsub.held.is_empty());
-}
-
-#[test]
-fn peers_get_no_pause_before_the_upgrade_is_finished() {
-    let mut case = Case::new(Surroundings::enable_pending_writes);
-    (0..2).for_each(|_| case.publish(1, PUBLISHER, "slow", LARGE));
-    assert_eq!(case.delivered, [LARGE; 2]);
 }

@@ -121,7 +121,7 @@ impl Handoff {
         mut write_floor: Timestamp,
         cx: &mut Context<'_>,
     ) {
-        let is_pending_write = target == NodeId::of_pending_writes() && cx.has_pending_writes;
+        let is_pending_write = target == NodeId::of_pending_writes();
         let refusal = match target == cx.id {
             true => Some(Refusal::Malformed),
             false if is_pending_write => replica::check_version(&record, cx).err(),

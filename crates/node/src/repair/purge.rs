@@ -22,10 +22,9 @@ use quorate_quorum::Failure;
 use quorate_record::{NodeId, Timestamp};
 
 use crate::{
-    Level, NodeOptions, Output, PeerRequest, PeerResponse, StoreOp,
+    NodeOptions, Output, PeerRequest, PeerResponse, StoreOp,
     context::{
         Context,
-        routing::Origin,
         waiters::{RepairCall, RepairStore},
     },
 };
@@ -89,8 +88,6 @@ pub(crate) struct Purge {
     done_at: Instant,
     /// What the reports of the last round have shown.
     delay: Option<PurgeDelay>,
-    /// Whether the store accepts a time in [`StoreOp::Purge`].
-    has_purge_request: bool,
 }
 
 #[derive(Debug)]
@@ -135,13 +132,7 @@ impl Purge {
             rounds: 0,
             done_at: now,
             delay: None,
-            has_purge_request: true,
         }
-    }
-
-    /// Omits the time from [`StoreOp::Purge`] from now on, for a store that was written for an earlier release.
-    pub(crate) fn purge_without_time(&mut self) {
-        self.has_purge_request = false;
     }
 
     /// How many times the horizon has risen since the start.
@@ -200,11 +191,9 @@ impl Purge {
             + Duration::from_millis(interval_ms - cx.clock().agreed_ms(cx.now) % interval_ms);
         self.drop_at = cx.now.instant + MAX_DROP_DELAY.min(self.interval / 2);
         self.expired_ms = expired_ms(cx);
-        if cx.has_level_5_store() {
-            let at_ms =
-                cx.strippable_ms().saturating_sub(STRIP_AFTER_GRACES.saturating_mul(grace_ms(cx)));
-            cx.output(Output::Store { id: 0, op: StoreOp::StripExpired { at_ms } });
-        }
+        let at_ms =
+            cx.strippable_ms().saturating_sub(STRIP_AFTER_GRACES.saturating_mul(grace_ms(cx)));
+        cx.output(Output::Store { id: 0, op: StoreOp::StripExpired { at_ms } });
         planted!(
             PurgesOnlyOnce,
             if self.rounds > 0 {
@@ -215,8 +204,7 @@ impl Purge {
         let is_settled = cx.epoch.is_member && cx.epoch.change.is_none();
         if cx.is_voting && all_report && is_settled {
             self.step = Step::Counting;
-            let has_expiry = cx.level >= Level::EXPIRY;
-            let at_ms = has_expiry.then(|| promised_floor(cx).wall_ms().min(expired_ms(cx)));
+            let at_ms = promised_floor(cx).wall_ms().min(expired_ms(cx));
             cx.store(StoreOp::CountPurgeable { at_ms }, RepairStore::TombstoneCount);
         } else {
             self.rest(cx.now.instant);
@@ -337,12 +325,10 @@ impl Purge {
         // The clocks may have been corrected during the round.
         self.expired_ms = self.expired_ms.min(expired_ms(cx));
         planted!(PurgeTimeForgotten, return);
-        if cx.has_level_5_store() {
-            cx.output(Output::Store {
-                id: 0,
-                op: StoreOp::NotePurge { horizon, at_ms: self.expired_ms },
-            });
-        }
+        cx.output(Output::Store {
+            id: 0,
+            op: StoreOp::NotePurge { horizon, at_ms: self.expired_ms },
+        });
     }
 
     /// Handles the result of persisting the new horizon.
@@ -358,8 +344,7 @@ impl Purge {
 
     fn drop_batch(&mut self, from: Option<u64>, cx: &mut Context<'_>) {
         self.step = Step::Dropping;
-        let at_ms =
-            (cx.level >= Level::EXPIRY && self.has_purge_request).then_some(self.expired_ms);
+        let at_ms = self.expired_ms;
         cx.store(StoreOp::Purge { from, at_ms }, RepairStore::TombstonesDropped);
     }
 
@@ -376,20 +361,6 @@ impl Purge {
 fn expired_ms(cx: &Context<'_>) -> u64 {
     planted!(PurgedByVersionTime, return u64::MAX);
     cx.clock().expired_everywhere_ms(cx.now)
-}
-
-/// The report for `asker`, given the lowest version that this node may still accept or deliver.
-///
-/// A node of an earlier release purges every value whose expiry is below its horizon, so its horizon must not pass Unix time.
-pub(crate) fn limit_report(least: Timestamp, asker: Origin, cx: &Context<'_>) -> Timestamp {
-    match asker {
-        Origin::Peer { node, .. }
-            if cx.level >= Level::EXPIRY && !cx.clock().reports_wall_clock(node) =>
-        {
-            least.min(Timestamp::from_wall_ms(cx.unix_time(1).earliest_ms()))
-        }
-        _ => least,
-    }
 }
 
 /// The write floor for a report. It stays behind the clocks, so that it does not reject ordinary writes.
@@ -419,7 +390,7 @@ mod tests {
         surroundings.pass(MS * 60_000);
         assert!(purge.is_due(surroundings.now.instant));
         purge.begin(true, &mut surroundings.context());
-        assert_eq!(surroundings.store_requests(), [StoreOp::CountPurgeable { at_ms: None }]);
+        assert!(matches!(surroundings.store_requests()[..], [StoreOp::CountPurgeable { .. }]));
         purge.counted(1, Timestamp::ZERO, &mut surroundings.context());
         let asked: Vec<NodeId> = surroundings.requests().into_iter().map(|(to, _)| to).collect();
         assert_eq!(asked, ["n1", "n2", "n3"].map(id));
@@ -462,7 +433,7 @@ mod tests {
         purge.dropped(Some(3), surroundings.now.instant);
         surroundings.pass(PAUSE);
         purge.run(&mut surroundings.context());
-        let drops = [None, Some(3)].map(|from| StoreOp::Purge { from, at_ms: None });
+        let drops = [None, Some(3)].map(|from| StoreOp::Purge { from, at_ms: purge.expired_ms });
         assert_eq!(surroundings.store_requests(), drops);
         purge.dropped(None, surroundings.now.instant);
         assert!(matches!(purge.step, Step::Idle) && purge.rounds() == 1);
@@ -481,33 +452,6 @@ mod tests {
         purge.give_up(surroundings.now.instant);
         assert_eq!(report(&mut purge, round, "n2", 5, &mut surroundings), None);
         assert!(matches!(purge.step, Step::Idle));
-    }
-
-    #[test]
-    fn a_store_of_an_earlier_release_gets_the_request_that_it_knows() {
-        let mut surroundings = Surroundings::new(3);
-        let (mut purge, _) = reporting(&mut surroundings);
-        purge.purge_without_time();
-        surroundings.pass(MS * 750);
-        let cx = &mut surroundings.context();
-        cx.level = Level::EXPIRY;
-        purge.horizon_saved(true, cx);
-        assert_eq!(surroundings.store_requests(), [StoreOp::Purge { from: None, at_ms: None }]);
-    }
-
-    #[test]
-    fn the_horizon_of_an_earlier_release_is_kept_below_unix_time() {
-        let mut surroundings = Surroundings::new(3);
-        surroundings.hear_wall_clock("n2");
-        let [now, ahead] = [START_MS, START_MS + 300_000].map(Timestamp::from_wall_ms);
-        let cx = &mut surroundings.context();
-        let peer =
-            |name| Origin::Peer { node: id(name), via: 1, id: 2, format: crate::WireFormat::Base };
-        assert_eq!(limit_report(ahead, peer("n3"), cx), ahead, "no value expires at this level");
-        cx.level = Level::EXPIRY;
-        assert_eq!(limit_report(ahead, peer("n3"), cx), now);
-        assert_eq!(limit_report(ahead, peer("n2"), cx), ahead);
-        assert_eq!(limit_report(ahead, Origin::Own { call: 1 }, cx), ahead);
     }
 
     #[test]

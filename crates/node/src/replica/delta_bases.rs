@@ -12,7 +12,7 @@ use std::{
 use quorate_record::{Key, Record};
 
 use crate::{
-    Capacity, Level,
+    Capacity,
     api::peer::value_bytes,
     context::{Context, waiters::Timer},
 };
@@ -41,7 +41,7 @@ impl DeltaBases {
 
     /// Keeps a copy of a record that was sent whole, if the next one may be a delta.
     pub(crate) fn insert_received(&mut self, key: &Key, record: &Record, cx: &mut Context<'_>) {
-        if is_large(record) && cx.level >= Level::DELTAS && !self.is_up_to_date(key, record) {
+        if is_large(record) && !self.is_up_to_date(key, record) {
             self.insert(key, record.detached(), cx);
         }
     }

@@ -132,7 +132,6 @@ impl HeldWrite {
                 let mut environment =
                     redis_environment(None, cx.unix_time(1), cx.requests.max_value_bytes);
                 environment.limits = cx.transaction_limits();
-                environment.has_large_elements = cx.level >= crate::Level::LARGE_RECORDS;
                 redis::apply(commands, record, (version, None), &environment);
             }
             None => _ = operation.apply(record, version),

@@ -50,7 +50,7 @@ pub(crate) fn results_of(record: Option<&Record>, epoch_floor: Timestamp) -> Res
     })
 }
 
-/// Whether a round may have written this record. Below level 5, a tombstone does not show its origin.
+/// Whether a round may have written this record. A tombstone that was stored below level 5 does not show its origin.
 pub(crate) fn may_be_from_round(record: &Record) -> bool {
     !record.is_sibling_set()
         && (record.is_absent() || record.has_results() || !record.attributes().over.is_empty())

@@ -42,16 +42,12 @@ pub(crate) struct Attempt {
     pub(crate) latest: Option<Version>,
     /// The version that clients see, if the value has expired or there is only a purge horizon.
     pub(crate) absent_since: Option<Version>,
-    /// Whether an expiry leaves the version directly above that of the value, and not a new one.
-    pub(crate) keeps_value_versions: bool,
     /// The reserved versions are the `capacity` consecutive ones up to `last`. Each write gets one of them, and the write whose
     /// value is stored gets `last`.
     pub(crate) last: Version,
     pub(crate) capacity: usize,
     pub(crate) time: UnixTime,
     pub(crate) max_value_bytes: usize,
-    /// Whether every node can decode the reply of a script that publishes.
-    pub(crate) has_pubsub: bool,
     /// Set during an evaluation with Redis commands, or of an oversized root.
     pub(crate) pages: Option<PageAccess>,
 }
@@ -98,7 +94,6 @@ impl Attempt {
     ) -> Evaluation {
         let (last, time) = (self.last, self.time);
         let mut environment = redis_environment(worker, time, self.max_value_bytes);
-        environment.has_pubsub = self.has_pubsub;
         let (mut record, mut latest) = (self.found.clone(), self.absent_since.or(self.latest));
         let (mut is_changed, mut results) = (false, Vec::new());
         let (mut reply_bytes, mut usage, mut waits_for_flush) = (0, PageUsage::default(), false);
@@ -110,9 +105,7 @@ impl Attempt {
             match time.has_expired(record.as_ref().and_then(first_expiry_ms)) {
                 Some(false) => {}
                 Some(true) => {
-                    if self.keeps_value_versions {
-                        latest = record.as_ref().map(|it| it.name().to_expired());
-                    }
+                    latest = record.as_ref().map(|it| it.name().to_expired());
                     record = record.as_ref().and_then(without_expired);
                     is_changed |= record.is_none();
                 }
@@ -186,7 +179,7 @@ impl Attempt {
             }
         }
         let lock = record.as_ref().and_then(Record::lock).map(Box::new);
-        let expired = || match latest.filter(|_| self.keeps_value_versions) {
+        let expired = || match latest {
             Some(name) => Record::tombstone(name).rewritten(last, None),
             None => Record::tombstone(last),
         };
@@ -267,10 +260,8 @@ mod tests {
             capacity: 2,
             time,
             max_value_bytes: 9,
-            has_pubsub: true,
             pages: Some(cx.page_access(1)),
             absent_since: None,
-            keeps_value_versions: true,
         };
         EvaluationJob::new(
             attempt,

@@ -15,11 +15,10 @@
 //! | Paused, because a Redis update is [`in_doubt`] | Its next attempt starts |
 //!
 //! [`serve`] is the other side, which queues the copies of peers. [`reply`] sends each outcome to the client, peer or transaction that
-//! waits for it. [`level4`] has the rules for clusters without tickets.
+//! waits for it.
 
 mod forward;
 mod in_doubt;
-mod level4;
 mod next_step;
 mod place;
 mod preference;
@@ -41,16 +40,15 @@ use quorate_record::{Key, MAX_VALUE_BYTES, NodeId};
 
 use self::{
     forward::SentOperation,
-    level4::Contention,
     place::{Place, TakenBack},
 };
 pub(crate) use self::{preference::Preference, take_back::usual_rtt};
 use super::{
     pending::{PendingOperation, RetryState, Route, Sender, indeterminate},
-    proposer::{Proposer, Return, may_leave_rounds},
+    proposer::{Proposer, Return},
 };
 use crate::{
-    Expiry, KeyAction, KeyOperation, Level, PeerResponse, Refusal, Reply,
+    Expiry, KeyAction, KeyOperation, PeerResponse, Refusal, Reply,
     api::step::{Step, StepOutcome},
     context::{Context, ids::IdMap, quorums::Resize},
     direct::{ExtraOwners, WrittenInRound},
@@ -78,7 +76,6 @@ pub(crate) struct Forwarder {
     before_rounds: IdMap<BeforeRound>,
     tickets: Tickets,
     preference: Preference,
-    contention: Contention,
     /// When the forwarded operations are next checked for unresponsive coordinators.
     check_at: Option<Instant>,
     /// When this node last responded to a forwarded operation.
@@ -115,13 +112,6 @@ impl Earlier {
             _ => Event::RepeatWrite(Box::new(new)),
         }
     }
-}
-
-/// Whether an unconditional write can run as part of a round.
-pub(crate) fn may_join_round(write: &ClientOperation, cx: &Context<'_>) -> bool {
-    write.header.mode.is_atomic()
-        && cx.can_forward()
-        && (cx.stores_results || level4::may_join_round(write))
 }
 
 impl Forwarder {
@@ -177,7 +167,7 @@ impl Forwarder {
         let retry = RetryState::default();
         let mut pending =
             PendingOperation { sender, key, operation, began, deadline, scale, retry };
-        self.ensure_ticket(&mut pending, cx);
+        pending.ensure_ticket(&mut self.tickets);
         match earlier {
             Earlier::Nothing => {}
             Earlier::Declined | Earlier::Outbid => {
@@ -255,7 +245,7 @@ impl Forwarder {
             !pending.is_from_peer(),
             "only the client's node chooses the coordinator of an operation"
         );
-        self.ensure_ticket(&mut pending, cx);
+        pending.ensure_ticket(&mut self.tickets);
         if !pending.is_plain() {
             cx.recent_rounds.note_update(&pending.key, cx.now.instant);
         }
@@ -263,14 +253,9 @@ impl Forwarder {
         let is_seal = matches!(pending.operation.step(), Some(Step::Seal { .. }));
         let fits = pending.operation.value_bytes() <= MAX_VALUE_BYTES
             && !(is_seal && cx.expects_large_root(&pending.key));
-        // The first release of level 4 closes the connection if it cannot decode an operation. Releases below level 7 fail a
-        // script that needs a newer Lua library, instead of declining it.
-        let has_script = pending.operation.redis().is_some_and(|it| it.has_script());
-        let declines_from = if has_script { Level::PENDING_WRITES } else { Level::STORED_RESULTS };
-        let is_known_to_peers = cx.level >= declines_from || pending.operation.level() <= cx.level;
         // Locks are granted by age only among the operations at one coordinator.
         let seeks_race = !pending.retry.has_followed_lock && buggify!(CoordinateLocally);
-        if !cx.can_forward() || !is_known_to_peers || !fits || seeks_race {
+        if !fits || seeks_race {
             pending.retry.route = Route::Local;
         }
         let to = match pending.retry.route {
@@ -296,12 +281,8 @@ impl Forwarder {
         if !self.preference.is_fit(cx) || cx.health.disk.is_stalled() {
             return false;
         }
-        if !cx.stores_results {
-            return level4::may_begin_locally(pending, cx) && !self.is_contended(key, proposer, cx);
-        }
         // A key leaves its rounds only if one node coordinates them, so unconditional writes start no new series of them.
-        let may_be_first =
-            !(may_leave_rounds(cx) && pending.operation.is_blind_write()) || proposer.is_busy(key);
+        let may_be_first = !pending.operation.is_blind_write() || proposer.is_busy(key);
         let active = cx.recent_rounds.active_promise(key, cx.now.instant);
         let owners = cx.ring.owners_of(pending.token()).copied().filter(|it| cx.peers.is_up(*it));
         active.map_or(may_be_first, |it| it.is_for(cx.id))
@@ -317,9 +298,8 @@ impl Forwarder {
         proposer: &mut Proposer,
         cx: &mut Context<'_>,
     ) {
-        self.ensure_ticket(&mut pending, cx);
+        pending.ensure_ticket(&mut self.tickets);
         let expects_more = self.has_rounds(&pending.key, proposer, cx);
-        self.contention.note_operation(&pending, cx);
         let operation = self.taken_back.id_of(&pending);
         let queued = proposer.enqueue(pending, expects_more, cx);
         if let Some((operation, id)) = operation.zip(queued) {
@@ -359,7 +339,7 @@ impl Forwarder {
     fn decline(&mut self, request: u64, pending: PendingOperation, cx: &mut Context<'_>) {
         self.end_ticket(&pending);
         let PendingOperation { key, operation, began, deadline, scale, .. } = pending;
-        if cx.stores_results && !cx.owns(cx.id, &key) {
+        if !cx.owns(cx.id, &key) {
             cx.recent_rounds.note_left(&key, cx.now.instant);
         }
         let header = match self.before_rounds.remove(&request) {
@@ -408,12 +388,6 @@ impl Forwarder {
         self.reports.push(Report::NeedsMemory { request, body: Box::new(body), bytes });
     }
 
-    fn ensure_ticket(&mut self, pending: &mut PendingOperation, cx: &Context<'_>) {
-        if cx.stores_results {
-            pending.ensure_ticket(&mut self.tickets);
-        }
-    }
-
     fn end_ticket(&mut self, pending: &PendingOperation) {
         if let Some(ticket) = &pending.retry.ticket {
             self.tickets.end(pending.token(), ticket);
@@ -424,11 +398,6 @@ impl Forwarder {
     pub(crate) fn resize(&mut self, resize: Resize) {
         self.extra_owners.values_mut().for_each(|it| it.resize(resize));
         self.before_rounds.values_mut().for_each(|it| it.resize(resize));
-    }
-
-    /// Notes that another node runs a round for this key.
-    pub(crate) fn note_contention(&mut self, key: &Key, cx: &Context<'_>) {
-        self.contention.note(key, cx);
     }
 
     /// Passes over a peer that has not responded in time.
@@ -446,11 +415,6 @@ impl Forwarder {
 
     pub(crate) fn poll_report(&mut self) -> Option<Report> {
         self.reports.poll()
-    }
-
-    /// What the proposer needs to start a round. Operations that have waited since before level 5 get their tickets then.
-    pub(crate) const fn for_new_round(&mut self) -> (&Preference, &mut Tickets) {
-        (&self.preference, &mut self.tickets)
     }
 }
 
@@ -492,11 +456,7 @@ impl Forwarder {
 
     /// Whether this node is running a round of this key, or knows of a recent one.
     fn has_rounds(&self, key: &Key, proposer: &Proposer, cx: &Context<'_>) -> bool {
-        let has_had_round = if cx.stores_results {
-            cx.recent_rounds.has_recent_promise(key, cx.now.instant)
-        } else {
-            self.contention.has(key, cx.now.instant)
-        };
+        let has_had_round = cx.recent_rounds.has_recent_promise(key, cx.now.instant);
         !buggify!(ForgetRounds) && (has_had_round || proposer.is_busy(key))
     }
 

@@ -43,7 +43,7 @@ pub(crate) enum Sender {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RetryState {
-    /// `None` for a read, for a step of a transaction, and below level 5.
+    /// `None` for a read, and for a step of a transaction.
     pub(super) ticket: Option<Ticket<Timestamp, Version>>,
     pub(super) route: Route,
     /// The results of its attempts, here or at a peer. The record lists the one that has taken effect, but not always with its result.

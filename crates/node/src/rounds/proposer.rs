@@ -48,11 +48,11 @@ use std::collections::{BTreeMap, VecDeque};
 use quorate_quorum::SwapEvent;
 use quorate_record::{Key, NodeId, Timestamp, internal::Lock};
 
+pub(crate) use self::erasure::ERASURES_PER_TIMER;
 use self::{
     busy_locks::BusyLocks, deltas::Misses, erasure::Erasures, held_promises::HeldPromises,
     large_roots::LargeRoots, queue::KeyQueues, spare_versions::SpareVersions, swap::RunningSwap,
 };
-pub(crate) use self::{erasure::ERASURES_PER_TIMER, leave::may_leave_rounds};
 use super::pending::{Obstacle, PendingOperation, Sender};
 use crate::{
     Capacity, OperationOutcome, Refusal, Rejection, RoundCounters,

@@ -13,7 +13,7 @@ use super::{
     write_groups::WriteGroups,
 };
 use crate::{
-    Level, MAX_TRANSACTION_BYTES, Refusal, Reply,
+    MAX_TRANSACTION_BYTES, Refusal, Reply,
     api::{
         peer::value_bytes,
         roots::{has_full_root, must_wait_for_flush, pages_out, root_value},
@@ -50,9 +50,6 @@ pub(crate) struct Pass {
     pub(super) writer: Writer,
     pub(crate) time: UnixTime,
     pub(super) max_value_bytes: usize,
-    pub(super) level: Level,
-    /// Whether an expiry leaves the version directly above that of the value, and not a new one.
-    pub(super) keeps_value_versions: bool,
     /// Whether the run computes [`WriteGroups`].
     pub(super) has_groups: bool,
     pub(super) pages: PageAccess,
@@ -104,7 +101,7 @@ impl Pass {
     ) -> Self {
         Self {
             attempt,
-            has_groups: programs.len() > 1 && cx.level >= Level::WRITE_GROUPS,
+            has_groups: programs.len() > 1,
             programs,
             values,
             expiring: Vec::new(),
@@ -112,8 +109,6 @@ impl Pass {
             writer: cx.clock().writer(),
             time: cx.unix_time(Quorum::majority(cx.ring.owners())),
             max_value_bytes: cx.requests.max_value_bytes,
-            level: cx.level,
-            keeps_value_versions: cx.has_pending_writes,
             pages: cx.page_access(attempt),
             page_out_bytes: cx.page_out_bytes(),
             transaction_bytes: cx
@@ -159,13 +154,8 @@ impl Pass {
         // Otherwise a node whose clock is behind would return the value again.
         let new_version = values.next_version();
         let delete = |key: &Key| {
-            let mut keeps_version = self.keeps_value_versions;
-            planted!(CommitExpiryRenames, keeps_version = false);
-            Record::tombstone(if keeps_version {
-                self.values[key].name().to_expired()
-            } else {
-                new_version
-            })
+            planted!(CommitExpiryRenames, return Record::tombstone(new_version));
+            Record::tombstone(self.values[key].name().to_expired())
         };
         let expired = expiring(Some(true)).map(|key| (key.clone(), delete(key))).collect();
         values.write(expired, MAX_TRANSACTION_BYTES);
@@ -319,7 +309,7 @@ impl Pass {
         let mut effect = program.run(values, &environment);
         if let Some(operation) = program.redis() {
             let spared_bytes = self.spared_bytes(program, &effect.writes);
-            effect = limit_size(effect, operation, self.pages.limits, self.level, spared_bytes);
+            effect = limit_size(effect, operation, self.pages.limits, spared_bytes);
         }
         (effect, times_us.take())
     }

@@ -152,11 +152,6 @@ impl Program {
         }
     }
 
-    /// Whether all nodes of a cluster at this level have its commands, including those that its scripts name.
-    pub(super) fn is_known_at(&self, level: crate::Level) -> bool {
-        level >= crate::Level::NEWEST || self.redis().is_none_or(|it| it.level() <= level.number())
-    }
-
     /// Whether it certainly writes nothing, and uses only its declared keys.
     pub(super) fn only_reads(&self) -> bool {
         match &self.body {

@@ -104,7 +104,7 @@ impl Flushes {
 
     /// Notes the root that a round has left; `None` if there is none that can be flushed.
     pub(super) fn note(&mut self, key: Key, root: Option<RootState>, cx: &mut Context<'_>) {
-        let Some(root) = root.filter(|_| cx.has_trees()) else { return };
+        let Some(root) = root else { return };
         let len = self.keys.len();
         match self.keys.get_mut(&key) {
             Some(wanted) => {

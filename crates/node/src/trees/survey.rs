@@ -117,7 +117,7 @@ impl Survey {
     }
 
     pub(super) fn schedule(&mut self, is_space_short: bool, cx: &mut Context<'_>) {
-        if !matches!(self.stage, Stage::Idle) || !cx.has_trees() {
+        if !matches!(self.stage, Stage::Idle) {
             return;
         }
         let at = *self.began.get_or_insert(cx.now.instant)

@@ -3,9 +3,7 @@
 use std::{collections::BTreeSet, mem, time::Duration};
 
 use bytes::Bytes;
-use quorate_node::{
-    Level, NodeOptions, PeerRequest, Refusal, Reply, internal::MAX_BATCHED_RECORD_BYTES,
-};
+use quorate_node::{NodeOptions, PeerRequest, Refusal, Reply, internal::MAX_BATCHED_RECORD_BYTES};
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, Writer};
 
 use crate::world::{START_MS, World, id, key, quorum, read, without_anti_entropy};
@@ -31,7 +29,7 @@ fn fill(world: &mut World, count: usize) -> Vec<Key> {
 }
 
 fn cluster(nodes: usize) -> (World, Vec<Key>) {
-    let mut world = World::with_batches(nodes, Level::NEWEST, without_anti_entropy());
+    let mut world = World::after_startup(nodes, without_anti_entropy());
     let keys = fill(&mut world, 40);
     (world, keys)
 }
@@ -67,15 +65,6 @@ fn a_batch_sends_one_message_to_each_peer_and_gives_the_replies_of_single_reads(
         }
         assert_eq!(values(replies), filled_values(40));
     }
-}
-
-#[test]
-fn below_level_6_each_read_has_its_own_message() {
-    let mut world = World::with_batches(3, Level::STORED_RESULTS, without_anti_entropy());
-    let keys = fill(&mut world, 40);
-    assert_eq!(values(world.get_all(id(1), &keys)), filled_values(40));
-    assert_eq!(take_requests(&mut world), (vec![], 40));
-    assert_eq!(world.node(id(1)).answered_on_fast_path(), 40);
 }
 
 #[test]
@@ -136,7 +125,7 @@ fn a_batch_succeeds_whichever_peer_does_not_respond_and_fails_without_a_quorum()
 #[test]
 fn each_read_of_a_batch_counts_toward_the_limit_on_requests() {
     let options = NodeOptions { max_in_flight: 30, ..without_anti_entropy() };
-    let mut world = World::with_batches(3, Level::NEWEST, options);
+    let mut world = World::after_startup(3, options);
     let keys = fill(&mut world, 40);
     let mut replies = world.get_all(id(1), &keys);
     assert_eq!(replies.split_off(30), vec![Refusal::Overloaded.into(); 10]);

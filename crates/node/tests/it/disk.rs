@@ -72,7 +72,8 @@ impl Disk {
                 });
                 StoreResult::Purged { next: None }
             }
-            StoreOp::Write { key, record, floor, horizon } => {
+            StoreOp::Write { key, record, floor, horizon }
+            | StoreOp::WriteBack { key, record, floor, horizon } => {
                 StoreResult::Written(self.write(key, record, floor, horizon))
             }
             StoreOp::Merge { key, record, horizon } => {
@@ -88,9 +89,7 @@ impl Disk {
                 StoreResult::Read(PeerResponse::ReadBatch(batch))
             }
             StoreOp::ListPromises { .. } => StoreResult::Promises(Vec::new()),
-            StoreOp::ReviewPromises { .. } | StoreOp::ReviewSomePromises { .. } => {
-                StoreResult::PromiseTable(Box::default())
-            }
+            StoreOp::ReviewPromises { .. } => StoreResult::PromiseTable(Box::default()),
             StoreOp::ListUnfinished => {
                 StoreResult::Read(PeerResponse::Stamps { items: Vec::new(), complete: true })
             }

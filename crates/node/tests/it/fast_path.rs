@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_node::{Level, Reply};
+use quorate_node::Reply;
 use quorate_quorum::Quorum;
 
 use crate::world::{World, id, key, quorum, without_anti_entropy, written};
@@ -66,7 +66,7 @@ fn usual_requests_stay_on_the_fast_path_and_leave_nothing_open() {
 
 #[test]
 fn a_receipt_names_w_owners_although_its_write_has_waited_for_a_majority() {
-    let mut world = World::at_level(Level::PENDING_WRITES, true);
+    let mut world = World::new(3, without_anti_entropy());
     written(world.put(id(1), "first", "meow", quorum(true))); // waits for the clock's ceiling
     let before = world.node(id(1)).answered_on_fast_path();
     let one = Quorum::new(3, 1, 1, true).unwrap();
@@ -75,21 +75,19 @@ fn a_receipt_names_w_owners_although_its_write_has_waited_for_a_majority() {
 }
 
 #[test]
-fn a_value_with_a_media_type_takes_the_fast_path_whether_or_not_the_type_is_stored() {
-    for (level, has_type) in [(Level::EXPIRY, true), (Level::OLDEST, false)] {
-        let run = |mut world: World| {
-            written(world.put(id(1), "first", "meow", quorum(true))); // waits for the clock's ceiling
-            let before = world.node(id(1)).answered_on_fast_path();
-            let put = written(world.put_typed(id(1), "cat"));
-            world.run(MS * 5);
-            let got = world.get(id(1), "cat", quorum(false));
-            let held = world.held(id(2), &key("cat")).cloned().expect("it was written");
-            assert_eq!(held.attributes().media_type.is_some(), has_type);
-            ((put, got, held), world.node(id(1)).answered_on_fast_path() - before)
-        };
-        let (full, _) = run(World::at_level(level, false));
-        assert_eq!(run(World::at_level(level, true)), (full, 2));
-    }
+fn a_value_with_a_media_type_takes_the_fast_path() {
+    let run = |mut world: World| {
+        written(world.put(id(1), "first", "meow", quorum(true))); // waits for the clock's ceiling
+        let before = world.node(id(1)).answered_on_fast_path();
+        let put = written(world.put_typed(id(1), "cat"));
+        world.run(MS * 5);
+        let got = world.get(id(1), "cat", quorum(false));
+        let held = world.held(id(2), &key("cat")).cloned().expect("it was written");
+        assert!(held.attributes().media_type.is_some());
+        ((put, got, held), world.node(id(1)).answered_on_fast_path() - before)
+    };
+    let (full, _) = run(World::without_fast_path(3, without_anti_entropy()));
+    assert_eq!(run(World::new(3, without_anti_entropy())), (full, 2));
 }
 
 #[test]

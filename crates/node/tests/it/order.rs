@@ -73,8 +73,13 @@ fn row_of(part: &str) -> Option<usize> {
 
 /// The names that any part may import through the crate's root: those of `api`, and those that come from other crates.
 fn names_of_the_root(modules: &[Module]) -> Vec<String> {
+    let protocol = Path::new(env!("CARGO_MANIFEST_DIR")).join("../internal/protocol/src");
+    let of_protocol = rust_files(&protocol)
+        .into_iter()
+        .map(|file| Module { path: vec!["api".into()], ..Module::read(&protocol, &file) });
+    let of_protocol: Vec<Module> = of_protocol.collect();
     let mut names = Vec::new();
-    for module in modules {
+    for module in modules.iter().chain(&of_protocol) {
         for line in module.code.lines().map(str::trim) {
             let words = line.split(|it| !is_in_name(it)).filter(|it| !it.is_empty());
             let mut words = words.map(str::to_owned);

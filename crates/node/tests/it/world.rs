@@ -7,9 +7,9 @@ use std::{
 
 use bytes::Bytes;
 use quorate_node::{
-    ClockStatus, Command, Consistency, Envelope, Input, Level, Levels, Node, NodeConfig,
-    NodeOptions, Notes, Now, Operation, Output, PeerMessage, PeerRequest, PeerResponse,
-    ReadCommand, Replicas, Reply, RequestOptions, StoreOp, WriteCommand,
+    ClockStatus, Command, Consistency, Envelope, Input, Node, NodeConfig, NodeOptions, Notes, Now,
+    Operation, Output, PeerMessage, PeerRequest, PeerResponse, ReadCommand, Replicas, Reply,
+    RequestOptions, StoreOp, WriteCommand,
 };
 use quorate_quorum::{GetReceipt, PutReceipt, Quorum};
 use quorate_record::{Key, MediaType, NodeId, Record, Timestamp, Version, Writer};
@@ -34,12 +34,10 @@ pub(crate) struct World {
     records_found: usize,
     /// The requests for reads that nodes have sent.
     pub(crate) read_requests: Vec<(NodeId, PeerRequest)>,
-    sends_batches: bool,
     renewals: Vec<(NodeId, String)>,
     options: NodeOptions,
     ring: Ring<NodeId>,
     has_fast_path: bool,
-    levels: Option<Levels>,
 }
 
 struct Machine {
@@ -111,20 +109,9 @@ impl World {
         Self::settled(world, nodes)
     }
 
-    /// Three settled nodes at this feature level, without anti-entropy.
-    pub(crate) fn at_level(level: Level, has_fast_path: bool) -> Self {
-        let levels = Some(Levels::new(level, level));
-        Self::settled(
-            Self { has_fast_path, levels, ..Self::before_start(3, without_anti_entropy()) },
-            3,
-        )
-    }
-
-    /// A settled cluster at this level whose driver supports batches of reads.
-    pub(crate) fn with_batches(nodes: usize, level: Level, options: NodeOptions) -> Self {
-        let levels = Some(Levels::new(level, level));
-        let world = Self { levels, sends_batches: true, ..Self::before_start(nodes, options) };
-        let mut world = Self::settled(world, nodes);
+    /// A settled cluster whose nodes no longer hold commands.
+    pub(crate) fn after_startup(nodes: usize, options: NodeOptions) -> Self {
+        let mut world = Self::new(nodes, options);
         // This driver reports no wall clocks, so a node holds commands for as long as it may. The next one ends its startup, and
         // is invalid so that no counter includes it.
         world.run(Duration::from_secs(10));
@@ -161,12 +148,10 @@ impl World {
             link_delay: LINK_DELAY,
             records_found: 0,
             read_requests: Vec::new(),
-            sends_batches: false,
             renewals: Vec::new(),
             options,
             ring,
             has_fast_path: true,
-            levels: None,
         };
         for number in 1..=nodes {
             let machine = Machine {
@@ -299,8 +284,9 @@ impl World {
         let mut config = NodeConfig::new(Writer { node, incarnation }, self.ring.clone());
         config.options = self.options.clone();
         config.has_fast_path = self.has_fast_path;
-        config.levels = self.levels;
-        config.supports_stored_results = self.sends_batches;
+        // These tests are about the Dynamo core, and their stores have no promises.
+        config.requests.is_plain_by_default = true;
+
         config.ceiling = machine.disk.ceiling.unwrap_or(Timestamp::ZERO);
         config.notes = machine.disk.notes.clone();
         config.hints = machine.disk.hint_summary();
@@ -519,9 +505,12 @@ impl World {
                 Output::Store { op: StoreOp::ForgetHint { target, key, version }, .. } => {
                     machine.disk.forget_hint(target, key, version);
                 }
-                // It only saves space.
+                // These only save space.
                 Output::Store {
-                    op: StoreOp::StripExpired { .. } | StoreOp::ExpireLogHolds { .. },
+                    op:
+                        StoreOp::StripExpired { .. }
+                        | StoreOp::NotePurge { .. }
+                        | StoreOp::ExpireLogHolds { .. },
                     ..
                 } => {}
                 Output::Store { id, op } => {

@@ -88,7 +88,7 @@ impl Handover {
         self.has_outgoing = false;
         let mut unsent = Vec::new();
         for (to, parcel) in self.outgoing.iter_mut().enumerate().filter(|it| !it.1.is_empty()) {
-            if let Err(parcel) = self.member.send(to, node.level(), mem::take(parcel)) {
+            if let Err(parcel) = self.member.send(to, mem::take(parcel)) {
                 unsent.extend(parcel.undeliverable(node.writer().node));
             }
         }
@@ -170,8 +170,7 @@ impl Driver {
         let State { node, batch, last_id, handover: Some(handover), .. } = state else {
             return requests.into_iter().for_each(|it| it.reply_to.send(Err(Stopped), None));
         };
-        let is_ready =
-            handover.ready_in_epoch == Some(node.epoch()) && node.level() >= origin.level;
+        let is_ready = handover.ready_in_epoch == Some(node.epoch());
         let first_id = *last_id;
         for request in requests {
             let large = match &request.work {

@@ -120,8 +120,7 @@ fn key_of(message: &PeerMessage) -> Option<&Key> {
                 | PeerRequest::Version { key }
                 | PeerRequest::Put { key, .. }
                 | PeerRequest::PutAndPromise { key, .. }
-                | PeerRequest::Announce { key, .. }
-                | PeerRequest::Promise { key, .. },
+                | PeerRequest::Announce { key, .. },
             ..
         } => Some(key),
         PeerMessage::Request { body: PeerRequest::Prepare(prepare), .. } => Some(&prepare.key),

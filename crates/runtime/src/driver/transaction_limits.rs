@@ -62,8 +62,7 @@ impl OversizedReport {
     #[must_use]
     pub fn of(node: &Node) -> Option<Self> {
         let latest = node.oversized_transactions().latest.as_ref()?;
-        let is_upgraded = node.rules().allows_large_records();
-        let advice = advice(node.transaction_limits(), is_upgraded, latest.needs_memory);
+        let advice = advice(node.transaction_limits(), latest.needs_memory);
         Some(Self { at: latest.at, request: printable(&latest.request), advice })
     }
 }
@@ -98,7 +97,7 @@ impl Driver {
     }
 }
 
-fn advice(limits: TransactionLimits, is_upgraded: bool, needs_memory: bool) -> String {
+fn advice(limits: TransactionLimits, needs_memory: bool) -> String {
     let remedy = if needs_memory {
         ", but the node has too little memory for the request. Add memory, or raise max_memory_bytes."
     } else if limits.bytes >= TransactionLimits::MAX_BYTES {
@@ -106,9 +105,7 @@ fn advice(limits: TransactionLimits, is_upgraded: bool, needs_memory: bool) -> S
     } else {
         ". Raise it on all nodes, up to 64 MiB, and restart them one at a time."
     };
-    let writes = if !is_upgraded {
-        " Writes are limited to 8 MiB until you run `quorate upgrade finish`."
-    } else if limits.stored_bytes < limits.bytes {
+    let writes = if limits.stored_bytes < limits.bytes {
         " Writes are limited to 8 MiB while a node is short of disk space, so correct that first."
     } else {
         ""
@@ -137,11 +134,10 @@ mod tests {
     fn the_advice_names_the_setting_and_whatever_else_limits_the_request() {
         let limits = TransactionLimits::new(16 << 20);
         for (text, expected) in [
-            (advice(limits, true, false), "is 16 MiB. Raise it on all nodes"),
-            (advice(limits, true, true), "raise max_memory_bytes"),
-            (advice(limits.without_large_records(), false, false), "upgrade finish"),
-            (advice(limits.without_large_records(), true, false), "disk space"),
-            (advice(TransactionLimits::new(64 << 20), true, false), "64 MiB, which is the maximum"),
+            (advice(limits, false), "is 16 MiB. Raise it on all nodes"),
+            (advice(limits, true), "raise max_memory_bytes"),
+            (advice(limits.without_large_records(), false), "disk space"),
+            (advice(TransactionLimits::new(64 << 20), false), "64 MiB, which is the maximum"),
         ] {
             assert!(text.starts_with("max_transaction_bytes") && text.contains(expected), "{text}");
         }

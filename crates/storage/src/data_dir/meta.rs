@@ -14,8 +14,8 @@ use crate::{
 };
 
 /// The newest data directory version that this code supports.
-const FORMAT_VERSION: u32 = 2;
-/// The version given to a new directory, so that older binaries can still open it.
+const FORMAT_VERSION: u32 = 3;
+/// The version of a new directory, until its owner [raises](Meta::raise_version) it.
 const OLDEST_VERSION: u32 = 1;
 
 /// The node and cluster that a data directory belongs to.
@@ -99,6 +99,9 @@ pub enum MetaError {
 }
 
 impl Meta {
+    /// The newest format version of a data directory.
+    pub const NEWEST_VERSION: u32 = FORMAT_VERSION;
+
     /// Reads the `meta` file in `dir`, and checks that it names the same node and cluster as
     /// `wanted`. Returns the stored metadata, including its incarnation number. If the directory is
     /// new, this creates it and writes `wanted` to the file.
@@ -149,21 +152,18 @@ impl Meta {
             .transpose()
     }
 
-    /// Whether the directory's format version has been raised so that older binaries refuse to open
-    /// it. See [`Self::exclude_older_programs`].
+    /// The format version of the directory; `None` if its `meta` file is missing or unreadable.
     #[must_use]
-    pub fn excludes_older_programs(fs: &dyn Fs, dir: &Path) -> bool {
-        let text = read_text(fs, &dir.join("meta")).ok().flatten();
-        let version = text.and_then(|text| Meta::decode(&text).ok()).map(|(_, version)| version);
-        version == Some(FORMAT_VERSION)
+    pub fn version(fs: &dyn Fs, dir: &Path) -> Option<u32> {
+        let text = read_text(fs, &dir.join("meta")).ok()??;
+        Meta::decode(&text).ok().map(|(_, version)| version)
     }
 
-    /// Raises the directory's format version so that older binaries refuse to open it. Call this before writing data
-    /// that they cannot read.
+    /// Raises the directory's format version to the newest, so that older binaries refuse to open it.
     ///
     /// # Errors
     /// [`MetaError`]. The file then has either its old or its new version.
-    pub fn exclude_older_programs(fs: &dyn Fs, dir: &Path) -> Result<(), MetaError> {
+    pub fn raise_version(fs: &dyn Fs, dir: &Path) -> Result<(), MetaError> {
         let path = dir.join("meta");
         let failed = |source| MetaError::Io { path: path.clone(), source };
         let Some(text) = read_text(fs, &path).map_err(failed)? else { return Ok(()) };
@@ -322,11 +322,11 @@ mod tests {
     #[test]
     fn another_version_is_refused_by_both_numbers() {
         let fs = created();
-        let text = "quorate data 3\nwhatever\n";
+        let text = "quorate data 4\nwhatever\n";
         let crc = checksum(0, text.as_bytes());
         fs.tamper(&file(), |bytes| *bytes = format!("{text}crc32 {crc:08x}\n").into()).unwrap();
         let error = open(&fs, meta("n1", 7, 1)).unwrap_err();
-        assert!(matches!(error, MetaError::Version { found: 3, supported: 2, .. }), "{error}");
+        assert!(matches!(error, MetaError::Version { found: 4, supported: 3, .. }), "{error}");
     }
 
     #[test]

@@ -108,8 +108,8 @@ pub fn salvage(
     state_files(fs, dir, to_fs, to)
         .map_err(|source| SalvageError::Io { dir: to.to_path_buf(), source })?;
     let meta = meta.map(|meta| meta.renew(&**to_fs, to, wall_ms)).transpose()?;
-    if Meta::excludes_older_programs(&**fs, dir) {
-        Meta::exclude_older_programs(&**to_fs, to)?;
+    if Meta::version(&**fs, dir) == Some(Meta::NEWEST_VERSION) {
+        Meta::raise_version(&**to_fs, to)?;
     }
     copy.finish();
     Ok(Salvaged { records, keys, hints, meta })

@@ -20,14 +20,9 @@ fn messages() -> Vec<PeerMessage> {
     let body = PeerRequest::RaiseLevel { level };
     let mut messages = vec![PeerMessage::Request { id, time_left, body }];
     let (key, record) = (Key::new("cat").unwrap(), Record::live(version(5), "meow"));
-    let promise =
-        |condition| PeerRequest::Promise { key: key.clone(), version: version(9), condition };
     messages.extend(
         [
-            promise(None),
-            promise(Some(Condition::Absent)),
-            promise(Some(Condition::Present)),
-            promise(Some(Condition::AnyOf(vec![version(5), version(6)]))),
+            PeerRequest::PromiseToSettle { key: key.clone(), version: version(9) },
             PeerRequest::WriteBack { key: key.clone(), record: record.clone() },
             PeerRequest::ListPromises { after: Some(7) },
             PeerRequest::Watch { key: key.clone(), above: Some(version(5)), timeout: time_left },
@@ -101,28 +96,6 @@ fn the_bytes_are_frozen() {
     assert_eq!(short.collect::<Vec<_>>(), expected);
     let all = messages().iter().map(hex).collect::<String>();
     assert_eq!(crc32fast::hash(all.as_bytes()), ALL_GOLDEN, "{all}");
-    // Adding later messages must not change the encoding of the level 2 messages.
-    let (first, _) = messages().into_iter().partition::<Vec<_>, _>(|message| {
-        use PeerRequest::{ListKeys, Usage, Watch};
-        use PeerResponse::{Changed, Keys, Usage as Told};
-        !matches!(
-            message,
-            PeerMessage::Request { body: ListKeys { .. } | Watch { .. } | Usage { .. }, .. }
-                | PeerMessage::Response { body: Keys { .. } | Changed | Told(_), .. }
-        )
-    });
-    let first = first.iter().map(hex).collect::<String>();
-    assert_eq!(crc32fast::hash(first.as_bytes()), FIRST_GOLDEN, "{first}");
-}
-
-#[test]
-fn a_promise_to_settle_is_an_ordinary_promise_with_one_more_byte() {
-    let (key, version) = (Key::new("cat").unwrap(), version(9));
-    let request = |body| PeerMessage::Request { id: 7, time_left: Duration::ZERO, body };
-    let ordinary = request(PeerRequest::Promise { key: key.clone(), version, condition: None });
-    let to_settle = request(PeerRequest::PromiseToSettle { key, version });
-    assert_eq!(encoded(&to_settle), [&encoded(&ordinary)[..], &[1]].concat());
-    assert_eq!(decode(&encoded(&to_settle)), Some(Ok(to_settle)));
 }
 
 #[test]
@@ -181,8 +154,7 @@ fn the_messages_of_prefix_watches_have_fixed_bytes() {
     }
 }
 
-const FIRST_GOLDEN: u32 = 1_663_182_784;
-const ALL_GOLDEN: u32 = 2_750_537_153;
+const ALL_GOLDEN: u32 = 2_457_615_782;
 
 #[test]
 fn what_later_versions_add_is_unknown_or_skipped() {

@@ -18,7 +18,7 @@ async fn both_sides_learn_who_the_other_is() {
             .await
             .unwrap();
     let accepted = listener.stream().await;
-    let peer = |node| Accepted { node: id(node), incarnation: 0x5f0c_21aa, protocol: Protocol::V4 };
+    let peer = |node| Accepted { node: id(node), incarnation: 0x5f0c_21aa, protocol: Protocol::V5 };
     assert_eq!((dialled.peer(), accepted.peer()), (peer("n2"), peer("n1")));
 }
 

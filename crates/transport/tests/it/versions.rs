@@ -19,13 +19,13 @@ fn hello(protocols: &str) -> String {
 #[tokio::test]
 async fn the_program_before_and_the_next_one_talk_in_the_newest_common_version() {
     let newest = Protocol::NEWEST.number();
-    for protocols in ["2-4".to_owned(), format!("{newest}-{}", newest + 1)] {
+    for protocols in ["2-5".to_owned(), format!("{newest}-{}", newest + 1)] {
         let mut listener = Listener::of_n2(StreamOptions::default()).await;
         let (mut socket, answer) = answer_to(listener.addr, &hello(&protocols)).await;
         assert!(answer.starts_with("HTTP/1.1 101 Switching Protocols"), "{answer}");
-        assert!(answer.to_lowercase().contains("quorate-protocol: 4-4"), "{answer}");
+        assert!(answer.to_lowercase().contains("quorate-protocol: 5-5"), "{answer}");
         let stream = listener.stream().await;
-        assert_eq!(stream.peer().protocol, Protocol::V4);
+        assert_eq!(stream.peer().protocol, Protocol::V5);
         let mut frame = Vec::new();
         encode_peer_frame(&ping(1), &mut frame).unwrap();
         socket.write_all(&frame).await.unwrap();
@@ -39,7 +39,7 @@ async fn the_program_before_and_the_next_one_talk_in_the_newest_common_version()
 #[tokio::test]
 async fn a_program_without_a_common_version_is_refused_and_the_answer_names_both() {
     let listener = Listener::of_n2(StreamOptions::default()).await;
-    for (protocols, says) in [("2-3", "2 to 3"), ("8-9", "8 to 9")] {
+    for (protocols, says) in [("4-4", "4 to 4"), ("8-9", "8 to 9")] {
         let (mut socket, answer) = answer_to(listener.addr, &hello(protocols)).await;
         assert!(answer.starts_with("HTTP/1.1 421"), "{answer}");
         let mut problem = Vec::new();
@@ -47,7 +47,7 @@ async fn a_program_without_a_common_version_is_refused_and_the_answer_names_both
             problem.push(soon(socket.read_u8()).await.unwrap());
         }
         let problem = String::from_utf8(problem).unwrap();
-        let says = format!("node n1 speaks protocols {says}, node n2 speaks 4 to 4");
+        let says = format!("node n1 speaks protocols {says}, node n2 speaks 5 to 5");
         assert!(problem.contains(&says), "{problem}");
     }
 }

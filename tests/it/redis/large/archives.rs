@@ -1,9 +1,9 @@
 //! `backup --follow`, and the commands that read its archive.
 
-use std::{fs, path::PathBuf, process::Command};
+use std::{fs, path::PathBuf};
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-use quorate_tests::{Cluster, PATIENCE, earlier_release, eventually, request_with};
+use quorate_tests::{Cluster, PATIENCE, eventually, request_with};
 
 use super::{add, cluster, content, contents, fill, lose_leaf, quorate, write_paged_list};
 use crate::{
@@ -65,14 +65,6 @@ fn each_second_is_restored_although_its_pages_have_been_deleted_and_a_base_impor
         ]
     );
     assert!(!quorate(&source, "history --json --prefix= archive", 0).stdout.contains("key_base64"));
-    if let Some(earlier) = earlier_release() {
-        let has_pages =
-            crate::upgrade::newest_level(crate::upgrade::start_release(&earlier).node("n1")) >= 8;
-        let output = Command::new(earlier).arg("history").arg(&archive).output().unwrap();
-        let is_rejected =
-            String::from_utf8_lossy(&output.stderr).contains("a later release has written it");
-        assert_eq!([output.status.success(), !is_rejected], [has_pages; 2], "{output:?}");
-    }
 }
 
 #[test]
@@ -181,27 +173,17 @@ fn a_page_that_the_latest_base_lacks_is_restored_from_an_earlier_one() {
 }
 
 #[test]
-fn a_follower_of_an_earlier_release_is_rejected_from_the_first_root_on() {
-    let source = cluster(1).field("redis_collection_record_bytes", 100).start();
-    let (node, mut redis) = (source.node("n1"), source.node("n1").redis());
-    // A request for the records from a start on; see "Messages of a follower" in `docs/format.md`.
-    let status = |start: u8, headers: &[&str]| {
-        let request = BASE64_URL_SAFE_NO_PAD.encode([&[1, start][..], &[0; 25]].concat());
+fn a_follower_with_an_earlier_archive_format_is_rejected() {
+    let source = cluster(1).start();
+    let node = source.node("n1");
+    // A request for the records from the beginning; see "Messages of a follower" in `docs/format.md`.
+    let status = |headers: &[&str]| {
+        let request = BASE64_URL_SAFE_NO_PAD.encode([&[1, 1][..], &[0; 25]].concat());
         request_with(node.addr(), "POST", &format!("/admin/log?request={request}"), headers, b"")
             .unwrap()
             .status
     };
-    let (end, beginning) = (0, 1);
-    redis.expect("RPUSH list 1", ":1");
-    assert_eq!(status(beginning, &[]), 200);
-    redis.expect(&format!("RPUSH list{}", " 1".repeat(40)), ":41");
-    assert_eq!([status(beginning, &[]), status(end, &[])], [403, 200]);
-    add(&mut redis, "RPUSH list", 0..100);
-    eventually("the cluster has a page", PATIENCE, || status(end, &[]) == 403);
-    assert_eq!(status(beginning, &["Quorate-Archive-Format: 3"]), 200);
-
-    node.request("POST", "/admin/last-backup?complete_s=1&follower=7", "").expect_status(200);
-    assert!(
-        quorate(&source, "upgrade finish", 0).stderr.contains("of an earlier release is running")
-    );
+    assert_eq!(status(&[]), 403);
+    assert_eq!(status(&["Quorate-Archive-Format: 1"]), 403);
+    assert_eq!(status(&["Quorate-Archive-Format: 1000"]), 200);
 }

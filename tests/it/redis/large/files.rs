@@ -7,9 +7,7 @@ use std::{
 };
 
 use quorate_kv::{BackupOptions, Config, ImportOptions, NodeError};
-use quorate_tests::{
-    PATIENCE, captured_output, earlier_release, eventually, program, request_with,
-};
+use quorate_tests::{PATIENCE, captured_output, eventually, program, request_with};
 use serde_json::json;
 
 use super::{
@@ -193,29 +191,13 @@ fn the_rest_of_a_collection_with_a_lost_page_is_saved_and_every_tool_names_its_k
 }
 
 #[tokio::test]
-async fn a_backup_goes_through_an_embedded_node_and_earlier_releases_reject_it() {
+async fn a_backup_goes_through_an_embedded_node() {
     let (source, target) = (cluster(1).brief_write_grace().start(), cluster(1).start());
     fill(&mut source.node("n1").redis());
     quorate(&source, "backup --all backup", 0);
     assert!(quorate(&source, "backup --verify backup", 0).stdout.contains("has 5 values"));
     assert!(quorate(&source, "backup node-backup", 0).stderr.contains("can lose\nelements"));
     let path = source.folder().join("backup");
-    if let Some(earlier) = earlier_release() {
-        // The oldest releases cannot read the cluster's `nodes.json`, and the first has no `import`.
-        let (mut import, addr) = (Command::new(earlier), target.node("n1").addr().to_string());
-        let output = import.arg("import").arg(&path).args(["--node", &addr]).output().unwrap();
-        let causes = [
-            "unknown field `backup_values`",
-            "unknown field `part`",
-            "is only the beginning of a backup",
-            "is not there yet",
-        ];
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            !output.status.success() && causes.iter().any(|it| stderr.contains(it)),
-            "{stderr}"
-        );
-    }
 
     let config = Config::single().without_client_api();
     let node = quorate_kv::Node::start(source.folder().join("embedded"), config).await.unwrap();

@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use quorate_storage::{LevelNote, RealFs};
 use quorate_tests::{PATIENCE, eventually};
 
 use super::server::{Redis, assert_has, pair, quorate};
@@ -87,18 +86,4 @@ fn a_value_above_the_output_limit_is_named_and_the_others_are_copied() {
     redis.connect().call(&["CONFIG", "SET", "client-output-buffer-limit", "normal 100kb 0 0"]);
     let output = quorate(&cluster, &format!("import {}", redis.url()), 1);
     assert_has(&output, &["39 created", "cannot copy 7", "client-output-buffer-limit"]);
-}
-
-#[test]
-fn a_stream_is_rejected_before_the_upgrade_is_finished_also_by_a_dry_run() {
-    let Some((redis, mut cluster)) = pair("") else { return };
-    cluster.stop("n1");
-    LevelNote { reached: 7, founded: 7 }.write(&RealFs, cluster.node("n1").data_dir()).unwrap();
-    cluster.start("n1");
-    redis.connect().expect("XADD events 1-1 a b; SET cat meow", "+OK");
-    for command in ["import --dry-run", "import"] {
-        let output = quorate(&cluster, &format!("{command} {}", redis.url()), 1);
-        assert_has(&output, &["events", "`quorate upgrade finish`, and so does a stream"]);
-    }
-    cluster.node("n1").redis().expect("GET cat", "$meow");
 }

@@ -5,10 +5,9 @@ use std::time::Duration;
 use arbitrary::{Result, Unstructured};
 use bytes::Bytes;
 use quorate_node::{
-    Condition, KeyListEntry, Level, MAX_ITEMS, MAX_LISTED, PeerRequest, PeerResponse, Usage,
+    KeyListEntry, Level, MAX_ITEMS, MAX_LISTED, PeerRequest, PeerResponse, Usage,
     internal::{RelayAck, RelayBatch, RelayEvent},
 };
-use quorate_record::Version;
 use quorate_redis::{Message, TopicKind};
 
 use super::{
@@ -19,12 +18,7 @@ use super::{
 pub(super) fn request(input: &mut Unstructured<'_>) -> Result<PeerRequest> {
     Ok(match input.int_in_range(0..=9)? {
         0 => PeerRequest::RaiseLevel { level: Level::new(input.arbitrary()?) },
-        1 => PeerRequest::Promise {
-            version: version(input)?,
-            condition: option(input, condition)?,
-            key: key(input)?,
-        },
-        2 => PeerRequest::PromiseToSettle { version: version(input)?, key: key(input)? },
+        1 | 2 => PeerRequest::PromiseToSettle { version: version(input)?, key: key(input)? },
         3 => PeerRequest::WriteBack { record: record(input)?, key: key(input)? },
         4 => PeerRequest::ListPromises { after: input.arbitrary()? },
         5 => PeerRequest::Layout(Box::new(layout::request(input)?)),
@@ -102,15 +96,6 @@ fn relay_event(input: &mut Unstructured<'_>) -> Result<RelayEvent> {
             }
             .into(),
         ),
-    })
-}
-
-fn condition(input: &mut Unstructured<'_>) -> Result<Condition<Version>> {
-    Ok(match input.int_in_range(0..=3)? {
-        0 => Condition::Absent,
-        1 => Condition::Present,
-        2 => Condition::AbsentSince(version(input)?),
-        _ => Condition::AnyOf(list(input, u8::MAX.into(), version)?),
     })
 }
 

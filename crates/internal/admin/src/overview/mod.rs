@@ -320,7 +320,7 @@ impl View<'_> {
             name: self.config.cluster.clone(),
             level: self.node.level().number(),
             summary: self.summary_of(&condition),
-            idempotency_ttl_ms: self.node.rules().idempotency_ttl().map(millis),
+            idempotency_ttl_ms: Some(millis(self.node.rules().settings().idempotency_ttl)),
             quorum: self.sizes(),
             place: None,
             arcs: None,

@@ -244,8 +244,6 @@ mod tests {
     fn says(condition: &Condition, level: Severity, text: &str) {
         let summary = condition.summary();
         assert_eq!((summary.level, &*summary.text), (level, text));
-        let text_only = Summary { level, text: text.to_owned(), ..Summary::default() };
-        assert_eq!(summary.outage_text(), text_only.outage_text(), "older commands parse the text");
         assert!(!summary.health.unwrap().brief.contains("hint"));
     }
 

@@ -6,11 +6,8 @@ use std::{cell::RefCell, collections::BTreeMap, io, rc::Rc, time::Duration};
 
 use anyhow::Result;
 use bytes::Bytes;
-use quorate_client::{
-    Client, ClientError,
-    internal::{ClusterView, get_json, needs_upgrade, read_log},
-};
-use quorate_node::Level;
+use quorate_client::{Client, ClientError, internal::read_log};
+
 use quorate_record::NodeId;
 use quorate_transfer::{BackupSource, Exported, Selection, Source, SourceError};
 use tokio::{sync::Mutex, time::Instant};
@@ -204,24 +201,6 @@ impl BackupSource for ClusterLogs<'_> {
             is_exact: false,
         }
     }
-
-    async fn level(&self) -> Result<Level, SourceError> {
-        // A quick backup works without the operator addresses. Releases before 0.1.4 report the level only there.
-        if let Ok(ClusterView { level: level @ 1.., .. }) =
-            cluster_view(self.operator, self.token).await
-        {
-            return Ok(Level::new(level));
-        }
-        let member = Finder::new(self.nodes).member_of_one_cluster().await.map_err(transient)?;
-        Ok(Level::new(member.status.level))
-    }
-}
-
-/// Reads `/cluster` from a client address.
-async fn cluster_view(operator: &OperatorArgs, token: &TokenArgs) -> Result<ClusterView> {
-    let (nodes, _) = Nodes::for_peers(operator, token)?;
-    let nodes = nodes.of_one_cluster(None).await?;
-    Ok(get_json(&nodes.client, nodes.first_alive().await?, "/cluster").await?)
 }
 
 fn transient(error: anyhow::Error) -> SourceError {
@@ -229,5 +208,5 @@ fn transient(error: anyhow::Error) -> SourceError {
 }
 
 fn is_permanent(error: &ClientError) -> bool {
-    needs_upgrade(error) || matches!(error, ClientError::BadRequest { status: 401 | 403 | 404, .. })
+    matches!(error, ClientError::BadRequest { status: 401 | 403 | 404, .. })
 }

@@ -107,7 +107,7 @@ fn write(
     }
     // The file is the best that can be had, but must neither replace older backups nor count as a success.
     quorate_transfer::TransferError::check_lost_pages(&partial)?;
-    // This does not fail the backup. Earlier releases lack the endpoint.
+    // This does not fail the backup.
     if let Err(error) = report(args) {
         tracing::warn!(
             "the backup is complete, but the cluster has not recorded its time: {error:#}"

@@ -70,14 +70,8 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
         // Keeps the follower from pruning. It is released for the prompt, which must not block backups.
         let mut reading = new_lease()?;
         reading.try_hold().await;
-        let loaded = Undo::load(
-            &mut archive.archive,
-            &nodes.client,
-            view.level,
-            &scope,
-            &mut read_progress(),
-        )
-        .await;
+        let loaded =
+            Undo::load(&mut archive.archive, &nodes.client, &scope, &mut read_progress()).await;
         drop(reading);
         let mut undo = archive.explain(loaded)?;
         check_cluster(view, undo.cluster)?;

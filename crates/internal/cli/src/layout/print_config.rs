@@ -117,8 +117,11 @@ fn entry(
     settings: &Settings,
 ) -> Result<Vec<(&'static str, Value)>> {
     let id = node.id.as_str();
-    let Addresses { addr, peer_addr, admin_addr, client_addr } =
-        page.addresses_of(node).with_context(|| format!("the address of {id} is unknown"))?;
+    let Addresses { addr, peer_addr, admin_addr, client_addr } = page
+        .addresses
+        .get(&node.id)
+        .cloned()
+        .with_context(|| format!("the address of {id} is unknown"))?;
     let separate = |other: Option<String>| Value::from(other.filter(|other| *other != addr));
     let mut fields = vec![
         ("id", id.into()),
@@ -171,7 +174,7 @@ mod tests {
 
     use super::*;
 
-    /// The layout page of an older release, in which n4 has replaced n2.
+    /// A layout page in which n4 has replaced n2.
     fn page() -> Value {
         json!({
             "n": 2, "r": 1, "w": 2, "vnodes": 7,
@@ -179,6 +182,10 @@ mod tests {
                 { "id": "n1", "addr": "127.0.0.1:2", "zone": "a\n", "weight": 1.0 },
                 { "id": "n4", "addr": "127.0.0.4:1", "zone": null, "weight": 0.5 },
             ],
+            "addresses": {
+                "n1": { "addr": "127.0.0.1:1", "peer_addr": "127.0.0.1:2" },
+                "n4": { "addr": "127.0.0.4:1" },
+            },
             "join": { "founding": { "cluster": "shop", "nodes": [
                 { "id": "n1", "addr": "127.0.0.1:1", "peer_addr": "127.0.0.1:2" },
                 { "id": "n2", "addr": "127.0.0.2:1", "peer_addr": "127.0.0.2:2" },

@@ -48,8 +48,8 @@ pub(super) async fn until_settled(finder: &mut Finder<'_>, timeout: Duration) ->
             }
             Ok(page) => {
                 // Ignore the remaining amount when comparing summaries, because it changes constantly.
-                let what = page.brief_summary();
-                if what != printed || (page.summary != what && Instant::now() >= again_at) {
+                let what = &page.summary_brief;
+                if *what != printed || (page.summary != *what && Instant::now() >= again_at) {
                     what.clone_into(&mut printed);
                     again_at = Instant::now() + PROGRESS_EVERY;
                     print(format!("{}\n", page.summary))?;

@@ -8,12 +8,13 @@ use quorate_client::{
     Client, ClientError,
     internal::{NodeStatus, PeerView, from_json},
 };
+use quorate_node::Level;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::{
     Nodes, health_timeout, is_loopback, no_node_responds,
-    one_cluster::{SPLIT, Vote},
+    one_cluster::{OUTDATED, SPLIT, Vote},
     unless_dead,
 };
 use crate::tls;
@@ -210,6 +211,9 @@ impl<'a> Finder<'a> {
                     failures.push((target.addr, ClientError::Unavailable { detail, acks: None }));
                     continue;
                 }
+                Ok(contact) if contact.status.level < Level::OLDEST.number() => {
+                    bail!("{} {OUTDATED}", target.addr);
+                }
                 Ok(contact) => contact,
                 Err(error) => {
                     failures.push((target.addr, error));
@@ -220,7 +224,7 @@ impl<'a> Finder<'a> {
                 peers_of(&contact.status).for_each(|(_, peer)| self.learn(peer));
             }
             self.saved_epoch = self.saved_epoch.max(Some(contact.status.epoch));
-            if contact.status.is_member() && Some(contact.status.epoch) == self.saved_epoch {
+            if contact.status.member && Some(contact.status.epoch) == self.saved_epoch {
                 self.targets[..tried].rotate_right(1);
                 return Ok(contact);
             }

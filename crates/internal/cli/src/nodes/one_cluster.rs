@@ -6,10 +6,13 @@ use std::collections::BTreeMap;
 use anyhow::{Result, bail, ensure};
 use futures_util::future::{join, join_all};
 use quorate_client::internal::{ClusterView, get_json};
+use quorate_node::Level;
 use tokio::time::timeout;
 
 use super::{Nodes, health_timeout};
 
+pub(super) const OUTDATED: &str =
+    "runs Quorate 0.1; use the binary of that release, or upgrade the cluster (docs/upgrade.md)";
 pub(super) const SPLIT: &str = "the listed addresses belong to different clusters, of which none has most of them; \
     correct the list, or name a node with --node";
 
@@ -31,6 +34,8 @@ struct Surveyed {
     is_ready: bool,
     /// Whether the configuration lists another node or another cluster's name for it.
     is_misplaced: bool,
+    /// Whether it runs a release whose interface the commands no longer support.
+    is_outdated: bool,
 }
 
 impl Nodes {
@@ -60,6 +65,9 @@ impl Nodes {
             !is_foreign
         });
         ensure!(!nodes.is_empty(), "no listed address belongs to the cluster {id}");
+        if let Some(node) = nodes.iter().find(|node| node.is_outdated) {
+            bail!("{} {OUTDATED}", node.addr);
+        }
         nodes.sort_by_key(|it| (!it.is_ready, it.cluster_id.is_none()));
         Self::new(nodes.into_iter().map(|it| it.addr).collect(), self.options())
     }
@@ -72,6 +80,7 @@ impl Nodes {
         Surveyed {
             addr: addr.to_owned(),
             is_misplaced: view.as_ref().is_some_and(|it| self.contradicts_config(addr, it)),
+            is_outdated: view.as_ref().is_some_and(|it| it.level < Level::OLDEST.number()),
             cluster_id: view.and_then(|it| it.cluster_id),
             is_ready: matches!(ready, Ok(Ok(_))),
         }

@@ -30,8 +30,9 @@ impl Selection {
     pub(super) fn ids(&self, survey: &Survey) -> Result<Vec<String>, Usage> {
         let layout = &survey.layout;
         let members = layout.nodes.iter().chain(layout.after.iter().flatten());
-        let mut addrs: Vec<(&String, String)> =
-            members.filter_map(|it| Some((&it.id, layout.addresses_of(it)?.addr))).collect();
+        let mut addrs: Vec<(&String, String)> = members
+            .filter_map(|it| Some((&it.id, layout.addresses.get(&it.id)?.addr.clone())))
+            .collect();
         addrs.extend(layout.addresses.iter().map(|(id, it)| (id, it.addr.clone())));
         addrs.extend(survey.outsiders.iter().map(|(id, it)| (id, it.addr.clone())));
 

@@ -50,11 +50,11 @@ impl Survey {
     pub(super) async fn take(nodes: &Nodes, stopping: &Selection) -> Result<Self> {
         let entries = status::collect(nodes).await?;
         let responding = entries.values().filter(|entry| entry.responds());
-        let latest = responding.max_by_key(|it| (it.status.epoch, it.status.is_member()));
+        let latest = responding.max_by_key(|it| (it.status.epoch, it.status.member));
         let layout = layout_of(nodes, latest.context("no node responds")?).await?;
 
         let (members, others): (Vec<_>, Vec<_>) =
-            entries.iter().partition(|(_, entry)| entry.status.is_member());
+            entries.iter().partition(|(_, entry)| entry.status.member);
         let mut outsiders = BTreeMap::new();
         for (id, entry) in
             others.into_iter().filter(|(id, it)| stopping.includes(id, &it.status.addr))

@@ -118,7 +118,7 @@ fn responding(responses: &Responses) -> impl Iterator<Item = (&String, &Pages)> 
 
 /// Returns the node whose list of members is the most recent.
 fn latest(responses: &Responses) -> Option<(&String, &Pages)> {
-    responding(responses).max_by_key(|(_, it)| (it.status.epoch, it.status.is_member()))
+    responding(responses).max_by_key(|(_, it)| (it.status.epoch, it.status.member))
 }
 
 /// Whether the nodes are in different epochs, or one's view of a peer differs from what this command found.
@@ -137,7 +137,7 @@ fn disagree(responses: &Responses) -> bool {
 fn merge(responses: &Responses, first_id: &str) -> Option<Entries> {
     let (latest_id, Pages { status: latest, .. }) = latest(responses)?;
     let is_member = |id: &str| match id == latest_id {
-        true => latest.is_member(),
+        true => latest.member,
         false => latest.peers.contains_key(id),
     };
     let observers = responding(responses).filter(|(id, _)| is_member(id) || *id == latest_id);
@@ -151,7 +151,7 @@ fn merge(responses: &Responses, first_id: &str) -> Option<Entries> {
             {
                 // Take `hints` and `lag` from the same response, so that they add up.
                 let hints = hints.as_ref().map_or(status.hints, |hints| hints.count);
-                let status = NodeStatus { member: Some(is_member(id)), hints, ..status.clone() };
+                let status = NodeStatus { member: is_member(id), hints, ..status.clone() };
                 let (response, target) = (Some(json.clone()), Some(target.clone()));
                 Entry { status, target, response, ..Entry::default() }
             }
@@ -209,7 +209,7 @@ mod tests {
         assert!(disagree(&responses));
         let nodes = merge(&responses, "n1").unwrap();
         assert_eq!(nodes.keys().collect::<Vec<_>>(), ["n1", "n3", "n4"]);
-        assert!(!nodes["n1"].status.is_member() && nodes["n4"].is_down);
+        assert!(!nodes["n1"].status.member && nodes["n4"].is_down);
     }
 
     #[test]

@@ -37,7 +37,7 @@ impl Entry {
     fn to_json(&self) -> Value {
         let mut node = match self.response.clone() {
             Some(mut node) => {
-                node["member"] = self.status.is_member().into();
+                node["member"] = self.status.member.into();
                 node["hints"] = self.status.hints.into();
                 node
             }

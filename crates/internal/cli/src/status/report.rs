@@ -65,7 +65,7 @@ impl<'a> Report<'a> {
                 !page.responds(),
                 rejection(entries, id).is_some(),
                 Reverse(status.epoch),
-                !status.is_member(),
+                !status.member,
                 status.state != Readiness::Ready,
                 status.summary.level,
                 is_joining,
@@ -73,7 +73,7 @@ impl<'a> Report<'a> {
         });
         let best = &best.expect("at least one node has responded").1.status;
         let (members, outsiders): (Vec<_>, Vec<_>) =
-            nodes.partition(|(_, page)| page.status.is_member());
+            nodes.partition(|(_, page)| page.status.member);
         let mut observers: Vec<_> = members
             .iter()
             .filter(|(_, page)| page.responds())
@@ -113,7 +113,7 @@ impl<'a> Report<'a> {
 
     /// A sentence about the requests that the cluster cannot serve, or `None` if it can serve all.
     pub(super) fn outage(&self) -> Option<String> {
-        if let Some(outage) = self.best.summary.outage_text() {
+        if let Some(outage) = self.best.summary.outage.as_deref() {
             return Some(outage.to_owned());
         }
         let serves =
@@ -134,14 +134,14 @@ impl<'a> Report<'a> {
                 && self.unreachable_from(it).is_empty()
         };
         self.members.iter().filter(is_stricter).find_map(|it| {
-            let outage = it.page.status.summary.outage_text()?;
+            let outage = it.page.status.summary.outage.as_deref()?;
             Some(format!("{outage} This applies to {}, whose default is atomic.", it.id))
         })
     }
 
     /// A sentence about the layout change in progress, if there is one.
     pub(super) fn change(&self) -> Option<&'a str> {
-        self.best.summary.change_text()
+        self.best.summary.change.as_ref().map(|change| &*change.text)
     }
 
     /// The cluster's level and the one that `upgrade finish` would enable, once all members are ready and run the same release.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use quorate_client::{ClientError, internal::needs_upgrade};
+use quorate_client::ClientError;
 use quorate_transfer::{Namespace, OnceMarker, OnceState, Retry, TransferError, is_url};
 
 use crate::{
@@ -91,9 +91,7 @@ pub(super) fn is_finished(name: &str, args: &ImportArgs) -> Result<bool> {
 }
 
 fn is_transient(error: &ClientError) -> bool {
-    // A new cluster needs a moment to enable its features.
-    needs_upgrade(error)
-        || !matches!(error, ClientError::BadRequest { .. } | ClientError::BadKey(_))
+    !matches!(error, ClientError::BadRequest { .. } | ClientError::BadKey(_))
 }
 
 #[cfg(test)]
@@ -104,7 +102,6 @@ mod tests {
     fn an_import_waits_for_a_starting_cluster_but_not_after_a_bad_request() {
         let bad = |status, detail: &str| ClientError::BadRequest { status, detail: detail.into() };
         assert!(is_transient(&ClientError::TimedOut { after: RETRY_AFTER }));
-        assert!(is_transient(&bad(400, "run `quorate upgrade finish`")));
         assert!(!is_transient(&bad(401, "unknown token")));
     }
 }

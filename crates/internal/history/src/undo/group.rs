@@ -191,7 +191,7 @@ mod tests {
         let values = |time, text: &'static str| {
             Vec::from_iter((!text.is_empty()).then(|| value(time, text, None)))
         };
-        let change = KeyChange::new(key(name), [values(1, before), values(2, after)], 5, None);
+        let change = KeyChange::new(key(name), [values(1, before), values(2, after)], 5, false);
         GroupMember::new(&change, &later.map_or(values(2, after), |it| values(3, it)), 10)
     }
 
@@ -229,7 +229,7 @@ mod tests {
     fn an_absent_key_counts_as_expired_only_if_the_archive_has_reached_its_expiry() {
         let outcomes_at = |archived_ms| {
             let values = [Vec::new(), vec![value(2, "10", Some(9))]];
-            let hold = KeyChange::new(key("hold"), values, 5, None).archived_until(archived_ms);
+            let hold = KeyChange::new(key("hold"), values, 5, false).archived_until(archived_ms);
             outcomes(&[member("a", ["100", "90"], None), GroupMember::new(&hold, &[], 10)], None)
         };
         assert_eq!(outcomes_at(9), [Restored, Unchanged]);

@@ -1,6 +1,5 @@
 //! Recognizes the deletes that clients have made after the window of an undo.
 
-use quorate_protocol::{Feature, Level};
 use quorate_record::{Timestamp, Version};
 
 use crate::commit::is_expiry;
@@ -12,16 +11,10 @@ pub struct LaterDeletes {
 }
 
 impl LaterDeletes {
-    /// `None` below level 7, where a tombstone also gets a new version without a delete.
+    /// For the window that ends at this timestamp.
     #[must_use]
-    pub fn new(window_end: Timestamp, level: u32) -> Option<Self> {
-        (Level::new(level) >= Level::PENDING_WRITES).then_some(Self { window_end })
-    }
-
-    /// The version for the condition that a key has been absent from `known_until` on. `None` if the level lacks that condition.
-    #[must_use]
-    pub fn condition(known_until: Timestamp, level: u32) -> Option<Version> {
-        (Level::new(level) >= Feature::AbsentSince.level()).then(|| Version::buried(known_until))
+    pub const fn new(window_end: Timestamp) -> Self {
+        Self { window_end }
     }
 
     /// Whether this version is later than the window.
@@ -43,11 +36,10 @@ mod tests {
     use crate::commit::tests::version;
 
     #[test]
-    fn only_a_clients_tombstone_after_the_window_counts_and_only_from_level_7_on() {
+    fn only_a_clients_tombstone_after_the_window_counts() {
         let (end, later) = (version(5), version(6));
-        let deletes = LaterDeletes::new(end.timestamp, 7).unwrap();
+        let deletes = LaterDeletes::new(end.timestamp);
         let tombstones = [version(4), end, later.to_expired(), Version::buried(later.timestamp)];
         assert_eq!(tombstones.map(|it| deletes.contains(it)), [false, true, false, false]);
-        assert!(LaterDeletes::new(end.timestamp, 6).is_none());
     }
 }

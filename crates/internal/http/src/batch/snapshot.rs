@@ -37,7 +37,6 @@ pub(super) fn applies(items: &[Command], params: &KeyParams, rules: &RequestRule
         && !params.is_stored
         && items.iter().all(|item| matches!(item, Command::Read(_)))
         && rules.is_read_atomic(&params.options)
-        && rules.has_atomic_defaults()
         && rules.quorum(&params.options, false).is_ok_and(is_majority)
 }
 

@@ -27,8 +27,6 @@ export class RequestError extends Error {
     super(status === 0 ? 'The node is not responding' : problem.detail ?? problem.title ?? `Status ${status}`);
     this.status = status;
     this.problem = problem;
-    // A load balancer may pass the request to an older node, which lacks the header.
-    this.needsUpgrade = headers.has('Quorate-Required-Level') || this.message.includes('quorate upgrade finish');
   }
 }
 
@@ -181,9 +179,8 @@ export async function writeKey(key, seen, value) {
     try {
       return await writeWithContext(current);
     } catch (error) {
-      // Until its upgrade is finished, a cluster rejects contexts and has no siblings.
-      // A collection that is stored in pages has none either.
-      if (usesContexts(current) || !(error.needsUpgrade || error.problem?.reason === 'large_collection')) throw error;
+      // A collection that is stored in pages has no siblings, and rejects contexts.
+      if (usesContexts(current) || error.problem?.reason !== 'large_collection') throw error;
     }
   }
   return write(expiry, ifMatch(seen));

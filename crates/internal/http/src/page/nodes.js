@@ -54,7 +54,6 @@ function row(node, columns) {
   const figures = state.overview?.nodes.find(({ id }) => id === node.id) ?? {};
   const isStale = node.state === 'down' || !isCurrent(figures);
   const cell = ({ field, isRate, show }) => {
-    if (field === 'version' && figures.version === null && figures.bytes !== null) return 'earlier release';
     return (figures[field] ?? null) === null || (isRate && isStale) ? '–' : show(figures);
   };
   const url = node.id !== state.cluster.node && node.state !== 'down' && consoleUrl(node);

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use quorate_node::{Condition, Consistency, Level, Refusal, Reply, RequestFailure};
+use quorate_node::{Condition, Consistency, Refusal, Reply, RequestFailure};
 use quorate_quorum::{GetError, Holder, Outcome, PutError, Quorum};
 use quorate_record::Record;
 use serde_json::json;
@@ -150,14 +150,6 @@ async fn a_read_is_conditional_on_the_version_that_a_client_knows() {
 #[tokio::test]
 async fn a_write_on_a_condition_tells_what_it_has_failed_on() {
     let server = start().await;
-    *server.node.level.lock().unwrap() = Level::OLDEST;
-    let reply = server.call("PUT /kv/cat", "If-None-Match: *\r\n", "meow").await;
-    let fields = [("outcome", json!("rejected")), ("acked", json!(0)), ("needed", json!(2))];
-    reply.assert_problem(503, &fields);
-    assert_eq!(reply.header("quorate-required-level"), Level::PROMISES.number().to_string());
-    server.node.assert_not_asked();
-
-    *server.node.level.lock().unwrap() = Level::NEWEST;
     let says = |reply| *server.node.conditional_reply.lock().unwrap() = Some(reply);
     says(written(put_receipt()));
     let known = "0000000000000002-n1.5f";

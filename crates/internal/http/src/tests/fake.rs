@@ -38,7 +38,6 @@ pub(crate) struct Fake {
     pub(super) client_reply: Mutex<Option<Reply>>,
     /// The reply to writes with a condition, if it differs from `client_reply`.
     pub(super) conditional_reply: Mutex<Option<Reply>>,
-    pub(super) level: Mutex<Level>,
     pub(super) local_reply: Mutex<PeerResponse>,
     pub(super) keys: Mutex<Vec<(Key, Record)>>,
     pub(super) not_ready: Mutex<Option<String>>,
@@ -91,7 +90,6 @@ impl Fake {
             settings,
             client_reply: Mutex::new(Some(written(put_receipt()))),
             conditional_reply: Mutex::default(),
-            level: Mutex::new(Level::NEWEST),
             local_reply: Mutex::new(PeerResponse::Put(PutOutcome::Stored)),
             keys: Mutex::default(),
             not_ready: Mutex::default(),
@@ -194,7 +192,7 @@ impl NodeApi for Fake {
         let mut settings = RequestSettings::new(self.settings.quorum);
         settings.timeout = self.settings.timeout;
         settings.max_value_bytes = self.settings.max_value_bytes;
-        RequestRules::new(settings, *self.level.lock().unwrap())
+        RequestRules::new(settings)
     }
 
     fn keys(&self, after: Option<Key>, limit: usize) -> Result<KeysPage, Refusal> {

@@ -1,4 +1,4 @@
-use quorate_node::{Command, ItemResult, Level, Reply};
+use quorate_node::{Command, ItemResult, Reply};
 use quorate_record::Record;
 use serde_json::{Value, json};
 
@@ -26,23 +26,20 @@ fn take_commands(server: &Server) -> Vec<Command> {
 async fn only_atomic_reads_of_majorities_try_a_transaction_and_they_succeed_without_it() {
     let server = start().await;
     server.node.says(found());
-    for (level, query, has_transaction) in [
-        (7, "", true),
-        (7, "consistency=quorum", true),
-        (7, "consistency=atomic", true),
-        (7, "consistency=plain", false),
-        (7, "r=1", false),
-        (7, "r=all", false),
-        (7, "siblings=true", false),
-        (6, "", false),
-        (6, "consistency=atomic", false),
+    for (query, has_transaction) in [
+        ("", true),
+        ("consistency=quorum", true),
+        ("consistency=atomic", true),
+        ("consistency=plain", false),
+        ("r=1", false),
+        ("r=all", false),
+        ("siblings=true", false),
     ] {
-        *server.node.level.lock().unwrap() = Level::new(level);
         let response = get(&server, query, 2).await;
         let shown = (&response["snapshot"], &response["results"][1]["value"]);
         assert_eq!(shown, (&json!(false), &json!("bWVvdw==")), "{query}");
         let is_transaction = matches!(take_commands(&server)[0], Command::Transaction(_));
-        assert_eq!(is_transaction, has_transaction, "{query} at level {level}");
+        assert_eq!(is_transaction, has_transaction, "{query}");
     }
 }
 

@@ -1,4 +1,4 @@
-use quorate_node::{ItemResult, Level, Reply};
+use quorate_node::{ItemResult, Reply};
 use serde_json::{Value, json};
 
 use super::{fake::version, start, start_with};
@@ -63,8 +63,6 @@ async fn a_transaction_is_rejected_before_the_upgrade_and_indeterminate_if_the_n
         server.node.forget_all();
     });
     reply.assert_problem(503, &[("outcome", json!("indeterminate"))]);
-    *server.node.level.lock().unwrap() = Level::new(5);
-    delete().await.assert_problem(503, &[("outcome", json!("rejected"))]);
 }
 
 #[tokio::test]

@@ -47,11 +47,6 @@ pub enum ChangeError {
     /// The requested layout is the same as the current one.
     #[error("the requested layout is the same as the current one")]
     Same,
-    /// Some nodes may still run an older version that does not support layout changes.
-    #[error(
-        "the cluster's upgrade is not finished; upgrade all nodes, then run `quorate upgrade finish`"
-    )]
-    NotUpgraded,
     /// This node cannot propose changes, because it is not a voting member or has lost its data.
     #[error("this node cannot change the layout right now; try another one")]
     NoVoter,

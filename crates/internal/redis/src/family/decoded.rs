@@ -79,7 +79,6 @@ impl KeyState {
             threshold,
             max_value_bytes: self.max_value_bytes,
             max_root_bytes: self.limits.root_bytes(),
-            has_large_elements: self.has_large_elements,
         }
     }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{KeyState, keyword};
 use crate::{
-    Reply, ValueType, dump,
+    Reply, dump,
     error::{self, CommandError},
     integer,
 };
@@ -126,9 +126,6 @@ pub(crate) fn restore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Com
         time => Some(format.to_unix_ms(time, state)?),
     };
     let value = dump::parse(&args[1], state.form())?;
-    if value.value_type() == ValueType::Stream {
-        super::stream::check_level(state)?;
-    }
     state.replace(Some(value));
     if let Some(at_ms) = expires_ms {
         state.expire_at(at_ms);

@@ -4,14 +4,13 @@ use bytes::Bytes;
 
 use super::{KeyState, journal::ScriptStart, keys};
 use crate::{
-    Command, CommandSpec, Environment, Family, Glob, Reply, Script,
+    Command, Environment, Family, Glob, Reply, Script,
     command::Invalid,
     error::{self, CommandError},
     integer,
     operation::abort_for_size,
     pubsub::{Deferred, MAX_CHANNEL_BYTES, MAX_MESSAGE_BYTES, Message},
     session::connection,
-    table::LEVEL_7,
 };
 
 const SEVERAL_KEYS: Reply =
@@ -138,21 +137,6 @@ pub(crate) fn key_of(command: &Command) -> Result<Option<&Bytes>, Reply> {
 pub(crate) fn calls_time(command: &Command) -> bool {
     let parts = || command.args()[1].split(|byte| b"'\"[]".contains(byte));
     command.spec().family() == Family::Script && parts().any(|it| it.eq_ignore_ascii_case(b"time"))
-}
-
-/// The highest level of the Lua libraries and commands that a script or its arguments name. A script that needs nothing new is still
-/// forwarded during an upgrade.
-pub(crate) fn level(command: &Command) -> u32 {
-    let mut names = command.args()[1].split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-    let names_new_library = names.any(|name| matches!(name, b"struct" | b"cmsgpack"));
-    let of_libraries = if names_new_library { LEVEL_7 } else { 0 };
-    level_of_words(command.args()).max(of_libraries)
-}
-
-/// The highest level required by any command whose name appears in `args`.
-pub(crate) fn level_of_words(args: &[Bytes]) -> u32 {
-    let words = args.iter().flat_map(|arg| arg.split(|byte| b"'\"[]".contains(byte)));
-    words.filter_map(CommandSpec::find).map(|spec| spec.level).fold(0, u32::max)
 }
 
 /// Runs a script. Its writes are undone if it accesses a key that it cannot have, or if it stops where Redis would

@@ -53,7 +53,7 @@ pub(crate) fn xadd(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Comman
     }
     let (fields, now_ms) = (Entry::encode_fields(rest), state.now_ms);
     state.form().check_element(ValueType::Stream, fields.len())?;
-    let stream = load_or_create(state)?;
+    let stream = state.load::<Stream>()?;
     let id = wanted.after(stream.header().last_id, now_ms)?;
     stream.push(Entry { id, fields: &fields });
     trim.apply(stream);
@@ -148,21 +148,4 @@ fn range(
 /// The stream, unless the key is absent.
 fn existing(state: &mut KeyState) -> Result<Option<&mut Stream>, CommandError> {
     state.value.is_some().then(|| state.load::<Stream>()).transpose()
-}
-
-/// The stream, which is new if the key is absent.
-fn load_or_create(state: &mut KeyState) -> Result<&mut Stream, CommandError> {
-    if state.value.is_none() {
-        check_level(state)?;
-    }
-    state.load::<Stream>()
-}
-
-/// Nodes of earlier releases would take a stream for a string.
-pub(super) fn check_level(state: &KeyState) -> Result<(), CommandError> {
-    const TOO_EARLY: Reply = error::fixed("ERR streams work only after `quorate upgrade finish`");
-    match state.paging.as_ref().is_some_and(|it| it.threshold.is_none()) {
-        true => Err(CommandError::SizeLimit(TOO_EARLY)),
-        false => Ok(()),
-    }
 }

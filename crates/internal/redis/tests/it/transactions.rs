@@ -88,7 +88,6 @@ struct Server {
     transactions: Vec<usize>,
     limits: TransactionLimits,
     has_pages: bool,
-    has_large_elements: bool,
 }
 
 /// In the text of a script, `_` is a space and `+` separates commands.
@@ -158,7 +157,6 @@ impl Server {
         environment.scripts = Some(&Commands);
         environment.aborts_at_other_key = true;
         environment.limits = self.limits;
-        environment.has_large_elements = self.has_large_elements;
         let paging = Paging {
             reader: Reader::new(Arc::new(BTreeMap::new()), 0),
             threshold: Some(Threshold { bytes: 1024, elements: 1, whole_scan_bytes: 1024 }),
@@ -436,14 +434,9 @@ fn a_copy_is_limited_by_the_setting() {
 #[test]
 fn a_hash_or_sorted_set_takes_any_job_of_a_list_with_its_envelope() {
     const MIB: usize = 1 << 20;
-    for (start, has_large_elements, max_bytes) in [
-        ("RPUSH k", true, MIB),
-        ("ZADD k 1", true, MIB + 512),
-        ("HSET k f", false, MIB + 511),
-        ("HSET k f", true, 8 * MIB),
-    ] {
+    for (start, max_bytes) in [("RPUSH k", MIB), ("ZADD k 1", MIB + 512), ("HSET k f", 8 * MIB)] {
         for (bytes, fits) in [(max_bytes, true), (max_bytes + 1, false)] {
-            let mut server = Server { has_large_elements, ..server_with_limit(16 * MIB) };
+            let mut server = server_with_limit(16 * MIB);
             server.run(&format!("{start} {}", "x".repeat(bytes)));
             assert_eq!(server.values.len(), usize::from(fits), "{start} with {bytes} bytes");
         }

@@ -223,7 +223,6 @@ impl Connections {
             let is_cancelled = matches!(request.call, Call::Push) && !request.has_started;
             world.coverage().add(CANCELLED, u64::from(is_cancelled));
             request.reply = Some((reply, world.now_us()));
-            request.lacks_transactions = connection.lacked_transactions_us >= Some(request.sent_us);
         }
         check_split(connection, &mut client.split, &self.requests, world);
         if connection.is_idle() {

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_node::{
-    Command as NodeCommand, Consistency, ReadCommand, RedisCall, RedisTransaction, Rejection,
+    Command as NodeCommand, Consistency, ReadCommand, RedisCall, RedisTransaction,
     Reply as NodeReply, RequestOptions,
     internal::{MAX_BATCHED_RECORD_BYTES, Sender},
 };
@@ -50,8 +50,6 @@ pub(super) struct Connection {
     /// The operations on one key that it has started, and the number of requests that the pipeline has counted as split.
     pub(super) operations: Vec<Arc<Operation>>,
     pub(super) split_count: u64,
-    /// When the node last rejected a transaction because of the cluster's level.
-    pub(super) lacked_transactions_us: Option<u64>,
     /// Whether the client has closed its side, or the node drains.
     is_closing: bool,
     /// Whether the connection has ended. The requests without a reply then get none.
@@ -104,7 +102,6 @@ impl Connection {
             replies: Vec::new(),
             operations: Vec::new(),
             split_count: 0,
-            lacked_transactions_us: None,
             is_closing: false,
             is_lost: false,
             has_lost_operation: false,
@@ -182,9 +179,6 @@ impl Connection {
                 Attempt::Batch(batch, completion, rejection)
             }
             Some(Started::Transaction(batch)) => {
-                if matches!(reply, NodeReply::Rejected(Rejection::NeedsUpgrade(_))) {
-                    self.lacked_transactions_us = Some(world.now_us());
-                }
                 Attempt::Transaction(batch, RedisTransaction::ending(reply))
             }
         };

@@ -14,7 +14,7 @@ use std::{
 };
 
 use quorate_node::{
-    Command, Condition, Expiry, ItemAction, ItemError, ItemResult, Level, ReadCommand, Reply,
+    Command, Condition, Expiry, ItemAction, ItemError, ItemResult, ReadCommand, Reply,
     RequestOptions, TransactionCommand, TransactionItem, UpdateCommand, WriteCommand,
 };
 use quorate_quorum::Outcome;
@@ -49,8 +49,6 @@ pub(crate) struct Transactions {
     left: u64,
     mixes_modes: bool,
     has_only_defaults: bool,
-    /// Whether all nodes have reached the level at which default requests are atomic.
-    is_upgraded: bool,
     /// The idle clients by the time of their next request.
     due: BTreeSet<(u64, usize)>,
     groups: Vec<Group>,
@@ -150,7 +148,6 @@ impl Transactions {
             left: if settings.has_transactions { scenario.operations } else { 0 },
             mixes_modes: settings.mixes_modes,
             has_only_defaults: settings.has_only_defaults,
-            is_upgraded: settings.level >= Level::PENDING_WRITES,
             due: (0..scenario.clients).map(|client| (START_US, client)).collect(),
             groups: Vec::new(),
             active: Vec::new(),
@@ -218,7 +215,7 @@ impl Transactions {
                 command,
                 Command::Read(_) | Command::Write(WriteCommand { condition: None, .. })
             );
-        let (mut mode, options) = match has_modes {
+        let (mode, options) = match has_modes {
             true if self.has_only_defaults => {
                 let options = RequestOptions {
                     timeout: Some(timeout).filter(|it| *it != self.scenario.timeout),
@@ -229,10 +226,6 @@ impl Transactions {
             true => Mode::draw(group.plain, timeout, &mut self.random),
             false => (Mode::Atomic, options::atomic(false, timeout, &mut self.random)),
         };
-        self.is_upgraded = self.is_upgraded || world.have_all_reached(Level::PENDING_WRITES);
-        if mode != Mode::Atomic && !self.is_upgraded {
-            mode = Mode::Unprotected;
-        }
         *command.options_mut().expect("it is a client's") = options;
         let request = world.submit_with_deadline(node, command, Deadline::after(timeout));
         self.waiting.insert(request, (client, number, group.ops.len()));

@@ -15,7 +15,6 @@ fn exception<'a>(
         has_timed_out: false,
         has_context: false,
         is_atomic: false,
-        is_below_level_5: false,
         races: Races::default(),
         faults: Faults::default(),
         clocks: Clocks::default(),
@@ -59,7 +58,6 @@ fn each_exception_needs_its_own_cause_and_all_its_circumstances() {
         DisputedAfterRestart: Unnamed, not Refused(Overloaded), if faults.needs_disputed_node;
         NewOwnerCutOff: Unnamed, not ResultErased, if faults.needs_cut_off_new_owner;
         IssuerFailsAfterResponse: Unnamed, not Contended, if faults.has_lost_issuer;
-        BelowLevel5: Contended, not Refused(ClockAhead), if is_below_level_5, races.has_raced_with_rounds;
         FailureBesideWrite: ResultErased, not Contended, if races.is_beside_write_of_idle_key, faults.has_failing_node;
         OverwrittenWrite: VersionErased, not ResultErased, if races.is_beside_write, faults.has_faulty_node;
         FailureBehindClock: ResultErased, not Contended, if clocks.are_versions_ahead, faults.has_failing_node;

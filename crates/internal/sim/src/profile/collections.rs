@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_node::{Level, internal::TreeSettings};
+use quorate_node::internal::TreeSettings;
 use quorate_storage::SyncPolicy;
 use quorate_tree::Sizes;
 
@@ -62,11 +62,6 @@ pub(super) fn profiles() -> Vec<Profile> {
             &all,
         ),
         with_faults("collection-limits", "the profile collections with small limits", &all),
-        with_faults(
-            "collection-upgrade",
-            "the profile collections while an upgrade from level 7 is finished",
-            &all,
-        ),
         Profile {
             operations: 0..=0,
             swarm: 1.0,
@@ -136,7 +131,6 @@ pub(super) fn settings(name: &str) -> Option<Settings> {
     let with_layouts = Settings { layout_changes: Some(ElasticMix::Conditions), ..usual };
     Some(match name.strip_prefix("collection")? {
         "-limits" => Settings { has_small_limits: true, ..usual },
-        "-upgrade" => Settings { level: Level::PENDING_WRITES, finishes_upgrade: true, ..usual },
         "-power" => Settings { cuts_power_before_syncs: true, ..usual },
         "-shortages" => Settings { has_sick_disks: true, ..usual },
         "-layouts" => with_layouts,
@@ -174,7 +168,7 @@ pub(crate) fn shrink_trees(seed: u64, world: &mut World) {
     let requests = &mut world.config.requests;
     let scale = *random.pick(&[1, 1, 2, 4]);
     let Sizes { open_bytes, buffer_bytes, leaf_bytes, .. } = Sizes::TINY;
-    requests.collection_record_bytes = Some(*random.pick(&[0, 60]));
+    requests.collection_record_bytes = *random.pick(&[0, 60]);
     requests.trees = TreeSettings {
         sizes: Sizes {
             open_bytes: open_bytes * scale,

@@ -1,7 +1,5 @@
 //! The profiles whose clients send transactions.
 
-use quorate_node::Level;
-
 use super::{
     CLOCK, DEPLOYED, DISK, DISTANCE, FAILOVER, NETWORK, PARTITION, PROCESS, Profile, TTLS,
     layouts::{self, BRIEF, RARE, SOME_LOSS},
@@ -71,11 +69,6 @@ pub(super) fn profiles() -> Vec<Profile> {
             "transaction-limits",
             "transactions without TTLs, with all clock faults and small limits",
             CLOCK,
-        ),
-        with_all_faults(
-            "transaction-upgrade",
-            "the profile transactions while an upgrade from level 5 is finished",
-            TTLS,
         ),
         Profile {
             nodes: &[3, 3, 5],
@@ -193,14 +186,6 @@ pub(super) fn profiles() -> Vec<Profile> {
             TTLS,
         ),
         Profile {
-            forgets: true,
-            ..with_all_faults(
-                "mixed-upgrade",
-                "the profile mixed with purges, while an upgrade from level 6 is finished",
-                TTLS,
-            )
-        },
-        Profile {
             timeout: std::time::Duration::from_secs(20),
             operations: 60..=120,
             atomic: 1.0,
@@ -261,10 +246,6 @@ pub(super) fn settings(name: &str) -> Option<Settings> {
         {
             "-limits" => Settings { has_small_limits: true, ..usual },
             "-shortages" => Settings { has_sick_disks: true, has_little_memory: true, ..usual },
-            "-upgrade" => {
-                let level = if mixes_modes { Level::TRANSACTIONS } else { Level::STORED_RESULTS };
-                Settings { level, finishes_upgrade: true, ..usual }
-            }
             "-layouts" => with_layouts,
             "-suspensions" => {
                 Settings { suspends: true, has_local_quorums: mixes_modes, ..with_layouts }

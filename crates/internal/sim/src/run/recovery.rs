@@ -93,7 +93,7 @@ impl Run {
             }
             self.world.run_for(Duration::from_millis(500));
         }
-        self.actors.operator.check_level(&mut self.world);
+
         if self.scenario.forgets && self.world.broken().is_empty() {
             self.forget();
         }

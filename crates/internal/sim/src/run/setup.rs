@@ -35,7 +35,7 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
     let quorum = options::default_quorum(scenario);
     let quorum = quorum.with_sloppy(quorum.sloppy() || settings.has_only_defaults);
     world.set_defaults(quorum, scenario.timeout);
-    world.set_level(settings.level);
+    world.config.migrates = settings.migrates;
     world.config.requests.is_plain_by_default = settings.is_plain_by_default
         || (!settings.mixes_modes && Random::stream(scenario.seed, "plain by default").chance(0.5));
     world.config.fast_path = settings.fast_path;

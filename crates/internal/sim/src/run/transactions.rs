@@ -14,7 +14,6 @@ impl Run {
         if !self.settings.has_transactions {
             return;
         }
-        self.actors.operator.check_level(&mut self.world);
         self.wait_for(|run| {
             run.open_request()
                 .or_else(|| run.unfinished())

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::Level;
 use quorate_quorum::{Quorum, Repair};
 use quorate_record::Key;
 
@@ -82,13 +81,12 @@ impl Run {
         violations.extend(check::honest(history, |key| self.owners(key)));
         violations.extend(check::regular(history, sound));
         violations.extend(check::order(history, sound));
-        // Only a majority can confirm the record of a round, and plain reads ask it to from level 7.
+        // Only a majority can confirm the record of a round.
         let may_be_undone = |id| {
             let op = history.op(id);
             self.world.config.requests.is_plain_by_default
                 && op.read_version().is_some_and(|it| it.is_atomic())
-                && (op.request.needed < Quorum::majority(history.n())
-                    || self.settings.level < Level::PENDING_WRITES)
+                && op.request.needed < Quorum::majority(history.n())
         };
         let is_ordered = |id| (atomic || (blocking && !may_be_undone(id))) && !rotten;
         violations.extend(check::read_order(history, is_ordered));

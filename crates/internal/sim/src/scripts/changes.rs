@@ -48,7 +48,6 @@ pub(crate) fn lost_node_reads(cluster: &mut Scripted) {
 
 /// Only one of the old owners has some acknowledged writes, and its anti-entropy exchanges are delayed.
 pub(crate) fn one_owner_has_the_writes(cluster: &mut Scripted) {
-    cluster.without_pending_writes();
     cluster.begin(3, 3);
     cluster.holds_back().base =
         |from, to, request| (from == 2 || to == 2) && moves_records(request);
@@ -103,7 +102,7 @@ pub(crate) fn new_owner_has_the_hints(cluster: &mut Scripted) {
     fn is_fetching(from: usize, request: &PeerRequest) -> bool {
         from == 3 && !matches!(request, PeerRequest::Put { .. } | PeerRequest::Merge { .. })
     }
-    cluster.without_pending_writes();
+
     cluster.begin(4, 0);
     let (before, after) = (cluster.world.ring().clone(), cluster.with_double_weight(3).ring());
     let passes_on = |key: &Key| {

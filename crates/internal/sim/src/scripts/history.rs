@@ -78,8 +78,7 @@ pub(crate) fn commit_is_stored_in_vain(cluster: &mut Scripted) {
     follow(cluster);
     cluster.execute(0, transaction([put(&keys.other)]));
     hold(cluster, |from, to, request| {
-        let is_first_phase =
-            matches!(request, PeerRequest::Prepare(_) | PeerRequest::Promise { .. });
+        let is_first_phase = matches!(request, PeerRequest::Prepare(_));
         let is_for_journal = is_for(request, b"\xff");
         (from == 0 && is_for_journal && !is_first_phase)
             || (to == 0 && (is_for_journal || moves_records(request)))

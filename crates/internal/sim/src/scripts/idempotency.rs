@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_node::{
-    Command, Expiry, Feature, ItemAction, Level, ListCommand, ReadCommand, Rejection, Reply,
-    TransactionItem, UpdateCommand, UpdateError, WriteCommand,
+    Command, Expiry, ItemAction, ListCommand, ReadCommand, Rejection, Reply, TransactionItem,
+    UpdateCommand, UpdateError, WriteCommand,
     internal::{IdempotencyKey, MARKER_PREFIX},
 };
 use quorate_record::{CausalContext, Key};
@@ -131,11 +131,4 @@ pub(crate) fn response_is_too_large_for_a_marker(cluster: &mut Scripted) {
     let reply = cluster.execute(0, named("a", transaction([put, get.clone(), get])));
     assert!(matches!(reply, Some(Reply::Rejected(Rejection::ResponseTooLarge { .. }))));
     assert!(is_sum(cluster.execute(0, add("a")).as_ref(), "1"));
-}
-
-pub(crate) fn key_needs_level_9(cluster: &mut Scripted) {
-    cluster.world.set_level(Level::new(8));
-    begin(cluster);
-    let rejection = Rejection::NeedsUpgrade(Feature::IdempotencyKeys);
-    assert_eq!(cluster.execute(0, add("a")), Some(rejection.into()));
 }

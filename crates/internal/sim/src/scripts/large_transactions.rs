@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_node::{
-    Command, ItemAction, Level, Rejection, Reply, TransactionCommand, TransactionItem,
-};
+use quorate_node::{Command, ItemAction, Reply, TransactionCommand, TransactionItem};
 use quorate_record::{Key, Record};
 
 use super::{
@@ -184,14 +182,6 @@ pub(super) fn timeout_names_a_conflict(cluster: &mut Scripted) {
             "{reply:?}"
         );
     }
-}
-
-/// A cluster that may have older nodes rejects a transaction that those could not recover in time.
-pub(super) fn large_transaction_needs_level_7(cluster: &mut Scripted) {
-    cluster.world.set_level(Level::TRANSACTIONS);
-    cluster.begin(3, 0);
-    let reply = cluster.execute(0, transaction(vec![put(&other_key()); 2_049]));
-    assert!(matches!(reply, Some(Reply::Rejected(Rejection::Invalid { .. }))), "{reply:?}");
 }
 
 /// Runs a transaction until it has all its locks, and holds back its commit.

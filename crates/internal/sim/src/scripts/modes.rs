@@ -263,13 +263,7 @@ pub(crate) fn write_overtakes_a_delivery(cluster: &mut Scripted) {
     write_alone(cluster, write("old"));
     lock_and_fail(cluster);
     hold(cluster, |from, _, it| {
-        from == 0
-            && matches!(
-                it,
-                PeerRequest::ForwardWithTicket(..)
-                    | PeerRequest::Prepare(_)
-                    | PeerRequest::Promise { .. }
-            )
+        from == 0 && matches!(it, PeerRequest::ForwardWithTicket(..) | PeerRequest::Prepare(_))
     });
     cluster.world.join_all();
     cluster.wait_ms(SETTLE_MS);

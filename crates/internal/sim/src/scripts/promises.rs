@@ -1,6 +1,6 @@
 //! Rare schedules of conditional writes. The first three nodes own the key.
 
-use quorate_node::{Level, Operation, PeerRequest};
+use quorate_node::{Operation, PeerRequest};
 use quorate_record::Key;
 
 use super::{Scripted, moves_records, votes};
@@ -107,8 +107,6 @@ pub(crate) fn later_owners_miss_the_write(cluster: &mut Scripted) {
 /// Leaves a value on only the third owner, and a promise of a greater version on the other two. The conditional write
 /// that obtained the promise is held back in the network.
 fn promise_above_a_half_written_value(cluster: &mut Scripted) {
-    // Without forwarding, the node that gets a request coordinates it.
-    cluster.world.set_level(Level::LAYOUTS);
     cluster.begin(4, 0);
     cluster.holds_back().base = |_, _, request| moves_records(request);
     cluster.holds_back().tagged = |from, to, _| (from, to) == (3, 2);

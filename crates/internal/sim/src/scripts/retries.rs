@@ -127,7 +127,7 @@ pub(crate) fn stored_copy_fails_late(cluster: &mut Scripted) {
     cluster.world.run_for(20 * MS);
     cluster.holds_back().tagged = |from, to, it| match it {
         PeerRequest::ForwardWithTicket(..) => to != 0,
-        PeerRequest::Prepare(_) | PeerRequest::Promise { .. } => from == 2,
+        PeerRequest::Prepare(_) => from == 2,
         _ => false,
     };
     let request = cluster.world.submit(2, Call::Add.command(&key));

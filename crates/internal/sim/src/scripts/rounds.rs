@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_node::{
-    Command, Consistency, Level, PeerRequest, ReadCommand, Reply, UpdateCommand, WriteCommand,
+    Command, Consistency, PeerRequest, ReadCommand, Reply, UpdateCommand, WriteCommand,
 };
 use quorate_record::Key;
 
@@ -12,8 +12,6 @@ use super::{Scripted, moves_records};
 /// An add joins a round after a newer atomic write was acknowledged. Only the round's coordinator stores its record, and a read
 /// that began earlier finds it there.
 pub(crate) fn add_joins_after_a_write(cluster: &mut Scripted) {
-    // Without forwarding, the node that gets a request coordinates it.
-    cluster.world.set_level(Level::LAYOUTS);
     cluster.begin(3, 0);
     let key = || Key::new("counter").expect("a short key");
     let add = |by| Command::Update(UpdateCommand::add(key(), by));

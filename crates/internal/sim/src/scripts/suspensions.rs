@@ -74,7 +74,6 @@ pub(crate) fn returning_node_is_ready_only_once_resumed(cluster: &mut Scripted) 
 
 /// Hints for the absent node are the only copies of some writes.
 pub(crate) fn hints_are_the_only_copies(cluster: &mut Scripted) {
-    cluster.without_pending_writes();
     cluster.configure(&NodeOptions { hint_ttl: Duration::ZERO, ..NodeOptions::default() });
     cluster.begin(5, 0);
     cluster.world.end(ABSENT, Loss::Process);

@@ -330,7 +330,7 @@ fn configure_trees(cluster: &mut Scripted, survey_interval: Duration, sync: Sync
         cluster.world.reconfigure(machine, files, NodeOptions::default());
     }
     let config = &mut cluster.world.config;
-    (config.limits.page_cache_bytes, config.requests.collection_record_bytes) = (0, Some(0));
+    (config.limits.page_cache_bytes, config.requests.collection_record_bytes) = (0, 0);
     config.requests.trees = TreeSettings {
         sizes: Sizes::TINY,
         record_elements: 0,

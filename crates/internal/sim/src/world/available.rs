@@ -16,9 +16,8 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_node::{
-    Command, Consistency, Input, Level, NoSpace, Node, NotReady, PeerRequest, PeerResponse,
-    Refusal, Rejection, Reply, RequestOptions, Scope, internal::HistoryResponse,
-    internal::ReadyFor,
+    Command, Consistency, Input, NoSpace, Node, NotReady, PeerRequest, PeerResponse, Refusal,
+    Rejection, Reply, RequestOptions, Scope, internal::HistoryResponse, internal::ReadyFor,
 };
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId, Version};
@@ -80,7 +79,6 @@ struct Request {
     has_context: bool,
     has_short_timeout: bool,
     needs_ready_cluster: bool,
-    is_below_level_5: bool,
     /// The peers whose response to a ping has reached its node since it began.
     pinged: Vec<usize>,
     /// Those of them that have then been sent a write with a context for its key.
@@ -201,7 +199,6 @@ impl World {
         };
         // An invalid request has no quorum.
         let Ok(quorum) = node.rules().quorum(options, is_update) else { return };
-        let mut nodes = (0..self.machines.len()).filter_map(|it| self.node(it));
         let earlier = self.availability.open.values().filter(|it| it.key.as_ref() == key);
         let at_node = self.availability.open.values().filter(|it| it.node == number);
         let is_write = matches!(command.scope(), Scope::WriteKey(_));
@@ -235,7 +232,6 @@ impl World {
             has_context,
             needs_ready_cluster: options.needs_ready_cluster,
             has_short_timeout: options.timeout.is_some_and(|it| it < self.config.requests.timeout),
-            is_below_level_5: nodes.any(|it| it.level() < Level::STORED_RESULTS),
             pinged: Vec::new(),
             issuers: Vec::new(),
             has_injected_fault: false,
@@ -254,9 +250,7 @@ impl World {
             None => !self.config.requests.is_plain_by_default && options.sloppy != Some(true),
             consistency => consistency == Some(Consistency::Quorum),
         };
-        asks_for_it
-            && needed > node.rules().settings().quorum.n() / 2
-            && node.level() >= Level::PENDING_WRITES
+        asks_for_it && needed > node.rules().settings().quorum.n() / 2
     }
 
     fn is_half_over(&self, request: &Request) -> bool {
@@ -297,12 +291,7 @@ impl World {
 
     fn skip(&self, request: &Request, reached: Reached, reply: &Reply) -> Option<Skip> {
         let is_executed = match reply {
-            Reply::Rejected(
-                Rejection::NeedsUpgrade(_)
-                | Rejection::SavingLevel
-                | Rejection::TooManySiblings(_)
-                | Rejection::Cancelled,
-            ) => false,
+            Reply::Rejected(Rejection::TooManySiblings(_) | Rejection::Cancelled) => false,
             // The client judges whether that page may be lost.
             Reply::Rejected(Rejection::LostPage(_)) => false,
             // A transaction cannot tell which of its keys has lost it.

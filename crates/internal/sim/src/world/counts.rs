@@ -109,9 +109,6 @@ impl World {
             Reply::Rejected(Rejection::NoSpace(_)) => {
                 self.coverage.count("state: write rejected for a shortage");
             }
-            Reply::Rejected(Rejection::NeedsUpgrade(_)) => {
-                self.coverage.count("state: feature rejected before the upgrade");
-            }
             _ => {}
         }
     }

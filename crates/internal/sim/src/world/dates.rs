@@ -8,7 +8,7 @@
 
 use std::ops::Range;
 
-use quorate_node::{Command, ItemResult, Level, Reply, Update};
+use quorate_node::{Command, ItemResult, Reply, Update};
 use quorate_record::Version;
 
 use super::World;
@@ -51,7 +51,6 @@ impl World {
             Update::Redis(operation) if operation.commands().iter().any(is_set_or_del) => {
                 self.now_us
             }
-            _ if self.machines.iter().any(|it| it.life > 0 && it.level < Level::TRANSACTIONS) => 0,
             _ => self.now_us.saturating_sub(UPDATE_BACKDATING_US),
         }
     }

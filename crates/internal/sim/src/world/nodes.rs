@@ -47,7 +47,6 @@ impl World {
         }
         self.observe_links(node);
         self.check_hint_bytes(node, &mut process);
-        self.check_level(node, process.node.level());
         let renewal = process.renewal;
         self.machines[node].process = Some(process);
         if let Some(above) = renewal {

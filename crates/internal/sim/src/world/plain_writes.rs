@@ -13,8 +13,6 @@ use crate::actors::carts::is_cart;
 #[derive(Debug)]
 pub(crate) struct PlainWrite {
     pub(crate) at_us: u64,
-    /// Whether it is from a round below level 8.
-    pub(crate) is_of_unmarked_round: bool,
     /// The value and its client-visible version; `None` for a tombstone.
     pub(crate) value: Option<(Bytes, Version)>,
 }
@@ -46,14 +44,8 @@ impl World {
         };
         let written = record.clone().as_written();
         let value = written.value.map(|value| (value, written.version));
-        let is_of_unmarked_round =
-            self.promised.contains(&record.version) && !record.version.is_of_round();
         let writes = self.plain_writes.entry(key.clone()).or_default();
-        writes.entry(record.version).or_insert(PlainWrite {
-            at_us: self.now_us,
-            is_of_unmarked_round,
-            value,
-        });
+        writes.entry(record.version).or_insert(PlainWrite { at_us: self.now_us, value });
     }
 
     /// The ordinary records that coordinators have sent for a key, by version.

@@ -4,12 +4,11 @@ use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use quorate_layout::Layout;
 use quorate_local::{Local, StartConfig, StartError, Started};
-use quorate_node::{Instance, Level, Limits, Process as ProcessId, RequestSettings};
+use quorate_node::{Instance, Limits, Process as ProcessId, RequestSettings};
 use quorate_quorum::Quorum;
 use quorate_storage::{
     DEFAULT_MAX_PROMISES, LevelNote, StoreCapacity,
     fault::{Crash, Fault, FaultKind},
-    fs::create_dir_durably,
 };
 
 use super::{World, name};
@@ -32,6 +31,8 @@ pub(crate) struct ClusterConfig {
     pub(crate) max_key_memory_bytes: Option<u64>,
     /// Unless this is empty, each start of a node picks its `max_transaction_bytes` from it.
     pub(crate) transaction_bytes: Vec<usize>,
+    /// Whether restarts migrate their data directories.
+    pub(crate) migrates: bool,
 }
 
 impl ClusterConfig {
@@ -48,31 +49,13 @@ impl ClusterConfig {
             suspend_after: None,
             max_key_memory_bytes: None,
             transaction_bytes: Vec::new(),
+            migrates: false,
             founding,
         }
     }
 }
 
 impl World {
-    /// Makes all data directories look as if a release of this level had created them, so that the cluster stays at that level
-    /// until its upgrade is finished. Call it [before any node starts](Self::before_start).
-    ///
-    /// # Panics
-    /// If a disk is already full or failing.
-    pub fn set_level(&mut self, level: Level) {
-        if level == Level::NEWEST {
-            return;
-        }
-        let (dir, number) = (Path::new(DATA_DIR), level.number());
-        for machine in &self.machines {
-            create_dir_durably(&machine.fs, dir)
-                .and_then(|()| {
-                    LevelNote { reached: number, founded: number }.write(&machine.fs, dir)
-                })
-                .expect("the disk works");
-        }
-    }
-
     /// Starts a node with `--new-cluster` from now on.
     pub fn set_new_cluster_flag(&mut self, node: usize) {
         self.machines[node].has_new_cluster_flag = true;
@@ -145,22 +128,19 @@ impl World {
         Ok(Local::renew(fs, Path::new(DATA_DIR), above, self.wall_ms(node))?)
     }
 
-    /// Whether all nodes are running, at this level or a later one.
-    pub(crate) fn have_all_reached(&self, level: Level) -> bool {
-        self.members().into_iter().all(|node| self.node(node).is_some_and(|it| it.level() >= level))
-    }
-
-    /// Checks that the level of a data directory never decreases.
-    pub(super) fn check_level(&mut self, node: usize, level: Level) {
-        let before = std::mem::replace(&mut self.machines[node].level, level);
-        if level < before {
-            self.breaks(format!("[level] {} falls from level {before} to {level}", name(node)));
-        }
-    }
-
     fn new_instance(&self, node: usize) -> Instance {
         let stream = format!("process {node} {}", self.machines[node].life);
         Instance::new(Random::stream(self.options.seed, &stream).number())
+    }
+
+    /// Makes a used data directory claim the last level without pending writes, so that its migration takes every step.
+    fn lower_level(&mut self, node: usize) {
+        let fs = &self.machines[node].fs;
+        let dir = Path::new(DATA_DIR);
+        let is_used = LevelNote::read(fs, dir).is_some();
+        if is_used && (LevelNote { reached: 6, founded: 6 }).write(fs, dir).is_ok() {
+            self.coverage.count("state: data directory migrated");
+        }
     }
 
     fn open_data_dir(&self, node: usize, instance: Instance) -> Result<Started, StartError> {
@@ -204,6 +184,9 @@ impl World {
             // If the disk fails, the next start tries again.
             let _ = Local::declare_new_cluster(&self.machines[node].fs, Path::new(DATA_DIR));
         }
+        if self.config.migrates {
+            self.lower_level(node);
+        }
         let started = self.open_data_dir(node, instance).map_err(|error| {
             // The next start cannot detect damage that this failed start has already truncated.
             self.machines[node].at_risk.clear();
@@ -239,9 +222,9 @@ impl World {
         let (id, is_damaged) = (name(node), self.machines[node].damaged);
         self.trace.note(&[self.now_us, 2, node as u64, truncated_bytes]);
         self.remark(|| {
-            let (level, snapshot) = (started.node.level(), store_found.snapshot.as_ref());
+            let snapshot = store_found.snapshot.as_ref();
             format!(
-                "{id} starts at level {level}: {truncated_bytes} bytes truncated, {} damages, snapshot {:?}",
+                "{id} starts: {truncated_bytes} bytes truncated, {} damages, snapshot {:?}",
                 damages.len(),
                 snapshot.map(|info| info.seq)
             )

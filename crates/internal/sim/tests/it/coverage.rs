@@ -7,7 +7,7 @@ use crate::disasters;
 
 /// The variants that no seed reaches.
 const EXCEPTIONS: [&str; 1] = [
-    // It needs a peer that runs an older release. `scripts/upgrade` tests that with real binaries.
+    // It needs a peer that runs another release.
     "Input::Unsupported",
 ];
 
@@ -60,7 +60,7 @@ fn seeds_reach_every_input_and_command() {
             wanted.collect(),
             &[
                 "polls",
-                "upgrade",
+                "migration",
                 "queues",
                 "watches",
                 "updates",

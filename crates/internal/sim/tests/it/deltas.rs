@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_node::{Command, Expiry, NodeOptions, Reply, Update, UpdateCommand, WriteCommand};
 use quorate_record::Key;
-use quorate_simulator::{Level, Loss, World, WorldOptions};
+use quorate_simulator::{Loss, World, WorldOptions};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -13,10 +13,9 @@ fn key() -> Key {
 }
 
 /// Three owners with the same large value, and without anti-entropy.
-fn world(level: Level, nodes: usize) -> World {
+fn world(nodes: usize) -> World {
     let node = NodeOptions { anti_entropy_interval: None, ..NodeOptions::default() };
     let mut world = World::before_start(WorldOptions { nodes, node, ..WorldOptions::default() });
-    world.set_level(level);
     (0..nodes).for_each(|node| world.start(node).unwrap());
     world.run_for(2_000 * MS);
     let value = (0..10_000_u32).flat_map(u32::to_le_bytes).collect();
@@ -54,18 +53,16 @@ fn assert_same_record(world: &mut World, owners: &[usize]) {
 }
 
 #[test]
-fn deltas_are_sent_only_from_level_6_on() {
-    for (level, deltas) in [(Level::STORED_RESULTS, 0), (Level::NEWEST, 10)] {
-        let mut world = world(level, 3);
-        (0..5).for_each(|_| extend_expiry(&mut world, 0));
-        assert_same_record(&mut world, &[0, 1, 2]);
-        assert_eq!(count(&world, "as a delta"), deltas);
-    }
+fn a_small_change_of_a_large_value_is_sent_as_a_delta() {
+    let mut world = world(3);
+    (0..5).for_each(|_| extend_expiry(&mut world, 0));
+    assert_same_record(&mut world, &[0, 1, 2]);
+    assert_eq!(count(&world, "as a delta"), 10);
 }
 
 #[test]
 fn a_node_that_is_no_owner_fetches_the_value_once() {
-    let mut world = world(Level::NEWEST, 4);
+    let mut world = world(4);
     let owners = world.owners_of(&key());
     let outsider = (0..4).find(|node| !owners.contains(node)).unwrap();
     (0..5).for_each(|_| extend_expiry(&mut world, outsider));
@@ -75,7 +72,7 @@ fn a_node_that_is_no_owner_fetches_the_value_once() {
 
 #[test]
 fn an_owner_that_reports_an_older_record_gets_the_whole_one_at_once() {
-    let mut world = world(Level::NEWEST, 3);
+    let mut world = world(3);
     world.cut(1, 2);
     extend_expiry(&mut world, 1);
     world.end(1, Loss::Process);
@@ -87,7 +84,7 @@ fn an_owner_that_reports_an_older_record_gets_the_whole_one_at_once() {
 
 #[test]
 fn a_slow_owner_that_has_missed_a_round_of_a_busy_key_returns_to_deltas() {
-    let mut world = world(Level::NEWEST, 3);
+    let mut world = world(3);
     world.slow_down(2, 40);
     (0..20).for_each(|_| extend_expiry(&mut world, 0));
     world.cut(0, 2);

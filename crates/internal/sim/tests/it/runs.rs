@@ -1,20 +1,20 @@
 use quorate_simulator::{
-    Coverage, Fault, Level, Profile, RunReport, Scenario, Tally, run, run_liveness_with, run_with,
+    Coverage, Fault, Profile, RunReport, Scenario, Tally, run, run_liveness_with, run_with,
 };
 
-fn report_at(level: Option<Level>, profile: &str, seed: u64, liveness: bool) -> RunReport {
+fn report_of(profile: &str, seed: u64, liveness: bool) -> RunReport {
     let profile = Profile::named(profile).expect("a profile");
-    let (scenario, mut settings) = (Scenario::draw(seed, &profile), profile.settings());
-    settings.level = level.unwrap_or(settings.level);
+    let scenario = Scenario::draw(seed, &profile);
+    let settings = profile.settings();
     (if liveness { run_liveness_with } else { run_with })(&scenario, settings, false)
 }
 
 fn report(profile: &str, seed: u64) -> RunReport {
-    report_at(None, profile, seed, false)
+    report_of(profile, seed, false)
 }
 
-fn assert_no_violations(level: Option<Level>, profile: &str, seed: u64, liveness: bool) {
-    let report = report_at(level, profile, seed, liveness);
+fn assert_no_violations(profile: &str, seed: u64, liveness: bool) {
+    let report = report_of(profile, seed, liveness);
     let tables = report.tables.join("\n");
     assert!(report.is_ok(), "{profile} {seed}: {:#?}\n{tables}", report.violations);
 }
@@ -44,7 +44,7 @@ fn different_seeds_have_different_runs() {
 fn some_seeds_of_every_profile_have_no_violations() {
     for profile in Profile::all() {
         for seed in 100..103 {
-            assert_no_violations(None, profile.name, seed, false);
+            assert_no_violations(profile.name, seed, false);
         }
     }
 }
@@ -71,19 +71,14 @@ fn replica_groups_are_adopted_split_and_dissolved_without_violations() {
 #[test]
 fn a_connected_majority_serves_requests() {
     for seed in 0..5 {
-        assert_no_violations(None, "default", seed, true);
+        assert_no_violations("default", seed, true);
     }
 }
 
 #[test]
-fn only_a_cluster_at_an_old_level_rejects_new_features() {
-    let rejected = |level| {
-        let report = report_at(Some(level), "leases", 0, false);
-        assert_eq!(report.violations, [""; 0]);
-        report.coverage.of("state: feature rejected before the upgrade")
-    };
-    assert!(rejected(Level::OLDEST) > 0);
-    assert_eq!(rejected(Level::NEWEST), 0);
+fn the_profile_migration_migrates_used_directories() {
+    let migrations = |seed| report("migration", seed).coverage.of("state: data directory migrated");
+    assert!((0..10).any(|seed| migrations(seed) > 0));
 }
 
 #[test]

@@ -47,7 +47,7 @@ const STEP_KEYS: usize = 128;
 const STEP_BYTES: u64 = 8 << 20;
 /// The number of groups that are undone concurrently.
 const GROUPS_AT_ONCE: usize = 16;
-/// How often in a row the archive may catch up without confirming any key. Nodes of earlier releases can always purge sooner.
+/// How often in a row the archive may catch up without confirming any key.
 const MAX_FUTILE_RETRIES: u32 = 3;
 
 /// The changes that an undo takes back.
@@ -130,15 +130,13 @@ impl Undo {
         drop(client.watch(&selection.prefix).await);
     }
 
-    /// Finds the selected keys that have other values at the end of the window than at its start. `level` is the cluster's
-    /// upgrade level.
+    /// Finds the selected keys that have other values at the end of the window than at its start.
     ///
     /// # Errors
     /// [`ArchiveError`].
     pub async fn load(
         archive: &mut Archive,
         client: &Client,
-        level: u32,
         scope: &UndoScope,
         progress: &mut dyn FnMut(ReadProgress),
     ) -> Result<Self, ArchiveError> {
@@ -149,8 +147,7 @@ impl Undo {
         let (directory, mut listed) = (replay.directory.clone(), Ok(()));
         each_version(archive, selection, &(window_ms.end / 1_000..=u64::MAX), progress, |later| {
             if later.version.timestamp >= plan.cuts[1] {
-                let at_ms = KeyChange::later_ms(&later.values, later.at_ms, level);
-                listed = replay.mark(&later.key, at_ms);
+                listed = replay.mark(&later.key, later.at_ms);
             }
             listed.is_ok()
         })?;
@@ -168,7 +165,7 @@ impl Undo {
             archived_until_ms(archive, plan.cluster, window_ms.end).max(window_ms.end);
         let known_for_ms = archived_ms - window_ms.end;
         let known_until = Timestamp::from_wall_ms(plan.cuts[1].wall_ms() + known_for_ms);
-        let absent = AbsentKeys::new(plan.cuts[1], known_until, level);
+        let absent = AbsentKeys::new(plan.cuts[1], known_until);
 
         let (mut singles, mut grouped) = (Tape::new(&directory), Tape::new(&directory));
         let (mut groups, mut keys) = (BTreeMap::<usize, PartialGroup>::new(), 0);
@@ -179,8 +176,8 @@ impl Undo {
             let KeyValues { key, mut at, marked_ms } = values;
             large.extend(collection.map(|it| (key.detached(), it)));
             let (after, before) = (at.remove(1), at.remove(0));
-            let change =
-                KeyChange::new(key, [before, after], end_ms, marked_ms).archived_until(archived_ms);
+            let change = KeyChange::new(key, [before, after], end_ms, marked_ms.is_some())
+                .archived_until(archived_ms);
             let change = KeyChange { lacks_page, ..change };
             absent.track(&change);
             if let Some(number) = links.group_of(&change.key) {
@@ -298,7 +295,7 @@ impl Undo {
     /// Whether each restore requires that no client has deleted its key.
     #[must_use]
     pub fn keeps_later_deletes(&self) -> bool {
-        self.absent.since().is_some() && !self.restores_unconfirmed
+        !self.restores_unconfirmed
     }
 
     const fn has_postponed(&self) -> bool {
@@ -423,7 +420,7 @@ async fn undo_single(
     if mode != UndoMode::Write || !matches!(outcome, UndoOutcome::Restored | UndoOutcome::Deleted) {
         return Ok(outcome);
     }
-    let if_absent = absent.since().map_or(Expected::Absent, Expected::AbsentSince);
+    let if_absent = Expected::AbsentSince(absent.since());
     let expected = current.first().map_or(if_absent, |it| Expected::Version(it.version));
     let write = |expected| {
         write_single(change, collection.as_ref(), &outcome, expected, client, clock, absent)

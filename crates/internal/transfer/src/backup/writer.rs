@@ -3,13 +3,11 @@
 //! A file does not show whether its transactions are whole. Only a quick backup may therefore be one in which they are not.
 
 use std::{
-    error::Error,
     io::{self, Write},
     path::Path,
 };
 
 use quorate_client::Client;
-use quorate_protocol::Level;
 use quorate_record::Key;
 
 use crate::{
@@ -19,9 +17,6 @@ use crate::{
     entry::now_ms,
     export::transaction::{TransactionReadError, read_lines},
 };
-
-/// The first level whose backups have a checksum. Earlier releases cannot read it, and must restore a cluster that can be rolled back.
-const CHECKSUMS: Level = Level::new(9);
 
 /// A cluster that can be backed up.
 #[expect(async_fn_in_trait, reason = "a backup runs on one thread")]
@@ -37,9 +32,6 @@ pub trait BackupSource: Source {
     fn selection(&self) -> Selection {
         Selection::default()
     }
-
-    /// The cluster's upgrade level.
-    async fn level(&self) -> Result<Level, SourceError>;
 }
 
 /// The options of a [`BackupWriter`].
@@ -78,11 +70,6 @@ pub enum BackupError {
     /// The keys cannot be read in one transaction. A quick backup may still work.
     #[error(transparent)]
     Transaction(#[from] TransactionReadError),
-    /// The backup began without a snapshot, and transactions have been enabled since.
-    #[error(
-        "the upgrade was finished during the backup, which could contain parts of transactions; run it again"
-    )]
-    Upgraded,
     /// The temporary files of the snapshot cannot be read.
     #[error(transparent)]
     Scratch(#[from] ArchiveError),
@@ -114,10 +101,8 @@ impl<'a> BackupWriter<'a> {
         plan: BackupPlan<'_>,
         progress: &mut dyn FnMut(Exported),
     ) -> Result<BackedUp, BackupError> {
-        // Asking only at the end could fail a long backup for nothing. If the cluster is unreachable, the export has the better error.
-        let first_level = source.level().await;
         let mut snapshot =
-            if plan.is_quick { None } else { snapshot(source, plan, progress).await? };
+            if plan.is_quick { None } else { Some(snapshot(source, plan, progress).await?) };
         let (mut done, partial);
         if let Some(snapshot) = &mut snapshot {
             done = Exported::default();
@@ -130,26 +115,8 @@ impl<'a> BackupWriter<'a> {
             partial = std::mem::take(&mut snapshot.partial);
         } else {
             (done, partial) = self.export(source, progress).await?;
-            if !plan.is_quick && source.level().await? >= Level::TRANSACTIONS {
-                return Err(BackupError::Upgraded);
-            }
         }
-        let level = match first_level {
-            Ok(level) => Ok(level),
-            Err(_) => source.level().await,
-        };
-        let level = level.unwrap_or_else(|error| {
-            tracing::warn!(
-                "the backup has no checksum, because the cluster's level is unknown: {error}"
-            );
-            Level::OLDEST
-        });
-        let trailer = if level >= CHECKSUMS {
-            self.trailer(done.values)
-        } else {
-            BackupLine::BackupValues(done.values).to_line()
-        };
-        self.write(&trailer)?;
+        self.write(&self.trailer(done.values))?;
         Ok(BackedUp {
             values: done.values,
             bytes: self.bytes,
@@ -197,25 +164,19 @@ impl<'a> BackupWriter<'a> {
     }
 }
 
-/// Returns `None` after a warning if the cluster's level has neither snapshots nor transactions.
 async fn snapshot(
     source: &impl BackupSource,
     plan: BackupPlan<'_>,
     progress: &mut dyn FnMut(Exported),
-) -> Result<Option<Snapshot>, BackupError> {
+) -> Result<Snapshot, BackupError> {
     let mut taken = Snapshot::take(source, &source.selection(), plan.scratch, &mut *progress).await;
     if let (Err(SnapshotError::Scratch(_)), Some(other)) = (&taken, plan.other_scratch) {
         taken = Snapshot::take(source, &source.selection(), other, progress).await;
     }
     match taken {
-        Ok(snapshot) => Ok(Some(snapshot)),
+        Ok(snapshot) => Ok(snapshot),
         Err(SnapshotError::Export(reason)) => {
             Err(SourceError { reason, is_permanent: false }.into())
-        }
-        Err(error) if source.level().await.is_ok_and(|it| it < Level::TRANSACTIONS) => {
-            let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-            tracing::warn!("this backup is not of one point in time: {error}{cause}");
-            Ok(None)
         }
         Err(error) => Err(BackupError::Inconsistent(error)),
     }
@@ -223,15 +184,14 @@ async fn snapshot(
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
 
     use bytes::Bytes;
     use quorate_record::NodeId;
 
     use super::*;
 
-    /// A cluster that can be exported, but not followed. It reports these levels, in order.
-    struct WithoutLogs(RefCell<Vec<u32>>);
+    /// A cluster that can be exported, but not followed.
+    struct WithoutLogs;
 
     impl Source for WithoutLogs {
         async fn read_log(&self, _: Option<NodeId>, _: &[u8]) -> Result<Bytes, SourceError> {
@@ -256,44 +216,29 @@ mod tests {
             let written = sink(&[b'\n'; 100], done).map(|()| (done, Vec::new()));
             written.map_err(|error| SourceError { reason: error.to_string(), is_permanent: false })
         }
-
-        async fn level(&self) -> Result<Level, SourceError> {
-            Ok(Level::new(self.0.borrow_mut().remove(0)))
-        }
     }
 
-    async fn back_up(
-        is_quick: bool,
-        levels: &[u32],
-        room_bytes: usize,
-    ) -> Result<BackedUp, BackupError> {
+    async fn back_up(is_quick: bool, room_bytes: usize) -> Result<BackedUp, BackupError> {
         let (directory, mut output) = (tempfile::tempdir().unwrap(), vec![0; room_bytes]);
         let plan = BackupPlan { is_quick, scratch: directory.path(), other_scratch: None };
-        let source = WithoutLogs(levels.to_vec().into());
+        let source = WithoutLogs;
         let result =
             BackupWriter::begin(&mut &mut output[..])?.finish(&source, plan, &mut |_| {}).await;
         let output = String::from_utf8_lossy(&output);
         assert_eq!(output.contains("backup_values"), result.is_ok());
-        assert_eq!(output.contains("checksum"), result.is_ok() && levels[0] >= 9);
+        assert_eq!(output.contains("checksum"), result.is_ok());
         result
     }
 
     #[tokio::test]
     async fn only_a_quick_backup_can_have_parts_of_transactions() {
-        assert_eq!(back_up(true, &[8], 1_000).await.unwrap().at_s, None);
-        assert_eq!(back_up(true, &[9], 1_000).await.unwrap().at_s, None);
-        let (current, old, upgraded) = tokio::join!(
-            back_up(false, &[6, 6], 1_000),
-            back_up(false, &[5, 5, 5], 1_000),
-            back_up(false, &[5, 5, 6], 1_000),
-        );
-        assert!(matches!(current, Err(BackupError::Inconsistent(_))), "{current:?}");
-        assert_eq!(old.unwrap().at_s, None);
-        assert!(matches!(upgraded, Err(BackupError::Upgraded)), "{upgraded:?}");
+        assert_eq!(back_up(true, 1_000).await.unwrap().at_s, None);
+        let result = back_up(false, 1_000).await;
+        assert!(matches!(result, Err(BackupError::Inconsistent(_))), "{result:?}");
     }
 
     #[tokio::test]
     async fn a_full_output_is_not_an_error_of_the_cluster() {
-        assert!(matches!(back_up(true, &[9], 50).await, Err(BackupError::Output(_))));
+        assert!(matches!(back_up(true, 50).await, Err(BackupError::Output(_))));
     }
 }

@@ -12,14 +12,10 @@ use quorate_client::{
     internal::{ItemOperation, stage_part},
 };
 use quorate_protocol::{STAGING_TTL, staging_key};
-use quorate_tree::{Element, Kind, Part};
 use tokio::{task::JoinSet, time::sleep};
 
 use super::Collection;
-use crate::{
-    limits::Verdict,
-    patience::{CALL_TIMEOUT, patiently, write_options},
-};
+use crate::patience::{CALL_TIMEOUT, patiently, write_options};
 
 /// A collection in a cluster that no client sees yet. Once this is dropped, it expires unless it has been moved.
 pub(crate) struct Staged {
@@ -51,15 +47,6 @@ impl Staged {
             _ = staged.append(empty.encode(), 0).await;
         }
         Ok(Ok(staged))
-    }
-
-    /// Whether the cluster accepts staged collections.
-    pub(crate) async fn test(client: &Arc<Client>) -> Verdict {
-        let (mut staged, mut part) = (Self::new(client), Part::new(Kind::List, &[]));
-        _ = part.push(Element { key: &[], value: &[] });
-        let verdict = staged.append(part.encode(), 1).await;
-        staged.discard().await;
-        verdict
     }
 
     fn new(client: &Arc<Client>) -> Self {

@@ -3,7 +3,6 @@
 mod content;
 mod decision;
 mod earlier;
-mod level;
 mod listing;
 mod marker;
 mod markers;
@@ -13,7 +12,6 @@ mod writer;
 
 pub(super) use self::{
     decision::{Policy, Verdict, Wanted},
-    level::has_transactions,
     listing::Listing,
     markers::Markers,
     state::read_currents,

@@ -6,7 +6,6 @@ use tokio::time::sleep;
 
 use super::{
     Event, Migration, Mode,
-    cluster::has_transactions,
     error::{MigrationError, Result},
     identity::ensure_distinct,
     migration::Destination,
@@ -28,12 +27,7 @@ impl Migration<'_> {
         ensure_distinct(&self.client, &self.scope, &mut source.server).await?;
         let mut to = self.open_destination(Some(mode)).await?;
         if mode.dry_run {
-            let has_transactions = has_transactions(&self.client).await.unwrap_or_else(|error| {
-                let line = format!("not checked: whether the cluster has transactions: {error}");
-                self.report.emit(Event::Finding(&line));
-                true
-            });
-            findings(&mut source.server, has_transactions)?
+            findings(&mut source.server)?
                 .iter()
                 .for_each(|line| self.report.emit(Event::Finding(line)));
         }

@@ -8,7 +8,7 @@ use quorate_record::Timestamp;
 use super::{
     ClusterClock, Event, RedisUrl, RemoteKey, Scope, Totals,
     cluster::{Job, Lease, Markers, Policy, Verdict, Wanted, Writer},
-    error::{MigrationError, Result},
+    error::Result,
     report::Report,
     server::source::{Reading, Source},
 };
@@ -78,12 +78,7 @@ impl<'a> Migration<'a> {
             (Arc::clone(&self.client), mode.is_some_and(|mode| mode.dry_run));
         let namespace = self.scope.namespace(&client).await?;
         let probe = match Probe::run(&client, &namespace).await {
-            Ok(probe) if probe.is_upgraded => Some(probe),
-            Ok(_) => {
-                return Err(MigrationError::Refused(
-                    "an import from Redis needs `quorate upgrade finish`".into(),
-                ));
-            }
+            Ok(probe) => Some(probe),
             Err(TransferError::Client { source, .. }) if is_dry_run => {
                 self.report.warn(&format!(
                     "this dry run does not check the cluster's max_value_bytes, because its test write failed: {source}"
@@ -214,8 +209,9 @@ impl<'a> Migration<'a> {
                 continue;
             }
             let Some(job) = self.job(remote, reading) else { continue };
-            if let (Some(wanted), Some(probe)) = (&job.wanted, to.probe)
-                && let Err(error) = to.limits.check(&wanted.entry, probe).await?
+            if let Some(wanted) = &job.wanted
+                && to.probe.is_some()
+                && let Err(error) = to.limits.check(&wanted.entry).await?
             {
                 self.report.differs(&job.remote, Outcome::Rejected, &error.to_string());
                 continue;

@@ -4,8 +4,8 @@ use quorate_quorum::Quorum;
 
 use super::RequestRules;
 use crate::{
-    Command, Consistency, Expiry, Feature, ItemAction, MAX_TRANSACTION_BYTES, Rejection,
-    RequestOptions, TransactionItem, Update, UpdateCommand, WriteCommand,
+    Command, Consistency, Expiry, ItemAction, MAX_TRANSACTION_BYTES, Rejection, RequestOptions,
+    TransactionItem, Update, UpdateCommand, WriteCommand,
     api::{
         delegation::Body,
         idempotency::{IDEMPOTENCY_OPTION, IdempotentCommand},
@@ -15,13 +15,6 @@ use crate::{
 };
 
 impl RequestRules {
-    /// How long a write with an idempotency key is remembered; `None` if the cluster's level does not allow such writes.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn idempotency_ttl(&self) -> Option<std::time::Duration> {
-        self.require(Feature::IdempotencyKeys).ok().map(|()| self.settings.idempotency_ttl)
-    }
-
     pub(crate) fn idempotent(
         &self,
         command: IdempotentCommand,
@@ -53,7 +46,7 @@ impl RequestRules {
         idempotent: &IdempotentCommand,
         unix_ms: impl FnOnce() -> u64,
     ) -> Result<Quorum, Rejection> {
-        let quorum = match &idempotent.command {
+        match &idempotent.command {
             Command::Write(write) if write.context.is_some() => {
                 Err(invalid("a write with a context cannot have an idempotency key"))
             }
@@ -70,12 +63,7 @@ impl RequestRules {
             }
             Command::Transaction(transaction) => self.check_transaction(transaction, unix_ms),
             _ => Err(invalid("only a write can have an idempotency key")),
-        };
-        // The upgrade that is missing is that for the key, which has the highest level.
-        if matches!(quorum, Ok(_) | Err(Rejection::NeedsUpgrade(_))) {
-            self.require(Feature::IdempotencyKeys)?;
         }
-        quorum
     }
 
     /// A default write becomes atomic. One that asks for anything else is rejected.

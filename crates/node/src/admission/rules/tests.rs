@@ -2,8 +2,8 @@ use super::*;
 use crate::testing::{MS, START_MS, key, version};
 
 /// A cluster with N = 3, R = 1, W = 3 and sloppy quorums.
-fn rules(level: Level) -> RequestRules {
-    RequestRules::new(RequestSettings::new(Quorum::new(3, 1, 3, true).unwrap()), level)
+fn rules() -> RequestRules {
+    RequestRules::new(RequestSettings::new(Quorum::new(3, 1, 3, true).unwrap()))
 }
 
 fn options(consistency: Consistency) -> RequestOptions {
@@ -18,7 +18,7 @@ fn put(change: impl FnOnce(&mut WriteCommand)) -> WriteCommand {
 
 /// The option because of which a write is rejected.
 fn invalid(change: impl FnOnce(&mut WriteCommand)) -> Option<&'static str> {
-    match rules(Level::NEWEST).write(put(change), || START_MS) {
+    match rules().write(put(change), || START_MS) {
         Ok(_) => None,
         Err(Rejection::Invalid { option, .. }) => Some(option),
         Err(other) => panic!("{other:?}"),
@@ -38,7 +38,7 @@ fn a_consistency_level_sets_the_sizes_that_are_not_given() {
         (all_write, (2, 3, false)),
     ] {
         let expected = Quorum::new(3, r, w, sloppy).unwrap();
-        assert_eq!(rules(Level::NEWEST).quorum(&options, false), Ok(expected), "{options:?}");
+        assert_eq!(rules().quorum(&options, false), Ok(expected), "{options:?}");
     }
 }
 
@@ -70,7 +70,7 @@ fn a_conditional_write_is_atomic_and_accepts_no_other_quorum() {
             change(write);
         }
     };
-    let request = rules(Level::NEWEST).write(put(create(|_| ())), || START_MS).unwrap();
+    let request = rules().write(put(create(|_| ())), || START_MS).unwrap();
     assert_eq!(
         (request.mode, request.quorum),
         (Mode::Atomic, Quorum::new(3, 2, 2, false).unwrap())
@@ -104,118 +104,63 @@ fn an_expiry_is_in_milliseconds_and_at_most_ten_years_ahead() {
 }
 
 #[test]
-fn features_need_their_level_but_a_media_type_is_dropped() {
-    let old = rules(Level::OLDEST);
-    let rejection = |write| old.write(write, || START_MS).err();
-    let needs = |feature| Some(Rejection::NeedsUpgrade(feature));
-    let conditional = put(|it| it.condition = Some(Condition::Present));
-    assert_eq!(rejection(conditional), needs(Feature::Conditions));
-    assert_eq!(rejection(put(|it| it.expiry = Some(Expiry::AfterMs(1)))), needs(Feature::Expiry));
-    assert_eq!(old.list(ListCommand::new("".into())).err(), needs(Feature::Lists));
-
-    let typed = put(|it| it.media_type = quorate_record::MediaType::new("text/plain"));
-    assert_eq!(old.write(typed, || START_MS).unwrap().extras, None);
-}
-
-#[test]
 fn time_spent_in_the_front_end_counts_against_the_timeout() {
-    let left = |elapsed| {
-        rules(Level::NEWEST).time_left(&RequestOptions { elapsed, ..RequestOptions::default() })
-    };
+    let left =
+        |elapsed| rules().time_left(&RequestOptions { elapsed, ..RequestOptions::default() });
     assert_eq!(left(MS * 300), Ok(MS * 500));
     assert_eq!(left(MS * 800), Err(Refusal::Overloaded.into()));
 }
 
 #[test]
-fn requests_with_a_majority_are_atomic_from_level_7_unless_they_are_plain() {
+fn requests_with_a_majority_are_atomic_unless_they_are_plain() {
     let with = |consistency, count| RequestOptions {
         consistency,
         r: Some(Replicas::Count(count)),
         ..RequestOptions::default()
     };
-    let settings = *rules(Level::NEWEST).settings();
+    let settings = *rules().settings();
     let plain = RequestSettings { is_plain_by_default: true, ..settings };
     for (options, expected) in [
-        (with(None, 1), [false, false, false]),
-        (with(None, 2), [true, false, false]),
-        (with(Some(Consistency::Plain), 3), [false, false, false]),
-        (with(Some(Consistency::Eventual), 2), [false, false, false]),
-        (RequestOptions { sloppy: Some(true), ..with(None, 2) }, [false, false, false]),
-        (RequestOptions { sloppy: Some(false), ..with(None, 2) }, [true, false, false]),
-        (with(Some(Consistency::Quorum), 2), [true, true, false]),
-        (with(Some(Consistency::Atomic), 2), [true, true, true]),
+        (with(None, 1), [false, false]),
+        (with(None, 2), [true, false]),
+        (with(Some(Consistency::Plain), 3), [false, false]),
+        (with(Some(Consistency::Eventual), 2), [false, false]),
+        (RequestOptions { sloppy: Some(true), ..with(None, 2) }, [false, false]),
+        (RequestOptions { sloppy: Some(false), ..with(None, 2) }, [true, false]),
+        (with(Some(Consistency::Quorum), 2), [true, true]),
+        (with(Some(Consistency::Atomic), 2), [true, true]),
     ] {
-        let cases =
-            [(settings, Level::NEWEST), (plain, Level::NEWEST), (settings, Level::TRANSACTIONS)];
-        let is_atomic =
-            cases.map(|(it, level)| RequestRules::new(it, level).is_read_atomic(&options));
+        let is_atomic = [settings, plain].map(|it| RequestRules::new(it).is_read_atomic(&options));
         assert_eq!(is_atomic, expected, "{options:?}");
     }
 }
 
-#[test]
-fn bounds_are_rejected_until_every_node_checks_them() {
-    use crate::{TransactionCommand, TransactionItem, testing::key};
-
-    let check = |level, min| {
-        let rules =
-            RequestRules::new(RequestSettings::new(Quorum::new(3, 2, 2, true).unwrap()), level);
-        let add = BoundedAdd::new(1, min, None);
-        let items = vec![TransactionItem::new(key("n"), add.into())];
-        let result = rules.check(&Command::Update(UpdateCommand::add_within(key("n"), add)), || 0);
-        assert_eq!(
-            rules.check(&Command::Transaction(TransactionCommand::new(items)), || 0),
-            result
-        );
-        result
-    };
-    let too_early = Err(Rejection::NeedsUpgrade(Feature::BoundedAdds));
-    assert_eq!(check(Level::TRANSACTIONS, Some(0)), too_early);
-    assert_eq!(check(Level::TRANSACTIONS, None), Ok(()));
-    assert_eq!(check(Level::PENDING_WRITES, Some(0)), Ok(()));
+fn atomic_rules() -> RequestRules {
+    RequestRules::new(RequestSettings { is_atomic_by_default: true, ..*rules().settings() })
 }
 
 #[test]
-fn absent_since_needs_level_8() {
-    let condition = Condition::AbsentSince(crate::testing::version(1));
-    let checked = [7, 8].map(|it| rules(Level::new(it)).check_condition(&condition));
-    assert_eq!(checked, [Err(Rejection::NeedsUpgrade(Feature::AbsentSince)), Ok(())]);
-}
-
-fn atomic_rules(level: Level) -> RequestRules {
-    RequestRules::new(
-        RequestSettings { is_atomic_by_default: true, ..*rules(level).settings() },
-        level,
-    )
-}
-
-#[test]
-fn an_atomic_default_applies_at_every_level_unless_a_request_names_a_weaker_mode() {
-    for rules in [Level::EXPIRY, Level::NEWEST].map(atomic_rules) {
-        for (options, mode, (r, w, sloppy)) in [
-            (RequestOptions::default(), Mode::Atomic, (2, 3, false)),
-            (
-                RequestOptions { sloppy: Some(false), ..Default::default() },
-                Mode::Atomic,
-                (2, 3, false),
-            ),
-            (options(Consistency::Quorum), Mode::Atomic, (2, 2, false)),
-            (options(Consistency::Plain), Mode::Plain, (1, 3, true)),
-            (options(Consistency::Eventual), Mode::Plain, (1, 1, true)),
-        ] {
-            let read = rules.read(ReadCommand { options, ..ReadCommand::new(key("cat")) });
-            let write = rules.write(put(|it| it.options = options), || START_MS);
-            for request in [read.unwrap(), write.unwrap()] {
-                let expected = (mode, Quorum::new(3, r, w, sloppy).unwrap());
-                assert_eq!((request.mode, request.quorum), expected, "{options:?}");
-            }
+fn an_atomic_default_applies_unless_a_request_names_a_weaker_mode() {
+    let rules = atomic_rules();
+    for (options, mode, (r, w, sloppy)) in [
+        (RequestOptions::default(), Mode::Atomic, (2, 3, false)),
+        (RequestOptions { sloppy: Some(false), ..Default::default() }, Mode::Atomic, (2, 3, false)),
+        (options(Consistency::Quorum), Mode::Atomic, (2, 2, false)),
+        (options(Consistency::Plain), Mode::Plain, (1, 3, true)),
+        (options(Consistency::Eventual), Mode::Plain, (1, 1, true)),
+    ] {
+        let read = rules.read(ReadCommand { options, ..ReadCommand::new(key("cat")) });
+        let write = rules.write(put(|it| it.options = options), || START_MS);
+        for request in [read.unwrap(), write.unwrap()] {
+            let expected = (mode, Quorum::new(3, r, w, sloppy).unwrap());
+            assert_eq!((request.mode, request.quorum), expected, "{options:?}");
         }
     }
 }
 
 #[test]
 fn an_atomic_default_covers_lists_and_reads_of_siblings() {
-    let rules = atomic_rules(Level::NEWEST);
+    let rules = atomic_rules();
     assert_eq!(rules.list(ListCommand::new("".into())).unwrap().replicas, 2);
     let modes = [RequestOptions::default(), options(Consistency::Quorum)].map(|options| {
         rules
@@ -228,9 +173,8 @@ fn an_atomic_default_covers_lists_and_reads_of_siblings() {
 
 #[test]
 fn only_the_default_timeout_of_a_script_grows_with_the_time_limit() {
-    let settings =
-        RequestSettings { script_time_limit: MS * 1_000, ..*rules(Level::NEWEST).settings() };
-    let rules = RequestRules::new(settings, Level::NEWEST);
+    let settings = RequestSettings { script_time_limit: MS * 1_000, ..*rules().settings() };
+    let rules = RequestRules::new(settings);
     for (line, timeout, expected_ms) in
         [("EVAL x 1 k", None, 2_800), ("EVAL x 1 k", Some(MS * 50), 50), ("INCR k", None, 800)]
     {

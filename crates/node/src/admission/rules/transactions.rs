@@ -7,9 +7,9 @@ use quorate_record::Key;
 
 use super::{RequestRules, check_expiry, check_writable};
 use crate::{
-    Feature, ItemAction, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, RedisTransaction, Rejection,
+    ItemAction, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, RedisTransaction, Rejection,
     RequestOptions, TransactionCommand, TransactionItem,
-    api::{delegation::Body, transaction::max_transaction_keys},
+    api::delegation::Body,
     request::{Action, KeyRequest, TimeoutScale, header::Mode, program::Program},
     transactions::program::{items, placeholder_key},
 };
@@ -33,7 +33,6 @@ impl RequestRules {
     ) -> Result<KeyRequest, Rejection> {
         let RedisTransaction { operation, options } = command;
         let quorum = self.quorum_of(&options, Some("a transaction"))?;
-        self.require(Feature::Transactions)?;
         // A script may name no key.
         let first = operation.keys().first().map(|(key, _)| key.clone());
         let key = first.unwrap_or_else(placeholder_key);
@@ -79,14 +78,6 @@ impl RequestRules {
         let bytes = items::write_bytes(&command.items);
         if bytes > MAX_TRANSACTION_BYTES {
             return Err(Rejection::ValueTooLarge { bytes, limit_bytes: MAX_TRANSACTION_BYTES });
-        }
-        self.require(Feature::Transactions)?;
-        let limit = max_transaction_keys(self.level);
-        if command.items.len() > limit {
-            let reason = format!(
-                "a transaction can have at most {limit} items until `quorate upgrade finish`"
-            );
-            return Err(Rejection::invalid("items", reason));
         }
         Ok(quorum)
     }

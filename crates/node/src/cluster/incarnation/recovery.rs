@@ -54,7 +54,7 @@ pub(super) struct Progress {
     /// The nodes that an operator has declared permanently gone for this recovery, and that have not returned.
     gone: BTreeSet<NodeId>,
     retry_at: Option<Instant>,
-    /// The peers whose promises this node has adopted; `None` if the cluster has no promises.
+    /// The peers whose promises this node has adopted; `None` if it has forgotten none.
     promises: Option<BTreeSet<NodeId>>,
     /// The end of the recovery is being persisted.
     is_ending: bool,
@@ -232,8 +232,7 @@ impl Incarnations {
         if votes || is_known() { floor } else { floor.max(wanted.next()) }
     }
 
-    /// Notes that the cluster has conditional writes. A recovering node has forgotten its promises, so it must adopt those of its
-    /// co-owners before it accepts writes or exchanges count.
+    /// A recovering node has forgotten its promises, so it must adopt those of its co-owners before it accepts writes or exchanges count.
     pub(crate) fn expect_promises(&mut self) {
         if !self.is_voting() && self.recovery.promises.is_none() {
             self.recovery.promises = Some(BTreeSet::new());

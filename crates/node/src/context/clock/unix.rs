@@ -95,8 +95,8 @@ struct Reading {
     clock: PeerClock,
     /// This node's clock at the time of the reading.
     own: StartTime,
-    /// Whether the reading is the peer's wall clock. A peer that runs an earlier release reports
-    /// only the clock that timestamps its versions, which may be ahead of its wall clock.
+    /// Whether the reading is the peer's wall clock. If the peer's facts were lost, it is the clock
+    /// that timestamps its versions, which may be ahead of its wall clock.
     is_wall: bool,
     /// Whether the peer has stayed up since the reading.
     is_current: bool,
@@ -191,11 +191,6 @@ impl UnixClock {
         let own = epoch(now.wall_ms, elapsed_ms(self.started, now.instant));
         let (earliest, latest) = self.reachable.range(own, self.majority);
         self.is_waiting && earliest.abs_diff(latest) > RESOLUTION_MS
-    }
-
-    /// Whether `peer` is known to report its wall clock.
-    pub(super) fn reports_wall_clock(&self, peer: NodeId) -> bool {
-        self.readings.get(&peer).is_some_and(|reading| reading.is_wall)
     }
 
     /// Stores the wall-clock time that `peer` has sent, until its status response arrives. The

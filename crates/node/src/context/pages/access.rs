@@ -41,7 +41,6 @@ pub(crate) struct PageAccess {
     pub(crate) full_root_bytes: usize,
     /// The cluster's limits when the evaluation began.
     pub(crate) limits: quorate_redis::TransactionLimits,
-    pub(super) has_large_elements: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -86,7 +85,6 @@ impl PageAccess {
         let mut environment = *environment;
         environment.paging = Some(&paging);
         environment.limits = self.limits;
-        environment.has_large_elements = self.has_large_elements;
         let result = request(&environment);
         let checked = paging.reader.check();
         let validity = match checked {

@@ -63,33 +63,28 @@ impl FastPath {
     ) {
         let Some(FastRequest::Query(query)) = self.slots.get(id) else { return };
         let (key, nearest) = (query.write.key.clone(), query.nearest);
-        let Environment { clock, routing, recent_rounds, stores_results, hedge, .. } =
-            &mut *cx.environment;
-        let (body, announced) = if *stores_results {
-            let Some(Version { timestamp, .. }) = clock.issue_accepted(cx.now, routing) else {
-                return self.hand_over(id, cx);
-            };
-            recent_rounds.note_write(&key, timestamp);
-            (PeerRequest::Announce { key, timestamp }, Some(timestamp))
-        } else {
-            (PeerRequest::Version { key }, None)
+        let Environment { clock, routing, recent_rounds, hedge, .. } = &mut *cx.environment;
+
+        let Some(Version { timestamp, .. }) = clock.issue_accepted(cx.now, routing) else {
+            return self.hand_over(id, cx);
         };
+        recent_rounds.note_write(&key, timestamp);
         if nearest.is_some_and(|to| !routing.try_fast_call(to)) {
             return self.hand_over(id, cx);
         }
         hedge.earn();
-        query.compared = Some(Compared { own, asked: cx.now.instant, announced });
+        query.compared = Some(Compared { own, asked: cx.now.instant, announced: timestamp });
         let Some(to) = nearest else { return self.end_query(id, None, cx) };
         let time_left =
             (query.began + query.write.timeout).saturating_duration_since(cx.now.instant);
-        routing.send(to, call_id(id, 1), time_left, body);
+        routing.send(to, call_id(id, 1), time_left, PeerRequest::Announce { key, timestamp });
     }
 
     /// Continues an atomic write. `theirs` is the version that the nearest replica has reported.
     pub(super) fn end_query(&mut self, id: u64, theirs: Option<Version>, cx: &mut FastContext<'_>) {
         let Some(FastRequest::Query(query)) = self.slots.remove(id) else { return };
         let FastQuery { request, write, token, began, compared, .. } = query;
-        let (own, announced) = compared.map_or((None, None), |it| (it.own, it.announced));
+        let (own, announced) = compared.map_or((None, None), |it| (it.own, Some(it.announced)));
         let seen = own.max(theirs).map(|version| version.timestamp);
         self.continue_write(Queried { request, write, token, began, announced, seen }, cx);
     }

@@ -30,8 +30,8 @@ impl FastPath {
         due: Instant,
         cx: &mut FastContext<'_>,
     ) -> Option<KeyRequest> {
-        let Environment { routing, clock, stores_results, hedge, .. } = &mut *cx.environment;
-        if !*stores_results || owners.iter().any(|it| !routing.has_room(*it, 0)) {
+        let Environment { routing, clock, hedge, .. } = &mut *cx.environment;
+        if owners.iter().any(|it| !routing.has_room(*it, 0)) {
             return Some(write);
         }
         let Some(Version { timestamp, .. }) = clock.issue_accepted(cx.now, routing) else {

@@ -118,7 +118,7 @@ pub(super) struct Compared {
     pub(super) own: Option<Version>,
     pub(super) asked: Instant,
     /// The timestamp that the write has announced.
-    pub(super) announced: Option<Timestamp>,
+    pub(super) announced: Timestamp,
 }
 
 #[derive(Debug)]
@@ -269,7 +269,7 @@ impl Slots {
     pub(super) fn issued_writes(&self) -> impl Iterator<Item = (u64, Timestamp)> {
         self.slots.iter().filter_map(|slot| match slot.request.as_ref()? {
             FastRequest::Reads(_) => None,
-            FastRequest::Query(it) => Some((it.token, it.compared.as_ref()?.announced?)),
+            FastRequest::Query(it) => Some((it.token, it.compared.as_ref()?.announced)),
             FastRequest::Remote(it) => Some((it.token, it.announced)),
             FastRequest::Write(it) => Some((it.token, it.record.version.timestamp)),
         })

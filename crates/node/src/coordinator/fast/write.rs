@@ -100,10 +100,7 @@ impl FastPath {
         let mut needed = quorum.w();
         planted!(FastWriteAckedEarly, needed -= 1);
         let majority = Quorum::majority(quorum.n());
-        if quorum.w() < majority
-            && (needed..majority).contains(&held)
-            && cx.environment.has_pending_writes()
-        {
+        if quorum.w() < majority && (needed..majority).contains(&held) {
             // A nearby owner usually responds sooner than a pending write would be synced.
             let is_near = cx.environment.distances.to_majority(cx.environment.id).is_zero();
             return match is_near && sent >= majority {

@@ -270,14 +270,15 @@ fn targets(surroundings: &mut Surroundings) -> Vec<NodeId> {
 #[test]
 fn a_conditional_write_that_lost_a_race_retries_once_the_silent_owner_is_marked_down() {
     let mut surroundings = Surroundings::new(3);
-    surroundings.enable_conditions();
     let extras = WriteExtras { condition: Some(Condition::Absent), ..WriteExtras::default() };
     let asked = KeyRequest { extras: Some(extras.into()), ..atomic(Action::Delete) };
     let mut coordinator = Coordinator::default();
     coordinator.begin(7, asked, &mut surroundings.context());
+    let swap = only(coordinator.proposer.swap_ids());
+    coordinator
+        .run(&mut surroundings.context(), |it, cx| it.proposer.own_record_read(swap, None, cx));
     assert_eq!(targets(&mut surroundings), [id("n2"), id("n3")]);
 
-    let swap = only(coordinator.proposer.swap_ids());
     let below = PeerResponse::Below(record(5).version.timestamp);
     for (from, response) in [("n1", PeerResponse::Promised(None)), ("n2", below)] {
         let outcome = Ok(response);
@@ -294,7 +295,6 @@ fn a_conditional_write_that_lost_a_race_retries_once_the_silent_owner_is_marked_
 fn an_atomic_read_that_meets_a_promise_does_not_wait_for_a_replica_that_is_down() {
     for is_down_before in [true, false] {
         let mut surroundings = Surroundings::new(3);
-        surroundings.enable_conditions();
         let mut coordinator = start(&mut surroundings, atomic(Action::Read));
         let (read, sent) = (only(coordinator.direct.read_ids()), surroundings.now);
         let own = Ok(PeerResponse::Found(Some(record(0))));
@@ -374,7 +374,7 @@ fn a_read_reports_why_its_repair_was_rejected() {
 }
 
 #[test]
-fn an_atomic_write_that_meets_promises_reports_contention() {
+fn an_atomic_write_that_meets_promises_continues_in_a_round() {
     let mut surroundings = Surroundings::new(3);
     let mut coordinator = start(&mut surroundings, atomic(Action::Delete));
     let write = only(coordinator.direct.write_ids());
@@ -390,12 +390,10 @@ fn an_atomic_write_that_meets_promises_reports_contention() {
     }
     let below = || Ok(PeerResponse::Put(PutOutcome::Below(record(5).version.timestamp)));
     for (from, outcome) in [("n1", stored()), ("n2", below()), ("n3", below())] {
-        coordinator.write_responded(write, id(from), Round::Second, outcome, cx);
+        coordinator.write_responded(write, id(from), Round::First, outcome, cx);
     }
-    let Some(Reply::WriteFailed { failure, .. }) = reply(&mut surroundings) else {
-        panic!("only one replica has the record")
-    };
-    assert!(failure.is_contended(), "{failure:?}");
+    assert_eq!(reply(&mut surroundings), None);
+    assert_eq!(coordinator.proposer.swap_ids().len(), 1);
 }
 
 #[test]
@@ -512,7 +510,6 @@ fn a_plain_write_overtakes_rounds_whose_versions_are_ahead_of_the_time() {
 #[test]
 fn a_write_without_a_majority_waits_until_a_node_holds_it_as_a_pending_write() {
     let mut surroundings = Surroundings::new(5);
-    surroundings.enable_pending_writes();
     let quorum = Quorum::new(5, 2, 2, true).unwrap();
     let mut coordinator =
         start(&mut surroundings, KeyRequest { quorum, ..request(Action::Delete) });

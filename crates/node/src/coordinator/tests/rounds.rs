@@ -15,7 +15,7 @@ use crate::{
     },
     request::{
         Action, TimeoutScale, WriteExtras,
-        header::{ClientOperation, Earlier, Mode},
+        header::{Earlier, Mode},
     },
     rounds::pending::{PendingOperation, Sender, indeterminate},
     testing::{MS, START_MS, Surroundings, id, key, version},
@@ -36,16 +36,17 @@ struct Case {
     surroundings: Surroundings,
     coordinator: Coordinator,
     key: Key,
+    /// The latest swap that has got the local record.
+    begun: Option<u64>,
 }
 
 impl Case {
     fn new(owners: [&str; 3]) -> Self {
         let mut surroundings = Surroundings::new(3);
-        surroundings.enable_forwarding();
         let ring = surroundings.context().ring.clone();
         let has_owners = |key: &Key| ring.owners_of_key(key.as_bytes()).copied().eq(owners.map(id));
         let key = (0..1_000).map(|number| key(&number.to_string())).find(has_owners).unwrap();
-        Self { surroundings, coordinator: Coordinator::default(), key }
+        Self { surroundings, coordinator: Coordinator::default(), key, begun: None }
     }
 
     fn preferred() -> Self {
@@ -107,9 +108,18 @@ impl Case {
         !self.coordinator.proposer.is_busy(&self.key)
     }
 
+    /// Completes the read of the local record, if the latest swap waits for it. Returns the id of the swap.
+    fn begin_round(&mut self) -> u64 {
+        let swap = self.swap();
+        if self.begun.replace(swap) != Some(swap) {
+            self.call(|it, cx| it.proposer.own_record_read(swap, None, cx));
+        }
+        swap
+    }
+
     /// Two owners promise and report `found`.
     fn promise(&mut self, found: Option<Record>) {
-        let swap = self.swap();
+        let swap = self.begin_round();
         for from in ["n1", "n2"] {
             let (response, cx) =
                 (Ok(PeerResponse::Promised(found.clone())), &mut self.surroundings.context());
@@ -144,7 +154,7 @@ impl Case {
     /// The peer that has got the only request since the last call, which is a forwarded operation.
     fn forwarded_to(&mut self) -> NodeId {
         match self.surroundings.requests()[..] {
-            [(to, PeerRequest::Forward(_))] => to,
+            [(to, PeerRequest::ForwardWithTicket(..))] => to,
             ref other => panic!("{other:?}"),
         }
     }
@@ -210,10 +220,10 @@ fn a_round_applies_all_that_wait_and_those_that_arrive_before_the_promises() {
 #[test]
 fn a_round_without_changes_writes_the_record_back_for_an_operation_that_joined_late() {
     let mut case = Case::preferred();
-    case.add(1);
+    (1..=2).for_each(|request| case.add(request));
     case.promise(counter("text"));
     assert_eq!(case.surroundings.replies(), [(1, Reply::NotUpdated(UpdateError::NotAnInteger))]);
-    (2..=3).for_each(|request| case.add(request));
+    case.add(3);
     case.promise(counter("text"));
     assert_eq!(case.surroundings.replies(), []);
     case.store();
@@ -224,15 +234,16 @@ fn a_round_without_changes_writes_the_record_back_for_an_operation_that_joined_l
 fn the_condition_of_a_round_does_not_apply_to_an_operation_that_joined_late() {
     let mut case = Case::preferred();
     case.add(1);
-    case.promise(counter("text"));
     case.start(2, add(), Some(Condition::Present), TIMEOUT);
+    case.promise(counter("text"));
     case.add(3);
     case.promise(counter("text"));
     case.surroundings.requests();
 
     case.call(|it, cx| it.proposer.relocate(cx));
     let requests = case.surroundings.requests();
-    let has_no_condition = |it| matches!(it, &PeerRequest::Promise { condition: None, .. });
+    let has_no_condition =
+        |it: &PeerRequest| matches!(it, PeerRequest::Prepare(it) if it.condition.is_none());
     assert!(!requests.is_empty() && requests.iter().all(|(_, it)| has_no_condition(it)));
 }
 
@@ -317,44 +328,12 @@ fn a_key_with_siblings_is_not_updated_and_matches_no_version() {
 }
 
 #[test]
-fn an_atomic_write_is_forwarded_only_while_its_key_is_contended() {
-    let is_version =
-        |(_, body): &(NodeId, PeerRequest)| matches!(body, PeerRequest::Version { .. });
-    let mut case = Case::forwarding();
-    case.put(1, "meow");
-    assert!(case.surroundings.requests().iter().all(is_version));
-    case.coordinator.forwarder.note_contention(&case.key, &case.surroundings.context());
-    case.put(2, "meow");
-    assert_eq!(case.forwarded_to(), id("n2"));
-    case.respond("n2", Ok(PeerResponse::Declined));
-    assert_eq!(case.surroundings.requests().iter().filter(|it| is_version(it)).count(), 3);
-    assert_eq!(case.surroundings.counters().writes, 2);
-}
-
-#[test]
-fn a_forwarded_operation_runs_locally_only_if_it_certainly_had_no_effect() {
-    let mut case = Case::forwarding();
+fn the_next_owner_takes_over_from_one_that_is_down_or_has_lost_a_copy() {
+    let mut case = Case::distant();
     case.add(1);
     assert_eq!(case.forwarded_to(), id("n2"));
     case.respond("n2", Err(Failure::Unknown));
-    assert_eq!(outcome(&case.surroundings.replies()[0].1), Outcome::Indeterminate);
-    assert_eq!(case.coordinator.open_requests(), 0);
-
-    case.add(2);
-    assert_eq!(case.forwarded_to(), id("n2"));
-    case.respond("n2", Err(Failure::Refused));
-    case.promise(None);
-    case.store();
-    assert_eq!(case.sums(), [(2, "1".into())]);
-}
-
-#[test]
-fn the_next_owner_takes_over_from_one_that_is_down_or_does_not_respond() {
-    let mut case = Case::forwarding();
-    case.add(1);
-    assert_eq!(case.forwarded_to(), id("n2"));
-    case.surroundings.pass(TIMEOUT);
-    case.respond("n2", Err(Failure::Unknown));
+    assert_eq!(case.forwarded_to(), id("n3"));
     case.add(2);
     assert_eq!(case.forwarded_to(), id("n3"));
     case.surroundings.pass(10 * TIMEOUT);
@@ -388,7 +367,6 @@ fn a_preferred_coordinator_returns_the_operations_that_it_should_not_run() {
     let (add, later) = (KeyAction::Update(Update::Add(1)), START_MS + 700);
     let mut case = Case::preferred();
     assert_eq!(case.serve(add.clone(), START_MS), [PeerResponse::Refused(Refusal::TooLate)]);
-    assert_eq!(case.serve(KeyAction::Delete, later), [PeerResponse::Declined]);
     assert_eq!(case.serve(KeyAction::Unknown, later), [PeerResponse::Declined]);
     assert_eq!(case.serve(add.clone(), later), []);
     assert_eq!(case.serve(KeyAction::Delete, later), []);
@@ -406,20 +384,10 @@ fn a_coordinator_that_cannot_persist_its_clock_ceiling_rejects_further_operation
     case.surroundings.pass(Duration::from_secs(3_600));
     for _ in 0..2 {
         assert_eq!(case.serve(add.clone(), u64::MAX), []);
+        case.begin_round();
         case.surroundings.pass(20 * MS);
     }
     assert_eq!(case.serve(add, u64::MAX), [PeerResponse::Refused(Refusal::NotOwner)]);
-}
-
-#[test]
-fn an_operation_above_the_level_of_the_cluster_is_not_forwarded() {
-    let mut case = Case::forwarding();
-    let header =
-        case.request(add(), None, TIMEOUT).into_operation(1, case.surroundings.now.instant).header;
-    let operation = KeyOperation::new(KeyAction::Unknown);
-    let new = ClientOperation { header, operation, wait_for_owners: false };
-    case.call(|it, cx| it.forwarder.submit(new, Earlier::Nothing, &mut it.proposer, cx));
-    assert_eq!((case.coordinator.forwarder.len(), case.coordinator.proposer.len()), (0, 1));
 }
 
 #[test]
@@ -437,7 +405,6 @@ fn a_node_that_cannot_persist_its_ceiling_lets_the_next_owner_coordinate() {
 #[test]
 fn a_round_that_keeps_losing_follows_the_clock_of_the_winner() {
     let mut case = Case::preferred();
-    case.surroundings.enable_stored_results();
     case.add(1);
     let swap = case.swap();
     case.call(|it, cx| it.proposer.own_record_read(swap, None, cx));

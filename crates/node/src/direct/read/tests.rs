@@ -12,7 +12,6 @@ fn header(quorum: Quorum, mode: Mode, began: Instant) -> Header {
 /// The events of an atomic read that finds the newest record only here, and whose write-backs have this outcome.
 fn events(newest: Record, r: usize, is_step: bool, outcome: &PutOutcome) -> Vec<Event> {
     let (mut node, mut direct) = (Surroundings::new(3), Direct::default());
-    node.enable_pending_writes();
     let cx = &mut node.context();
     let began = cx.now.instant;
     let header = header(Quorum::new(3, r, 2, false).unwrap(), Mode::Atomic, began);

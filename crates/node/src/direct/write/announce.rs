@@ -84,8 +84,7 @@ impl Write {
             Entry::Announced | Entry::AnnouncedAgain | Entry::LeftRounds => {
                 PeerRequest::Announce { key, timestamp: self.record.version.timestamp }
             }
-            Entry::MaybeContended => PeerRequest::VersionOrContended { key },
-            Entry::New | Entry::Declined | Entry::Repeated => PeerRequest::Version { key },
+            Entry::New | Entry::Repeated => PeerRequest::Version { key },
         }
     }
 

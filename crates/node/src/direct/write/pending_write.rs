@@ -65,10 +65,7 @@ impl Direct {
         let is_majority =
             !receipt.sloppy && quorum.w() >= Quorum::majority(quorum.n()) && !quorum.is_local();
         // A sibling set needs no protection, because replicas merge it with the record of such a round (`docs/design/rounds.md`).
-        let mut is_safe = is_majority
-            || !cx.has_pending_writes
-            || write.record.is_sibling_set()
-            || write.has_majority(cx);
+        let mut is_safe = is_majority || write.record.is_sibling_set() || write.has_majority(cx);
         planted!(NoPendingWrite, is_safe = true);
         if is_safe {
             return self.write_succeeded(id, write, receipt, cx);

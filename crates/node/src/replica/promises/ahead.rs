@@ -69,8 +69,6 @@ impl PromisesAhead {
 
 /// Releases promises that their coordinator has not used.
 pub(crate) fn release(origin: Origin, promises: Vec<(Key, Version)>, cx: &mut Context<'_>) {
-    if cx.stores_results {
-        cx.output(Output::Store { id: 0, op: StoreOp::ReleasePromises { promises } });
-    }
+    cx.output(Output::Store { id: 0, op: StoreOp::ReleasePromises { promises } });
     cx.respond(origin, PeerResponse::Released);
 }

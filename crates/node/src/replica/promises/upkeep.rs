@@ -100,10 +100,7 @@ impl Upkeep {
             || self.raised_floor.is_some_and(|raised| raised <= floor);
         if is_due && !self.is_reviewing {
             self.is_reviewing = true;
-            let request = match cx.stores_results {
-                true => StoreOp::ReviewSomePromises { floor, from: self.partial.next.unwrap_or(0) },
-                false => StoreOp::ReviewPromises { floor },
-            };
+            let request = StoreOp::ReviewPromises { floor, from: self.partial.next.unwrap_or(0) };
             cx.store(request, ReplicaStore::PromisesTended);
         }
     }

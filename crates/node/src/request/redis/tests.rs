@@ -123,12 +123,6 @@ fn scripts_and_large_collections_are_not_quick() {
 }
 
 #[test]
-fn every_command_is_forwarded_at_the_newest_level() {
-    // A script has the highest level of any command.
-    assert!(operation("EVAL script 1 k").level() <= crate::Level::NEWEST.number());
-}
-
-#[test]
 fn a_set_succeeds_without_knowing_its_version() {
     let complete = |failure| {
         let reply = Reply::WriteFailed { failure, version: None, is_conditional: false };

@@ -7,7 +7,7 @@ use quorate_quorum::{Failure, internal::Ticket};
 use quorate_record::{Key, NodeId, Timestamp, Version};
 
 use super::{
-    Forwarder, Preference, level4,
+    Forwarder, Preference,
     next_step::{Attempt, Decision, ForwardResult, Next, next_step},
     place::Place,
     take_back::slow_round_at,
@@ -18,7 +18,7 @@ use crate::{
     context::{Context, waiters::RoundsCall},
     rounds::{
         pending::{PendingOperation, unknown_outcome},
-        proposer::{Proposer, may_leave_rounds},
+        proposer::Proposer,
     },
 };
 
@@ -48,14 +48,11 @@ impl SentOperation {
             retry.attempts.is_empty() && self.ticket.is_some_and(|it| it.is_first_attempt());
         Attempt {
             is_retryable: self.pending.is_retryable(),
-            can_be_direct: operation.is_blind_write()
-                && cx.now.instant < *deadline
-                && (!cx.stores_results || (may_leave_rounds(cx) && is_first)),
+            can_be_direct: operation.is_blind_write() && cx.now.instant < *deadline && is_first,
             blames_coordinator: !super::take_back::reports_cut_off(self.to, cx)
                 && cx.now.instant >= *began + slow_round_at(self.to, cx),
             has_time_left: deadline.saturating_duration_since(cx.now.instant)
                 > deadline.saturating_duration_since(*began) / 4,
-            stores_results: cx.stores_results,
         }
     }
 }
@@ -67,7 +64,6 @@ impl Forwarder {
         to: NodeId,
         cx: &mut Context<'_>,
     ) {
-        self.contention.note_operation(&pending, cx);
         let time_left = pending.deadline.saturating_duration_since(cx.now.instant);
         // Leave time for the response, which may show that an operation that has timed out had no effect.
         let timeout = time_left - time_left / 8;
@@ -122,7 +118,7 @@ impl Forwarder {
         if response.is_ok() {
             self.preference.note_response(from, now);
         }
-        let mut result = ForwardResult::from(response);
+        let result = ForwardResult::from(response);
         let Some(mut sent) = self.sent.remove(&copy) else {
             return self.late_copy_ended(copy, result, proposer, cx);
         };
@@ -140,9 +136,6 @@ impl Forwarder {
             }
             if let OperationOutcome::Failed { failure, .. } = outcome {
                 sent.pending.retry.note_refusal(failure.reason.as_ref());
-            }
-            if sent.ticket.is_none() && level4::is_aborted_delete(&sent.pending, outcome) {
-                result = ForwardResult::Declined;
             }
         }
         let Decision { next, is_copy_lost, avoid } =

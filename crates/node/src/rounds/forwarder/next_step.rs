@@ -8,7 +8,7 @@ use quorate_record::Timestamp;
 
 use crate::{
     OperationOutcome, OperationResult, PeerResponse, Refusal, RequestFailure,
-    timing::{AVOID_AFTER_REJECTION, AVOID_AFTER_TIMEOUT},
+    timing::AVOID_AFTER_REJECTION,
 };
 
 /// How the call with a forwarded copy has ended.
@@ -39,8 +39,6 @@ pub(super) struct Attempt {
     pub(super) blames_coordinator: bool,
     /// Whether more time is left than a timeout at the coordinator should leave. A jump of its clock shortens that timeout.
     pub(super) has_time_left: bool,
-    /// Whether the cluster has reached level 5.
-    pub(super) stores_results: bool,
 }
 
 /// What to do with an operation and its coordinator after a response.
@@ -127,13 +125,9 @@ pub(super) fn next_step(
         Some(next) => (next, Some(AVOID_AFTER_REJECTION)),
         None => {
             let has_timed_out = matches!(failure.error, PutError::TimedOut { .. });
-            // While this node passes the peer over and others do not, two coordinators compete. With tickets, trying it again is safe.
-            let time =
-                if attempt.stores_results { AVOID_AFTER_REJECTION } else { AVOID_AFTER_TIMEOUT };
-            (
-                Next::Reply(Ok(outcome)),
-                (has_timed_out && attempt.blames_coordinator).then_some(time),
-            )
+            // While this node passes the peer over and others do not, two coordinators compete. So it is avoided only briefly.
+            let is_blamed = has_timed_out && attempt.blames_coordinator;
+            (Next::Reply(Ok(outcome)), is_blamed.then_some(AVOID_AFTER_REJECTION))
         }
     };
     Decision { next, is_copy_lost, avoid }
@@ -145,9 +139,7 @@ fn retry_after(failure: &RequestFailure<PutError>, attempt: Attempt) -> Option<N
     match failure.error {
         PutError::TimedOut { .. } if !attempt.has_time_left => None,
         _ if failure.is_contended() || !(is_rejected || attempt.is_retryable) => None,
-        _ if failure.reason == Some(Refusal::NotOwner) && attempt.stores_results => {
-            Some(Next::FirstChoice)
-        }
+        _ if failure.reason == Some(Refusal::NotOwner) => Some(Next::FirstChoice),
         _ if is_rejected => Some(Next::Local),
         _ => Some(Next::Preferred),
     }
@@ -162,10 +154,8 @@ mod tests {
         can_be_direct: false,
         blames_coordinator: true,
         has_time_left: false,
-        stores_results: true,
     };
-    const AT_LEVEL_4: Attempt =
-        Attempt { is_retryable: false, stores_results: false, ..WITH_TICKET };
+    const WITHOUT_TICKET: Attempt = Attempt { is_retryable: false, ..WITH_TICKET };
     const BRIEFLY: Option<Duration> = Some(AVOID_AFTER_REJECTION);
 
     fn failed(error: PutError, reason: Option<Refusal>, is_contended: bool) -> OperationOutcome {
@@ -209,7 +199,7 @@ mod tests {
         let outcome = failed(error, None, false);
         for (attempt, avoid) in [
             (WITH_TICKET, BRIEFLY),
-            (AT_LEVEL_4, Some(AVOID_AFTER_TIMEOUT)),
+            (WITHOUT_TICKET, BRIEFLY),
             (Attempt { blames_coordinator: false, ..WITH_TICKET }, None),
         ] {
             let reply = Next::Reply(Ok(outcome.clone()));
@@ -223,9 +213,9 @@ mod tests {
             |outcome| failed(PutError::TimedOut { needed: 2, acked: 1, outcome }, None, false);
         let (rejected, unknown) = (timeout(Outcome::Rejected), timeout(Outcome::Indeterminate));
         let early = |attempt| Attempt { has_time_left: true, ..attempt };
-        assert_eq!(step(reported(&rejected), early(AT_LEVEL_4)), (Next::Local, false, BRIEFLY));
+        assert_eq!(step(reported(&rejected), early(WITHOUT_TICKET)), (Next::Local, false, BRIEFLY));
         assert_eq!(step(reported(&unknown), early(WITH_TICKET)), (Next::Preferred, true, BRIEFLY));
-        assert_eq!(step(reported(&unknown), early(AT_LEVEL_4)).0, Next::Reply(Ok(unknown)));
+        assert_eq!(step(reported(&unknown), early(WITHOUT_TICKET)).0, Next::Reply(Ok(unknown)));
     }
 
     #[test]
@@ -244,7 +234,7 @@ mod tests {
             Err(Failure::Refused),
             reported(&no_majority(Outcome::Rejected, None)),
         ] {
-            for attempt in [WITH_TICKET, AT_LEVEL_4] {
+            for attempt in [WITH_TICKET, WITHOUT_TICKET] {
                 assert_eq!(step(response.clone(), attempt), (Next::Local, false, BRIEFLY));
             }
         }
@@ -279,6 +269,6 @@ mod tests {
     fn a_lost_copy_is_retried_at_the_next_owner_only_with_a_ticket() {
         assert_eq!(step(Err(Failure::Unknown), WITH_TICKET), (Next::Preferred, true, BRIEFLY));
         let reply = Next::Reply(Ok(no_majority(Outcome::Indeterminate, None)));
-        assert_eq!(step(Err(Failure::Unknown), AT_LEVEL_4), (reply, true, None));
+        assert_eq!(step(Err(Failure::Unknown), WITHOUT_TICKET), (reply, true, None));
     }
 }

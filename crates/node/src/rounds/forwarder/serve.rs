@@ -45,7 +45,6 @@ impl Forwarder {
         let is_unavailable = is_delayed
             || self.preference.is_stopping()
             || !cx.epoch.is_member
-            || !cx.can_forward()
             || !sees_majority(&pending.key, cx);
         let response = if timeout.is_zero() {
             PeerResponse::Refused(Refusal::TooLate)
@@ -70,14 +69,9 @@ impl Forwarder {
         cx: &Context<'_>,
     ) -> bool {
         let key = &pending.key;
-        match cx.stores_results {
-            true => {
-                pending.can_leave_rounds()
-                    && cx.recent_rounds.has_left(key, cx.now.instant)
-                    && !proposer.is_busy(key)
-            }
-            false => pending.operation.is_blind_write() && !self.is_contended(key, proposer, cx),
-        }
+        pending.can_leave_rounds()
+            && cx.recent_rounds.has_left(key, cx.now.instant)
+            && !proposer.is_busy(key)
     }
 
     /// Returns an undecided operation to the peer that has forwarded it.

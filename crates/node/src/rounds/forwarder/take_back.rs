@@ -163,9 +163,9 @@ impl Forwarder {
     }
 }
 
-/// Whether a coordinator would return its operations if it were cut off from the other owners, as it does from level 7 on.
+/// Whether a coordinator would return its operations if it were cut off from the other owners.
 pub(super) fn reports_cut_off(coordinator: NodeId, cx: &Context<'_>) -> bool {
-    cx.has_pending_writes && cx.health.is_healthy(coordinator)
+    cx.health.is_healthy(coordinator)
 }
 
 /// How long a healthy coordinator may need for a forwarded operation.

@@ -70,7 +70,7 @@ impl Proposer {
 impl RunningSwap {
     fn is_cut_off(&self, id: u64, cx: &Context<'_>) -> bool {
         let bytes = reserved_value_bytes(id, cx);
-        if self.round().is_none_or(|it| it.has_ended) || self.lacks_memory || !self.stores_results {
+        if self.round().is_none_or(|it| it.has_ended) || self.lacks_memory {
             return false;
         }
         let fails = |owner| {

@@ -6,7 +6,6 @@ use quorate_planted::buggify;
 use quorate_record::{Key, NodeId, Record, Version, internal::Delta};
 
 use crate::{
-    Level,
     api::peer::value_bytes,
     context::Context,
     replica::delta_bases::{MIN_DELTA_VALUE_BYTES, is_large},
@@ -36,9 +35,9 @@ impl Base {
         self.reported.iter().any(|(other, held)| *other == owner && *held != Some(delta.base))
     }
 
-    /// The delta that produces `record`, if the cluster's level allows deltas and this one halves the message.
+    /// The delta that produces `record`, if that halves the message.
     pub(super) fn take_delta(&mut self, record: &Record, cx: &Context<'_>) -> Option<Delta> {
-        let base = self.record.take().filter(|_| may_send_deltas(cx) && cx.ring.owners() > 1)?;
+        let base = self.record.take().filter(|_| cx.ring.owners() > 1)?;
         if buggify!(SmallDeltas) {
             return Delta::between(&base, record, 1);
         }
@@ -50,13 +49,9 @@ impl Base {
     }
 }
 
-fn may_send_deltas(cx: &Context<'_>) -> bool {
-    cx.stores_results && cx.level >= Level::DELTAS
-}
-
 /// Whether the next round of a key would have to fetch this large record from the owners, unless this node keeps it.
 pub(super) fn is_costly_to_fetch(key: &Key, record: &Record, cx: &Context<'_>) -> bool {
-    is_large(record) && may_send_deltas(cx) && !cx.owns(cx.id, key)
+    is_large(record) && !cx.owns(cx.id, key)
 }
 
 /// The owners that have recently lacked the base of a delta, with the token of its key.

@@ -7,21 +7,16 @@ use quorate_record::Key;
 
 use super::{Event, Proposer, Return};
 use crate::{
-    Level, PeerRequest,
+    PeerRequest,
     context::{Context, recent_rounds::HOLD, waiters::Waiter},
 };
-
-pub(crate) fn may_leave_rounds(cx: &Context<'_>) -> bool {
-    cx.stores_results && cx.level >= Level::LEAVING_ROUNDS
-}
 
 impl Proposer {
     /// Ends the rounds of a key after one without updates, if the waiting operations can all run as atomic writes. Returns
     /// whether it has.
     pub(super) fn try_to_leave_rounds(&mut self, key: &Key, cx: &mut Context<'_>) -> bool {
         let timestamp = cx.clock().greatest_version().timestamp;
-        if !may_leave_rounds(cx)
-            || !self.queues.waiting_for(key).all(|(_, it)| it.can_leave_rounds())
+        if !self.queues.waiting_for(key).all(|(_, it)| it.can_leave_rounds())
             || !cx.recent_rounds.leave(key, cx.id, timestamp, cx.now.instant)
         {
             return false;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_planted::planted;
 use quorate_quorum::SwapRecord;
 use quorate_record::{
-    Attributes, Hint, HintKind, Key, MAX_REPLACED, NodeId, Record, SiblingSet, Timestamp, Version,
+    Attributes, Hint, HintKind, Key, NodeId, Record, SiblingSet, Timestamp, Version,
     internal::Delta,
 };
 
@@ -16,7 +16,7 @@ use super::{
     swap::{Purpose, RunningSwap, reserve_versions},
 };
 use crate::{
-    Level, PeerRequest,
+    PeerRequest,
     api::peer::PutDelta,
     context::{
         Context,
@@ -32,9 +32,6 @@ use crate::{
         timeout::command_deadline,
     },
 };
-
-/// Below level 5, a value lists the version that it replaced, and earlier versions up to this age.
-const REPLACED_WITHIN_MS: u64 = 10_000;
 
 /// The write of one attempt.
 #[derive(Debug)]
@@ -75,12 +72,10 @@ impl Proposer {
             }
             let record = stored_form(swapping, record, cx);
             let replaced = swapping.base.record.as_ref();
-            let asks_ahead = swapping.stores_results
-                && !swapping.has_older_owner
-                && swapping.round().is_some_and(|it| {
-                    self.held_promises.is_worthwhile(&key, &record, replaced, it.is_key_reused, cx)
-                });
-            let delta = swapping.base.take_delta(&record, cx).filter(|_| !swapping.has_older_owner);
+            let asks_ahead = swapping.round().is_some_and(|it| {
+                self.held_promises.is_worthwhile(&key, &record, replaced, it.is_key_reused, cx)
+            });
+            let delta = swapping.base.take_delta(&record, cx);
             // The versions of the transactions that hold a lock must fit below those of the round that releases it.
             let room = if record.is_locked() { VERSIONS_PER_LOCK } else { 0 };
             let count = cx.limits.round_operations + room;
@@ -187,7 +182,7 @@ impl Proposer {
 fn fallbacks(swapping: &RunningSwap, cx: &Context<'_>) -> Vec<NodeId> {
     let quorum = cx.requests.quorum;
     let has_blind_write = swapping.round().is_some_and(|it| it.has_blind_write);
-    if !(has_blind_write && cx.has_pending_writes && quorum.sloppy()) {
+    if !(has_blind_write && quorum.sloppy()) {
         return Vec::new();
     }
     let nodes = participants(&swapping.key, quorum, true, cx);
@@ -201,15 +196,15 @@ fn stored_form(
 ) -> Record {
     let mut attributes = Attributes::default();
     let is_rewrite = matches!(record, SwapRecord::Again { .. });
-    let (version, content, mut over) = match record {
-        SwapRecord::New { version, over } => {
-            (version, swapping.round().and_then(Round::record).cloned(), over)
+    let (version, content) = match record {
+        SwapRecord::New { version, .. } => {
+            (version, swapping.round().and_then(Round::record).cloned())
         }
         SwapRecord::Again { version, found: Some(found) } => {
             attributes.name = found.name;
-            (version, Some(found.payload.clone()), found.replaced().collect())
+            (version, Some(found.payload))
         }
-        SwapRecord::Again { version, found: None } => (version, None, Vec::new()),
+        SwapRecord::Again { version, found: None } => (version, None),
     };
     // An ordinary record would replace the concurrent values that this majority lacks.
     if let Some(mut set) = content.as_ref().filter(|it| it.is_sibling_set()).map(SiblingSet::from) {
@@ -221,7 +216,7 @@ fn stored_form(
     }
     // Locking and unlocking keep the version that clients see, even that of an absent key.
     attributes.name = attributes.name.or_else(|| content.as_ref()?.attributes().name);
-    let mut names_absent_key = is_rewrite && swapping.keeps_value_versions;
+    let mut names_absent_key = is_rewrite;
     planted!(RewriteRenamesAbsent, names_absent_key = false);
     if names_absent_key && attributes.name.is_none() {
         // A key without a record has its purge horizon. The epoch's floor could be above a pending write.
@@ -230,25 +225,20 @@ fn stored_form(
     }
     let mut lock = content.as_ref().and_then(Record::lock);
     planted!(RewriteDropsLock, lock.take_if(|_| is_rewrite));
-    let mut results = match &mut swapping.purpose {
-        Purpose::Round(Round { results: Some(results), .. }) => Some(trim_and_encode(results, cx)),
-        // A node that has not learned the cluster's level yet must keep a lock too.
-        _ => (swapping.stores_results || lock.is_some())
-            .then(|| trim_and_encode(&mut results_of(content.as_ref(), cx.epoch.floor), cx)),
+    let results = match &mut swapping.purpose {
+        Purpose::Round(Round { results: Some(results), .. }) => trim_and_encode(results, cx),
+        _ => trim_and_encode(&mut results_of(content.as_ref(), cx.epoch.floor), cx),
     };
     let (written, media_type) = content.unwrap_or(Record::tombstone(version)).into_written();
     let written = Record { version, ..written };
     attributes.media_type = media_type;
-    planted!(TombstoneWithoutResults, results.take_if(|_| written.is_tombstone()));
-    if let Some(results) = results {
-        return written.with_lock_and_results(&attributes, lock.as_ref(), &results);
-    }
-    // The owners have neither a record nor a purge horizon. Earlier owners have purged only below the epoch's floor.
-    if over.is_empty() {
-        over.push(Version::buried(cx.epoch.floor));
-    }
-    attributes.over = replaced(version, over);
-    written.with_attributes(&attributes)
+    planted!(
+        TombstoneWithoutResults,
+        if written.is_tombstone() {
+            return written.with_attributes(&attributes);
+        }
+    );
+    written.with_lock_and_results(&attributes, lock.as_ref(), &results)
 }
 
 /// How long a retry may need a stored result: until the deadline of a Redis command. Its round may have used a held promise.
@@ -262,23 +252,8 @@ fn trim_and_encode(results: &mut Results, cx: &Context<'_>) -> Vec<u8> {
     let oldest_ms = cx.clock().agreed_ms(cx.now).saturating_sub(max_age_ms);
     let oldest = Timestamp::from_wall_ms(oldest_ms);
     let limit = MAX_RESULTS.min(4 * cx.limits.round_operations);
-    // Earlier releases ignore cutoffs, and would take the list for complete.
-    if cx.level >= Level::LARGE_RECORDS {
-        results.trim(oldest, usize::MAX);
-        results.trim_active_sessions(limit);
-    }
+    results.trim(oldest, usize::MAX);
+    results.trim_active_sessions(limit);
     results.trim(oldest, limit);
     stored_results::encode(results)
-}
-
-/// The recent versions that a record replaces, newest first. Only requests that began before the replacement need them.
-fn replaced(version: Version, by: impl IntoIterator<Item = Version>) -> Vec<Version> {
-    let is_recent = |past: &Version| {
-        let age_ms = version.timestamp.wall_ms().saturating_sub(past.timestamp.wall_ms());
-        age_ms <= REPLACED_WITHIN_MS
-    };
-    let mut by = by.into_iter();
-    let latest = by.next();
-    let others = by.take(MAX_REPLACED - 1).take_while(is_recent);
-    latest.into_iter().chain(others).collect()
 }

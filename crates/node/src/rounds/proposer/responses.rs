@@ -99,7 +99,7 @@ impl Proposer {
     /// Makes the current attempt of a round its last, if it competes with the key's first coordinator over a long distance. They could
     /// outbid each other until their deadlines, and the timeouts would keep peers from agreeing on one.
     fn yield_to_first_choice(&mut self, id: u64, preference: &Preference, cx: &Context<'_>) {
-        let Some(swapping) = self.swaps.get_mut(&id).filter(|it| it.stores_results) else { return };
+        let Some(swapping) = self.swaps.get_mut(&id) else { return };
         let (key, Some(round)) = (&swapping.key, swapping.round()) else { return };
         let is_near = cx.distances.farthest(cx.ring.owners_of_key(key.as_bytes())).is_zero();
         let mut members = self.queues.open(&round.members);
@@ -118,7 +118,7 @@ impl Proposer {
     /// coordinator was only slow, and its rounds could outbid this one until the deadline.
     fn undo_take_back(&mut self, id: u64, preference: &Preference, cx: &Context<'_>) {
         let Some(swapping) = self.swaps.get_mut(&id).filter(|it| it.keeps_losing()) else { return };
-        let Some(round) = swapping.round().filter(|_| cx.has_pending_writes) else { return };
+        let Some(round) = swapping.round() else { return };
         let members = || self.queues.open(&round.members);
         let is_local = |it: &PendingOperation| it.retry.route == Route::Local;
         let local: Vec<u64> = members().filter(|(_, it)| is_local(it)).map(|(id, _)| id).collect();
@@ -196,7 +196,6 @@ impl RunningSwap {
                 return SwapEvent::Holds { from, round: phase, votes, found: held.map(found) };
             }
             PeerResponse::Below(at) | PeerResponse::Taken(at) => return below(Version::buried(at)),
-            PeerResponse::Unsupported => self.has_older_owner = true,
             PeerResponse::Refused(why) => self.note_refusal(why),
             _ => {}
         }
@@ -217,10 +216,6 @@ impl RunningSwap {
                     sent.promised_by.push(from);
                 }
                 stored(votes)
-            }
-            PeerResponse::Unsupported => {
-                self.has_older_owner = true;
-                failed(from, phase, Failure::Refused)
             }
             // The replica has merged the record into a sibling set.
             PeerResponse::Put(PutOutcome::Superseded(by)) if by.is_dot() => {
@@ -265,8 +260,8 @@ impl RunningSwap {
         if let Some(rest) = without_expired(&record) {
             return found(rest);
         }
-        planted!(ExpiryRenames, self.keeps_value_versions = false);
-        let name = self.keeps_value_versions.then(|| record.name().to_expired());
+        let mut name = Some(record.name().to_expired());
+        planted!(ExpiryRenames, name = None);
         let results = results_of(Some(&record), Timestamp::ZERO);
         let payload = stored_results::tombstone(record.version, name, &results);
         let deleted = ReplicaRecord { name: None, is_held: false, payload, ..found(record) };

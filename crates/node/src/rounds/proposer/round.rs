@@ -34,7 +34,7 @@ pub(super) struct Round {
     pub(super) has_ended: bool,
     /// Whether it has ended with an unconditional write among its members.
     pub(super) has_blind_write: bool,
-    /// The results that the record of the latest attempt lists; `None` below level 5.
+    /// The results that the record of the latest attempt lists; `None` before the first.
     pub(super) results: Option<Results>,
     /// How many of those results it has found in the key's record.
     pub(super) found_results: usize,
@@ -77,14 +77,9 @@ impl Round {
         }
     }
 
-    /// How many operations may still join. Below level 5, none may after the first evaluation, which can turn out to be the one
-    /// that counts.
+    /// How many operations may still join.
     pub(super) fn room(&self) -> usize {
-        if self.attempt.is_none() || self.results.is_some() {
-            self.capacity - self.members.len()
-        } else {
-            0
-        }
+        self.capacity - self.members.len()
     }
 
     /// The record of the previous attempt is freed, because the driver may have to wait for its memory.

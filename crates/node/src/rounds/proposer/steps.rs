@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use quorate_planted::planted;
-use quorate_quorum::{Quorum, ReplicaRecord, SwapEvent, internal::Tickets};
+use quorate_quorum::{Quorum, ReplicaRecord, SwapEvent};
 use quorate_record::{Key, Record, Timestamp, Version};
 
 use super::{
@@ -15,7 +15,7 @@ use super::{
     swap::{Purpose, RunningSwap},
 };
 use crate::{
-    Capacity, Level,
+    Capacity,
     api::roots::{oversized_root_bytes, root_value},
     context::Context,
     jobs::EvaluationJob,
@@ -33,7 +33,6 @@ impl Proposer {
         &mut self,
         ReadyKey { key, expects_more, may_leave, lock }: ReadyKey,
         preference: &Preference,
-        tickets: &mut Tickets,
         cx: &mut Context<'_>,
     ) {
         debug_assert!(
@@ -68,10 +67,6 @@ impl Proposer {
             self.queues.close(&key, cx);
             return;
         };
-        for member in members.iter().filter(|_| cx.stores_results) {
-            // It may have arrived below level 5.
-            self.queues.get_mut(*member).expect("it is a member").ensure_ticket(tickets);
-        }
         cx.note_usage(Capacity::RoundOperations, members.len());
         self.counters.rounds += 1;
         self.counters.operations += members.len() as u64;
@@ -79,8 +74,7 @@ impl Proposer {
         // An operation that may have taken effect could fail on its own value.
         let condition = shared_condition(open.clone().map(|it| &it.operation))
             .filter(|_| !open.clone().any(PendingOperation::is_in_doubt));
-        let gives_way = cx.stores_results
-            && open.clone().all(PendingOperation::can_give_way)
+        let gives_way = open.clone().all(PendingOperation::can_give_way)
             && preference.preferred(&key, cx) != cx.id;
         // An unlock gets the first of the reserved versions.
         let first_above = open.clone().filter_map(|it| Some(it.operation.step()?.above())).max();
@@ -137,9 +131,7 @@ impl Proposer {
         cx: &mut Context<'_>,
     ) {
         let Purpose::Round(round) = &mut swapping.purpose else { return };
-        // Operations with tickets must not join a round that began below level 5.
-        let is_open = swapping.stores_results == cx.stores_results
-            && last.timestamp >= second_of(cx.now.instant, cx);
+        let is_open = last.timestamp >= second_of(cx.now.instant, cx);
         let room = if is_open { round.room() } else { 0 };
         let room = self.count_accepting(&swapping.key, last.timestamp, room, cx);
         let late = self.queues.take(&swapping.key, room, None, id.0);
@@ -153,16 +145,14 @@ impl Proposer {
         round.begin_attempt(id.1);
         cx.release_pages(id.0);
         let record = found.as_ref().map(|found| &found.payload);
-        let results = swapping.stores_results.then(|| results_of(record, cx.epoch.floor));
+        let results = results_of(record, cx.epoch.floor);
         let attempt = Attempt {
             id,
             latest: found.as_ref().map(|found| found.version),
             absent_since: found.as_ref().filter(|it| !it.is_held).map(|it| it.payload.name()),
-            keeps_value_versions: swapping.keeps_value_versions,
             found: found.filter(|found| found.is_held).map(|found| found.payload),
             last,
             capacity: round.capacity,
-            has_pubsub: cx.stores_results,
             pages: None,
             time: cx.unix_time(Quorum::majority(cx.ring.owners())),
             max_value_bytes: cx.requests.max_value_bytes,
@@ -175,9 +165,7 @@ impl Proposer {
             swapping.swap.write_in_any_case();
             swapping.extend_deadline(deadline);
         }
-        if let Some(results) = results {
-            self.judge_members(swapping, results, last.timestamp);
-        }
+        self.judge_members(swapping, results, last.timestamp);
         self.evaluate(attempt, swapping, cx);
     }
 
@@ -337,9 +325,6 @@ fn earliest_date(pending: &PendingOperation, cx: &Context<'_>) -> Option<Timesta
 /// The start of the second in which an operation has arrived. Its round needs a version from then on, or a restore to that second
 /// would include an operation that began later (`docs/design/archives.md`).
 fn second_of(arrival: Instant, cx: &Context<'_>) -> Timestamp {
-    if cx.level < Level::TRANSACTIONS {
-        return Timestamp::ZERO;
-    }
     let arrival_ms = cx.clock().time_ms_at(arrival, cx.now);
     Timestamp::from_wall_ms(arrival_ms - arrival_ms % 1_000)
 }

@@ -12,7 +12,7 @@ use super::{
     round::Round,
 };
 use crate::{
-    Level, OperationOutcome, PeerRequest, PeerResponse, Refusal, RequestFailure,
+    OperationOutcome, PeerRequest, PeerResponse, Refusal, RequestFailure,
     api::peer::{Prepare, value_bytes},
     context::{
         Context,
@@ -56,12 +56,6 @@ pub(super) struct RunningSwap {
     pub(super) base: Base,
     /// The promise from the previous round, during the attempt that uses it.
     held: Option<Version>,
-    /// Whether the swap has begun at level 5.
-    pub(super) stores_results: bool,
-    /// Whether only a write changes the version that clients see of an absent key.
-    pub(super) keeps_value_versions: bool,
-    /// Whether an owner's driver supports only the requests of level 4.
-    pub(super) has_older_owner: bool,
     /// A record that the owners need not send.
     pub(super) known: Option<(Stamp, Record)>,
     /// Whether the next first phase must look for such a record in the local store.
@@ -118,8 +112,8 @@ impl Proposer {
         let now = cx.now.instant;
         let timeout = deadline.saturating_duration_since(now);
         let (goal, above) = match purpose {
-            Purpose::Round(_) if cx.stores_results => (Goal::Round, None),
-            Purpose::Round(_) => (Goal::Update, None),
+            Purpose::Round(_) => (Goal::Round, None),
+
             Purpose::Settle { promise, .. } => (Goal::Settle, Some(promise)),
         };
         let jitter = quorate_ring::token(cx.id.as_ref()) ^ id;
@@ -145,9 +139,6 @@ impl Proposer {
             sent: None,
             base: Base::default(),
             held: held_promise,
-            stores_results: cx.stores_results,
-            keeps_value_versions: cx.has_pending_writes,
-            has_older_owner: false,
             known: None,
             needs_own_record,
             needs_versions: false,
@@ -206,9 +197,8 @@ impl Proposer {
         cx: &mut Context<'_>,
     ) -> bool {
         let Some(swapping) = self.swaps.get(&id) else { return true };
-        let has_peer = swapping.stores_results
-            && swapping.round().is_some()
-            && preference.preferred(&swapping.key, cx) != cx.id;
+        let has_peer =
+            swapping.round().is_some() && preference.preferred(&swapping.key, cx) != cx.id;
         if has_peer {
             self.step(id, cx, |swapping, cx| {
                 swapping.yield_round();
@@ -477,9 +467,6 @@ impl RunningSwap {
             return PeerRequest::PromiseToSettle { key, version };
         };
         let condition = round.condition.clone().filter(|_| is_first);
-        if !self.stores_results || self.has_older_owner {
-            return PeerRequest::Promise { key, version, condition };
-        }
         let known = self.known.as_ref().map(|(stamp, _)| *stamp);
         let gives_way = round.on_conflict.gives_way();
         PeerRequest::Prepare(Box::new(Prepare { key, version, condition, known, gives_way }))
@@ -522,10 +509,8 @@ pub(super) fn reserve_versions(
     count: usize,
     cx: &mut Context<'_>,
 ) -> Result<Option<(Version, Version)>, ClockError> {
-    let is_marked = cx.stores_results && cx.level >= Level::MARKED_ROUNDS;
-    let mark = if is_marked { Version::to_round } else { Version::to_atomic };
-    let Some(first) = cx.issue_version().map(mark) else { return Ok(None) };
+    let Some(first) = cx.issue_version().map(Version::to_round) else { return Ok(None) };
     let Some(between) = (count as u64).checked_sub(2) else { return Ok(Some((first, first))) };
     cx.observe_version(Timestamp::from_bits(first.timestamp.bits().saturating_add(between)))?;
-    Ok(cx.issue_version().map(|last| (first, mark(last))))
+    Ok(cx.issue_version().map(|last| (first, last.to_round())))
 }

@@ -8,13 +8,12 @@ use quorate_redis::{
 
 use super::Effect;
 use crate::{
-    Feature, Level, RedisReply, Reply,
+    RedisReply, Reply,
     api::{
         operation::live,
         reply::{aborted, failed},
         roots::{tree_of, written_value},
         step::LockedWrite,
-        transaction::max_written_keys,
     },
     context::pages::PageFault,
     request::redis::{check_time, is_unchanged},
@@ -57,35 +56,30 @@ pub(in crate::transactions) fn limit_size(
     mut effect: Effect,
     operation: &MultiOperation,
     limits: TransactionLimits,
-    level: Level,
     spared_bytes: usize,
 ) -> Effect {
     let named = operation.keys();
     let is_named = |key: &Key| named.binary_search_by(|it| it.0.cmp(key)).is_ok();
     let found = effect.used.iter().filter(|(key, _)| !is_named(key));
-    let max_writes = max_written_keys(limits, level);
-    let max_keys = if level >= Feature::Trees.level() { limits.keys() } else { max_writes };
     let fits = size_bytes(effect.writes.iter()) <= limits.write_bytes() + spared_bytes;
-    if !fits || named.len() + found.count() > max_keys || effect.writes.len() > max_writes {
+    if !fits || named.len() + found.count() > limits.keys() || effect.writes.len() > limits.keys() {
         effect = Effect { reply: aborted(MultiOperation::TOO_LARGE), ..effect }.without_writes();
     }
     if !fits || matches!(&effect.reply, Reply::Redis(it) if it.completion.exceeds_root()) {
-        explain_write_limit(&mut effect.reply, limits, level);
+        explain_write_limit(&mut effect.reply, limits);
     }
     effect
 }
 
 /// Adds the cause to a rejection of writes, if those are limited to less than the setting that the error names.
 #[cold]
-pub(crate) fn explain_write_limit(reply: &mut Reply, limits: TransactionLimits, level: Level) {
+pub(crate) fn explain_write_limit(reply: &mut Reply, limits: TransactionLimits) {
     if let Reply::Redis(reply) = reply
         && limits.stored_bytes < limits.bytes
     {
-        reply.completion.annotate_size_errors(if level < Level::LARGE_RECORDS {
-            " (writes are limited to 8 MiB until `quorate upgrade finish`)"
-        } else {
-            " (writes are limited to 8 MiB while a node is short of disk space)"
-        });
+        reply.completion.annotate_size_errors(
+            " (writes are limited to 8 MiB while a node is short of disk space)",
+        );
     }
 }
 

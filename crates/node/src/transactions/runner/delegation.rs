@@ -119,7 +119,6 @@ impl Runner {
             && member.delegations < MAX_DELEGATIONS
             && member.keys.len() <= MAX_DELEGATED_KEYS
             && member.program.can_be_delegated()
-            && member.program.is_known_at(cx.level)
             && !self.remote.contains_key(&request)
             && cx.memory.held_bytes((Share::Values, request)).is_none()
     }
@@ -201,9 +200,7 @@ impl Runner {
     pub(super) fn review_delegations(&mut self, preference: &Preference, cx: &mut Context<'_>) {
         self.contended.expire(cx.now.instant);
         let key = Key::new(DELEGATE_KEY).expect("it is short");
-        let is_supported = cx.has_pending_writes && cx.can_forward();
-        self.delegate =
-            Some(preference.best_connected(&key, cx)).filter(|it| is_supported && *it != cx.id);
+        self.delegate = Some(preference.best_connected(&key, cx)).filter(|it| *it != cx.id);
         let lost = self
             .delegated
             .iter()

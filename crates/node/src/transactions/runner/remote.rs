@@ -70,8 +70,7 @@ impl Runner {
         }
         let (script_bytes, program) = (body.script_bytes(), Program::new(body));
         let held_bytes = || self.remote.values().map(|it| it.script_bytes).sum::<usize>();
-        let can_run = cx.has_pending_writes
-            && cx.epoch.is_member
+        let can_run = cx.epoch.is_member
             && self.remote.len() < MAX_REMOTE_MEMBERS
             && (script_bytes == 0
                 || held_bytes() + script_bytes <= cx.memory.plan.remote_script_bytes)

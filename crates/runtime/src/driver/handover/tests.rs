@@ -26,7 +26,7 @@ fn start(dir: &Path) -> (Runtime, ProcessMember) {
 async fn a_node_learns_the_size_of_a_value_from_the_owner_that_declines_its_read() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [(owner, to_owner), (other, to_other)] = dirs.each_ref().map(|it| start(it.path()));
-    let (key, level) = (Key::new("cat").unwrap(), owner.handle().inspect(Node::level));
+    let key = Key::new("cat").unwrap();
     let write = Command::Write(WriteCommand::new(key.clone(), Some(vec![7; 1 << 20].into())));
     let written = owner.handle().execute(&Principal::client(), write).await;
     assert!(matches!(written, Ok(Reply::Written(_))));
@@ -34,13 +34,13 @@ async fn a_node_learns_the_size_of_a_value_from_the_owner_that_declines_its_read
     let (client, reply) = oneshot::channel();
     let work = Work::Read(key.clone(), RequestOptions::default());
     let read = Request { sender: Sender::ANONYMOUS, work, reply_to: ReplyTo::Channel(client) };
-    assert!(to_owner.send(0, level, Parcel { requests: vec![read], ..Parcel::default() }).is_ok());
+    assert!(to_owner.send(0, Parcel { requests: vec![read], ..Parcel::default() }).is_ok());
     let mut received = Vec::new();
     to_owner.receive(&mut received).await;
     let (_, parcel) = received.remove(0);
     assert_eq!(parcel.declined.len(), 1);
 
-    assert!(to_other.send(0, level, parcel).is_ok());
+    assert!(to_other.send(0, parcel).is_ok());
     assert!(reply.await.is_ok());
     assert!(other.handle().inspect(|node| node.large_bytes(&key)) >= 1 << 20);
 }

@@ -26,10 +26,10 @@ fn messages() -> Vec<PeerMessage> {
             4,
         )))
     });
-    let requests = forwards.into_iter().chain([PeerRequest::VersionOrContended { key }]);
+    let requests = forwards.into_iter();
 
-    let errors_of_level_4 = (0..4).filter_map(UpdateError::from_code);
-    let results = errors_of_level_4.map(OperationResult::NotUpdated).chain([
+    let update_errors = (0..4).filter_map(UpdateError::from_code);
+    let results = update_errors.map(OperationResult::NotUpdated).chain([
         OperationResult::Read(Some(Record::live(version, "meow"))),
         OperationResult::Written { version, expires_ms: Some(5), value: Some("1".into()) },
         OperationResult::ConditionFailed { current: Some(version) },
@@ -86,8 +86,8 @@ fn the_messages_have_fixed_bytes() {
     let all: Vec<Bytes> = messages().iter().map(encoded).collect();
     let add = "0d00 010063 03000000 0400000000000000 02 010500000000000000 03 feffffffffffffff";
     assert_eq!(hex(&all[0][17..]), add.replace(' ', ""));
-    assert_eq!(hex(&all[6][13..]), "0f00 00 0200 0300 0100 016e 0300".replace(' ', ""));
-    assert_eq!(crc32fast::hash(&all.concat()), 1_557_011_395, "{}", hex(&all.concat()));
+    assert_eq!(hex(&all[5][13..]), "0f00 00 0200 0300 0100 016e 0300".replace(' ', ""));
+    assert_eq!(crc32fast::hash(&all.concat()), 3_297_261_871, "{}", hex(&all.concat()));
 }
 
 #[test]

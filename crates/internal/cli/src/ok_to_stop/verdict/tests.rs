@@ -1,5 +1,5 @@
 use quorate_client::internal::{
-    ClusterView, LayoutEntry, LayoutView, MemberView, PeerView, Quorum, Vnodes, Warning,
+    Addresses, ClusterView, LayoutEntry, LayoutView, MemberView, PeerView, Quorum, Vnodes, Warning,
 };
 use quorate_ring::{Ring, RingNode};
 
@@ -277,8 +277,9 @@ fn a_node_that_is_not_a_member_must_be_known_and_unneeded() {
 fn a_host_stands_for_all_nodes_at_its_address() {
     let mut survey = healthy("a1=a a2=a b1=b b2=b c1=c", [3, 2, 2]);
     let addrs = ["db1:1", "db1:2", "[fd00::2]:1", "[fd00::2]:2", "db10:1"];
-    for (node, addr) in survey.layout.nodes.iter_mut().zip(addrs) {
-        node.addr = Some(addr.into());
+    for (node, addr) in survey.layout.nodes.iter().zip(addrs) {
+        let addresses = Addresses { addr: addr.into(), ..Addresses::default() };
+        survey.layout.addresses.insert(node.id.clone(), addresses);
     }
     survey.outsiders.insert("c0".into(), Outsider { addr: "db10:2".into(), ..Outsider::default() });
     let ids = |host: &str| Selection::new(&[], &[host.into()]).ids(&survey).map(|it| it.join(" "));

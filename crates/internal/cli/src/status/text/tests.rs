@@ -33,7 +33,7 @@ fn healthy() -> Value {
             "addr": format!("{id}:9001"), "state": "ready", "keys": 1200, "bytes": 34_000, "hints": 0,
             "lag": 0, "differs": 0, "compared_ms": 2_000, "n": 3, "r": 2, "w": 2, "epoch": 2,
             "summary": { "level": "ok", "text": "All 3 nodes are up; all replicas were equal 2 s ago." },
-            "peers": peers,
+            "peers": peers, "member": true,
         })
     };
     json!({ "nodes": { "n1": node("n1"), "n2": node("n2"), "n3": node("n3") } })
@@ -53,7 +53,7 @@ fn one_down(last_seen_ms: u64) -> Value {
     lose_contact(&mut status, last_seen_ms);
     status["nodes"]["n1"]["hints"] = 7.into();
     status["nodes"]["n2"] = json!({
-        "addr": "n2:9001", "state": "down", "lag": 7,
+        "addr": "n2:9001", "state": "down", "lag": 7, "member": true,
         "held_by": { "n1": { "count": 7, "state": "waiting", "last_error": null } },
     });
     status

@@ -35,7 +35,7 @@ pub(in crate::transfer) fn export(url: &str, args: &ExportArgs) -> Result<ExitCo
         [&args.token.token, &operator.operator_token, &operator.secret.cluster_secret];
     let Remote { url, scope } =
         Remote::new(url, args.db, &args.prefix, &operator.node, &credentials)?;
-    // Earlier releases accept these options, and the environment may set them for exports to files.
+    // The environment may set these options for exports to files.
     if args.url.is_some() && args.output.as_os_str() != "-" {
         note("warning: --output has no effect on an export to a server; no file is written\n");
     }

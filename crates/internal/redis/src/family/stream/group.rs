@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_tree::{Consumer, Group, MAX_STREAM_NAME_BYTES, Stream, StreamId};
 
 use super::{
-    existing, id, load_or_create,
+    existing, id,
     replies::{self, Room},
 };
 use crate::{
@@ -50,7 +50,7 @@ fn change_group(state: &mut KeyState, command: &Command) -> Result<Reply, Comman
     if existing(state)?.is_none() && !may_create {
         return Err(NEEDS_KEY.into());
     }
-    let stream = load_or_create(state)?;
+    let stream = state.load::<Stream>()?;
     let (exists, top_id) = (stream.header().group(name).is_some(), stream.header().last_id);
     let (reply, has_changed) = match (&subcommand[..], rest) {
         (b"destroy", _) => (Reply::flag(exists), stream.remove_group(name)),

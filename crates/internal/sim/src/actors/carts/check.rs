@@ -174,7 +174,7 @@ impl Check<'_> {
     }
 
     fn must_be_present(&self, value: &Bytes, write: &Write, during_us: &Range<u64>) -> bool {
-        let Some((version, is_strict)) = self.certain(write, during_us) else { return false };
+        let Some((version, _)) = self.certain(write, during_us) else { return false };
         let begun = || self.history.writes.iter().filter(|it| it.may_have_begun_by(during_us.end));
         let may_be_deleted = || {
             let is_earlier = |it: &Write| matches!(it.ending, Ending::Acknowledged { version: its, .. } if its < version);
@@ -183,8 +183,6 @@ impl Check<'_> {
         let replaces = |plain: &PlainWrite| match &plain.value {
             _ if plain.at_us > during_us.end => false,
             Some((other, _)) if other == value => false,
-            // Below level 8, a round that stores an older record again erases what no majority holds.
-            _ if !is_strict && plain.is_of_unmarked_round => true,
             Some((_, name)) => *name > version,
             None => may_be_deleted(),
         };

@@ -213,15 +213,9 @@ fn told_by_error(error: &RedisReply) -> Result<Told, Fault> {
         Some("INDETERMINATE") => Ok(Told::Unknown),
         Some("TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "OOM") => Ok(Told::Rejected),
         _ if text.contains("damaged") => Err(Fault::LostPage),
-        _ if [
-            "do it in parts",
-            "max_transaction_bytes",
-            "siblings",
-            "with a context",
-            "upgrade",
-        ]
-        .iter()
-        .any(is_expected) =>
+        _ if ["do it in parts", "max_transaction_bytes", "siblings", "with a context"]
+            .iter()
+            .any(is_expected) =>
         {
             Ok(Told::Rejected)
         }

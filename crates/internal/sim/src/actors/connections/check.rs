@@ -16,8 +16,6 @@ pub(super) struct Request {
     pub(super) sent_us: u64,
     /// Whether it is a write that the node has been given.
     pub(super) has_started: bool,
-    /// Whether its connection was told that a new cluster has no transactions yet. A read then runs key by key.
-    pub(super) lacks_transactions: bool,
     /// With the time of its arrival.
     pub(super) reply: Option<(Reply, u64)>,
 }
@@ -122,8 +120,7 @@ fn check_log_reads(
         let Some(missed) = logs[*log].strip_prefix(&seen[..]) else {
             return Err(format!("{read} is not the beginning of log {log}, {:?}", logs[*log]));
         };
-        let is_seen_elsewhere =
-            |id: &usize| !read.lacks_transactions && found.iter().any(|it| it.contains(id));
+        let is_seen_elsewhere = |id: &usize| found.iter().any(|it| it.contains(id));
         if let Some(id) =
             missed.iter().find(|id| requests[**id].precedes(read) || is_seen_elsewhere(id))
         {
@@ -158,15 +155,7 @@ fn check_register_read(
 
 impl Request {
     pub(super) const fn new(id: usize, connection: usize, call: Call, sent_us: u64) -> Self {
-        Self {
-            id,
-            connection,
-            call,
-            sent_us,
-            has_started: false,
-            lacks_transactions: false,
-            reply: None,
-        }
+        Self { id, connection, call, sent_us, has_started: false, reply: None }
     }
 
     /// Its commands, with spaces between their arguments.

@@ -20,8 +20,6 @@ pub(super) enum Mode {
     /// Atomic, without asking for it.
     Default,
     Plain,
-    /// A node may not keep the write until a majority has it, because the upgrade is not finished.
-    Unprotected,
 }
 
 impl Mode {
@@ -128,7 +126,6 @@ pub(super) fn check_last_writes(
                 version.is_some_and(|it| !may_lose_lock(op, (key, it), ops))
             }
             Mode::Plain => *version > lost[key],
-            Mode::Unprotected => false,
         };
         let Some((op, _, least)) = writes(ops, key).filter(is_protected).max_by_key(|it| it.2)
         else {

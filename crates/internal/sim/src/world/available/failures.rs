@@ -33,7 +33,6 @@ impl World {
             has_timed_out: self.now_us - request.start_us >= self.timeout_us() * 3 / 4,
             is_atomic: request.is_atomic,
             has_context: request.has_context,
-            is_below_level_5: request.is_below_level_5,
             races: self.races(request, key.unwrap_or(&idle)),
             faults: self.faults(request),
             clocks: self.clocks_during(request),

@@ -114,9 +114,8 @@ impl World {
     ) -> Option<Exception> {
         let failures = request.meets_locks.then(|| self.failures_behind(request, reply))?;
         failures.into_iter().find_map(|mut failure| {
-            // Steps are repeated, so neither races nor the rules of level 4 make them fail.
-            failure =
-                FailedRequest { races: Default::default(), is_below_level_5: false, ..failure };
+            // Steps are repeated, so races do not make them fail.
+            failure = FailedRequest { races: Default::default(), ..failure };
             // A request that has waited until its deadline does not learn why the lock's attempt was delayed.
             let unknown = [
                 Cause::Refused(Refusal::ClockAhead),

@@ -3,7 +3,7 @@
 //! A restore requires that its key has been absent since the end of the archive. Once the cluster has purged later tombstones, that
 //! condition fails, and only a later end of the archive can satisfy it. The deletes until then come from the archive.
 //!
-//! Below level 8, or if the operator accepts unconfirmed keys, a restore requires only that the key is absent. The deletes that the archive
+//! If the operator accepts unconfirmed keys, a restore requires only that the key is absent. The deletes that the archive
 //! shows afterward are repeated.
 
 use std::{
@@ -28,8 +28,7 @@ use crate::{
 /// The absent keys that an undo restores. Clones share them.
 #[derive(Clone)]
 pub(super) struct AbsentKeys {
-    deletes: Option<LaterDeletes>,
-    level: u32,
+    deletes: LaterDeletes,
     state: Arc<Mutex<State>>,
 }
 
@@ -53,7 +52,7 @@ pub(super) struct Restore {
 }
 
 impl AbsentKeys {
-    pub(super) fn new(window_end: Timestamp, known_until: Timestamp, level: u32) -> Self {
+    pub(super) fn new(window_end: Timestamp, known_until: Timestamp) -> Self {
         let state = State {
             known_until,
             untouched: BTreeSet::new(),
@@ -61,7 +60,7 @@ impl AbsentKeys {
             restored: BTreeMap::new(),
             accepts_unconfirmed: false,
         };
-        Self { deletes: LaterDeletes::new(window_end, level), level, state: Arc::new(state.into()) }
+        Self { deletes: LaterDeletes::new(window_end), state: Arc::new(state.into()) }
     }
 
     /// Notes a key of the undo, so that [`catch_up`](Self::catch_up) looks for its changes if it may be restored while it is absent.
@@ -71,9 +70,9 @@ impl AbsentKeys {
         }
     }
 
-    /// The version after which a restored key must not have changed. `None` below level 8.
-    pub(super) fn since(&self) -> Option<Version> {
-        LaterDeletes::condition(self.lock().known_until, self.level)
+    /// The version after which a restored key must not have changed.
+    pub(super) fn since(&self) -> Version {
+        Version::buried(self.lock().known_until)
     }
 
     /// From now on, a restore is repeated without the condition on the time if purging has made that fail.
@@ -88,9 +87,10 @@ impl AbsentKeys {
     /// Whether a restore of these absent keys would be unconfirmed. Also `false` if the cluster does not tell, because a dry run must
     /// work with a token that can only read.
     pub(super) async fn would_leave(&self, client: &Client, keys: &[&Key]) -> bool {
-        let Some(since) = self.since().filter(|_| !self.accepts_unconfirmed()) else {
+        if self.accepts_unconfirmed() {
             return false;
-        };
+        }
+        let since = self.since();
         let options = write_options(Consistency::Atomic);
         for keys in keys.chunks(STEP_KEYS) {
             let check = |key: &&Key| BatchItem::check(key.as_bytes()).if_absent_since(since);
@@ -111,7 +111,7 @@ impl AbsentKeys {
     /// Whether the archive or the tombstone in a read shows that a client has changed the key after the window.
     pub(super) fn is_changed_again(&self, key: &Key, read: Option<&BatchResult>) -> bool {
         let tombstone = read.filter(|it| it.status == 404).and_then(|it| it.version);
-        tombstone.is_some_and(|it| self.is_later_delete(it)) || self.lock().changed.contains(key)
+        tombstone.is_some_and(|it| self.deletes.contains(it)) || self.lock().changed.contains(key)
     }
 
     /// Reads the changes from the second `since_s` on.
@@ -124,8 +124,8 @@ impl AbsentKeys {
         let mut state = self.lock();
         each_version(archive, selection, &(since_s..=u64::MAX), &mut drop, |change| {
             let is_later = match change.values.is_empty() {
-                true => self.is_later_delete(change.version),
-                false => self.deletes.is_some_and(|it| it.follows_window(change.version)),
+                true => self.deletes.contains(change.version),
+                false => self.deletes.follows_window(change.version),
             };
             if is_later && let Some(key) = state.untouched.take(&change.key) {
                 state.changed.insert(key);
@@ -141,9 +141,7 @@ impl AbsentKeys {
     }
 
     pub(super) fn add(&self, key: &Key, restore: Restore) {
-        if self.deletes.is_some() {
-            self.lock().restored.insert(key.detached(), restore);
-        }
+        self.lock().restored.insert(key.detached(), restore);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -162,7 +160,7 @@ impl AbsentKeys {
             let overwrites = |it: &Restore| it.version.is_none_or(|own| change.version < own);
             // An earlier value proves nothing: it can be a failed attempt of the restore itself.
             if change.values.is_empty()
-                && self.is_later_delete(change.version)
+                && self.deletes.contains(change.version)
                 && restored.get(&change.key).is_some_and(overwrites)
             {
                 mistaken.extend(restored.remove_entry(&change.key));
@@ -170,10 +168,6 @@ impl AbsentKeys {
             true
         })?;
         Ok(mistaken)
-    }
-
-    fn is_later_delete(&self, tombstone: Version) -> bool {
-        self.deletes.is_some_and(|it| it.contains(tombstone))
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

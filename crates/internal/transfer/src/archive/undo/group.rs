@@ -128,7 +128,7 @@ impl Group {
         if self.verdict(members).may_be_torn(members) {
             *members = self.read(client, Consistency::Atomic).await?;
         }
-        let mut since = self.absent.since();
+        let mut since = Some(self.absent.since());
         let mut max_value_bytes = None;
         for _ in 0..MAX_WRITES {
             match self.verdict(members) {
@@ -149,9 +149,7 @@ impl Group {
                 }
                 Written::Rejected(verdict) => return Ok(verdict),
                 // Collections that are stored in pages count toward neither the limit on a value nor that on a transaction.
-                Written::TooLarge(limit)
-                    if max_value_bytes.is_none() && Staged::test(client).await.is_ok() =>
-                {
+                Written::TooLarge(limit) if max_value_bytes.is_none() => {
                     let share = (MAX_TRANSACTION_BYTES / 2 / members.len()) as u64;
                     max_value_bytes = Some(limit.map_or(share, |it| it.min(share)));
                     continue;

@@ -61,8 +61,8 @@ mod tests {
         let mut value = Sibling::new("0000000000000001-n1.1".parse().unwrap(), "good".into());
         value.expires_ms = Some(9);
         let changes = [
-            KeyChange::new(Key::new("a").unwrap(), [vec![value.clone()], vec![]], 5, None),
-            KeyChange::new(Key::new("b").unwrap(), [vec![value.clone()], vec![value]], 5, Some(6))
+            KeyChange::new(Key::new("a").unwrap(), [vec![value.clone()], vec![]], 5, false),
+            KeyChange::new(Key::new("b").unwrap(), [vec![value.clone()], vec![value]], 5, true)
                 .archived_until(7),
         ];
         let mut tape = Tape::new(&std::env::temp_dir());

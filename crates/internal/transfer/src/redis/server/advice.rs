@@ -1,7 +1,7 @@
 //! Finds the commands and the behavior of a server that its applications may rely on, and that Quorate lacks.
 //! Also checks that the server can be followed.
 
-use quorate_redis::{CommandSpec, Family};
+use quorate_redis::CommandSpec;
 use redis::{Value, from_redis_value};
 
 use super::{Info, Server, tracker};
@@ -10,14 +10,11 @@ use crate::redis::error::Result;
 /// A migration sends these itself. Clients that use tracking are found by their connections instead.
 const OWN_COMMANDS: [&str; 3] = ["client|no-touch", "client|tracking", "hpttl"];
 
-/// Returns one line for each finding. `has_transactions` describes the cluster.
-pub(in crate::redis) fn findings(
-    server: &mut Server,
-    has_transactions: bool,
-) -> Result<Vec<String>> {
+/// Returns one line for each finding.
+pub(in crate::redis) fn findings(server: &mut Server) -> Result<Vec<String>> {
     let mut lines =
         match server.info(&["commandstats", "memory", "stats", "clients", "replication"])? {
-            Some(info) => of_info(&info, has_transactions),
+            Some(info) => of_info(&info),
             None => vec![
                 "not checked: commands and eviction, because Redis does not allow INFO".to_owned(),
             ],
@@ -45,7 +42,7 @@ pub(in crate::redis) fn findings(
     Ok(lines)
 }
 
-fn of_info(info: &Info, has_transactions: bool) -> Vec<String> {
+fn of_info(info: &Info) -> Vec<String> {
     let missing = info
         .calls()
         .filter(|(name, _)| !CommandSpec::supports(name) && !OWN_COMMANDS.contains(name));
@@ -54,12 +51,6 @@ fn of_info(info: &Info, has_transactions: bool) -> Vec<String> {
             format!("unsupported command: {} ({calls} calls)", name.to_uppercase())
         })
         .collect();
-    if !has_transactions {
-        lines.extend(info.calls().filter_map(|(name, calls)| {
-            let (limit, name) = (limit_without_transactions(name)?, name.to_uppercase());
-            Some(format!("until `quorate upgrade finish`: {name} ({calls} calls) {limit}"))
-        }));
-    }
     if info.bytes_until_eviction().is_some() || info.number("evicted_keys") > 0 {
         lines.push(format!(
             "unsupported behavior: eviction (maxmemory-policy {}, {} keys evicted); Quorate never evicts, so give keys a TTL",
@@ -77,59 +68,25 @@ fn of_info(info: &Info, has_transactions: bool) -> Vec<String> {
     lines
 }
 
-/// How a supported command is limited below level 6. The statistics do not show how many keys its calls have had.
-fn limit_without_transactions(name: &str) -> Option<&'static str> {
-    const ONE_KEY: &str = "fails with several keys";
-    let spec = CommandSpec::find(name.as_bytes()).filter(|it| it.family() != Family::PubSub)?;
-    let [first_key, last_key, _] = spec.key_positions();
-    match name {
-        "copy" | "move" | "renamenx" => Some("fails"),
-        "rename" => Some("is not atomic, and fails in MULTI and in scripts"),
-        "mget" | "mset" | "del" | "unlink" | "exists" | "touch" => {
-            Some("is not atomic with several keys")
-        }
-        "exec" => Some("fails or is not atomic with several keys"),
-        // An argument gives the number of their keys.
-        "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "lmpop" | "zmpop" | "sintercard"
-        | "blmpop" | "bzmpop" | "zintercard" | "zunion" | "zinter" | "zdiff" | "zunionstore"
-        | "zinterstore" | "zdiffstore" => Some(ONE_KEY),
-        _ => (first_key != last_key).then_some(ONE_KEY),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn findings_after(commands: &str, has_transactions: bool) -> Vec<String> {
+    fn findings_after(commands: &str) -> Vec<String> {
         let line = |name| format!("cmdstat_{name}:calls=2,usec=9\r\n");
         let text: String = commands.split(' ').map(line).collect();
-        of_info(&Info::from_replies(&[Value::BulkString(text.into())]).unwrap(), has_transactions)
+        of_info(&Info::from_replies(&[Value::BulkString(text.into())]).unwrap())
     }
 
     #[test]
     fn commands_on_several_keys_are_supported() {
-        let lines =
-            findings_after("blpop copy evalsha exec sort lmove mget move rename renamenx", true);
+        let lines = findings_after("blpop copy evalsha exec sort lmove mget move rename renamenx");
         assert_eq!(lines, ["unsupported command: SORT (2 calls)"]);
     }
 
     #[test]
     fn the_commands_of_an_earlier_import_are_not_reported() {
-        let lines = findings_after("client|no-touch client|tracking hpttl hexpire", true);
+        let lines = findings_after("client|no-touch client|tracking hpttl hexpire");
         assert_eq!(lines, ["unsupported command: HEXPIRE (2 calls)"]);
-    }
-
-    #[test]
-    fn a_cluster_without_transactions_limits_the_commands_that_can_have_several_keys() {
-        let lines = findings_after("copy evalsha get lmove mget sort ssubscribe", false);
-        let expected = [
-            "unsupported command: SORT (2 calls)",
-            "until `quorate upgrade finish`: COPY (2 calls) fails",
-            "until `quorate upgrade finish`: EVALSHA (2 calls) fails with several keys",
-            "until `quorate upgrade finish`: LMOVE (2 calls) fails with several keys",
-            "until `quorate upgrade finish`: MGET (2 calls) is not atomic with several keys",
-        ];
-        assert_eq!(lines, expected);
     }
 }

@@ -159,13 +159,12 @@ fn the_clock_of_a_peer_that_comes_back_does_not_count_until_it_is_read_again() {
 }
 
 #[test]
-fn the_version_time_of_an_earlier_release_is_only_an_upper_bound() {
+fn the_version_time_of_a_peer_is_only_an_upper_bound() {
     let time = |wall_ms, version_ms| {
         let mut observer = Observer::new(3, wall_ms);
         let now = observer.now;
         (0..2).for_each(|index| _ = observer.clock.hear(peer(index), version_ms, now.instant, now));
         observer.compare(&[Up, Up]);
-        assert!(!observer.clock.reports_wall_clock(peer(0)));
         observer.time()
     };
     assert_eq!(time(START_MS, AHEAD_MS), RIGHT);

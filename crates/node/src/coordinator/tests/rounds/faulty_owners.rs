@@ -6,7 +6,6 @@ use crate::context::waiters::RoundsTimer;
 /// A round that has asked for its promises, and the id of its swap.
 fn promising() -> (Case, u64) {
     let mut case = Case::preferred();
-    case.surroundings.enable_stored_results();
     case.add(1);
     let swap = case.swap();
     case.call(|it, cx| it.proposer.own_record_read(swap, None, cx));
@@ -34,7 +33,6 @@ fn a_cut_off_round_returns_forwarded_operations_later_if_its_value_is_large() {
         [(16 << 10, TIMEOUT / 7, 1), (1 << 20, TIMEOUT / 7, 0), (1 << 20, TIMEOUT / 2, 1)]
     {
         let mut case = Case::preferred();
-        case.surroundings.enable_stored_results();
         case.add(1);
         let found = PeerResponse::Found(Some(Record::live(past(1), vec![b'1'; bytes])));
         let swap = case.swap();
@@ -76,7 +74,6 @@ fn a_round_states_its_most_relevant_refusal_whatever_their_order() {
 fn an_operation_does_not_blame_an_overload_from_long_before_it_began() {
     for (delay, reason) in [(TIMEOUT, Some(Refusal::Overloaded)), (3 * TIMEOUT, None)] {
         let (mut case, timeout) = (Case::preferred(), 4 * TIMEOUT);
-        case.surroundings.enable_stored_results();
         case.start(1, Action::Update(Update::Add(1)), None, timeout);
         let (first, response) = (case.swap(), Ok(PeerResponse::Refused(Refusal::Overloaded)));
         case.call(|it, cx| it.proposer.own_record_read(first, None, cx));

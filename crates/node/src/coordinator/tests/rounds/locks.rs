@@ -42,7 +42,6 @@ impl Case {
 #[test]
 fn an_unlock_asks_for_the_next_promise_only_if_the_key_was_used_before_its_lock() {
     let (mut case, mut stored) = (Case::preferred(), None);
-    case.surroundings.enable_stored_results();
     for (attempt, expected) in [(1, 0), (2, 3)] {
         let journal = JournalId { node: id("n1"), number: 0 };
         case.send_step(Step::Lock(LockHolder { age: Timestamp::ZERO, journal, attempt }));
@@ -61,7 +60,6 @@ fn an_unlock_asks_for_the_next_promise_only_if_the_key_was_used_before_its_lock(
 #[test]
 fn a_forwarded_operation_stops_waiting_for_a_lock_once_the_read_of_its_key_is_overdue() {
     let mut case = Case::preferred();
-    case.surroundings.enable_stored_results();
     let journal = JournalId { node: id("n1"), number: 0 };
     case.send_step(Step::Lock(LockHolder { age: Timestamp::ZERO, journal, attempt: 1 }));
     let (swap, key) = (case.swap(), case.key.clone());
@@ -89,7 +87,6 @@ fn a_forwarded_operation_stops_waiting_for_a_lock_once_the_read_of_its_key_is_ov
 fn a_new_queue_waits_for_the_lock_of_a_busy_peer_without_a_round() {
     for (busy_node, expected_rounds) in [("n2", 1), ("n3", 2)] {
         let mut case = Case::preferred();
-        case.surroundings.enable_stored_results();
         case.surroundings.announce_busy(busy_node);
         let journal = JournalId { node: id("n2"), number: 0 };
         case.send_step(Step::Lock(LockHolder { age: Timestamp::ZERO, journal, attempt: 1 }));

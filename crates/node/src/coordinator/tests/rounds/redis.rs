@@ -61,19 +61,6 @@ fn siblings_can_be_deleted_but_not_edited() {
 }
 
 #[test]
-fn a_delete_that_an_earlier_release_has_aborted_runs_locally() {
-    let mut case = Case::forwarding();
-    case.run(1, "DEL k");
-    let completion = Completion::Aborted(RedisReply::error("ERR", "the key has several values"));
-    let result = OperationResult::Redis { completion, written: None };
-    let outcome = OperationOutcome::Decided { result, acks: Vec::new(), needed: 2, n: 3 };
-    case.respond("n2", Ok(PeerResponse::Forwarded(Box::new(outcome))));
-    case.promise(siblings());
-    case.store();
-    assert_eq!(case.completions(), [integers(&[1])]);
-}
-
-#[test]
 fn commands_that_leave_a_missing_key_alone_cause_no_promise_and_no_tombstone() {
     let mut case = Case::preferred();
     for (request, lines) in (1..).zip(["DEL k", "UNLINK k; SREM k m", "EXPIRE k 5", "SET k v XX"]) {
@@ -81,7 +68,7 @@ fn commands_that_leave_a_missing_key_alone_cause_no_promise_and_no_tombstone() {
     }
     let null = Completion::Applied(vec![RedisReply::Null]);
     for expected in [vec![integers(&[0])], vec![integers(&[0, 0]), integers(&[0]), null]] {
-        let swap = case.swap();
+        let swap = case.begin_round();
         assert_eq!(case.coordinator.proposer.condition(swap), Some(&Condition::Present));
         for (from, held) in [("n1", None), ("n2", Some(Record::buried(past(9).timestamp)))] {
             assert_eq!(case.completions(), []);

@@ -7,9 +7,8 @@ use crate::context::waiters::{RoundsCall, RoundsTimer};
 
 impl Case {
     /// n1 is too far from a majority to coordinate, unless the other owners fail it.
-    fn distant() -> Self {
+    pub(super) fn distant() -> Self {
         let mut case = Self::forwarding();
-        case.surroundings.enable_stored_results();
         case.surroundings.distances().reported(id("n1"), 20 * MS);
         case
     }
@@ -45,12 +44,6 @@ impl Case {
         let operation = KeyOperation::new(KeyAction::Update(update));
         let forward = Forward::new(self.key.clone(), operation, TIMEOUT, u64::MAX);
         self.call(|it, cx| it.serve_forward(origin, forward, Some(ticket), false, cx));
-    }
-
-    fn begin_round(&mut self) -> u64 {
-        let swap = self.swap();
-        self.call(|it, cx| it.proposer.own_record_read(swap, None, cx));
-        swap
     }
 
     /// Only this node accepts a phase of a swap, because its peers have promised the key to another coordinator.
@@ -259,7 +252,6 @@ fn a_stuck_operation_goes_to_the_next_owner_only_if_there_is_time_to_take_it_bac
 #[test]
 fn a_round_that_is_rejected_for_its_clock_gives_way_at_once_and_its_error_names_the_clock() {
     let mut case = Case::forwarding();
-    case.surroundings.enable_stored_results();
     case.add(1);
     let (swap, cx) = (case.swap(), &mut case.surroundings.context());
     case.coordinator.run(cx, |it, cx| it.proposer.own_record_read(swap, None, cx));
@@ -279,7 +271,6 @@ fn a_round_that_is_rejected_for_its_clock_gives_way_at_once_and_its_error_names_
 #[test]
 fn operations_that_overloaded_owners_have_delayed_name_the_overload_when_they_time_out() {
     let mut case = Case::forwarding();
-    case.surroundings.enable_stored_results();
     case.add(1);
     case.add(2);
     let swap = case.swap();
@@ -323,7 +314,6 @@ fn only_a_promise_of_the_receiver_lowers_the_bound_of_a_forwarded_operation() {
 #[test]
 fn a_slow_redis_command_is_sent_again_to_a_coordinator_that_responds_to_pings() {
     let mut case = Case::distant();
-    case.surroundings.enable_pending_writes();
     case.start(1, Action::Update(redis::update("INCR k")), None, TIMEOUT);
     let (first, ..) = case.copy();
     for _ in 0..45 {
@@ -340,7 +330,6 @@ fn a_slow_redis_command_is_sent_again_to_a_coordinator_that_responds_to_pings() 
 fn an_operation_that_was_taken_back_and_keeps_losing_returns_once_its_coordinator_responds() {
     for responds in [true, false] {
         let mut case = Case::distant();
-        case.surroundings.enable_pending_writes();
         case.add_and_take_back();
         for _ in 0..10 {
             case.surroundings.pass(10 * MS);

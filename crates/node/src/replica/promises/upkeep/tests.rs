@@ -48,11 +48,10 @@ fn a_review_continues_after_a_pause_or_many_requests_and_decides_on_all_its_part
     let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(1));
     let step = |upkeep: &mut Upkeep, surroundings: &mut Surroundings| {
         let cx = &mut surroundings.context();
-        cx.stores_results = true;
         upkeep.run(Timestamp::ZERO, cx);
         surroundings.store_requests()
     };
-    let from = |from| [StoreOp::ReviewSomePromises { floor: Timestamp::ZERO, from }];
+    let from = |from| [StoreOp::ReviewPromises { floor: Timestamp::ZERO, from }];
     assert_eq!(step(&mut upkeep, &mut surroundings), from(0));
     let first = PromiseTable { next: Some(5), ..table(9_000..9_008, 0..0) };
     assert_eq!(upkeep.reviewed(first, &mut surroundings.context()), Cleanup::default());

@@ -29,9 +29,7 @@ fn evaluated(operations: &[KeyOperation], found: Option<Record>, ms: u64) -> Eva
         capacity: 10,
         time,
         max_value_bytes: 100,
-        has_pubsub: true,
         absent_since: None,
-        keeps_value_versions: true,
     };
     attempt.evaluate((0..).zip(operations), None)
 }
@@ -88,7 +86,6 @@ fn only_members_that_have_written_share_the_unknown_outcome_of_their_round() {
     let mut round = Round::new(vec![0, 1], 10, None);
     assert_eq!(round.room(), 8);
     round.attempt = Some(1);
-    assert_eq!(round.room(), 0);
     round.add(evaluated(&[create(), create()], None, 9));
     let timed_out = |outcome, name| SwapError {
         error: PutError::TimedOut { needed: 2, acked: 1, outcome },
