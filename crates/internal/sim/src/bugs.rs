@@ -12,7 +12,7 @@ use std::{
 use quorate_planted::{Bug, plant};
 
 use crate::{
-    FastPath, Level, Profile, RECORDED_COSTS, Scenario, Settings, cost_table, run_steady_traffic,
+    FastPath, Profile, RECORDED_COSTS, Scenario, Settings, cost_table, run_steady_traffic,
     run_with,
     scripts::{
         self, Script, backups, changes, floors, history, lost_records, machines, modes,

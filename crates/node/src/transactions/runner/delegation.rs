@@ -103,6 +103,8 @@ impl Runner {
         for key in running.iter().flat_map(|it| it.keys.keys()).take(MAX_DELEGATED_KEYS) {
             self.contended.insert(quorate_ring::token(key.as_bytes()), cx);
         }
+        // An attempt that goes on for other members keeps its locks, so those that left would wait for it at the delegate.
+        let running = running.filter(|it| it.requests.iter().all(|it| self.may_delegate(*it, cx)));
         let requests = running.iter().flat_map(|it| it.requests.iter().copied());
         for request in requests.chain(self.waiting.requests()).collect::<Vec<_>>() {
             self.try_to_delegate(request, cx);
