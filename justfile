@@ -103,27 +103,7 @@ torture *args:
 
 # Run a measurement, or list them (--small NAME: only check that it works)
 measure *args:
-    scripts/measure/run "$@"
-
-# Measure three 256 MiB nodes at 10x peak load, and with one paused (memory limits: Linux, root)
-overload *args:
-    scripts/measure/run overload "$@"
-
-# Measure the CPU time of 30 idle nodes (Linux)
-idle *args:
-    scripts/measure/run idle-cpu "$@"
-
-# Measure a node with a blocked log or a full disk at half of peak load (full disk: Linux, root)
-survive *args:
-    scripts/measure/run blocked-io "$@"
-
-# Measure the recovery of a node that missed 200,000 writes, under load
-catch-up *args:
-    scripts/measure/run catch-up "$@"
-
-# Measure the purge of 100,000 tombstones
-forget *args:
-    scripts/measure/run tombstone-purge "$@"
+    benches/measure/run "$@"
 
 # Compare the store with redb, sled, fjall and RocksDB: see benches/peers/README.md
 peers *args:

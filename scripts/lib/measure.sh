@@ -1,4 +1,4 @@
-# Sizes, figures and limits, for the shell scripts in scripts/measure. measurement.py is the equivalent for Python.
+# Sizes, figures and limits, for the shell scripts in benches/measure. measurement.py is the equivalent for Python.
 # shellcheck shell=bash
 
 # shellcheck source=scripts/lib/nodes.sh

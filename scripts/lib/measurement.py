@@ -1,4 +1,4 @@
-"""The binary and the sizes that scripts/measure/run selects, and the turns and tables of a measurement."""
+"""The binary and the sizes that benches/measure/run selects, and the turns and tables of a measurement."""
 
 import os
 import sys

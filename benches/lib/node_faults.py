@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 from contextlib import contextmanager
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -39,7 +38,7 @@ class Relay:
     def __init__(self, cluster: LocalCluster, caller: str, callee: str) -> None:
         """Start the relay, and give the caller a configuration that points to it."""
         port, index = cluster.unused_port(), cluster.ids.index(callee)
-        command = [sys.executable, str(Path(__file__).with_name("relay.py")), f"{port}:{cluster.ports[index]}"]
+        command = [sys.executable, "-m", "relay", f"{port}:{cluster.ports[index]}"]
         self._process = subprocess.Popen(command, stdout=subprocess.PIPE)
         if not (self._process.stdout and self._process.stdout.readline()):
             raise OSError(f"the relay cannot listen on {port}")

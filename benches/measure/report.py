@@ -58,7 +58,7 @@ def save(docs: Path, name: str, output: str) -> None:
 def measure(docs: Path, name: str) -> str | None:
     """Run a measurement and save its table. Return the problem, if there is one."""
     arguments, of_full_run = MEASUREMENTS[name]
-    command = [str(ROOT / "scripts/measure/run"), name, *arguments, *([] if IS_SMALL else of_full_run)]
+    command = [str(ROOT / "benches/measure/run"), name, *arguments, *([] if IS_SMALL else of_full_run)]
     start = time.monotonic()
     # Unlike a pipe, a file does not make us wait for a server that a failed measurement has left behind.
     with tempfile.TemporaryFile("w+") as stdout:
