@@ -301,10 +301,6 @@ impl NodeApi for ServedNode {
         self.handle.execute(principal, command)
     }
 
-    fn has_watches(&self) -> bool {
-        true
-    }
-
     fn check(&self, command: &Command) -> Result<(), Rejection> {
         self.handle.inspect(|node| node.check(command, now()))
     }

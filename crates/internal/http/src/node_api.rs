@@ -26,14 +26,7 @@ pub trait NodeApi: Send + Sync + 'static {
     fn rules(&self) -> RequestRules;
 
     /// The number of locks and pending commits that the node stores.
-    fn unfinished_records(&self) -> usize {
-        0
-    }
-
-    /// Whether the node executes [`Command::Watch`].
-    fn has_watches(&self) -> bool {
-        false
-    }
+    fn unfinished_records(&self) -> usize;
 
     /// Up to `limit` of this replica's keys after `after`, in token order and including tombstones.
     fn keys(&self, after: Option<Key>, limit: usize) -> Result<KeysPage, Refusal>;
@@ -48,44 +41,32 @@ pub trait NodeApi: Send + Sync + 'static {
     fn overview(&self) -> BoxFuture<'_, Value>;
 
     /// `None` for the fake node of the tests, which has no monitoring.
-    fn clients(&self) -> Option<&ClientContext> {
-        None
-    }
+    fn clients(&self) -> Option<&ClientContext>;
 
     /// `None` for the fake node of the tests, which has no memory ledger.
-    fn handle(&self) -> Option<&Handle> {
-        None
-    }
+    fn handle(&self) -> Option<&Handle>;
 
     /// The busiest keys and clients.
-    fn top(&self) -> BoxFuture<'_, quorate_client::internal::Top> {
-        Box::pin(async { Default::default() })
-    }
+    fn top(&self) -> BoxFuture<'_, quorate_client::internal::Top>;
 
     /// Notes that a backup of the whole cluster has succeeded.
-    fn note_cluster_backup(&self) {}
+    fn note_cluster_backup(&self);
 
     /// Notes the report of a follower, or `None` if the follower has been retired. Without a name, that retires all archives.
     fn note_archive(
         &self,
-        _name: Option<&str>,
-        _report: Option<FollowerReport>,
-    ) -> Result<(), String> {
-        Ok(())
-    }
+        name: Option<&str>,
+        report: Option<FollowerReport>,
+    ) -> Result<(), String>;
 
     /// The current layout, and the progress of its change.
     fn layout(&self) -> Value;
 
     /// The cluster's description for a joining node; `Null` if joining is not supported.
-    fn join_info(&self) -> Value {
-        Value::Null
-    }
+    fn join_info(&self) -> Value;
 
     /// This node's description for a node that looks for its cluster; `Null` if that is not supported.
-    fn description(&self, _caller: Option<NodeId>) -> Value {
-        Value::Null
-    }
+    fn description(&self, caller: Option<NodeId>) -> Value;
 
     /// All metrics in the Prometheus text format.
     fn metrics(&self) -> String;
@@ -130,9 +111,7 @@ pub trait NodeApi: Send + Sync + 'static {
     fn access(&self) -> Arc<Access>;
 
     /// Completes when the tokens are next replaced, if the node can tell.
-    fn access_replaced(&self) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::pending())
-    }
+    fn access_replaced(&self) -> BoxFuture<'_, ()>;
 
     /// Begins shutdown: `/ready` fails, long polls end, and every connection closes after its next
     /// response.

@@ -202,9 +202,6 @@ impl Service {
         if let Route::Planned(what) = route {
             return Err(Problem::not_yet(what));
         }
-        if route == Route::Watch && !self.node().has_watches() {
-            return Err(Problem::not_yet("/watch"));
-        }
         let methods = route.methods();
         if !methods.split(", ").any(|method| method == parts.method.as_str()) {
             return Err(Problem::new(

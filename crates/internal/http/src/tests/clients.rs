@@ -353,9 +353,7 @@ async fn other_paths_and_methods_are_refused_by_name() {
         reply.assert_problem(405, &[]);
         assert_eq!(reply.header("allow"), allow);
     }
-    for line in ["GET /watch", "GET /watch/cat"] {
-        server.call(line, "", "").await.assert_problem(501, &[]);
-    }
+    server.call("GET /watch/cat", "", "").await.assert_problem(501, &[]);
     server.node.assert_not_asked();
 }
 

@@ -161,6 +161,44 @@ impl Fake {
 }
 
 impl NodeApi for Fake {
+    fn unfinished_records(&self) -> usize {
+        0
+    }
+
+    fn clients(&self) -> Option<&quorate_listener::ClientContext> {
+        None
+    }
+
+    fn handle(&self) -> Option<&quorate_runtime::Handle> {
+        None
+    }
+
+    fn top(&self) -> BoxFuture<'_, quorate_client::internal::Top> {
+        Box::pin(async { Default::default() })
+    }
+
+    fn note_cluster_backup(&self) {}
+
+    fn note_archive(
+        &self,
+        _name: Option<&str>,
+        _report: Option<quorate_client::internal::FollowerReport>,
+    ) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn join_info(&self) -> Value {
+        Value::Null
+    }
+
+    fn description(&self, _caller: Option<NodeId>) -> Value {
+        Value::Null
+    }
+
+    fn access_replaced(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
+
     fn execute(&self, principal: &Principal, command: Box<Command>) -> PendingReply {
         if !principal.allows(command.scope()) {
             return Reply::from(Rejection::Forbidden).into();
