@@ -35,7 +35,7 @@ impl Limit {
                 format!("the search limit of {MAX_SEARCH_COST} (string length x pattern length)")
             }
         };
-        Reply::error("ERR", format_args!("script exceeded {limit}"))
+        Reply::store_error(format_args!("script exceeded {limit}"))
     }
 }
 

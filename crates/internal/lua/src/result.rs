@@ -79,7 +79,7 @@ impl Converter<'_> {
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<Reply> {
         if let Value::String(text) = table.raw_get(&self.names.err)? {
-            return self.bytes(&text).map(Reply::Error);
+            return self.bytes(&text).map(|text| Reply::Error(text.into()));
         }
         if let Value::String(text) = table.raw_get(&self.names.ok)? {
             return self.bytes(&text).map(Reply::Status);

@@ -278,7 +278,7 @@ impl RedisCall {
                 Rejection::NoMemory => RedisReply::NO_MEMORY,
                 Rejection::TooManyWaiters => RedisReply::TOO_MANY_WAITERS,
                 Rejection::Refused(_) | Rejection::Stopping => RedisReply::error("TRYAGAIN", why),
-                _ => RedisReply::error("ERR", why),
+                _ => RedisReply::store_error(why),
             },
             _ => RedisReply::indeterminate("the node returned an unexpected reply"),
         }

@@ -39,7 +39,7 @@ impl Blocking {
         let (non_blocking, timeout) = parse(&command)?;
         if command.has_more_keys_than(MAX_KEYS) {
             let limit = format!("a command can wait for at most {MAX_KEYS} keys");
-            return Err(Reply::error("ERR", limit));
+            return Err(Reply::store_error(limit));
         }
         Ok(Self { command, database, timeout, non_blocking })
     }

@@ -14,7 +14,7 @@ pub(crate) use quorate_tree::{End, Hash, List, Set, SortedSet, Stream};
 pub use self::flat::MAX_COLLECTION_BYTES;
 pub(crate) use self::{field::EncodedField, flat::Flat};
 use crate::{
-    Reply, Value, ValueType,
+    ErrorKind, Reply, Value, ValueType,
     error::{self, CommandError},
 };
 
@@ -24,23 +24,25 @@ pub(crate) const MAX_ROOT_BYTES: usize = MAX_VALUE_BYTES;
 /// together with an id or an envelope.
 pub const ENVELOPE_BYTES: usize = 512;
 
-pub(crate) const TOO_LARGE: CommandError = CommandError::SizeLimit(error::fixed(
+pub(crate) const TOO_LARGE: CommandError = CommandError::SizeLimit(error::of_store(
     "ERR collection would exceed the maximum size of 1 MiB; split it over several keys",
 ));
-pub(crate) const ROOT_EXCEEDS_SETTING: Reply = error::fixed(
+pub(crate) const ROOT_EXCEEDS_SETTING: Reply = error::typed(
+    ErrorKind::TransactionRootLimit,
     "ERR the request adds or copies more of a collection than max_transaction_bytes allows; do it in parts",
 );
 /// If it aborts an operation, a pipeline runs that as a transaction.
-pub(crate) const ROOT_TOO_LARGE: Reply = error::fixed(
+pub(crate) const ROOT_TOO_LARGE: Reply = error::typed(
+    ErrorKind::OneKeyRootLimit,
     "ERR a request can add, copy or dump at most 8 MiB of a collection; do it in parts",
 );
-const ELEMENT_TOO_LARGE: CommandError = CommandError::SizeLimit(error::fixed(
+const ELEMENT_TOO_LARGE: CommandError = CommandError::SizeLimit(error::of_store(
     "ERR an element of a collection, or a field with its value, can have at most 1 MiB",
 ));
 const FIELD_TOO_LARGE: CommandError =
-    CommandError::SizeLimit(error::fixed("ERR a field with its value can have at most 8 MiB"));
+    CommandError::SizeLimit(error::of_store("ERR a field with its value can have at most 8 MiB"));
 const ENTRY_TOO_LARGE: CommandError =
-    CommandError::SizeLimit(error::fixed("ERR a stream entry can have at most 8 MiB"));
+    CommandError::SizeLimit(error::of_store("ERR a stream entry can have at most 8 MiB"));
 const NO_PAGES: Reply =
     error::fixed("ERR the collection is stored in pages, which only a node can read");
 

@@ -84,9 +84,8 @@ impl Command {
         }
         let command = Self { spec, args, token: None };
         if spec.keys_handler.is_some() && command.repeats_keys_too_often() {
-            let text =
-                format!("ERR a command can repeat its keys at most {MAX_REPEATED_KEYS} times");
-            return Err((Invalid::RepeatedKeys, error::formatted(text)));
+            let text = format!("a command can repeat its keys at most {MAX_REPEATED_KEYS} times");
+            return Err((Invalid::RepeatedKeys, Reply::store_error(text)));
         }
         Ok(command)
     }
@@ -105,12 +104,8 @@ impl Command {
 
     /// The error for a command that [needs a transaction](Self::needs_transaction) where there are none.
     pub(crate) fn not_atomic(&self) -> Reply {
-        if self.spec.name() == "move" {
-            return error::fixed("CROSSSLOT 'move' works only after `quorate upgrade finish`");
-        }
         error::formatted(format!(
-            "CROSSSLOT '{}' would not be atomic, and works only if all its keys are the same until \
-             `quorate upgrade finish`",
+            "CROSSSLOT '{}' would not be atomic without a transaction",
             self.spec.name()
         ))
     }

@@ -4,7 +4,7 @@ use bytes::{Buf, Bytes};
 use quorate_record::internal::{put_list, put_sized, read_list, read_sized};
 
 use crate::{
-    Completion, Reply,
+    Completion, ErrorKind, ErrorReply, Reply,
     pubsub::{Deferred, MAX_CHANNEL_BYTES, Message},
 };
 
@@ -43,7 +43,8 @@ pub fn decode_completion(input: &mut Bytes) -> Option<Completion> {
 fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
     out.push(match reply {
         Reply::Status(_) => 0,
-        Reply::Error(_) => 1,
+        Reply::Error(ErrorReply { kind: ErrorKind::Command, .. }) => 1,
+        Reply::Error(_) => 15,
         Reply::Bulk(_) => 2,
         Reply::Verbatim(_) => 3,
         Reply::Integer(_) => 4,
@@ -60,8 +61,12 @@ fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
         Reply::Pushes(_) => unreachable!("no operation replies with a push"),
     });
     match reply {
-        Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) | Reply::Verbatim(text) => {
+        Reply::Status(text) | Reply::Bulk(text) | Reply::Verbatim(text) => put_sized(text, out),
+        Reply::Error(ErrorReply { text, kind }) => {
             put_sized(text, out);
+            if *kind != ErrorKind::Command {
+                out.push(*kind as u8);
+            }
         }
         Reply::Deferred(work) => {
             let (messages, result) = match &**work {
@@ -99,7 +104,13 @@ fn read_reply(input: &mut Bytes, depth: usize) -> Option<Reply> {
     let pair = |input: &mut Bytes| Some((item(input)?, item(input)?));
     Some(match input.try_get_u8().ok()? {
         0 => Reply::Status(read_sized(input)?),
-        1 => Reply::Error(read_sized(input)?),
+        1 => Reply::Error(read_sized(input)?.into()),
+        15 => {
+            let text = read_sized(input)?;
+            // The first kind has the shorter encoding.
+            let number = input.try_get_u8().ok().filter(|it| *it > 0)?;
+            Reply::Error(ErrorReply { text, kind: *ErrorKind::ALL.get(usize::from(number))? })
+        }
         2 => Reply::Bulk(read_sized(input)?),
         3 => Reply::Verbatim(read_sized(input)?),
         4 => Reply::Integer(input.try_get_i64_le().ok()?),

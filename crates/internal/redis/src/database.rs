@@ -47,8 +47,8 @@ impl Database {
         let limit_bytes = MAX_KEY_BYTES - (stored.len() - key.len());
         Key::new(stored).map_err(|_| {
             let bytes = key.len();
-            error::formatted(format!(
-                "ERR the key has {bytes} bytes, and the limit is {limit_bytes}"
+            Reply::store_error(format_args!(
+                "the key has {bytes} bytes, and the limit is {limit_bytes}"
             ))
         })
     }
@@ -141,7 +141,7 @@ mod tests {
     fn the_prefix_of_a_database_counts_toward_the_limit_of_a_key() {
         let key = Bytes::from(vec![b'k'; MAX_KEY_BYTES]);
         assert!(Database(0).stored_key(&key).is_ok());
-        let too_long = error::fixed("ERR the key has 1024 bytes, and the limit is 1011");
+        let too_long = error::of_store("ERR the key has 1024 bytes, and the limit is 1011");
         assert_eq!(Database(1).stored_key(&key), Err(too_long));
         assert_eq!(Database(1).ranges(&key), []);
     }

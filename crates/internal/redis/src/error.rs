@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::Reply;
+use crate::{ErrorKind, ErrorReply, Reply};
 
 pub(crate) const RESULT_TOO_LARGE: Reply =
     fixed("OOM the result does not fit in the node's memory; use fewer keys");
@@ -15,9 +15,8 @@ pub(crate) const NOT_A_FLOAT: Reply = fixed("ERR value is not a valid float");
 pub(crate) const OVERFLOW: Reply = fixed("ERR increment or decrement would overflow");
 pub(crate) const KEY_NOT_ALLOWED: Reply =
     fixed("NOPERM this user has no permissions to access one of the keys used as arguments");
-pub(crate) const WATCH_OF_ANOTHER_KEY: Reply = fixed(
-    "CROSSSLOT a transaction with WATCH can use only the watched key until `quorate upgrade finish`",
-);
+pub(crate) const WATCH_OF_ANOTHER_KEY: Reply =
+    fixed("CROSSSLOT a transaction with WATCH can use only the watched key here");
 pub(crate) const NO_SCRIPTING: Reply =
     fixed("ERR this node was built without the Cargo feature `scripting`, and cannot run scripts");
 
@@ -54,7 +53,16 @@ impl From<Reply> for CommandError {
 }
 
 pub(crate) const fn fixed(text: &'static str) -> Reply {
-    Reply::Error(Bytes::from_static(text.as_bytes()))
+    typed(ErrorKind::Command, text)
+}
+
+/// An error for a command that Redis would have executed.
+pub(crate) const fn of_store(text: &'static str) -> Reply {
+    typed(ErrorKind::Store, text)
+}
+
+pub(crate) const fn typed(kind: ErrorKind, text: &'static str) -> Reply {
+    Reply::Error(ErrorReply { text: Bytes::from_static(text.as_bytes()), kind })
 }
 
 pub(crate) fn formatted(text: String) -> Reply {

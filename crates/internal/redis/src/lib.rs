@@ -39,6 +39,7 @@ mod database;
 mod demand;
 mod dump;
 mod error;
+mod error_reply;
 mod family;
 mod float;
 mod glob;
@@ -97,6 +98,7 @@ pub use self::{
 };
 pub use command::Command;
 pub use database::{Database, KeyRange};
+pub use error_reply::{ErrorKind, ErrorReply};
 pub use glob::Glob;
 pub use operation::{Change, Completion, Environment, MAX_REPLY_BYTES, Operation, Outcome, Watch};
 pub use pipeline::{Batch, Pipeline};

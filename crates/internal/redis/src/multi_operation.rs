@@ -10,8 +10,8 @@ use quorate_record::Key;
 
 use self::{all_keys::AllKeys, listings::Listing};
 use crate::{
-    Change, Command, CommandSpec, Database, Environment, Family, Operation, Reply, Script, Value,
-    Watch,
+    Change, Command, CommandSpec, Database, Environment, ErrorKind, Family, Operation, Reply,
+    Script, Value, Watch,
     error::{self, CommandError},
     family::script::{self, ScriptKeys},
     operation::{ReplyLimit, run_commands},
@@ -77,7 +77,8 @@ pub struct MultiOutcome {
 
 impl MultiOperation {
     /// The error if a limit on keys or on their size is exceeded.
-    pub const TOO_LARGE: Reply = error::fixed(
+    pub const TOO_LARGE: Reply = error::typed(
+        ErrorKind::TransactionLimit,
         "ERR the transaction uses more keys or data than max_transaction_bytes allows; nothing was written",
     );
 

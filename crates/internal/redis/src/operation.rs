@@ -7,8 +7,8 @@ use quorate_record::{MAX_VALUE_BYTES, Version};
 use smallvec::SmallVec;
 
 use crate::{
-    Command, Family, Reply, ScriptEngine, Value,
-    collection::{Paging, ROOT_EXCEEDS_SETTING, ROOT_TOO_LARGE},
+    Command, ErrorKind, Family, Reply, ScriptEngine, Value,
+    collection::{Paging, ROOT_TOO_LARGE},
     error::{self, CommandError},
     family::{
         KeyState, keys,
@@ -26,17 +26,21 @@ pub const MAX_REPLY_BYTES: usize = MAX_VALUE_BYTES + (16 << 10);
 /// The CPU time that commands have in addition to that of scripts, so that a low limit for scripts does not fail a large `MULTI`.
 const COMMAND_TIME: Duration = Duration::from_millis(500);
 
-const TOO_SLOW: Reply = error::fixed(
+const TOO_SLOW: Reply = error::typed(
+    ErrorKind::TransactionLimit,
     "ERR the transaction ran for too long, and nothing was written; divide it, or raise \
      max_transaction_bytes or redis_script_time_limit_ms",
 );
 /// Aborts an operation that is too slow, but would have more time as a transaction. A pipeline then runs it as a transaction.
-pub(crate) const TOO_SLOW_FOR_ONE_KEY: Reply = error::fixed(
+pub(crate) const TOO_SLOW_FOR_ONE_KEY: Reply = error::typed(
+    ErrorKind::OneKeyLimit,
     "ERR the commands for one key exceed redis_script_time_limit_ms, and nothing was written",
 );
-/// Aborts an operation, which a pipeline then runs as a transaction. Nodes of all releases send this text, so it must not change.
-pub(crate) const REPLY_TOO_LARGE: Reply =
-    error::fixed("ERR the replies for one key exceed 8 MiB, and nothing was written");
+/// Aborts an operation, which a pipeline then runs as a transaction.
+pub(crate) const REPLY_TOO_LARGE: Reply = error::typed(
+    ErrorKind::OneKeyLimit,
+    "ERR the replies for one key exceed 8 MiB, and nothing was written",
+);
 
 /// Commands that apply to one key, in order and as one atomic step.
 ///
@@ -142,9 +146,11 @@ impl Completion {
     /// Whether a command has failed because a root would be too large.
     #[must_use]
     pub fn exceeds_root(&self) -> bool {
-        let is_it = |reply| {
-            script::is_error(reply, &ROOT_TOO_LARGE)
-                || script::is_error(reply, &ROOT_EXCEEDS_SETTING)
+        let is_it = |reply: &Reply| {
+            matches!(
+                reply.error_kind(),
+                Some(ErrorKind::OneKeyRootLimit | ErrorKind::TransactionRootLimit)
+            )
         };
         match self {
             Self::Applied(replies) => replies.iter().any(is_it),
@@ -172,8 +178,8 @@ impl Completion {
             Self::WatchFailed | Self::Unknown(_) => return,
         };
         for reply in replies.iter_mut().filter(|it| it.exceeds_transaction_limits()) {
-            if let Reply::Error(text) = reply {
-                *text = [&text[..], note.as_bytes()].concat().into();
+            if let Reply::Error(error) = reply {
+                error.text = [&error.text[..], note.as_bytes()].concat().into();
             }
         }
     }
@@ -181,7 +187,8 @@ impl Completion {
     /// Whether a script has stopped at a command that this release does not have.
     #[must_use]
     pub fn has_unknown_command(&self) -> bool {
-        matches!(self, Self::Applied(replies) if replies.iter().any(script::is_unknown_command))
+        let is_it = |reply: &Reply| reply.error_kind() == Some(ErrorKind::UnknownCommand);
+        matches!(self, Self::Applied(replies) if replies.iter().any(is_it))
     }
 }
 
@@ -427,11 +434,10 @@ impl Operation {
 /// The error that aborts an operation, if its command has failed at a limit that may be higher in a transaction.
 #[cold]
 pub(crate) fn abort_for_size(error: &CommandError) -> Option<Reply> {
-    match error {
-        CommandError::SizeLimit(reply) if *reply == ROOT_EXCEEDS_SETTING => Some(ROOT_TOO_LARGE),
-        CommandError::SizeLimit(reply) if reply.exceeds_transaction_limits() => {
-            Some(REPLY_TOO_LARGE)
-        }
+    let CommandError::SizeLimit(reply) = error else { return None };
+    match reply.error_kind()? {
+        ErrorKind::TransactionRootLimit => Some(ROOT_TOO_LARGE),
+        ErrorKind::TransactionLimit => Some(REPLY_TOO_LARGE),
         _ => None,
     }
 }

@@ -390,18 +390,9 @@ impl<T> Pipeline<T> {
         None
     }
 
-    /// Records how a batch has ended. Merged operations are retried one by one if they were aborted, or rejected with the code `OOM`.
-    pub fn complete(&mut self, batch: Batch, mut completion: Completion) {
-        // The caller may count a value for as long as a reply refers to it, and need that memory for the other batches.
-        if let (Completion::Applied(replies), 2..) = (&mut completion, self.running) {
-            replies.iter_mut().for_each(Reply::detach);
-        }
-        let cause = Cause::of_untyped(&completion);
-        self.complete_with_cause(batch, completion, cause);
-    }
-
-    /// Like [`complete`](Self::complete), for a caller that knows the cause of a rejection.
-    pub fn complete_with_cause(
+    /// Records how a batch has ended. `rejection` is the cause if it was rejected. Merged operations are retried one by one if they were
+    /// aborted, or rejected for lack of space.
+    pub fn complete(
         &mut self,
         Batch { key, hash, parts, .. }: Batch,
         completion: Completion,
@@ -634,7 +625,7 @@ mod tests {
         }
         while pipeline.command_count() > 1 {
             let batch = pipeline.next_batch().unwrap();
-            pipeline.complete(batch, Completion::Applied(vec![Reply::Null]));
+            pipeline.complete(batch, Completion::Applied(vec![Reply::Null]), Cause::Other);
             pipeline.pop_reply(|_| unreachable!()).unwrap();
         }
         assert!(pipeline.slots.capacity() <= KEPT_COMMANDS);

@@ -94,7 +94,7 @@ impl Message {
     pub(crate) fn parse(command: &Command) -> Result<Self, Reply> {
         let (channel, payload) = (checked(&command.args()[1])?, command.args()[2].clone());
         if payload.len() > MAX_MESSAGE_BYTES {
-            return Err(error::fixed("ERR message exceeds 8 MiB"));
+            return Err(error::of_store("ERR message exceeds 8 MiB"));
         }
         Ok(Self { is_sharded: command.spec().name() == "spublish", channel, payload })
     }
@@ -221,8 +221,8 @@ impl Reply {
 
 fn names(args: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
     if args.len() > MAX_NAMES {
-        return Err(error::formatted(format!(
-            "ERR a command can have at most {MAX_NAMES} channels"
+        return Err(Reply::store_error(format_args!(
+            "a command can have at most {MAX_NAMES} channels"
         )));
     }
     args.iter().map(checked).collect()

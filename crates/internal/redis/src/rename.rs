@@ -25,7 +25,8 @@ const READS_PER_MOVE: u32 = 6;
 const SYNC_TIME: Duration = Duration::from_millis(20);
 
 const NO_SUCH_KEY: Reply = error::fixed("ERR no such key");
-const SIBLINGS: Reply = error::fixed("ERR the key has several values; resolve its siblings first");
+const SIBLINGS: Reply =
+    error::of_store("ERR the key has several values; resolve its siblings first");
 const CONTENDED: Reply =
     error::fixed("TRYAGAIN other clients keep writing these keys, and nothing was renamed");
 const UNDONE: Reply = error::fixed("TRYAGAIN a write has failed, and nothing was renamed");

@@ -4,29 +4,7 @@ use std::{fmt::Display, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 
-use crate::{float, pubsub::Deferred};
-
-/// The start of the error for a script that has timed out. It serves as its code between nodes, so it cannot change
-/// (`docs/design/ring-and-quorums.md`).
-const SCRIPT_TIMEOUT: &str = "ERR script exceeded the time limit";
-/// The prefixes of the errors for writes that Redis would have executed. Peers of all releases send only the text of an error.
-const STORE_ERRORS: &[&str] = &[
-    "INDETERMINATE ",
-    "OOM ",
-    "CROSSSLOT ",
-    "ERR the key has ",
-    "ERR the value would have ",
-    "ERR string exceeds ",
-    "ERR collection would exceed ",
-    "ERR an element of a collection, ",
-    "ERR a field with its value ",
-    "ERR a stream entry can ",
-    "ERR a request can add, ",
-    "ERR a command can ",
-    "ERR KEYS in a script ",
-    "ERR message exceeds ",
-    "ERR script exceeded ",
-];
+use crate::{ErrorKind, ErrorReply, float, pubsub::Deferred};
 
 /// The protocol version of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,7 +22,7 @@ pub enum Reply {
     /// A simple string, such as `OK`. Line breaks are sent as spaces.
     Status(Bytes),
     /// An error that starts with its code, such as `ERR`. Line breaks are sent as spaces.
-    Error(Bytes),
+    Error(ErrorReply),
     /// An integer.
     Integer(i64),
     /// A binary string.
@@ -94,6 +72,29 @@ impl Reply {
         Self::Error(format!("{code} {message}").into())
     }
 
+    /// An error with the code `ERR` for a command that Redis would have executed.
+    pub fn store_error(message: impl Display) -> Self {
+        Self::error("ERR", message).with_kind(ErrorKind::Store)
+    }
+
+    /// Sets the type of an error. Any other reply stays as it is.
+    #[must_use]
+    pub const fn with_kind(mut self, kind: ErrorKind) -> Self {
+        if let Self::Error(error) = &mut self {
+            error.kind = kind;
+        }
+        self
+    }
+
+    /// The type of an error; `None` for any other reply.
+    #[must_use]
+    pub const fn error_kind(&self) -> Option<ErrorKind> {
+        match self {
+            Self::Error(error) => Some(error.kind),
+            _ => None,
+        }
+    }
+
     /// The error for a write whose outcome is unknown. No client retries after this code.
     pub fn indeterminate(cause: impl Display) -> Self {
         Self::error("INDETERMINATE", format_args!("the command may have taken effect: {cause}"))
@@ -103,7 +104,7 @@ impl Reply {
     #[must_use]
     pub fn value_too_large(bytes: usize, limit_bytes: usize) -> Self {
         let limit = format!("the limit is {limit_bytes} (max_value_bytes)");
-        Self::error("ERR", format_args!("the value would have {bytes} bytes, and {limit}"))
+        Self::store_error(format_args!("the value would have {bytes} bytes, and {limit}"))
     }
 
     /// Converts the error of one step of a command whose other steps may have written something.
@@ -124,13 +125,14 @@ impl Reply {
     /// The error for a script that has run for longer than `limit`.
     #[must_use]
     pub fn script_timeout(limit: Duration) -> Self {
-        Self::Error(format!("{SCRIPT_TIMEOUT} of {} ms", limit.as_millis()).into())
+        let message = format!("script exceeded the time limit of {} ms", limit.as_millis());
+        Self::error("ERR", message).with_kind(ErrorKind::ScriptTimeout)
     }
 
     /// Whether this is a [`script_timeout`](Self::script_timeout).
     #[must_use]
     pub fn is_script_timeout(&self) -> bool {
-        matches!(self, Self::Error(text) if text.starts_with(SCRIPT_TIMEOUT.as_bytes()))
+        self.error_kind() == Some(ErrorKind::ScriptTimeout)
     }
 
     /// Whether this is an error with this code.
@@ -149,10 +151,23 @@ impl Reply {
     /// Whether this is an error that Redis would not give: the store could not execute the command, or has a lower limit.
     #[inline]
     pub(crate) fn is_store_error(&self) -> bool {
-        let Self::Error(text) = self else { return false };
-        self.is_retryable()
-            || self.exceeds_transaction_limits()
-            || STORE_ERRORS.iter().any(|start| text.starts_with(start.as_bytes()))
+        match self.error_kind() {
+            None => false,
+            Some(ErrorKind::Command | ErrorKind::UnknownCommand) => {
+                self.is_retryable()
+                    || ["INDETERMINATE", "OOM", "CROSSSLOT"].iter().any(|code| self.has_code(code))
+            }
+            Some(_) => true,
+        }
+    }
+
+    /// Whether this is an error whose remedy is a higher `max_transaction_bytes`.
+    #[must_use]
+    pub const fn exceeds_transaction_limits(&self) -> bool {
+        matches!(
+            self.error_kind(),
+            Some(ErrorKind::TransactionLimit | ErrorKind::TransactionRootLimit)
+        )
     }
 
     /// The length of its strings, plus 16 bytes for each element. Strings that share memory count
@@ -202,9 +217,10 @@ impl Reply {
     /// The length of its strings, plus `element_bytes` for each element.
     fn measure(&self, element_bytes: usize) -> usize {
         let content_bytes = match self {
-            Self::Status(text) | Self::Error(text) | Self::Bulk(text) | Self::Verbatim(text) => {
-                text.len()
-            }
+            Self::Status(text)
+            | Self::Error(ErrorReply { text, .. })
+            | Self::Bulk(text)
+            | Self::Verbatim(text) => text.len(),
             Self::Pushes(pushes) => {
                 pushes.iter().flatten().map(|it| it.measure(element_bytes)).sum()
             }
@@ -326,7 +342,7 @@ impl PartialEq for Reply {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Status(a), Self::Status(b))
-            | (Self::Error(a), Self::Error(b))
+            | (Self::Error(ErrorReply { text: a, .. }), Self::Error(ErrorReply { text: b, .. }))
             | (Self::Bulk(a), Self::Bulk(b))
             | (Self::Verbatim(a), Self::Verbatim(b)) => a == b,
             (Self::Integer(a), Self::Integer(b)) => a == b,

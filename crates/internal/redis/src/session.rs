@@ -262,8 +262,8 @@ impl Session {
         self.check_while_subscribed(command)?;
         for (index, key) in command.keys().enumerate() {
             if index == MAX_KEYS {
-                return Err(error::formatted(format!(
-                    "ERR a command can have at most {MAX_KEYS} keys"
+                return Err(Reply::store_error(format_args!(
+                    "a command can have at most {MAX_KEYS} keys"
                 )));
             }
             if !host.allows(key, false) {

@@ -109,25 +109,6 @@ pub(crate) const fn after_operations(completion: &Completion, rejection: Cause) 
     }
 }
 
-impl Cause {
-    /// The cause for a caller of release 0.1.3, which has only a [`Completion`] and the code of its error. The node reports its own.
-    pub(crate) fn of_untyped(completion: &Completion) -> Self {
-        match completion {
-            Completion::Aborted(_) => Self::NoTransaction,
-            Completion::Rejected(error) if error.has_code("OOM") => Self::NoSpace,
-            Completion::Rejected(error) if error.has_code("CLUSTERDOWN") => Self::NoMajority,
-            _ => Self::Other,
-        }
-    }
-}
-
-impl From<Completion> for Ending {
-    fn from(completion: Completion) -> Self {
-        let cause = Cause::of_untyped(&completion);
-        Self::new(completion, cause)
-    }
-}
-
 impl From<Ending> for Completion {
     fn from(ending: Ending) -> Self {
         match ending {

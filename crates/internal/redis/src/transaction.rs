@@ -4,18 +4,19 @@ use bytes::Bytes;
 use quorate_record::Key;
 
 use crate::{
-    Command, Family, Plan, Reply, Watch, error, family::string, multi_operation::Scope,
+    Command, ErrorKind, Family, Plan, Reply, Watch, error, family::string, multi_operation::Scope,
     script_texts::ScriptTexts, transaction_limits::TransactionLimits,
 };
 
 const ABORTED: Reply = error::fixed("EXECABORT Transaction discarded because of previous errors.");
 const NOT_ATOMIC: Reply = error::fixed(
-    "CROSSSLOT this transaction would not be atomic across its keys; run `quorate upgrade finish`, or \
-     set redis_split_transactions to run it key by key",
+    "CROSSSLOT this transaction would not be atomic across its keys; set redis_split_transactions to run it key by key",
 );
 
-const TOO_LARGE: Reply =
-    error::fixed("ERR the transaction has more commands than max_transaction_bytes allows");
+const TOO_LARGE: Reply = error::typed(
+    ErrorKind::TransactionLimit,
+    "ERR the transaction has more commands than max_transaction_bytes allows",
+);
 const QUEUED: Reply = Reply::status("QUEUED");
 
 /// The maximum [size](Command::size_bytes) of the commands of an operation on one key.

@@ -2,11 +2,6 @@
 
 use quorate_record::{MAX_VALUE_BYTES, internal::MAX_LARGE_VALUE_BYTES};
 
-use crate::{Reply, pubsub::Deferred};
-
-/// Every error whose remedy is a higher setting contains this name.
-const SETTING: &[u8] = b"max_transaction_bytes";
-
 /// Each limit leaves this much room, so that data of exactly its nominal size fits with its keys.
 const SLACK_BYTES: usize = 4 << 10;
 
@@ -106,19 +101,5 @@ impl TransactionLimits {
     #[must_use]
     pub fn time_factor(self) -> u32 {
         u32::try_from(self.bytes.div_ceil(MAX_VALUE_BYTES)).unwrap_or(u32::MAX)
-    }
-}
-
-impl Reply {
-    /// Whether this is an error whose remedy is a higher `max_transaction_bytes`. A script may have wrapped it in its own text.
-    #[must_use]
-    pub fn exceeds_transaction_limits(&self) -> bool {
-        match self {
-            Self::Error(text) => text.windows(SETTING.len()).any(|it| it == SETTING),
-            Self::Deferred(work) => {
-                matches!(&**work, Deferred::Script(_, result) if result.exceeds_transaction_limits())
-            }
-            _ => false,
-        }
     }
 }

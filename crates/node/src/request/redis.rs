@@ -76,7 +76,7 @@ pub(crate) fn apply(
     if has_siblings && operation.edits_value() {
         let message =
             "the key has several values; replace them with SET, or resolve its siblings over HTTP";
-        return (Completion::Aborted(RedisReply::error("ERR", message)), false);
+        return (Completion::Aborted(RedisReply::store_error(message)), false);
     }
     let current = newest.and_then(|(newest, media_type)| value(newest, media_type));
     let outcome = match operation.apply(current, environment) {

@@ -142,9 +142,6 @@ pub(crate) struct SuspendArgs {
     /// The member to suspend. With replica groups, the other absent nodes of its host or zone are suspended too.
     #[arg(value_name = "ID")]
     pub(crate) id: NodeId,
-    /// Accepted for scripts; the command asks no question.
-    #[arg(long, short, hide = true)]
-    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) wait: WaitArgs,
 }

@@ -87,7 +87,7 @@ impl Reader {
             first => (None, self.length_after(first)?),
         };
         self.room_bytes = self.room_bytes.checked_sub(len).ok_or(CommandError::SizeLimit(
-            error::fixed("ERR the value would have more than 8 MiB"),
+            error::of_store("ERR the value would have more than 8 MiB"),
         ))?;
         match compressed_len {
             Some(stored) => decompress(&self.take(stored)?, len).ok_or(MALFORMED),

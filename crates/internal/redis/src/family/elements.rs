@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 
 use crate::{
-    Reply,
+    ErrorKind, Reply,
     error::{self, CommandError},
 };
 
@@ -15,7 +15,8 @@ const ELEMENT_BYTES: usize = 16;
 /// reply must fail before it is built.
 const BYTES_PER_STRING: usize = 2 * ELEMENT_BYTES;
 
-pub(super) const TOO_LARGE: CommandError = CommandError::SizeLimit(error::fixed(
+pub(super) const TOO_LARGE: CommandError = CommandError::SizeLimit(error::typed(
+    ErrorKind::TransactionLimit,
     "ERR the reply would exceed what max_transaction_bytes allows; read the collection in parts, with a range, a count or a scan",
 ));
 

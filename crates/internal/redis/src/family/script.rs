@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{KeyState, journal::ScriptStart, keys};
 use crate::{
-    Command, Environment, Family, Glob, Reply, Script,
+    Command, Environment, ErrorKind, Family, Glob, Reply, Script,
     command::Invalid,
     error::{self, CommandError},
     integer,
@@ -13,22 +13,22 @@ use crate::{
     session::connection,
 };
 
-const SEVERAL_KEYS: Reply =
-    error::fixed("CROSSSLOT a script can have only one key until `quorate upgrade finish`");
+const SEVERAL_KEYS: Reply = error::fixed("CROSSSLOT a script can have only one key here");
 pub(crate) const UNDECLARED_KEY: Reply = error::fixed(
     "CROSSSLOT a script can access only the key that it was given in KEYS; nothing was written",
 );
 /// Aborts a script on one key, so that its connection runs it as a transaction.
 pub const NEEDS_TRANSACTION: Reply =
     error::fixed("OOM a full node runs a script on a large collection only in a transaction");
-const UNKNOWN: Reply = error::fixed("ERR Unknown Redis command called from script");
+const UNKNOWN: Reply =
+    error::typed(ErrorKind::UnknownCommand, "ERR Unknown Redis command called from script");
 const NOT_ALLOWED: Reply = error::fixed("ERR This Redis command is not allowed from script");
 const NEEDS_PREFIX: Reply = error::fixed(
     "ERR This Redis command is not allowed from script unless its pattern begins with a fixed prefix",
 );
 const READ_ONLY: Reply = error::fixed("ERR Write commands are not allowed from read-only scripts.");
 const TOO_MANY_MESSAGES: Reply =
-    error::fixed("ERR message exceeds the 8 MiB that a script can publish in all");
+    error::of_store("ERR message exceeds the 8 MiB that a script can publish in all");
 const TOO_DEEP: Reply =
     error::fixed("ERR the script's result is nested too deeply; nothing was written");
 
@@ -102,16 +102,6 @@ impl ScriptKeys for OneKey<'_> {
     fn undo_script(&mut self) {
         self.state.undo_script(self.start.take().expect("a script has begun"));
     }
-}
-
-/// Whether a script has failed because it called a command that this release does not have.
-pub(crate) fn is_unknown_command(reply: &Reply) -> bool {
-    is_error(reply, &UNKNOWN)
-}
-
-/// Whether a reply is this fixed error. The interpreter may have appended the position in a script.
-pub(crate) fn is_error(reply: &Reply, error: &Reply) -> bool {
-    matches!((reply, error), (Reply::Error(text), Reply::Error(start)) if text.starts_with(start))
 }
 
 /// Checks the number of keys of an `EVAL` or an `EVALSHA`.
@@ -194,6 +184,11 @@ pub(crate) fn eval(
         has_other_key |= matches!(last_error, Some(CommandError::OtherKey(_)));
         result.unwrap_or_else(CommandError::into_reply)
     });
+    // Lua passes on only the text of the error at which a script has stopped.
+    let result = match last_error.clone().and_then(|it| it.into_reply().error_kind()) {
+        Some(kind) => result.map(|reply| reply.with_kind(kind)),
+        None => result,
+    };
     let result = match (result, last_error) {
         _ if has_other_key => Err(CommandError::OtherKey(UNDECLARED_KEY)),
         (Ok(error @ Reply::Error(_)), Some(CommandError::SizeLimit(_))) => {

@@ -308,6 +308,6 @@ pub(super) fn edit(state: &mut KeyState, bytes: Bytes) {
 }
 
 pub(super) fn check_length(len: usize) -> Result<usize, CommandError> {
-    let too_long = error::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+    let too_long = error::of_store("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
     if len <= MAX_VALUE_BYTES { Ok(len) } else { Err(CommandError::SizeLimit(too_long)) }
 }

@@ -29,7 +29,7 @@ pub(super) struct Listing {
 
 impl MultiOperation {
     /// The error if the limits on listings are exceeded.
-    pub const LISTS_TOO_MUCH: Reply = error::fixed(
+    pub const LISTS_TOO_MUCH: Reply = error::of_store(
         "ERR KEYS in a script can examine at most 1024 keys, with 64 prefixes; nothing was written",
     );
 

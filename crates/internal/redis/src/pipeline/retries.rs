@@ -22,7 +22,7 @@ use crate::{
 pub enum Attempt {
     /// See [`Pipeline::complete_read`].
     Read(KeyRead, Result<Option<Value>, Reply>),
-    /// See [`Pipeline::complete_with_cause`].
+    /// See [`Pipeline::complete`].
     Batch(Batch, Completion, Cause),
     /// See [`Pipeline::complete_transaction`].
     Transaction(TransactionBatch, Ending),
@@ -207,7 +207,7 @@ impl<T> Pipeline<T> {
         match attempt {
             Attempt::Read(read, value) => self.complete_read(read, value),
             Attempt::Batch(batch, completion, cause) => {
-                self.complete_with_cause(batch, completion, cause);
+                self.complete(batch, completion, cause);
             }
             Attempt::Transaction(batch, ending) => self.complete_transaction(batch, ending),
         }

@@ -14,11 +14,9 @@ use quorate_record::Key;
 
 use super::{Part, Pipeline, State, extract, lanes::Lane, progress::Progress};
 use crate::{
-    Completion, Database, Operation, Reply,
-    collection::ROOT_TOO_LARGE,
+    Completion, Database, ErrorKind, Operation, Reply,
     family::script::{NEEDS_TRANSACTION, UNDECLARED_KEY},
     multi_operation::{MultiOperation, Rights, Scope},
-    operation::{REPLY_TOO_LARGE, TOO_SLOW_FOR_ONE_KEY},
     split::{Ending, Next, Source},
     workload::Workload,
 };
@@ -102,7 +100,7 @@ impl ScriptHistory {
 /// Whether an operation was aborted at a limit that may be higher in a transaction.
 #[cold]
 pub(super) fn is_too_large_for_one_key(error: &Reply) -> bool {
-    [ROOT_TOO_LARGE, REPLY_TOO_LARGE, TOO_SLOW_FOR_ONE_KEY].contains(error)
+    matches!(error.error_kind(), Some(ErrorKind::OneKeyLimit | ErrorKind::OneKeyRootLimit))
 }
 
 fn scripts_of(operation: &Operation) -> impl Iterator<Item = u64> {
@@ -217,8 +215,7 @@ impl<T> Pipeline<T> {
     }
 
     /// Records how a transaction has ended.
-    pub fn complete_transaction(&mut self, batch: TransactionBatch, ending: impl Into<Ending>) {
-        let ending = ending.into();
+    pub fn complete_transaction(&mut self, batch: TransactionBatch, ending: Ending) {
         let TransactionBatch { operation, mut parts } = batch;
         self.transactions.running = None;
         let source = if parts.len() > 1 { Source::Merged } else { Source::Request(&operation) };

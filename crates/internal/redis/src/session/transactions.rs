@@ -7,12 +7,14 @@ use quorate_record::Key;
 
 use super::{Action, Host, Session};
 use crate::{
-    Command, Database, Plan, Reply, Watch, error, multi_operation::Scope, plan::AcrossKeys,
+    Command, Database, ErrorKind, Plan, Reply, Watch, error, multi_operation::Scope,
+    plan::AcrossKeys,
 };
 
 /// `MGET` and `EXISTS` read more keys than this one by one.
 const MAX_ATOMIC_READ_KEYS: usize = 10_240;
-const TOO_MANY_WATCHES: Reply = error::fixed(
+const TOO_MANY_WATCHES: Reply = error::typed(
+    ErrorKind::TransactionLimit,
     "ERR the transaction watches more keys than max_transaction_bytes allows; nothing was written",
 );
 /// The approximate memory for a watched key apart from its name, including spare capacity and the list of its read.

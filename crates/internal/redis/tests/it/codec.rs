@@ -38,7 +38,7 @@ fn inline(args: &[Bytes]) -> Vec<u8> {
 fn reply() -> impl Strategy<Value = Reply> {
     let leaf = prop_oneof![
         bytes().prop_map(Reply::Status),
-        bytes().prop_map(Reply::Error),
+        bytes().prop_map(|text| Reply::Error(text.into())),
         bytes().prop_map(Reply::Bulk),
         bytes().prop_map(Reply::Verbatim),
         any::<i64>().prop_map(Reply::Integer),

@@ -48,7 +48,7 @@ fn the_commands_of_a_key_are_merged_and_replies_keep_their_order() {
     let mut pipeline = pipeline(&["INCR a", "INCR b", "INCR a"]);
     let mut batches = started(&mut pipeline);
     assert_eq!(shapes(&batches), [("a".into(), 2), ("b".into(), 1)]);
-    pipeline.complete(batches.pop().unwrap(), Completion::Applied(numbers(&[7])));
+    crate::complete(&mut pipeline, batches.pop().unwrap(), Completion::Applied(numbers(&[7])));
     assert_eq!(replies(&mut pipeline), []);
 
     pipeline.push_plan(
@@ -58,7 +58,7 @@ fn the_commands_of_a_key_are_merged_and_replies_keep_their_order() {
         (),
     );
     assert!(pipeline.next_batch().is_none(), "it waits for the running commands of its key");
-    pipeline.complete(batches.pop().unwrap(), Completion::Applied(numbers(&[1, 2])));
+    crate::complete(&mut pipeline, batches.pop().unwrap(), Completion::Applied(numbers(&[1, 2])));
     assert_eq!(replies(&mut pipeline), numbers(&[1, 7, 2]));
     assert_eq!(shapes(&started(&mut pipeline)), [("a".into(), 1)]);
 }
@@ -73,7 +73,7 @@ fn merged_commands_that_are_aborted_run_again_one_by_one() {
         Completion::Applied(numbers(&[5])),
     ] {
         let batch = pipeline.next_batch().unwrap();
-        pipeline.complete(batch, completion);
+        crate::complete(&mut pipeline, batch, completion);
     }
     assert_eq!(replies(&mut pipeline), [aborted, Reply::Integer(5)]);
     assert_eq!(pipeline.size_bytes(), 0);
@@ -83,7 +83,7 @@ fn merged_commands_that_are_aborted_run_again_one_by_one() {
 fn an_unknown_outcome_is_indeterminate_only_for_writes() {
     let mut pipeline = pipeline(&["INCR a", "GET a"]);
     let batch = pipeline.next_batch().unwrap();
-    pipeline.complete(batch, Completion::Unknown("timeout".into()));
+    crate::complete(&mut pipeline, batch, Completion::Unknown("timeout".into()));
     let replies = replies(&mut pipeline);
     assert!(replies[0].has_code("INDETERMINATE") && replies[1].has_code("TRYAGAIN"), "{replies:?}");
 }
@@ -96,7 +96,7 @@ fn a_transaction_runs_key_by_key_and_stops_at_a_failure() {
         for (key, completion) in [("a", Completion::Applied(vec![Reply::OK])), ("b", down)] {
             let mut batches = started(&mut pipeline);
             assert_eq!((shapes(&batches), pipeline.has_room()), (vec![(key.into(), 1)], false));
-            pipeline.complete(batches.pop().unwrap(), completion);
+            crate::complete(&mut pipeline, batches.pop().unwrap(), completion);
         }
         assert!(pipeline.next_batch().is_none());
         let reply = replies(&mut pipeline).remove(0);
@@ -113,7 +113,7 @@ fn a_command_with_many_keys_is_bounded_in_concurrency_and_in_its_reply() {
     let (mut batches, mut count) = (started(&mut pipeline), 0);
     assert_eq!(batches.len(), 64);
     while let Some(batch) = batches.pop().or_else(|| pipeline.next_batch()) {
-        pipeline.complete(batch, Completion::Applied(vec![value.clone()]));
+        crate::complete(&mut pipeline, batch, Completion::Applied(vec![value.clone()]));
         count += 1;
     }
     assert!(count < 100 && replies(&mut pipeline)[0].has_code("ERR"));
@@ -130,7 +130,7 @@ fn run_all(pipeline: &mut Pipeline<()>, reply: &Reply) -> String {
         groups.push(batches.iter().map(|it| it.key.to_string()).collect::<String>());
         for batch in batches {
             let replies = vec![reply.clone(); batch.operation.commands().len()];
-            pipeline.complete(batch, Completion::Applied(replies));
+            crate::complete(pipeline, batch, Completion::Applied(replies));
         }
     }
 }
@@ -155,7 +155,7 @@ fn a_stage_of_a_transaction_waits_for_all_keys_of_the_previous_one() {
     let mut pipeline = pipeline(&["MSET a 1 b 1; DEL c"]);
     for batch in started(&mut pipeline) {
         assert!(pipeline.next_batch().is_none());
-        pipeline.complete(batch, Completion::Applied(vec![Reply::OK]));
+        crate::complete(&mut pipeline, batch, Completion::Applied(vec![Reply::OK]));
     }
     assert_eq!(run_all(&mut pipeline, &Reply::OK), "c");
 }
@@ -194,10 +194,10 @@ fn the_first_reply_is_retryable_only_if_the_whole_pipeline_had_no_effect() {
         let mut pipeline = pipeline(&["GET a", second]);
         pipeline.set_more_input(has_more_input);
         let [a, b] = started(&mut pipeline).try_into().unwrap();
-        pipeline.complete(a, rejected("CLUSTERDOWN"));
+        crate::complete(&mut pipeline, a, rejected("CLUSTERDOWN"));
         assert_eq!(pipeline.has_reply(), second == "GET b");
         assert_eq!(pipeline.depends_on_more_input(), second == "GET b");
-        pipeline.complete(b, completion);
+        crate::complete(&mut pipeline, b, completion);
         let replies = replies(&mut pipeline);
         assert!(replies[0].has_code(code), "{second}: {replies:?}");
     }
@@ -208,7 +208,7 @@ fn later_replies_stay_retryable_but_are_never_loading() {
     let mut pipeline = pipeline(&["INCR a", "GET b", "GET c"]);
     let ends = [Completion::Applied(numbers(&[1])), rejected("TRYAGAIN"), rejected("LOADING")];
     for (batch, completion) in started(&mut pipeline).into_iter().zip(ends) {
-        pipeline.complete(batch, completion);
+        crate::complete(&mut pipeline, batch, completion);
     }
     let replies = replies(&mut pipeline);
     assert!(replies[1].has_code("TRYAGAIN") && replies[2].has_code("CLUSTERDOWN"), "{replies:?}");
@@ -245,9 +245,9 @@ fn replies_that_wait_for_other_reads_do_not_keep_their_values_in_memory() {
         let (mut pipeline, value) = (pipeline(lines), bytes::Bytes::from(vec![7; 100_000]));
         let mut batches = started(&mut pipeline);
         let found = || Completion::Applied(vec![Reply::Bulk(value.clone())]);
-        pipeline.complete(batches.pop().unwrap(), found());
+        crate::complete(&mut pipeline, batches.pop().unwrap(), found());
         assert!(value.is_unique(), "{lines:?}");
-        pipeline.complete(batches.pop().unwrap(), found());
+        crate::complete(&mut pipeline, batches.pop().unwrap(), found());
         assert!(!value.is_unique(), "a reply that is due is not copied");
     }
 }
@@ -267,7 +267,11 @@ fn a_reply_that_waits_for_another_read_is_counted_apart_from_the_requests() {
         let mut pipeline = pipeline(lines);
         let (request_bytes, second) = (pipeline.request_bytes(), started(&mut pipeline).remove(1));
         assert_eq!(request_bytes, pipeline.size_bytes());
-        pipeline.complete(second, Completion::Applied(vec![Reply::Bulk(vec![7; 100_000].into())]));
+        crate::complete(
+            &mut pipeline,
+            second,
+            Completion::Applied(vec![Reply::Bulk(vec![7; 100_000].into())]),
+        );
         assert_eq!(pipeline.request_bytes(), request_bytes);
         assert!(pipeline.size_bytes() >= request_bytes + 100_000, "{lines:?}");
     }
@@ -278,7 +282,11 @@ fn the_oldest_command_runs_first_once_later_replies_pile_up() {
     let mut pipeline = pipeline(&["GET a", "GET b", "GET c"]);
     let [a, b, c] = started(&mut pipeline).try_into().unwrap();
     let oldest = a.key.clone();
-    pipeline.complete(b, Completion::Applied(vec![Reply::Bulk(vec![7; 8 << 20].into())]));
+    crate::complete(
+        &mut pipeline,
+        b,
+        Completion::Applied(vec![Reply::Bulk(vec![7; 8 << 20].into())]),
+    );
     [c, a].into_iter().for_each(|batch| pipeline.postpone(batch));
     assert_eq!(started(&mut pipeline).into_iter().map(|it| it.key).collect::<Vec<_>>(), [oldest]);
 }
@@ -297,7 +305,11 @@ fn only_a_read_stops_at_its_time_limit() {
         let mut pipeline = pipeline(&[line, "MGET d e"]);
         pipeline.limit_read_time(Some(limit), start);
         let first = pipeline.next_batch().unwrap();
-        pipeline.complete(first, Completion::Applied(vec![Reply::Bulk(vec![7; 100_000].into())]));
+        crate::complete(
+            &mut pipeline,
+            first,
+            Completion::Applied(vec![Reply::Bulk(vec![7; 100_000].into())]),
+        );
         pipeline.limit_read_time((!is_reset).then_some(limit), start + limit / 2);
         pipeline.limit_read_time(Some(limit), start + limit);
         assert_eq!(pipeline.size_bytes() < 100_000, expected.is_empty(), "{line}");
@@ -305,12 +317,15 @@ fn only_a_read_stops_at_its_time_limit() {
         let (later, own): (Vec<_>, Vec<_>) =
             started(&mut pipeline).into_iter().partition(|it| "de".contains(&it.key.to_string()));
         assert_eq!(own.iter().map(|it| it.key.to_string()).collect::<String>(), expected, "{line}");
-        own.into_iter().for_each(|it| pipeline.complete(it, Completion::Applied(numbers(&[1]))));
+        own.into_iter()
+            .for_each(|it| crate::complete(&mut pipeline, it, Completion::Applied(numbers(&[1]))));
         assert_eq!(replies(&mut pipeline)[0].has_code("TRYAGAIN"), expected.is_empty(), "{line}");
 
         // The next read has its own time.
         pipeline.limit_read_time(Some(limit), start + limit);
-        later.into_iter().for_each(|it| pipeline.complete(it, Completion::Applied(numbers(&[1]))));
+        later
+            .into_iter()
+            .for_each(|it| crate::complete(&mut pipeline, it, Completion::Applied(numbers(&[1]))));
         assert!(!replies(&mut pipeline)[0].has_code("TRYAGAIN"), "{line}");
     }
 }

@@ -53,7 +53,7 @@ fn execute(pipeline: &mut Pipeline<()>, running: Running, store: &mut BTreeMap<K
                 Change::Put(value) => _ = store.insert(batch.key.clone(), value),
                 Change::Delete => _ = store.remove(&batch.key),
             }
-            pipeline.complete(batch, Completion::Applied(outcome.replies));
+            crate::complete(pipeline, batch, Completion::Applied(outcome.replies));
         }
     }
 }

@@ -1,7 +1,10 @@
 //! Which writes of a script are kept.
 
 use bytes::Bytes;
-use quorate_redis::{Change, Command, Environment, Plan, Reply, Script, ScriptEngine};
+use quorate_redis::{
+    Change, Command, Completion, Environment, ErrorKind, Plan, Reply, Script, ScriptEngine,
+    decode_completion, encode_completion,
+};
 
 use crate::frame::words;
 
@@ -60,4 +63,26 @@ fn a_script_keeps_its_writes_if_it_completes_or_fails_as_in_redis() {
     for rest in ["INCR k", "HSET k", "try PUBLISH news x", "try PUBLISH news x; INCR k"] {
         assert!(has_written(rest), "{rest}");
     }
+}
+
+#[test]
+fn the_type_of_an_error_does_not_depend_on_its_text_and_is_stored_with_it() {
+    let own = Reply::error("ERR", "my job is about max_transaction_bytes");
+    let limit = Reply::error("ERR", "too large").with_kind(ErrorKind::TransactionLimit);
+    for (error, is_limit) in [(own, false), (limit, true)] {
+        let mut bytes = Vec::new();
+        encode_completion(&Completion::Applied(vec![error]), &mut bytes);
+        let decoded = decode_completion(&mut bytes.into()).unwrap();
+        assert_eq!(decoded.exceeds_transaction_limits(), is_limit, "{decoded:?}");
+    }
+}
+
+#[test]
+fn a_script_that_stops_at_an_error_returns_its_type() {
+    let args = ["EVAL", "NOSUCH", "1", "k"].map(|it| it.to_owned().into());
+    let plan = Plan::new(Command::new(args.into()).unwrap()).unwrap();
+    let mut environment = Environment::new(0, 0);
+    environment.scripts = Some(&Commands);
+    let outcome = plan.operations()[0].apply(None, &environment).unwrap();
+    assert_eq!(outcome.replies[0].error_kind(), Some(ErrorKind::UnknownCommand));
 }

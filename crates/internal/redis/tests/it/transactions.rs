@@ -174,7 +174,7 @@ impl Server {
                     self.store(batch.key.clone(), outcome.change);
                     Completion::Applied(outcome.replies)
                 });
-                self.pipeline.complete(batch, completion);
+                crate::complete(&mut self.pipeline, batch, completion);
             }
             Started::Transaction(batch)
                 if batch

@@ -10,7 +10,10 @@ use quorate_redis::{
 use crate::{frame::words, sessions::Tokens, store::Store};
 
 const MS: Duration = Duration::from_millis(1);
-const TRY_AGAIN: Reply = Reply::Error(bytes::Bytes::from_static(b"TRYAGAIN contended"));
+const TRY_AGAIN: Reply = Reply::Error(quorate_redis::ErrorReply {
+    text: bytes::Bytes::from_static(b"TRYAGAIN contended"),
+    kind: quorate_redis::ErrorKind::Command,
+});
 
 struct Connection {
     session: Session,

@@ -9,7 +9,7 @@ use std::{
 use quorate_planted::planted;
 use quorate_quorum::GetError;
 use quorate_record::Record;
-use quorate_redis::{Completion, Environment, Paging, Reply, Threshold};
+use quorate_redis::{Completion, Environment, ErrorKind, Paging, Reply, Threshold};
 use quorate_tree::{
     NeededPage, Page, PageAddress, PageError, PageId, PageSource, Reader, RunError,
 };
@@ -178,7 +178,7 @@ impl PageFault {
 
     /// Whether this is the [ending](Self::completion) of a request whose node could not fetch a page.
     pub(crate) fn is_unavailable(completion: &Completion) -> bool {
-        matches!(completion, Completion::Rejected(error) if *error == unavailable_error())
+        matches!(completion, Completion::Rejected(error) if error.error_kind() == Some(ErrorKind::PageUnavailable))
     }
 
     /// The error for a fault that a retry would not remove.
@@ -197,7 +197,7 @@ impl PageFault {
                 "a page of {collection} is lost or damaged; save the rest with `quorate export`, or restore or delete the key"
             ),
         };
-        Reply::error("ERR", message)
+        Reply::store_error(message)
     }
 
     /// The failure of a read that is not from a Redis client.
@@ -214,7 +214,7 @@ impl PageFault {
 
 fn unavailable_error() -> Reply {
     let message = "no replica has returned a page of the collection in time; nothing was written";
-    Reply::error("TRYAGAIN", message)
+    Reply::error("TRYAGAIN", message).with_kind(ErrorKind::PageUnavailable)
 }
 
 impl PageSource for Source {

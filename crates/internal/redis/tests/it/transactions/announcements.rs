@@ -93,8 +93,11 @@ impl Connection {
         let pipeline = &mut self.server.pipeline;
         match self.started.remove(place) {
             Started::Read(read) => pipeline.complete_read(read, Err(try_again())),
-            Started::Batch(batch) => pipeline.complete_with_cause(batch, completion, Cause::Other),
-            Started::Transaction(batch) => pipeline.complete_transaction(batch, completion),
+            Started::Batch(batch) => pipeline.complete(batch, completion, Cause::Other),
+            Started::Transaction(batch) => {
+                let cause = crate::cause_of(&completion);
+                pipeline.complete_transaction(batch, quorate_redis::Ending::new(completion, cause));
+            }
         }
         self.advance();
     }

@@ -150,7 +150,8 @@ fn is_declined(completion: Completion, written: Option<Version>) -> bool {
 
 #[test]
 fn a_forwarded_script_that_stops_at_an_unknown_command_is_declined_unless_it_has_written() {
-    let error = RedisReply::error("ERR", "Unknown Redis command called from script script: 1f");
+    let error = RedisReply::error("ERR", "Unknown Redis command called from script script: 1f")
+        .with_kind(quorate_redis::ErrorKind::UnknownCommand);
     for written in [None, Some(past(1))] {
         let completion = Completion::Applied(vec![error.clone()]);
         assert_eq!(is_declined(completion, written), written.is_none());
