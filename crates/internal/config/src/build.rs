@@ -100,6 +100,31 @@ pub(super) fn build(
     let default_addrs = [peer_addr, admin_addr];
     let mut config =
         ClusterConfig { default_addrs, default_redis_addr, ..ClusterConfig::new(nodes) };
+    read_replication(&mut fields, &mut config, problems);
+    read_maintenance(&mut fields, &mut config, problems);
+    read_limits(&mut fields, &mut config, problems);
+    read_network(&mut fields, &mut config, problems);
+    let access_warnings = access(&mut fields, folder, current, &mut config, problems);
+    config.tls = tls(&mut fields, &config.nodes, folder, problems);
+    fields.set("tls_optional", &mut config.tls_optional, problems, Ok);
+    fields.set("max_backup_age_s", &mut config.max_backup_age, problems, unless_zero);
+    fields.take_checked("admin_auth", problems, |auth: String| {
+        let known = auth == "peer";
+        if known {
+            Ok(())
+        } else {
+            Err("is not supported; the only valid value is \"peer\"".to_owned())
+        }
+    });
+    read_redis(&mut fields, &mut config, problems);
+    fields.finish(FIELDS, problems);
+    config.warnings = warnings(&config);
+    config.warnings.extend(access_warnings);
+    config
+}
+
+/// Reads the placement of replicas, the quorums and the default consistency.
+fn read_replication(fields: &mut Fields, config: &mut ClusterConfig, problems: &mut Problems) {
     let all = config.nodes.len();
     if let Some(n) =
         fields.take_checked("n", problems, |n| within(n, 1, all, "one replica per node"))
@@ -114,7 +139,7 @@ pub(super) fn build(
         fits.ok_or(format!("{vnodes} is out of range: 1 to {MAX_VNODES}"))
     });
     fields.set("spread_zones", &mut config.spread_zones, problems, Ok);
-    if let Err(LayoutError::Groups(error)) = founding_layout(&config) {
+    if let Err(LayoutError::Groups(error)) = founding_layout(config) {
         problems.add("nodes", error.to_string());
     }
     fields.set("sloppy", &mut config.sloppy, problems, Ok);
@@ -124,6 +149,10 @@ pub(super) fn build(
     });
     config.is_atomic_by_default = consistency == Some("atomic");
     config.is_plain_by_default = consistency == Some("plain");
+}
+
+/// Reads timeouts, repair and the work of the store.
+fn read_maintenance(fields: &mut Fields, config: &mut ClusterConfig, problems: &mut Problems) {
     fields.set("read_repair", &mut config.read_repair, problems, |text: String| parsed(&text));
     fields.set("timeout_ms", &mut config.timeout, problems, |Millis(it)| check_timeout(it));
     fields.set("hint_ttl_s", &mut config.hint_ttl, problems, |Seconds(ttl)| long(ttl));
@@ -136,6 +165,10 @@ pub(super) fn build(
     fields.set("sync", &mut config.sync, problems, |text: String| parsed(&text));
     fields.set("snapshot_interval_s", &mut config.snapshot_interval, problems, unless_zero);
     fields.set("scrub_interval_s", &mut config.scrub_interval, problems, unless_zero);
+}
+
+/// Reads the limits on sizes, load and time.
+fn read_limits(fields: &mut Fields, config: &mut ClusterConfig, problems: &mut Problems) {
     fields.set("max_value_bytes", &mut config.max_value_bytes, problems, |Bytes(max)| {
         let max = usize::try_from(max).unwrap_or(usize::MAX);
         within(max, 1, MAX_VALUE_BYTES, "the maximum that a record can hold")
@@ -172,6 +205,10 @@ pub(super) fn build(
     fields.set("shutdown_delay_s", &mut config.shutdown_delay, problems, |Seconds(it)| long(it));
     let skew = &mut config.max_clock_skew_ms;
     fields.set("max_clock_skew_ms", skew, problems, |Millis(it)| check_skew(it));
+}
+
+/// Reads the name of the cluster, and the hosts and proxies that it accepts.
+fn read_network(fields: &mut Fields, config: &mut ClusterConfig, problems: &mut Problems) {
     config.cluster = fields.take_checked("cluster", problems, |name: String| {
         let is_name = (1..=MAX_CLUSTER_NAME_BYTES).contains(&name.len())
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
@@ -190,18 +227,10 @@ pub(super) fn build(
         String::read(value).and_then(parse_network).map_err(|what| problems.add(&path, what)).ok()
     });
     config.trusted_proxies = proxies.collect();
-    let access_warnings = access(&mut fields, folder, current, &mut config, problems);
-    config.tls = tls(&mut fields, &config.nodes, folder, problems);
-    fields.set("tls_optional", &mut config.tls_optional, problems, Ok);
-    fields.set("max_backup_age_s", &mut config.max_backup_age, problems, unless_zero);
-    fields.take_checked("admin_auth", problems, |auth: String| {
-        let known = auth == "peer";
-        if known {
-            Ok(())
-        } else {
-            Err("is not supported; the only valid value is \"peer\"".to_owned())
-        }
-    });
+}
+
+/// Reads the settings of the Redis port.
+fn read_redis(fields: &mut Fields, config: &mut ClusterConfig, problems: &mut Problems) {
     fields.set("redis_allow_flush", &mut config.redis_allow_flush, problems, Ok);
     fields.set("redis_split_transactions", &mut config.redis_split_transactions, problems, Ok);
     fields.set("redis_ordered_pipelines", &mut config.redis_ordered_pipelines, problems, Ok);
@@ -213,10 +242,6 @@ pub(super) fn build(
         let bytes = usize::try_from(bytes).ok().filter(|it| *it <= 1 << 20);
         bytes.ok_or("must be at most 1 MiB".to_owned())
     });
-    fields.finish(FIELDS, problems);
-    config.warnings = warnings(&config);
-    config.warnings.extend(access_warnings);
-    config
 }
 
 fn long(span: Duration) -> Result<Duration, String> {

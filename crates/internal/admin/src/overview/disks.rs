@@ -75,10 +75,10 @@ impl View<'_> {
     /// The reachable nodes whose disks have a fault.
     pub(crate) fn faulty_disks(&self) -> Vec<NodeId> {
         let (own, has_own_fault) = (self.node.writer().node, self.disk_fault().is_some());
-        let past = self.observed.past();
+        let samples = self.observed.samples();
         let has_fault = |id: &NodeId| match *id == own {
             true => has_own_fault,
-            false => past.setups.get(id).is_some_and(super::SetupReport::has_disk_fault),
+            false => samples.setups.get(id).is_some_and(super::SetupReport::has_disk_fault),
         };
         let mut nodes: Vec<_> = self.reachable().filter(has_fault).collect();
         nodes.sort_unstable();
@@ -88,8 +88,8 @@ impl View<'_> {
     /// The reachable nodes on the disk of `node`, including that one.
     pub(super) fn on_disk_of(&self, node: NodeId) -> Vec<NodeId> {
         let (own, own_disk) = (self.node.writer().node, self.data_dir.disk_id());
-        let past = self.observed.past();
-        let disk_of = |id| if id == own { own_disk } else { past.setups.get(&id)?.disk_id };
+        let samples = self.observed.samples();
+        let disk_of = |id| if id == own { own_disk } else { samples.setups.get(&id)?.disk_id };
         let disk = disk_of(node);
         let shares = |id: &NodeId| *id == node || (disk.is_some() && disk_of(*id) == disk);
         let mut nodes: Vec<_> = self.reachable().filter(shares).collect();

@@ -46,11 +46,12 @@ pub(crate) use summary::rounded;
 #[derive(Debug, Default)]
 pub(crate) struct Observed {
     pub(crate) times: Arc<RequestTimes>,
-    past: Mutex<Past>,
+    samples: Mutex<Samples>,
 }
 
+/// What the periodic tasks have last measured, for the pages to show.
 #[derive(Debug, Default)]
-struct Past {
+struct Samples {
     history: history::History,
     /// The state of each node at the last sample.
     states: BTreeMap<NodeId, &'static str>,
@@ -84,20 +85,20 @@ impl Observed {
 
     /// The request statistics of the latest sample. The other fields are zero.
     pub(crate) fn activity(&self) -> Activity {
-        self.past().history.activity()
+        self.samples().history.activity()
     }
 
     /// Adds this node's request statistics to the body of `/admin/overview`.
     pub(crate) fn add_history(&self, page: &mut Value) {
-        let past = self.past();
-        (page["latest"], page["history"]) = (past.history.latest(), past.history.page());
+        let samples = self.samples();
+        (page["latest"], page["history"]) = (samples.history.latest(), samples.history.page());
     }
 
     /// Adds the memory of each node to the body of `/admin/overview`, which lists this node first.
     pub(crate) fn add_memory(&self, page: &mut Value, own: MemoryUse) {
-        let past = self.past();
+        let samples = self.samples();
         for (index, node) in page["nodes"].as_array_mut().into_iter().flatten().enumerate() {
-            let reported = || past.setups.get(&NodeId::new(node["id"].as_str()?).ok()?);
+            let reported = || samples.setups.get(&NodeId::new(node["id"].as_str()?).ok()?);
             let memory = match index {
                 0 => own,
                 _ => reported().map(|it| it.memory).unwrap_or_default(),
@@ -108,24 +109,26 @@ impl Observed {
     }
 
     pub(crate) fn set_key_count(&self, count: Option<KeyCount>) {
-        self.past().key_count = count;
+        self.samples().key_count = count;
     }
 
     /// The keys of a store, without the pages of collections.
     pub(crate) fn key_count(&self, store: &quorate_storage::StoreStats) -> KeyCount {
-        self.past().key_count.unwrap_or(KeyCount { keys: store.keys, tombstones: store.tombstones })
+        self.samples()
+            .key_count
+            .unwrap_or(KeyCount { keys: store.keys, tombstones: store.tombstones })
     }
 
     pub(crate) fn set_damaged_keys(&self, keys: Vec<quorate_record::Key>) {
-        self.past().damaged_keys = keys;
+        self.samples().damaged_keys = keys;
     }
 
     pub(crate) fn set_setups(&self, setups: BTreeMap<NodeId, SetupReport>) {
-        self.past().setups = setups;
+        self.samples().setups = setups;
     }
 
-    fn past(&self) -> MutexGuard<'_, Past> {
-        self.past.lock().unwrap_or_else(PoisonError::into_inner)
+    fn samples(&self) -> MutexGuard<'_, Samples> {
+        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -159,7 +162,6 @@ impl View<'_> {
             summary.health.map(|it| Sentence { text: it.text + &note, brief: it.brief + &note });
         if let Some(status) = status.filter(|it| it.is_member && it.epoch.is_changing()) {
             let Sentence { text, brief } = self.layout_summary(&status);
-            // Older commands search `summary.text` for these words.
             let [text, brief] = [text, brief].map(|it| format!("The layout is changing: {it}."));
             summary.text += &format!(" {text}");
             summary.change = Some(Sentence { text, brief });
@@ -180,46 +182,58 @@ impl View<'_> {
             nodes.push((id, own));
         }
         nodes.sort_unstable_by_key(|(id, _)| *id);
-        let votes = |id: &NodeId| nodes.contains(&(*id, NodeState::Up));
         let faulty_disks = self.faulty_disks();
-        let stores = |id: &NodeId| votes(id) && !faulty_disks.contains(id);
-        let wire::Quorum { r, w, .. } = self.sizes();
-        // A strict quorum needs W of the key's owners. A sloppy quorum needs nodes in W failure domains.
-        let storing = nodes.iter().filter(|(id, _)| stores(id)).count();
-        let lacking = |ring: &Ring<NodeId>, r: usize, w: usize| {
-            let least = if self.config.is_atomic_by_default { ring.owners() / 2 + 1 } else { 1 };
-            let (r, w) = (r.max(least), w.max(least));
-            let domains = ring.count_domains(nodes.iter().map(|(id, _)| *id).filter(stores));
-            let majority = ring.owners() / 2 + 1;
-            let unwritable = if !self.config.sloppy || self.config.is_atomic_by_default {
-                share_with_fewer(ring, w, stores)
-            } else if self.config.is_plain_by_default || w < majority {
-                f64::from(u8::from(domains < w))
-            } else {
-                // Fallbacks count only above the majority of an atomic write.
-                share_with_fewer(ring, if domains < w { w } else { majority }, stores)
-            };
-            (share_with_fewer(ring, r, votes), unwritable)
-        };
-        let (mut unreadable, mut unwritable) = lacking(self.node.ring(), r, w);
-        // During a change, a request also needs a quorum of the new owners.
-        if storing < nodes.len()
-            && let Some(status) = self.node.layout()
-            && let Some(after) = &status.epoch.after
-        {
-            let (reads, writes) = lacking(&after.ring(), after.r(), after.w());
-            (unreadable, unwritable) = (unreadable.max(reads), unwritable.max(writes));
-        }
+        let (unreadable, unwritable) = self.unavailable_shares(&nodes, &faulty_disks);
         let hints = held_hints::count(self.node, self.now.wall_ms);
         let epoch = self.node.layout().map(|status| status.epoch);
-        let those = |wanted| {
+        let with_membership = |wanted| {
             let ids = nodes.iter().map(|(id, _)| *id);
             ids.filter(|id| membership(*id, epoch.as_deref()) == wanted).collect()
         };
-        let (joining, leaving) = (those(Membership::Joining), those(Membership::Leaving));
+        let (joining, leaving) =
+            (with_membership(Membership::Joining), with_membership(Membership::Leaving));
         // New owners differ from the others until they have received their data, which is not a fault.
         let compared = self.compared().filter(|_| !epoch.is_some_and(|it| it.is_changing()));
         Condition { nodes, faulty_disks, joining, leaving, unreadable, unwritable, hints, compared }
+    }
+
+    /// The shares of the keys that a default request cannot read, and cannot write.
+    fn unavailable_shares(
+        &self,
+        nodes: &[(NodeId, NodeState)],
+        faulty_disks: &[NodeId],
+    ) -> (f64, f64) {
+        let can_read = |id: &NodeId| nodes.contains(&(*id, NodeState::Up));
+        let can_store = |id: &NodeId| can_read(id) && !faulty_disks.contains(id);
+        let storing_nodes = || nodes.iter().map(|(id, _)| *id).filter(can_store);
+        let shares_in = |ring: &Ring<NodeId>, r: usize, w: usize| {
+            let majority = ring.owners() / 2 + 1;
+            let least = if self.config.is_atomic_by_default { majority } else { 1 };
+            let r = r.max(least);
+            let w = w.max(least);
+            // A strict quorum needs W of the key's owners. A sloppy quorum needs nodes in W failure domains.
+            let lacks_domains = ring.count_domains(storing_nodes()) < w;
+            let unwritable = if !self.config.sloppy || self.config.is_atomic_by_default {
+                share_with_fewer(ring, w, can_store)
+            } else if self.config.is_plain_by_default || w < majority {
+                if lacks_domains { 1.0 } else { 0.0 }
+            } else {
+                // Fallbacks count only above the majority of an atomic write.
+                share_with_fewer(ring, if lacks_domains { w } else { majority }, can_store)
+            };
+            (share_with_fewer(ring, r, can_read), unwritable)
+        };
+        let wire::Quorum { r, w, .. } = self.sizes();
+        let (unreadable, unwritable) = shares_in(self.node.ring(), r, w);
+        // During a change, a request also needs a quorum of the new owners.
+        if storing_nodes().count() < nodes.len()
+            && let Some(status) = self.node.layout()
+            && let Some(after) = &status.epoch.after
+        {
+            let (new_unreadable, new_unwritable) = shares_in(&after.ring(), after.r(), after.w());
+            return (unreadable.max(new_unreadable), unwritable.max(new_unwritable));
+        }
+        (unreadable, unwritable)
     }
 
     fn state_of(&self, peer: &PeerStatus) -> NodeState {
@@ -255,17 +269,17 @@ impl View<'_> {
             self.condition().nodes.iter().map(|(id, state)| (*id, state.name())).collect();
         let usage = (!self.purge_stall().is_zero()).then(|| self.own_usage());
         let is_purging_paused = self.reason_for_no_rounds().is_some();
-        let mut past = self.observed.past();
-        past.last_pause.sample(is_purging_paused, self.now.instant);
-        past.growth.sample(usage.as_ref(), self.now.instant);
-        past.history.sample(&self.observed.times, self.now.wall_ms);
+        let mut samples = self.observed.samples();
+        samples.last_pause.sample(is_purging_paused, self.now.instant);
+        samples.growth.sample(usage.as_ref(), self.now.instant);
+        samples.history.sample(&self.observed.times, self.now.wall_ms);
         for (id, state) in &states {
-            if past.states.get(id).is_some_and(|before| before != state) {
-                past.history.mark(self.now.wall_ms, *id, state);
+            if samples.states.get(id).is_some_and(|before| before != state) {
+                samples.history.mark(self.now.wall_ms, *id, state);
             }
         }
-        past.states = states;
-        let Past { setups, tokens, .. } = &mut *past;
+        samples.states = states;
+        let Samples { setups, tokens, .. } = &mut *samples;
         tokens.update(setups.iter().map(|(node, it)| (*node, &it.tokens)), self.now.instant);
     }
 

@@ -78,7 +78,7 @@ impl View<'_> {
 
     pub(super) fn purge_warning(&self) -> Option<Warning> {
         let obstacle = self.purge_obstacle().filter(|it| it.needs_operator)?;
-        let forecast = self.observed.past().growth.time_left.map(|it| {
+        let forecast = self.observed.samples().growth.time_left.map(|it| {
             format!(
                 " At this rate, {} runs out of memory for new keys in {}.",
                 self.node.writer().node,
@@ -99,7 +99,8 @@ impl View<'_> {
             Some((node, cause)) => stopped(node, &cause, stalled_for > MAX_STALL),
             None => {
                 let now = self.now.instant;
-                let stalled_for = self.observed.past().last_pause.stall_of_rounds(stalled_for, now);
+                let stalled_for =
+                    self.observed.samples().last_pause.stall_of_rounds(stalled_for, now);
                 self.obstacle_of_rounds(stalled_for)?
             }
         };

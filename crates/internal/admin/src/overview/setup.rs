@@ -124,15 +124,15 @@ impl View<'_> {
         let (own, own_report, past) = (
             self.node.writer().node,
             self.setup_report(MemoryUse::default()),
-            self.observed.past(),
+            self.observed.samples(),
         );
         let mut reports: BTreeMap<_, _> =
-            self.reachable().filter_map(|it| Some((it, past.setups.get(&it)?))).collect();
+            self.reachable().filter_map(|it| Some((it, samples.setups.get(&it)?))).collect();
         reports.insert(own, &own_report);
         let mut warnings: Vec<_> = reports.values().flat_map(|it| it.warnings.clone()).collect();
         warnings.extend(own_report.settings.keys().filter_map(|name| difference(name, &reports)));
         warnings.extend(self.archive_warnings());
-        warnings.extend(past.tokens.warnings());
+        warnings.extend(samples.tokens.warnings());
         // These have no node as their cause.
         for (kind, text) in [
             (WarningKind::FewCopies, self.few_copies()),

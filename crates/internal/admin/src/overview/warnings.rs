@@ -115,7 +115,7 @@ impl View<'_> {
             (database, name) => format!("'{}' in database {database}", name.escape_ascii()),
         };
         let unnamed = warning(WarningKind::LostPage, self.node.writer().node, text.into());
-        let keys = &self.observed.past().damaged_keys;
+        let keys = &self.observed.samples().damaged_keys;
         keys.iter().map(|key| Warning { key: Some(name(key)), ..unnamed.clone() }).collect()
     }
 

@@ -65,12 +65,16 @@ impl Trees {
     ) -> Result<(), ArchiveError> {
         let changes = self.files.iter().rev().map(|it| Name::Changes(*it));
         let planned = Vec::from_iter(changes.chain([Name::Base(plan.base.number)]));
-        let mut found = None;
-        while !search.is_complete() && found.replace(search.found()) != Some(search.found()) {
+        // A page that is found names further pages, which may be in a file that this pass has already read.
+        while !search.is_complete() {
+            let found_before = search.found();
             let mut reader = Reader::new(archive, planned.iter().copied(), progress);
             planned.iter().try_for_each(|it| self.search_file(&mut search, &mut reader, *it))?;
-            if found == Some(search.found()) {
+            if search.found() == found_before {
                 self.search_earlier_files(&mut search, archive, plan, progress)?;
+            }
+            if search.found() == found_before {
+                break;
             }
         }
         Ok(())
