@@ -99,7 +99,8 @@ impl Idle {
     fn input(&mut self, input: Input) {
         let now = self.now();
         let mut sent = Vec::new();
-        let (began, mut frames) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut frames = Vec::new();
         self.node.handle_input(input, now);
         while let Some(output) = self.node.poll_output() {
             let (to, Envelope { facts, message, .. }) = match output {
@@ -160,7 +161,8 @@ impl Idle {
         self.plan(ROUND_TRIP, peer, facts, message);
         let known = self.told.get(&peer).copied().unwrap_or(0);
         let facts = matches!(mirrored, PeerRequest::Status { .. }).then(|| self.facts(Some(known)));
-        let (id, time_left) = (self.next_id, RESPONSE_TIMEOUT);
+        let id = self.next_id;
+        let time_left = RESPONSE_TIMEOUT;
         self.plan(LATER, peer, facts, PeerMessage::Request { id, time_left, body: mirrored });
     }
 
@@ -256,7 +258,8 @@ fn main() {
     for nodes in [3, 50, 1_000] {
         let mut idle = Idle::new(nodes);
         idle.run(WARM_UP);
-        (idle.bytes, idle.wakes) = (0, 0);
+        idle.bytes = 0;
+        idle.wakes = 0;
         let mut shares: Vec<f64> = (1..=SECONDS)
             .map(|second| {
                 idle.spent = Duration::ZERO;
@@ -275,7 +278,8 @@ fn main() {
         let began = Instant::now();
         assert_eq!(idle.node.can_read(2), can_read);
         let ready = began.elapsed().as_secs_f64() * 1e6;
-        let (share, wakes) = (shares[SECONDS / 2], rate(f64::from(idle.wakes)));
+        let share = shares[SECONDS / 2];
+        let wakes = rate(f64::from(idle.wakes));
         println!("{nodes:>6}{share:>12.2}{kilobytes:>10.1}{wakes:>12.0}{ready:>12.0}");
     }
 }

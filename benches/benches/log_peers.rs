@@ -55,7 +55,8 @@ impl QuorateLog {
         let dir = folder();
         let completed = Arc::new(AtomicU64::new(0));
         let sleeper = Arc::new(Sleeper::default());
-        let (last_completed, wake) = (completed.clone(), sleeper.clone());
+        let last_completed = completed.clone();
+        let wake = sleeper.clone();
         let on_progress = move |progress: quorate_storage::Progress<'_>| {
             let last = *progress.tickets().end();
             progress.outcome.expect("append");
@@ -158,7 +159,8 @@ fn print_synced() {
 /// Prints a line with the medians of the ratios in each round of `[baseline, records, syncs, raft-engine, okaywal]`.
 fn row(who: &str, rounds: &[[f64; 5]], peers: bool) {
     let median_of = |figure: fn(&[f64; 5]) -> f64| median(rounds.iter().map(figure));
-    let (records, to_bare) = (median_of(|r| r[1]), median_of(|r| r[1] / r[0]));
+    let records = median_of(|r| r[1]);
+    let to_bare = median_of(|r| r[1] / r[0]);
     let syncs = median_of(|r| r[2] / r[0]);
     print!("{who:<18} {records:>11.0}  {to_bare:>12.1}x  {syncs:>18.2}x");
     if peers {
@@ -177,8 +179,8 @@ fn print_unsynced() {
         let rounds = (0..ROUNDS)
             .map(|_| (ours.blocking(writers).0, raft_engine_blocking(&raft, writers, false)));
         let rounds: Vec<(f64, f64)> = rounds.collect();
-        let (records, ratio) =
-            (median(rounds.iter().map(|r| r.0)), median(rounds.iter().map(|r| r.0 / r.1)));
+        let records = median(rounds.iter().map(|r| r.0));
+        let ratio = median(rounds.iter().map(|r| r.0 / r.1));
         println!("{:<18} {records:>11.0}  {ratio:>10.2}x", format!("{writers} blocking"));
     }
     for in_flight in IN_FLIGHT {
@@ -230,8 +232,8 @@ fn print_replay() {
         "\nReplay of {REPLAYED} records, opening and closing included; okaywal {PEER_REPLAYED}\n"
     );
     println!("records/s         okaywal");
-    let (records, ratio) =
-        (median(rounds.iter().map(|r| r.0)), median(rounds.iter().map(|r| r.0 / r.1)));
+    let records = median(rounds.iter().map(|r| r.0));
+    let ratio = median(rounds.iter().map(|r| r.0 / r.1));
     println!("{records:>11.0}  {ratio:>10.2}x");
 }
 

@@ -109,11 +109,13 @@ fn measure(
     let mut group = criterion.benchmark_group(title);
     group.throughput(Throughput::Elements(1));
     for len in [10, 10_000, 1_000_000] {
-        let (mut store, mut commands) = (None, 0);
+        let mut store = None;
+        let mut commands = 0;
         group.bench_function(BenchmarkId::from_parameter(len), |b| {
             let store = store.get_or_insert_with(|| build(len));
             b.iter_custom(|iterations| {
-                let (start, mut sweeping) = (Instant::now(), Duration::ZERO);
+                let start = Instant::now();
+                let mut sweeping = Duration::ZERO;
                 for _ in 0..iterations {
                     commands += 1;
                     command(store, &name(mixed(commands) % len), mixed(commands));

@@ -127,7 +127,8 @@ fn each_second_is_restored_across_kills_of_the_follower_and_of_a_node() {
     cluster.kill("n3");
     put(&cluster, "a", "3");
     put(&cluster, "b", "1");
-    let (follower, last) = (Follower::start(&cluster), next_second());
+    let follower = Follower::start(&cluster);
+    let last = next_second();
     wait_for_archive(&cluster, last);
     follower.stop();
     assert_eq!(spans(&cluster).len(), 1);
@@ -136,7 +137,8 @@ fn each_second_is_restored_across_kills_of_the_follower_and_of_a_node() {
     let history: Vec<_> = history.lines().map(|line| line.split_once('\t').unwrap().1).collect();
     assert_eq!(history, ["put\t1", "delete"]);
 
-    let (target, archive) = (Cluster::of(1).start(), cluster.folder().join("archive"));
+    let target = Cluster::of(1).start();
+    let archive = cluster.folder().join("archive");
     for (at_s, expected) in
         [(last, &["a=3", "b=1"][..]), (first, &["a=1", "old=1"]), (during_outage, &["a=2"])]
     {
@@ -205,7 +207,8 @@ fn a_later_restore_removes_a_value_that_has_expired_and_warns_that_deletes_are_n
     wait_for_archive(&cluster, second);
     follower.stop();
 
-    let (target, archive) = (Cluster::of(1).start(), cluster.folder().join("archive"));
+    let target = Cluster::of(1).start();
+    let archive = cluster.folder().join("archive");
     let has_warned = |at_s: u64| {
         let args = ["import", "--merge", "--as-of", &at_s.to_string(), archive.to_str().unwrap()];
         let finished = run(&target, &args);

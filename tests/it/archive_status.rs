@@ -84,7 +84,8 @@ fn a_saved_time_in_the_future_causes_a_warning_until_a_follower_reports() {
     // The first base waits for the write grace period, which is twice the timeout.
     let mut cluster = Cluster::of(1).field("timeout_ms", 1000).start();
     cluster.stop("n1");
-    let (data_dir, future_s) = (cluster.node("n1").data_dir(), 9_000_000_000_u64);
+    let data_dir = cluster.node("n1").data_dir();
+    let future_s = 9_000_000_000_u64;
     let saved = json!({ "noted_ms": future_s * 1000, "complete_s": future_s });
     fs::write(data_dir.join("archive-report"), saved.to_string()).unwrap();
     fs::write(data_dir.join("last-backup"), format!("{future_s}\n")).unwrap();
@@ -121,7 +122,8 @@ fn a_follower_without_a_base_causes_a_warning_at_once() {
 #[test]
 fn a_failing_base_fails_the_check_on_all_nodes_until_its_follower_has_a_new_one() {
     let cluster = Cluster::of(2).start();
-    let (n1, n2) = (cluster.node("n1"), cluster.node("n2"));
+    let n1 = cluster.node("n1");
+    let n2 = cluster.node("n2");
     let report_base =
         |base, follower| report(n1, format!("{}&base={base}&follower={follower}", now_s()));
     assert_eq!([report_base("broken", "7"), report_base("ok", "x")], [400, 400]);
@@ -138,7 +140,8 @@ fn a_failing_base_fails_the_check_on_all_nodes_until_its_follower_has_a_new_one(
 #[test]
 fn each_archive_is_watched_until_it_is_retired() {
     let cluster = Cluster::of(2).start();
-    let (n1, n2) = (cluster.node("n1"), cluster.node("n2"));
+    let n1 = cluster.node("n1");
+    let n2 = cluster.node("n2");
     let report_of = |name, at_s| assert_eq!(report(n1, format!("{at_s}&archive={name}")), 200);
     let retire = |name| assert_eq!(run_at(n1, &["backup", "--unfollow", name]).code, Some(0));
     report_of("s3://bucket/old", LONG_AGO_S);

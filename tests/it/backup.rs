@@ -28,7 +28,8 @@ impl Drop for SetOnDrop<'_> {
 #[test]
 fn a_backup_under_load_has_all_writes_acknowledged_before_it() {
     let mut cluster = Cluster::of(1).start();
-    let (stop, acked) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let acked = AtomicUsize::new(0);
     let before = thread::scope(|scope| {
         let writer = scope.spawn(|| write(&cluster, &stop, &acked));
         let _stop = SetOnDrop(&stop);
@@ -115,7 +116,8 @@ fn restoring_a_damaged_backup_fails_without_writing_a_file() {
 #[test]
 fn a_restore_stops_at_a_record_that_was_corrupt_before_the_backup() {
     let cluster = Cluster::of(1).start();
-    let (node, segment) = (cluster.node("n1"), "log/0000000000000001.qlog");
+    let node = cluster.node("n1");
+    let segment = "log/0000000000000001.qlog";
     for value in ["corrupt", "second", "third"] {
         node.put(value, value).expect_status(204);
     }
@@ -123,7 +125,8 @@ fn a_restore_stops_at_a_record_that_was_corrupt_before_the_backup() {
     let offset = fs::read(&path).unwrap().windows(7).position(|it| it == b"corrupt").unwrap();
     File::options().write(true).open(path).unwrap().write_all_at(b"C", offset as u64).unwrap();
     node.request("POST", "/admin/backup?dir=b", "").expect_status(200);
-    let (backup, new) = (node.data_dir().join("backups/b"), cluster.folder().join("new"));
+    let backup = node.data_dir().join("backups/b");
+    let new = cluster.folder().join("new");
     let restore = ["restore", backup.to_str().unwrap(), new.to_str().unwrap()];
     let stopped = run(&restore);
     let explains =

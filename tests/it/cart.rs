@@ -159,11 +159,13 @@ fn a_cart_keeps_every_acknowledged_item_through_kills_pauses_and_partitions() {
     let progress = Progress::default();
     let (acknowledged, rounds) = thread::scope(|scope| {
         let clients: [_; CLIENTS] = std::array::from_fn(|number| {
-            let (client, progress) = (connect(&cluster, node_of(number)), &progress);
+            let client = connect(&cluster, node_of(number));
+            let progress = &progress;
             scope.spawn(move || runtime().block_on(add_items(&client, number, progress)))
         });
         let stop = StopOnDrop(&progress.stop);
-        let (end, mut rounds) = (now() + Duration::from_secs(seconds), 0);
+        let end = now() + Duration::from_secs(seconds);
+        let mut rounds = 0;
         while rounds == 0 || now() < end {
             inject_faults(&mut cluster, &network, &progress, rounds);
             rounds += 1;
@@ -172,8 +174,8 @@ fn a_cart_keeps_every_acknowledged_item_through_kills_pauses_and_partitions() {
         (clients.into_iter().flat_map(|client| client.join().unwrap()).collect::<Items>(), rounds)
     });
 
-    let (runtime, all) =
-        (runtime(), GetOptions { r: Some(Replicas::All), ..GetOptions::default() });
+    let runtime = runtime();
+    let all = GetOptions { r: Some(Replicas::All), ..GetOptions::default() };
     for id in NODES {
         let client = connect(&cluster, id);
         let read = || runtime.block_on(client.get_siblings(b"cart", &all));

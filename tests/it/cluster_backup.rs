@@ -182,7 +182,8 @@ fn a_plain_backup_that_is_named_as_encrypted_is_reported_and_not_trusted() {
 #[test]
 fn fifos_and_dev_stdout_are_written_in_place() {
     let cluster = cluster_with_a_value();
-    let (fifo, log) = (cluster.folder().join("fifo"), cluster.folder().join("appended"));
+    let fifo = cluster.folder().join("fifo");
+    let log = cluster.folder().join("appended");
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     for (args, lines) in
         [(&["export", "--quick", "--output"][..], 1), (&["backup", "--all", "--quick"], 3)]
@@ -277,7 +278,8 @@ fn an_export_needs_no_more_rights_than_a_client_has() {
     eventually("TTLs work", PATIENCE, || {
         node.request("PUT", "/kv/cat?ttl_ms=3600000", b"meow").status == 204
     });
-    let (elsewhere, addr) = (tempfile::tempdir().unwrap(), node.addr().to_string());
+    let elsewhere = tempfile::tempdir().unwrap();
+    let addr = node.addr().to_string();
     for token in ["", "wrong", OPERATOR] {
         let env = [("QUORATE_OPERATOR_TOKEN", token)];
         let finished = run_in(elsewhere.path(), &["export", "--quick", "--node", &addr], &env);
@@ -297,8 +299,10 @@ fn clusters_that_share_a_directory_prune_only_their_own_backups() {
         assert!(finished.code == Some(0) && finished.stderr.contains("unknown"), "{finished:?}");
         PathBuf::from(finished.stdout.trim())
     };
-    let (mut one, other) = (cluster_with_a_value(), cluster_with_a_value());
-    let (first, foreign) = (back_up(&one), back_up(&other));
+    let mut one = cluster_with_a_value();
+    let other = cluster_with_a_value();
+    let first = back_up(&one);
+    let foreign = back_up(&other);
     one.stop("n1");
     one.start("n1");
     let paths = [first, foreign, back_up(&one), earlier];

@@ -16,7 +16,8 @@ fn step(node: &Node) -> Option<bool> {
         404 => (0, "If-None-Match: *".to_owned()),
         _ => return Some(false),
     };
-    let (next, condition) = ((count + 1).to_string(), [condition.as_str()]);
+    let next = (count + 1).to_string();
+    let condition = [condition.as_str()];
     let put = request_with(node.addr(), "PUT", "/kv/counter", &condition, next.as_bytes()).ok()?;
     match put.status {
         204 => Some(true),
@@ -28,7 +29,8 @@ fn step(node: &Node) -> Option<bool> {
 #[test]
 fn p6_no_step_of_a_counter_is_lost_while_nodes_are_killed() {
     let mut cluster = Cluster::of(3).flag("--new-cluster").start();
-    let (done, unknown) = (AtomicU64::new(1), AtomicU64::new(0));
+    let done = AtomicU64::new(1);
+    let unknown = AtomicU64::new(0);
     eventually("the cluster counts", PATIENCE, || step(cluster.node("n1")) == Some(true));
     for id in ["n1", "n2", "n3"] {
         cluster.kill(id);
@@ -48,7 +50,8 @@ fn p6_no_step_of_a_counter_is_lost_while_nodes_are_killed() {
         cluster.start(id);
         eventually("the node is ready", PATIENCE, || cluster.node(id).is_ready());
     }
-    let (done, unknown) = (done.into_inner(), unknown.into_inner());
+    let done = done.into_inner();
+    let unknown = unknown.into_inner();
     for node in cluster.nodes() {
         let read = || node.request("GET", "/kv/counter?consistency=atomic", b"");
         let read = eventually_some("the count is read", PATIENCE, || match read() {
@@ -71,7 +74,8 @@ fn p8_two_of_three_nodes_create_more_keys_than_their_promise_tables_hold() {
     let create = |number| json!({"op": "put", "key": format!("k{number}"), "value": "eA==", "if_none_match": "*"});
     for first in (0..3 * LIMIT).step_by(64) {
         let batch = json!({"items": (first..first + 64).map(create).collect::<Vec<_>>()});
-        let (body, headers) = (batch.to_string(), ["Content-Type: application/json"]);
+        let body = batch.to_string();
+        let headers = ["Content-Type: application/json"];
         // After a timeout on a busy machine, a retry may find the key created.
         eventually("the keys are created", PATIENCE, || {
             let reply = request_with(node.addr(), "POST", "/batch", &headers, body.as_bytes());
@@ -98,7 +102,9 @@ fn eight_clients_of_three_nodes_count_without_loss_and_seldom_in_doubt() {
     const TIME: Duration = Duration::from_secs(30);
     let cluster = Cluster::of(3).flag("--new-cluster").start();
     eventually("the cluster counts", PATIENCE, || step(cluster.node("n1")) == Some(true));
-    let (done, refused, unknown) = (AtomicU64::new(1), AtomicU64::new(0), AtomicU64::new(0));
+    let done = AtomicU64::new(1);
+    let refused = AtomicU64::new(0);
+    let unknown = AtomicU64::new(0);
     let end = now() + TIME;
     thread::scope(|scope| {
         for node in cluster.nodes().iter().cycle().take(8) {
@@ -114,7 +120,9 @@ fn eight_clients_of_three_nodes_count_without_loss_and_seldom_in_doubt() {
             });
         }
     });
-    let (done, refused, unknown) = (done.into_inner(), refused.into_inner(), unknown.into_inner());
+    let done = done.into_inner();
+    let refused = refused.into_inner();
+    let unknown = unknown.into_inner();
     let count = cluster.node("n2").request("GET", "/kv/counter?consistency=atomic", b"");
     let count: u64 = count.expect_status(200).text().parse().unwrap();
     println!(

@@ -29,14 +29,13 @@ fn send(cluster: &Cluster, line: &str, headers: &str) -> Box<dyn Stream> {
     let addr = cluster.node("n1").addr();
     let socket = TcpStream::connect_timeout(&addr, PATIENCE).unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut stream: Box<dyn Stream> = match has_tls(cluster) {
-        false => Box::new(socket),
-        true => {
-            let pem = fs::read(cluster.folder().join("ca.crt")).unwrap();
-            let config = crate::tls::client_config(CertificateDer::from_pem_slice(&pem).unwrap());
-            let connection = ClientConnection::new(config, addr.ip().into()).unwrap();
-            Box::new(StreamOwned::new(connection, socket))
-        }
+    let mut stream: Box<dyn Stream> = if has_tls(cluster) {
+        let pem = fs::read(cluster.folder().join("ca.crt")).unwrap();
+        let config = crate::tls::client_config(CertificateDer::from_pem_slice(&pem).unwrap());
+        let connection = ClientConnection::new(config, addr.ip().into()).unwrap();
+        Box::new(StreamOwned::new(connection, socket))
+    } else {
+        Box::new(socket)
     };
     let head = format!("{line} HTTP/1.1\r\nHost: {addr}\r\n{headers}\r\n");
     stream.write_all(head.as_bytes()).unwrap();
@@ -61,7 +60,8 @@ fn assert_nobody_is_starved(cluster: &mut Cluster, clients: usize) {
     });
     let (sender, statuses) = mpsc::channel();
     for _ in 0..clients {
-        let (mut poll, sender) = (send(cluster, "GET /kv/cat?wait_ms=60000", ""), sender.clone());
+        let mut poll = send(cluster, "GET /kv/cat?wait_ms=60000", "");
+        let sender = sender.clone();
         thread::spawn(move || sender.send(status(&mut *poll)));
     }
     assert_eq!(statuses.recv_timeout(PATIENCE), Ok(Some(503)), "a poll beyond the limit");
@@ -89,9 +89,10 @@ fn assert_nobody_is_starved(cluster: &mut Cluster, clients: usize) {
     cluster.kill("n3");
     cluster.kill("n2");
     cluster.spawn("n2");
-    match has_tls(cluster) {
-        true => tls::wait_until_ready(cluster, "n2"),
-        false => eventually("n2 is ready", PATIENCE, || cluster.node("n2").is_ready()),
+    if has_tls(cluster) {
+        tls::wait_until_ready(cluster, "n2")
+    } else {
+        eventually("n2 is ready", PATIENCE, || cluster.node("n2").is_ready())
     }
     assert_eq!(call(cluster, "GET /kv/dog"), Some(503), "n1 was busy all the time");
 }

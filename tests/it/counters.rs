@@ -22,7 +22,8 @@ fn the_commands_add_and_expire() {
     };
     let read = |header| cluster.node("n1").get("n").header(header).to_owned();
     assert_eq!(succeeds("add n --ttl 1h").stdout, "1\n");
-    let (first, expires) = (read("quorate-version"), read("quorate-expires"));
+    let first = read("quorate-version");
+    let expires = read("quorate-expires");
     let added = succeeds("add n -8 -v --ttl 2h");
     assert_eq!((added.stdout.as_str(), read("quorate-expires")), ("-7\n", expires.clone()));
     assert!(added.stderr.contains(&read("quorate-version")), "{added:?}");
@@ -55,7 +56,8 @@ async fn batches_add_and_expire() {
     let cluster = Cluster::of(1).start();
     let options = ClientOptions { timeout: PATIENCE, ..ClientOptions::default() };
     let client = Client::new([cluster.node("n1").addr()], options).unwrap();
-    let (hour, put) = (Expires::After(Duration::from_secs(3600)), &PutOptions::default());
+    let hour = Expires::After(Duration::from_secs(3600));
+    let put = &PutOptions::default();
     let counter = client.add(b"a", 1, hour, put).await.unwrap();
     assert!(counter.expires_ms.is_some());
     client.put(b"text", "meow", put).await.unwrap();
@@ -81,7 +83,8 @@ fn bench_adds_to_one_counter_and_checks_the_sum() {
     let finished = quorate(&cluster, &format!("{bench} --json"));
     assert_eq!(finished.code, Some(0), "{finished:?}");
     let report: Value = serde_json::from_str(&finished.stdout).unwrap();
-    let (setup, sum) = (&report["setup"], &report["sum"]);
+    let setup = &report["setup"];
+    let sum = &report["sum"];
     assert!(setup["mix"] == "add" && setup["keys"] == 1 && sum["is_correct"] == true, "{report}");
     assert_eq!(report["operations"]["add"], report["total"]);
     let expected = 1000 + sum["increase"].as_i64().unwrap();

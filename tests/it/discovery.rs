@@ -59,7 +59,8 @@ impl Drop for Running {
 fn every_command_tries_all_addresses_of_the_option_node() {
     let cluster = Cluster::of(2).start();
     let dead: Vec<_> = free_ports(5).iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    let (dead, live) = (dead.join(", "), cluster.node("n1").addr().to_string());
+    let dead = dead.join(", ");
+    let live = cluster.node("n1").addr().to_string();
     let all = format!("{dead},{live}");
     let commands = [
         &["put", "cat", "meow"][..],

@@ -11,11 +11,14 @@ use quorate_tests::{Cluster, Node, PATIENCE, eventually};
 #[test]
 fn p1_acknowledged_writes_survive_a_crash_of_all_nodes_under_load() {
     let mut cluster = Cluster::of(3).start();
-    let (stop, acked) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let acked = AtomicUsize::new(0);
     let written = thread::scope(|scope| {
         let writers: Vec<_> = ["n1", "n2", "n3"]
             .map(|id| {
-                let (addr, stop, acked) = (cluster.node(id).addr(), &stop, &acked);
+                let addr = cluster.node(id).addr();
+                let stop = &stop;
+                let acked = &acked;
                 scope.spawn(move || {
                     let mut written = Vec::new();
                     for i in 0.. {

@@ -14,7 +14,8 @@ fn expires_ms(reply: &Reply) -> u64 {
 #[test]
 fn a_value_expires_at_the_same_time_on_all_nodes_and_its_key_is_free_again() {
     let cluster = cluster(3);
-    let (one, other) = (cluster.node("n1"), cluster.node("n2"));
+    let one = cluster.node("n1");
+    let other = cluster.node("n2");
     let create = || request_with(other.addr(), "PUT", "/kv/lease", &["If-None-Match: *"], b"yours");
     let put = one.request("PUT", "/kv/lease?ttl_ms=3600000", b"mine").expect_status(204);
     assert_eq!(expires_ms(&put), expires_ms(&other.get("lease").expect_status(200)));
@@ -114,7 +115,8 @@ fn an_export_has_types_and_expiries_and_an_import_brings_what_is_left() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("all.jsonl");
     let file = file.to_str().unwrap();
-    let (from, to) = (cluster(1), cluster(1));
+    let from = cluster(1);
+    let to = cluster(1);
     let quorate = |cluster: &Cluster, args: &[&str]| {
         let addr = cluster.node("n1").addr().to_string();
         let finished = run(&[args, &["--node", &addr]].concat());

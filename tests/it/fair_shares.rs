@@ -96,7 +96,8 @@ fn p8_an_overload_by_one_token_fails_no_request_of_another_and_no_part_of_a_batc
         "a token that is alone gets all slots"
     );
 
-    let (is_done, rejections) = (&AtomicBool::new(false), &AtomicUsize::new(0));
+    let is_done = &AtomicBool::new(false);
+    let rejections = &AtomicUsize::new(0);
     thread::scope(|scope| {
         for (number, kind) in (0..CLIENTS).zip(KINDS.into_iter().cycle()) {
             let mut heavy = Client::new(node, "heavy", number);
@@ -109,7 +110,8 @@ fn p8_an_overload_by_one_token_fails_no_request_of_another_and_no_part_of_a_batc
         }
         let light = scope.spawn(|| {
             for _ in 0..10 {
-                let (before, deadline) = (rejections.load(Relaxed), now() + PATIENCE);
+                let before = rejections.load(Relaxed);
+                let deadline = now() + PATIENCE;
                 while rejections.load(Relaxed) == before {
                     assert!(now() < deadline, "the node is not overloaded");
                     for kind in KINDS {

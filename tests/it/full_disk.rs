@@ -74,7 +74,8 @@ fn p8_a_full_disk_can_be_emptied() {
         return;
     };
     let cluster = Cluster::of(1).redis().folder(disk.path()).start();
-    let (node, value) = (cluster.node("n1"), vec![7; 1 << 20]);
+    let node = cluster.node("n1");
+    let value = vec![7; 1 << 20];
     node.put("lock", "owner").expect_status(204);
     node.put("session", "a".repeat(100)).expect_status(204);
     node.put("count", "99").expect_status(204);
@@ -119,7 +120,8 @@ fn workers_drain_a_full_disk_that_rejects_producers() {
         std::os::unix::fs::symlink(disk.path(), node.data_dir()).unwrap();
     }
     cluster.start_all();
-    let (node, job) = (cluster.node("n1"), "j".repeat(1_000));
+    let node = cluster.node("n1");
+    let job = "j".repeat(1_000);
     let mut redis = node.redis();
     redis.expect(&format!("RPUSH jobs{}", format!(" {job}").repeat(100)), ":100");
     redis.expect("XADD log 1 job 1; XGROUP CREATE log g 0", "+OK");
@@ -152,7 +154,8 @@ fn the_records_that_workers_replace_do_not_use_up_their_reserve() {
         return;
     };
     let cluster = Cluster::of(1).redis().field("timeout_ms", 5_000).folder(disk.path()).start();
-    let (mut redis, job) = (cluster.node("n1").redis(), "j".repeat(20_000));
+    let mut redis = cluster.node("n1").redis();
+    let job = "j".repeat(20_000);
     redis.expect(&format!("RPUSH jobs {job}"), ":1");
     fill(cluster.node("n1"), &vec![7; 1 << 20]);
     // This logs more than a quarter of the reserve.
@@ -167,7 +170,8 @@ fn trimming_a_large_list_frees_space_after_workers_have_used_up_their_reserve() 
         return;
     };
     let cluster = Cluster::of(1).redis().field("timeout_ms", 5_000).folder(disk.path()).start();
-    let (mut redis, job) = (cluster.node("n1").redis(), "j".repeat(100_000));
+    let mut redis = cluster.node("n1").redis();
+    let job = "j".repeat(100_000);
     let push = ["RPUSH", "jobs", &job];
     assert!((0..1_000).any(|_| redis.call(&push).kind == b'-'));
     let note =
@@ -185,12 +189,13 @@ fn transactions_finish_when_another_application_takes_the_reserve() {
         return;
     };
     let cluster = Cluster::of(1).redis().field("timeout_ms", 10_000).folder(disk.path()).start();
-    let (node, value) = (cluster.node("n1"), "v".repeat(8_000));
+    let node = cluster.node("n1");
+    let value = "v".repeat(8_000);
     node.redis().expect("MSET a 1 b 1", "+OK");
     std::thread::scope(|scope| {
         for client in 0..8 {
-            let (mut redis, command) =
-                (node.redis(), format!("MSET a{client} {value} b{client} {value}"));
+            let mut redis = node.redis();
+            let command = format!("MSET a{client} {value} b{client} {value}");
             scope.spawn(move || assert!((0..20_000).any(|_| redis.run(&command).text != "OK")));
         }
         let space = rustix::fs::statvfs(disk.path()).unwrap();
@@ -216,11 +221,13 @@ fn p8_a_full_cluster_scans_on_every_node_and_renames() {
     assert!(clients[0].pipeline(&sets).iter().all(|reply| reply.text == "OK"));
     fill(cluster.node("n1"), &vec![7; 1 << 20]);
 
-    let (mut cursor, mut found) = ("0".to_owned(), 0);
+    let mut cursor = "0".to_owned();
+    let mut found = 0;
     for call in 0.. {
         let reply = clients[call % 2].run(&format!("SCAN {cursor} MATCH small*"));
         let [next, keys] = &reply.items[..] else { panic!("{reply}") };
-        (cursor, found) = (String::from_utf8_lossy(&next.text).into(), found + keys.items.len());
+        cursor = String::from_utf8_lossy(&next.text).into();
+        found += keys.items.len();
         if cursor == "0" {
             break;
         }

@@ -100,7 +100,8 @@ fn six_nodes_adopt_groups_grow_to_nine_and_shrink_and_no_request_fails() {
     for key in 0..OLD_KEYS {
         cluster.node("n1").put(format!("old/{key}"), key.to_string()).expect_status(204);
     }
-    let (stop, requests) = (&AtomicBool::new(false), &AtomicUsize::new(0));
+    let stop = &AtomicBool::new(false);
+    let requests = &AtomicUsize::new(0);
     let acknowledged = thread::scope(|scope| {
         let stopper = StopOnDrop(stop);
         let clients: [_; CLIENTS] = std::array::from_fn(|name| {
@@ -171,7 +172,8 @@ fn an_export_has_each_key_once_if_a_node_of_each_group_fails_meanwhile() {
 #[test]
 fn the_client_keeps_to_one_member_of_each_group() {
     let cluster = start_grouped();
-    let (client, runtime) = (client(&cluster), runtime());
+    let client = client(&cluster);
+    let runtime = runtime();
     let route = |key: String| {
         let written = runtime.block_on(client.put(key.as_bytes(), "v", &PutOptions::default()));
         format!("{} {}", group_of(cluster.node("n1"), &key), written.unwrap().version.writer.node)

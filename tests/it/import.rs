@@ -89,7 +89,8 @@ fn now_ms(cluster: &Cluster) -> u64 {
 #[test]
 fn a_second_pass_renews_expired_values_and_reports_deleted_ones() {
     let cluster = crate::expiry::cluster(1);
-    let (node, now) = (cluster.node("n1"), now_ms(&cluster));
+    let node = cluster.node("n1");
+    let now = now_ms(&cluster);
     let first = [
         line("session", "first", 1, Some(now + 4_000)),
         line("deleted", "first", 1, Some(now + 3_600_000)),
@@ -187,7 +188,8 @@ fn changes_after_an_interrupted_first_import_are_kept() {
 fn expiries_take_no_room_from_the_ledger_and_a_full_ledger_does_not_stop_overwrite() {
     // One part of the ledger has room for three keys.
     let cluster = limited(121);
-    let (node, expires_ms) = (cluster.node("n1"), Some(now_ms(&cluster) + 3_600_000));
+    let node = cluster.node("n1");
+    let expires_ms = Some(now_ms(&cluster) + 3_600_000);
     let is_in_first_part = |key: &String| quorate_ring::token(key.as_bytes()) >> 54 == 0;
     let keys: Vec<_> =
         (0..u32::MAX).map(|key| key.to_string()).filter(is_in_first_part).take(4).collect();
@@ -235,8 +237,8 @@ fn overwrite_restores_a_prefix_with_its_types_and_expiries() {
     let cluster = crate::expiry::cluster(3);
     let node = cluster.node("n1");
     let put = |key: &str, media_type: &str, value: &[u8]| {
-        let (path, header) =
-            (format!("/kv/{key}?ttl_ms=3600000"), format!("Content-Type: {media_type}"));
+        let path = format!("/kv/{key}?ttl_ms=3600000");
+        let header = format!("Content-Type: {media_type}");
         request_with(node.addr(), "PUT", &path, &[&header], value).unwrap().expect_status(204)
     };
     let state = |key: &str| {
@@ -247,8 +249,8 @@ fn overwrite_restores_a_prefix_with_its_types_and_expiries() {
     for key in keys.iter().chain(&["b"]) {
         put(key, "text/csv", &vec![b'x'; if *key == "a/large" { 100_000 } else { 1 }]);
     }
-    let (before, backup) =
-        (keys.map(state), quorate(&cluster, &["backup", "--all", "--quick", "-"]));
+    let before = keys.map(state);
+    let backup = quorate(&cluster, &["backup", "--all", "--quick", "-"]);
     for key in ["a/changed", "a/large", "a/new", "b"] {
         node.put(key, "mistake").expect_status(204);
     }
@@ -304,7 +306,8 @@ fn entries_beyond_the_limits_are_reported_and_all_others_are_imported() {
 
 #[test]
 fn a_dry_run_with_a_read_only_token_says_what_it_does_not_check() {
-    let (writer, reader) = ("all-keys-for-writing", "all-keys-for-reading");
+    let writer = "all-keys-for-writing";
+    let reader = "all-keys-for-reading";
     let cluster = Cluster::of(1)
         .field("client_auth", "token")
         .field("client_tokens", json!([writer, {"token": reader, "read_only": true}]))
@@ -346,7 +349,8 @@ fn the_ledger_makes_room_for_the_values_of_clients() {
 
 #[test]
 fn a_prefix_that_misses_a_redis_database_shows_how_to_select_it() {
-    let (cluster, key) = (crate::expiry::cluster(1), r"\xffquorate/db1/user:\x00");
+    let cluster = crate::expiry::cluster(1);
+    let key = r"\xffquorate/db1/user:\x00";
     quorate(&cluster, &["put", "--escaped", key, "meow"]);
     let backup = quorate(&cluster, &["export", "--quick"]);
     quorate(&cluster, &["delete", "--escaped", key]);

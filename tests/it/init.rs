@@ -178,7 +178,8 @@ fn no_certificate_is_handed_out_that_would_be_rejected() {
 #[test]
 fn edited_files_are_read_as_nodes_read_them_and_other_programs_get_plain_ones() {
     let files = Files::new("db1 --proxy lb");
-    let (ca, token) = (files.read("tls/ca.crt"), files.read("client.token"));
+    let ca = files.read("tls/ca.crt");
+    let token = files.read("client.token");
     let hosts = format!("// ours\n{}", files.read("hosts.json").replace("}\n  ]", "},\n  ]"));
     let hosts = hosts.replace(": 9001,", ": 9001.0,");
     files.write("hosts.json", &hosts);
@@ -314,7 +315,8 @@ fn a_host_gets_further_nodes_but_never_the_id_of_a_removed_one() {
     let files = Files::new("db1 db2");
     files.expect_failure("add db1", "--nodes-per-host above 1");
     files.write("n1/n1.env", files.read("n1/n1.env") + "QUORATE_LOG=debug");
-    let (origin, hosts) = (files.read("n1/origin"), files.read("hosts.json"));
+    let origin = files.read("n1/origin");
+    let hosts = files.read("hosts.json");
     let steps = files.init("add db1 --nodes-per-host 2").stdout;
     assert!(steps.contains("--add n1-2 --zone n1=db1,n2=db2,n1-2=db1 "), "{steps}");
     assert!(steps.contains("restart quorate@n1'") && !steps.contains("n2/install"), "{steps}");
@@ -397,7 +399,8 @@ fn new_nodes_of_a_shared_process_join_through_another_host() {
         .expect_failure("add db1 --nodes-per-host 3", "through another process");
 
     let files = Files::new("db1 db2 --nodes-per-host 2");
-    let (hosts, options) = (files.read("hosts.json"), files.read("n1/n1.env"));
+    let hosts = files.read("hosts.json");
+    let options = files.read("n1/n1.env");
     let steps = files.init("add db1 db3 --nodes-per-host 3").stdout;
     assert!(steps.contains("quorate@n1, which") && !steps.contains("quorate@n1-"), "{steps}");
     let joining = "QUORATE_JOIN=db2:9001\nQUORATE_JOIN_AS=db1:9001,db1:9002,db1:9003\n";

@@ -32,7 +32,8 @@ fn concurrently(count: usize, client: impl Fn(usize) + Sync) {
     let barrier = Barrier::new(count);
     thread::scope(|scope| {
         for number in 0..count {
-            let (barrier, client) = (&barrier, &client);
+            let barrier = &barrier;
+            let client = &client;
             scope.spawn(move || {
                 barrier.wait();
                 client(number);
@@ -128,7 +129,8 @@ fn concurrent_scripts_that_each_read_several_large_values_succeed() {
         store(node, &key, VALUE_BYTES);
     }
     concurrently(CLIENTS, |client| {
-        let (mut redis, keys) = (connect(node), keys_of(client));
+        let mut redis = connect(node);
+        let keys = keys_of(client);
         // `EVAL` would lock the values, and storing them again takes many seconds without optimization.
         let mut request = vec!["EVAL_RO", SCRIPT, "3"];
         request.extend(keys.iter().map(String::as_str));
@@ -144,7 +146,8 @@ fn scripts_that_build_large_values_take_effect_once() {
     let cluster = cluster_of(3, 512).start();
     let kibibyte = "x".repeat(1 << 10);
     concurrently(6, |client| {
-        let (mut redis, key) = (connect(cluster.node("n1")), format!("k{client}"));
+        let mut redis = connect(cluster.node("n1"));
+        let key = format!("k{client}");
         for length in [MIB / 2, MIB] {
             assert_eq!(
                 redis.call(&["EVAL", SCRIPT, "1", &key, &kibibyte]).to_string(),

@@ -87,12 +87,14 @@ fn nodes_join_leave_and_are_replaced_and_no_request_fails() {
     }
     let addrs = ["n2", "n3"].map(|id| cluster.node(id).addr().to_string());
     let killed = &cluster.node("n1").addr().to_string();
-    let (stop, requests) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let requests = AtomicUsize::new(0);
     let acknowledged: Vec<Vec<usize>> = thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
             .map(|name| {
                 let client = Client::new(&addrs, ClientOptions::default()).expect("addresses");
-                let (stop, requests) = (&stop, &requests);
+                let stop = &stop;
+                let requests = &requests;
                 scope.spawn(move || {
                     let runtime = tokio::runtime::Builder::new_current_thread();
                     let runtime = { runtime }.enable_all().build().expect("a runtime");
@@ -161,7 +163,8 @@ fn nodes_join_leave_and_are_replaced_and_no_request_fails() {
 fn a_node_that_leaves_completes_the_requests_that_it_began() {
     const CLIENTS: usize = 16;
     let cluster = crate::expiry::cluster(4);
-    let (leaving, stop) = (cluster.node("n4"), AtomicBool::new(false));
+    let leaving = cluster.node("n4");
+    let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         let write_until_refused = |name: usize| {
             let written = (0..)

@@ -15,7 +15,9 @@ fn send_slowly(cluster: &Cluster, start: &str) -> String {
     let mut stream = TcpStream::connect(cluster.node("n1").addr()).unwrap();
     stream.write_all(start.as_bytes()).unwrap();
     stream.set_read_timeout(Some(Duration::from_millis(250))).unwrap();
-    let (deadline, mut answer, mut buffer) = (now() + MAX_SLOW, Vec::new(), [0; 1024]);
+    let deadline = now() + MAX_SLOW;
+    let mut answer = Vec::new();
+    let mut buffer = [0; 1024];
     while now() < deadline {
         // The timeout of the read determines the rate at which bytes are sent.
         match stream.read(&mut buffer) {

@@ -24,7 +24,8 @@ fn exports_backups_and_restores_use_the_cluster_that_has_most_of_the_addresses()
     foreign.node("n1").put("cat", "woof").expect_status(204);
     cluster.node("n1").put("cat", "meow").expect_status(204);
     let addrs = nodes.map(|node| node.addr().to_string());
-    let (all, tied) = (addrs.join(","), addrs[..2].join(","));
+    let all = addrs.join(",");
+    let tied = addrs[..2].join(",");
 
     let exported = output(&cluster, &["export", "--quick", "--node", &all]);
     assert!(exported.contains("meow") && !exported.contains("woof"), "{exported}");

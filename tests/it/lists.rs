@@ -29,7 +29,8 @@ fn keys_are_listed_in_order_whichever_nodes_have_them() {
     cluster.node("n1").put("usual", "x").expect_status(204);
     cluster.node("n1").put(b"user/\xff", "x").expect_status(204);
     cluster.node("n2").delete("user/07").expect_status(204);
-    let (mut found, mut after) = (Vec::new(), String::new());
+    let mut found = Vec::new();
+    let mut after = String::new();
     loop {
         let page = list(&cluster, "n3", &format!("prefix=user%2F&limit=7&after={after}"));
         assert_eq!((&page["complete"], &page["unreached"]), (&json!(true), &json!([])));
@@ -148,7 +149,8 @@ fn a_limited_token_lists_the_keys_that_it_opens() {
 #[test]
 fn the_longest_prefix_and_key_fit_into_a_request_when_all_bytes_are_escaped() {
     let cluster = crate::expiry::cluster(1);
-    let (node, escaped) = (cluster.node("n1"), "%C3%A9".repeat(511));
+    let node = cluster.node("n1");
+    let escaped = "%C3%A9".repeat(511);
     let key = "é".repeat(511) + "b";
     node.put(&key, "x").expect_status(204);
     assert_eq!(

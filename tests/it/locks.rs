@@ -42,10 +42,13 @@ fn atomic() -> GetOptions {
 /// connection instead of responding. Returns its address, and the methods that it has cut off.
 async fn lossy_proxy(node: SocketAddr) -> (SocketAddr, Arc<Mutex<BTreeSet<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (addr, cut) = (listener.local_addr().unwrap(), Arc::<Mutex<BTreeSet<String>>>::default());
+    let addr = listener.local_addr().unwrap();
+    let cut = Arc::<Mutex<BTreeSet<String>>>::default();
     let forward = move |mut from: TcpStream, cut: Arc<Mutex<BTreeSet<String>>>| async move {
         let mut to = TcpStream::connect(node).await?;
-        let (mut request, mut response, mut method) = ([0; 4096], [0; 4096], None);
+        let mut request = [0; 4096];
+        let mut response = [0; 4096];
+        let mut method = None;
         loop {
             tokio::select! {
                 Ok(len @ 1..) = from.read(&mut request) => {
@@ -79,7 +82,8 @@ async fn holders_exclude_each_other_and_get_increasing_tokens() {
     let tokens = Arc::new(Mutex::new(Vec::new()));
     let mut workers = JoinSet::new();
     for node in cluster.nodes().iter().cycle().take(6) {
-        let (client, tokens) = (client([node.addr()]), Arc::clone(&tokens));
+        let client = client([node.addr()]);
+        let tokens = Arc::clone(&tokens);
         workers.spawn(async move {
             for _ in 0..4 {
                 let lock = client.lock(b"lock", &options(LONG)).await.unwrap();
@@ -119,7 +123,8 @@ async fn a_lock_survives_lost_responses_and_an_add_is_not_repeated() {
     let cluster = Cluster::of(1).start();
     let direct = client([cluster.node("n1").addr()]);
     let (proxy, cut) = lossy_proxy(cluster.node("n1").addr()).await;
-    let (client, put) = (client([proxy]), PutOptions::default());
+    let client = client([proxy]);
+    let put = PutOptions::default();
 
     let lock = client.lock(b"lock", &options(LONG).with_timeout(PATIENCE)).await.unwrap();
     let current = direct.version(b"lock", &atomic()).await.unwrap().unwrap();
@@ -150,7 +155,8 @@ async fn a_lock_renews_itself_and_notices_that_its_key_was_deleted() {
 #[tokio::test]
 async fn an_abandoned_acquisition_leaves_the_lock_free() {
     let cluster = Cluster::of(1).start();
-    let (client, options) = (client([cluster.node("n1").addr()]), options(LONG));
+    let client = client([cluster.node("n1").addr()]);
+    let options = options(LONG);
     let mut acquiring = Box::pin(client.lock(b"lock", &options));
     assert!(poll_fn(|cx| Poll::Ready(acquiring.as_mut().poll(cx))).await.is_pending());
     assert!(client.wait_for_content(b"lock", None, PATIENCE).await.unwrap().is_some());

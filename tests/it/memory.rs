@@ -100,7 +100,8 @@ fn p8_large_values_from_peers_are_bounded_on_both_sides() {
 fn p8_stalled_readers_of_large_values_make_room_for_others() {
     let _core = ReservedCore::wait();
     let cluster = with_large_values(Cluster::of(3).field("n", 1), 8);
-    let (n1, n2) = (cluster.node("n1"), cluster.node("n2"));
+    let n1 = cluster.node("n1");
+    let n2 = cluster.node("n2");
     let key = (0..8).find(|key| n1.held(key.to_string()).is_some()).unwrap();
     n1.put("small", "meow").expect_status(204);
     // Together, they ask for more than the memory for reads.
@@ -193,7 +194,8 @@ fn an_application_may_keep_more_values_than_its_embedded_node_has_memory_for() {
 fn a_node_with_too_little_memory_warns_and_rejects_what_cannot_fit() {
     let builder = Cluster::of(1).redis().field("max_memory_bytes", "32MiB");
     let cluster = builder.field("timeout_ms", 60_000).start();
-    let (node, value) = (cluster.node("n1"), "x".repeat(4_000_000));
+    let node = cluster.node("n1");
+    let value = "x".repeat(4_000_000);
     node.wait_for_log("the memory limit is too small");
     let items = ["cat", "dog"].map(|key| json!({"op": "put", "key": key, "value": value}));
     let response = node.request("POST", "/transaction", json!({ "items": items }).to_string());
@@ -209,7 +211,8 @@ fn a_node_with_too_little_memory_warns_and_rejects_what_cannot_fit() {
 #[test]
 fn a_node_logs_that_its_memory_is_full() {
     let cluster = Cluster::of(1).field("max_memory_bytes", "32MiB").field("sync", "os").start();
-    let (node, warning) = (cluster.node("n1"), "the memory for keys is full");
+    let node = cluster.node("n1");
+    let warning = "the memory for keys is full";
     node.put("cat", "meow").expect_status(204);
     assert!(!node.log().contains(warning));
     let is_rejected = |batch: u32| {

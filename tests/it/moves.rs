@@ -32,7 +32,8 @@ pub(crate) fn list_nodes(cluster: &Cluster, file: &str, ids: &[&str]) {
 
 /// Makes a node start with `--join` at the address of `member`.
 pub(crate) fn join_through(cluster: &mut Cluster, id: &str, member: &str) {
-    let (own, member) = (cluster.node(id).addr(), cluster.node(member).addr());
+    let own = cluster.node(id).addr();
+    let member = cluster.node(member).addr();
     cluster.give_options(id, &[format!("--join={member}"), format!("--listen={own}")]);
 }
 

@@ -102,7 +102,8 @@ fn a_node_is_checked_with_the_others_of_its_process() {
 }
 
 fn hook(cluster: &Cluster, id: &'static str) -> thread::JoinHandle<Finished> {
-    let (directory, args) = (cluster.folder().to_owned(), ["ok-to-stop", "--wait", "--pre-stop"]);
+    let directory = cluster.folder().to_owned();
+    let args = ["ok-to-stop", "--wait", "--pre-stop"];
     thread::spawn(move || run_in(&directory, &args, &[("POD_NAME", id)]))
 }
 
@@ -220,7 +221,8 @@ fn an_idle_node_reports_that_its_disk_rejects_writes() {
 #[test]
 fn a_node_acknowledges_no_write_while_its_data_directory_is_gone() {
     let cluster = Cluster::of(3).start();
-    let (first, dir) = (cluster.node("n1"), cluster.node("n3").data_dir());
+    let first = cluster.node("n1");
+    let dir = cluster.node("n3").data_dir();
     let all_store =
         || first.request("PUT", "/kv/cat?consistency=plain&w=all", "black").status == 204;
     await_ok(&cluster, "n2");

@@ -41,7 +41,8 @@ fn connect_and_request(addr: SocketAddr) -> TcpStream {
     let mut stream = connect(addr);
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream.write_all(format!("GET /health HTTP/1.1\r\nHost: {addr}\r\n\r\n").as_bytes()).unwrap();
-    let (mut answer, mut buffer) = (Vec::new(), [0; 512]);
+    let mut answer = Vec::new();
+    let mut buffer = [0; 512];
     while !answer.ends_with(b"ok\n") {
         let len = stream.read(&mut buffer).unwrap();
         assert!(len > 0, "closed: {}", String::from_utf8_lossy(&answer));

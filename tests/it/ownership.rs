@@ -65,7 +65,8 @@ fn p5_with_two_of_three_owners_down_plain_requests_succeed_and_default_ones_fail
     let order = preference(&cluster, "cat");
     cluster.kill(&order[0]);
     cluster.kill(&order[1]);
-    let (owner, outsider) = (order[2].clone(), order[3].clone());
+    let owner = order[2].clone();
+    let outsider = order[3].clone();
 
     for coordinator in [&owner, &outsider] {
         let node = cluster.node(coordinator);

@@ -51,7 +51,8 @@ fn status_warns_of_a_write_for_which_there_was_no_room() {
 #[test]
 fn the_default_of_a_cluster_decides_whether_a_batch_is_a_snapshot() {
     let cluster = start(Cluster::of(1).field("consistency", "plain"));
-    let (node, addr) = (cluster.node("n1"), cluster.node("n1").addr().to_string());
+    let node = cluster.node("n1");
+    let addr = cluster.node("n1").addr().to_string();
     let body = r#"{"items": [{"op": "get", "key": "a"}, {"op": "get", "key": "b"}]}"#;
     for (path, is_snapshot) in [("/batch", false), ("/batch?consistency=quorum", true)] {
         assert_eq!(node.request("POST", path, body).json()["snapshot"], is_snapshot, "{path}");

@@ -47,7 +47,8 @@ impl Events {
 
     /// Starts a watch, or resumes one if `id` is not empty. Retries while the node is unavailable.
     pub(crate) fn open(addr: SocketAddr, prefix: &str, id: &str) -> Self {
-        let (query, header) = (format!("prefix={prefix}"), format!("Last-Event-ID: {id}\r\n"));
+        let query = format!("prefix={prefix}");
+        let header = format!("Last-Event-ID: {id}\r\n");
         eventually_some("the watch opens", PATIENCE, || {
             Self::try_open(addr, &query, &header).inspect_err(|status| assert_eq!(*status, 503))
         })
@@ -55,7 +56,9 @@ impl Events {
 
     /// The type and the data of the next event; `None` at the end of the stream.
     fn next(&mut self) -> Option<(String, Value)> {
-        let (mut kind, mut data, mut id) = (String::new(), Value::Null, self.id.clone());
+        let mut kind = String::new();
+        let mut data = Value::Null;
+        let mut id = self.id.clone();
         loop {
             let mut line = String::new();
             // A node that disconnects a slow client may do so within a line.
@@ -103,7 +106,8 @@ fn write(node: &Node, method: &str, target: &str) -> String {
 #[test]
 fn events_describe_the_writes_and_deletes_under_the_prefix() {
     let mut cluster = cluster(3);
-    let (watched, other) = (cluster.node("n1"), cluster.node("n2"));
+    let watched = cluster.node("n1");
+    let other = cluster.node("n2");
     other.request("PUT", "/kv/user/old?wait=owners", b"").expect_status(204);
     let mut events = Events::open(watched.addr(), "user%2F", "");
     assert!(watched.request("GET", "/metrics", b"").text().contains("quorate_open_watches 1\n"));
@@ -229,7 +233,8 @@ fn a_client_that_stops_reading_does_not_hold_up_writes_and_can_catch_up() {
     let is_served = || node.request("GET", "/metrics", b"").text().contains("open_watches 1\n");
     assert!(is_served());
     // Once the socket's buffers are full, the node stops reading its log for this client.
-    let (mut keys, key) = (0, |number: usize| format!("k{number:01000}"));
+    let mut keys = 0;
+    let key = |number: usize| format!("k{number:01000}");
     eventually("the node sets the watch aside", 4 * PATIENCE, || {
         let items = (keys..keys + 100).map(|it| json!({"op": "delete", "key": key(it)}));
         let body = json!({"items": items.collect::<Vec<_>>()}).to_string();
@@ -238,7 +243,8 @@ fn a_client_that_stops_reading_does_not_hold_up_writes_and_can_catch_up() {
         keys += 100;
         !is_served()
     });
-    let (mut told, began) = (BTreeSet::new(), now());
+    let mut told = BTreeSet::new();
+    let began = now();
     while told.len() < keys {
         assert!(began.elapsed() < 4 * PATIENCE, "{} of {keys} are reported", told.len());
         match events.next() {

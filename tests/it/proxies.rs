@@ -64,7 +64,8 @@ impl Kind {
             assert!(text.contains(&documented), "the configuration has three nodes");
             text = text.replace(&documented, &node.to_string());
         }
-        let (file, path) = ("proxy.conf", folder.path().display());
+        let file = "proxy.conf";
+        let path = folder.path().display();
         let mut command = Command::new(self.program());
         let text = match self {
             Self::HaProxy => {
@@ -165,7 +166,9 @@ struct Operation {
 
 fn operations() -> Vec<Operation> {
     let (_, paths) = OPENAPI.split_once("\npaths:\n").unwrap();
-    let (mut path, mut method, mut operations) = ("", "", Vec::new());
+    let mut path = "";
+    let mut method = "";
+    let mut operations = Vec::new();
     for line in paths.lines().take_while(|line| line.is_empty() || line.starts_with(' ')) {
         let text = line.trim_start();
         match (line.len() - text.len(), text.split_once(':')) {
@@ -476,12 +479,14 @@ impl Load {
         let (is_over, done, failures) = <(Arc<AtomicBool>, Arc<Mutex<usize>>, Arc<_>)>::default();
         let clients = (0..Self::CLIENTS).map(|i| {
             let client = proxy.client();
-            let (is_over, done) = (Arc::clone(&is_over), Arc::clone(&done));
+            let is_over = Arc::clone(&is_over);
+            let done = Arc::clone(&done);
             let failures: Arc<Mutex<Vec<Failed>>> = Arc::clone(&failures);
             thread::spawn(move || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 runtime.unwrap().block_on(async {
-                    let (put, get) = (PutOptions::default(), GetOptions::default());
+                    let put = PutOptions::default();
+                    let get = GetOptions::default();
                     let key = format!("client-{i}");
                     while !is_over.load(Ordering::Relaxed) {
                         let written = client.put(key.as_bytes(), "x", &put).await.err();

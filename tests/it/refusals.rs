@@ -5,7 +5,8 @@ use quorate_tests::{Cluster, Finished, free_ports, run};
 /// Runs `serve`, which must refuse to start.
 #[track_caller]
 fn refused(id: &str, config: &Path, data_dir: &Path, more: &[&str]) -> Finished {
-    let (config, data_dir) = (config.to_str().unwrap(), data_dir.to_str().unwrap());
+    let config = config.to_str().unwrap();
+    let data_dir = data_dir.to_str().unwrap();
     let args = ["serve", "--id", id, "--config", config, "--data-dir", data_dir];
     let finished = run(&[&args, more].concat());
     assert!(matches!(finished.code, Some(1 | 2)), "{finished:?}");

@@ -52,8 +52,9 @@ fn p14_local_requests_continue_without_the_other_zones() {
 #[tokio::test]
 async fn a_local_client_uses_its_zone_and_keeps_conditional_writes_global() {
     let cluster = three_zones();
-    let (addr, options, mut quorums) =
-        (cluster.node("n1").addr().to_string(), PutOptions::default(), Quorums::default());
+    let addr = cluster.node("n1").addr().to_string();
+    let options = PutOptions::default();
+    let mut quorums = Quorums::default();
     quorums.local = true;
     let client = Client::new([&addr], ClientOptions::default())
         .unwrap()

@@ -16,7 +16,8 @@ const FOUNDERS: [&str; 3] = ["n1", "n2", "n3"];
 
 fn write_keys(cluster: &Cluster) {
     for i in 0..KEYS {
-        let (addr, path) = (cluster.node("n1").addr(), format!("/kv/k{i}?w=all&ttl_ms=3600000"));
+        let addr = cluster.node("n1").addr();
+        let path = format!("/kv/k{i}?w=all&ttl_ms=3600000");
         let headers = ["Content-Type: text/plain"];
         request_with(addr, "PUT", &path, &headers, b"value").unwrap().expect_status(204);
     }
@@ -48,7 +49,8 @@ fn restore(cluster: &Cluster, id: &str, name: &str) -> Finished {
 }
 
 fn restore_with(cluster: &Cluster, id: &str, name: &str, options: &[&str]) -> Finished {
-    let (backup, dir) = (backup_dir(cluster, id, name), cluster.node(id).data_dir());
+    let backup = backup_dir(cluster, id, name);
+    let dir = cluster.node(id).data_dir();
     fs::remove_dir_all(dir).unwrap();
     let restored =
         run(&[&["restore", backup.to_str().unwrap(), dir.to_str().unwrap()], options].concat());
@@ -192,7 +194,8 @@ fn a_node_that_is_restored_from_another_cluster_does_not_join() {
 
 #[test]
 fn a_backup_of_a_one_node_cluster_does_not_start_as_a_member_of_a_larger_one() {
-    let (mut production, staging) = (Cluster::of(3).start(), Cluster::of(1).start());
+    let mut production = Cluster::of(3).start();
+    let staging = Cluster::of(1).start();
     staging.node("n1").put("k", "staging").expect_status(204);
     back_up(&staging, "n1", "other");
     fs::rename(backup_dir(&staging, "n1", "other"), backup_dir(&production, "n1", "other"))

@@ -342,7 +342,8 @@ fn emptying_a_token_file_ends_polls_and_watches_and_keeps_the_node_closed() {
     fs::write(&file, A).unwrap();
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
     cluster.start("n1");
-    let (node, addr) = (cluster.node("n1"), cluster.node("n1").addr());
+    let node = cluster.node("n1");
+    let addr = cluster.node("n1").addr();
     eventually("polls are served", PATIENCE, || {
         with_bearer(&cluster, "GET /kv/cat?wait_ms=1", A, "").status == 404
     });
@@ -353,7 +354,8 @@ fn emptying_a_token_file_ends_polls_and_watches_and_keeps_the_node_closed() {
         socket.write_all(head.as_bytes()).unwrap();
         BufReader::new(socket).lines().map(Result::unwrap)
     };
-    let (mut poll, mut watch) = (open("/kv/cat?wait_ms=60000"), open("/watch"));
+    let mut poll = open("/kv/cat?wait_ms=60000");
+    let mut watch = open("/watch");
     assert_eq!(watch.next().unwrap(), "HTTP/1.0 200 OK");
 
     fs::write(&file, "").unwrap();

@@ -27,7 +27,8 @@ fn backup_export_and_import() {
 fn without_a_configuration_an_operator_needs_the_admin_addr() {
     let cluster = Cluster::of(2).separate_addrs().start();
     let node = cluster.node("n1");
-    let (addr, both) = (node.addr().to_string(), format!("{},{}", node.addr(), node.admin_addr()));
+    let addr = node.addr().to_string();
+    let both = format!("{},{}", node.addr(), node.admin_addr());
     for args in [
         &["status"][..],
         &["converge", "--wait", "--timeout", "20s"],

@@ -8,7 +8,8 @@ use quorate_tests::{Cluster, PATIENCE};
 fn a_start_is_reported_only_if_it_succeeds_and_without_waiting_for_peers() {
     let mut cluster = Cluster::of(3).lay_out();
     let path = cluster.folder().join("notify");
-    let (manager, mut message) = (UnixDatagram::bind(&path).unwrap(), [0; 64]);
+    let manager = UnixDatagram::bind(&path).unwrap();
+    let mut message = [0; 64];
     cluster.launch_by("n1", vec!["env".into(), format!("NOTIFY_SOCKET={}", path.display())]);
 
     let rival = TcpListener::bind(cluster.node("n1").addr()).unwrap();

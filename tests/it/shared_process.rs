@@ -92,7 +92,8 @@ fn http_using(node: &Node, key: &str) -> TcpStream {
 }
 
 fn send(http: &TcpStream, request: &str, body: &str) -> Reply {
-    let (host, length) = (http.peer_addr().unwrap(), body.len());
+    let host = http.peer_addr().unwrap();
+    let length = body.len();
     let text =
         format!("{request} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {length}\r\n\r\n{body}");
     talk(http.try_clone().unwrap(), text.as_bytes()).unwrap()
@@ -101,7 +102,8 @@ fn send(http: &TcpStream, request: &str, body: &str) -> Reply {
 #[test]
 fn one_address_serves_all_groups_on_all_threads() {
     let mut cluster = three_hosts().start();
-    let (host, first) = (&cluster.nodes()[..PER_HOST], cluster.node("n1"));
+    let host = &cluster.nodes()[..PER_HOST];
+    let first = cluster.node("n1");
     let keys = keys_of(host);
 
     let before = metrics(host, HANDED_OVER);
@@ -135,7 +137,8 @@ fn one_address_serves_all_groups_on_all_threads() {
 }
 
 fn check_redis(redis: &mut Connection, keys: &[String], script: &str) {
-    let (mut requests, mut expected) = (Vec::new(), Vec::new());
+    let mut requests = Vec::new();
+    let mut expected = Vec::new();
     for (at, key) in keys.iter().cycle().take(40).enumerate() {
         let lines = [format!("SET {key} {at}"), format!("INCR {key}"), format!("GET {key}")];
         requests.extend(lines.map(|it| words(&it)));
@@ -144,7 +147,8 @@ fn check_redis(redis: &mut Connection, keys: &[String], script: &str) {
     let replies: Vec<_> = redis.pipeline(&requests).iter().map(ToString::to_string).collect();
     assert_eq!(replies, expected);
     redis.expect(&format!("MGET {}", keys.join(" ")), "*4 $37 $38 $39 $40");
-    let (a, b) = (&keys[3], &keys[1]);
+    let a = &keys[3];
+    let b = &keys[1];
     redis.expect(&format!("WATCH {a}; MULTI; INCR {a}; INCR {b}; EXEC"), "*2 :41 :39");
     for key in keys {
         redis.expect(&format!("SET {key} 1; EVALSHA {script} 1 {key}"), ":2");
@@ -202,7 +206,8 @@ fn a_connection_with_tls_keeps_its_rights_on_another_thread() {
 #[test]
 fn large_values_stay_with_their_connection_and_a_removed_node_gives_up_its_connections() {
     let cluster = pair().start();
-    let (first, second) = (cluster.node("n1"), cluster.node("n2"));
+    let first = cluster.node("n1");
+    let second = cluster.node("n2");
     let key = &keys_of(cluster.nodes())[1];
     first.put(key, vec![b'x'; 500_000]).expect_status(204);
     eventually("the owner declines the read", PATIENCE, || {
@@ -270,7 +275,8 @@ fn neighbors_serve_the_ports_of_a_node_with_a_failed_disk() {
 #[test]
 fn idle_connections_are_spread_again() {
     let cluster = pair().start();
-    let (first, key) = (cluster.node("n1"), &keys_of(cluster.nodes())[1]);
+    let first = cluster.node("n1");
+    let key = &keys_of(cluster.nodes())[1];
     let all = [(); 4].map(|()| (redis_using(first, key), http_using(first, key)));
     assert_eq!(metrics(cluster.nodes(), SPREAD), [4, 4]);
     let moved: Vec<_> = all.into_iter().skip(1).step_by(2).collect();
@@ -354,7 +360,8 @@ fn a_lost_host_stalls_neither_clients_nor_the_archive_nor_purging() {
 fn kill_under_load(cluster: &mut Cluster, keys: &[String]) {
     let [_stayed, mut redis] = [(); 2].map(|()| redis_using(cluster.node("n1"), &keys[1]));
     let [_also_stayed, http] = [(); 2].map(|()| http_using(cluster.node("n5"), &keys[1]));
-    let (stop, writes) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let writes = AtomicUsize::new(0);
     thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         scope.spawn(|| {

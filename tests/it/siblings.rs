@@ -187,7 +187,8 @@ async fn batches_read_siblings_and_write_with_contexts() {
     add(node, "one", &["a"]);
     add(node, "full", &["a"; 32]);
     let options = ClientOptions { timeout: PATIENCE, ..ClientOptions::default() };
-    let (client, options) = (Client::new([node.addr()], options).unwrap(), PutOptions::default());
+    let client = Client::new([node.addr()], options).unwrap();
+    let options = PutOptions::default();
     let gets = || [&b"two"[..], b"one", b"absent"].map(BatchItem::get);
 
     let plain = client.batch(gets(), &options).await.unwrap();

@@ -104,8 +104,8 @@ fn ctrl_c_ends_a_node_without_the_shutdown_delay() {
 fn a_sigterm_ends_a_node_that_restarts_for_a_new_incarnation() {
     let mut cluster = Cluster::of(3).option("--anti-entropy-interval", "200ms").start();
     cluster.stop("n2");
-    let (data_dir, old) =
-        (cluster.node("n2").data_dir().to_path_buf(), cluster.folder().join("old"));
+    let data_dir = cluster.node("n2").data_dir().to_path_buf();
+    let old = cluster.folder().join("old");
     copy_folder(&data_dir, &old);
     cluster.start("n2");
     let known_progress =

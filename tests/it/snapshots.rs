@@ -18,7 +18,8 @@ fn get(node: &Node, keys: &[&str]) -> Value {
 
 #[test]
 fn the_gets_of_a_batch_never_see_half_of_a_transfer() {
-    let (cluster, stop) = (start(Cluster::of(3)), AtomicBool::new(false));
+    let cluster = start(Cluster::of(3));
+    let stop = AtomicBool::new(false);
     let add = |key, by| json!({"op": "add", "key": key, "by": by});
     let body = json!({"items": [add("a", -1), add("b", 1)]}).to_string();
     let transfer = || cluster.node("n1").request("POST", "/transaction", &body).expect_status(200);

@@ -52,7 +52,8 @@ fn lay_out(nodes: usize) -> (Cluster, Ca) {
 /// The same for a cluster with further settings.
 pub(crate) fn lay_out_with(cluster: Builder) -> (Cluster, Ca) {
     let tls = json!({"cert": "{id}.crt", "key": "{id}.key", "ca": "ca.crt"});
-    let (cluster, ca) = (cluster.field("tls", tls).lay_out(), ca());
+    let cluster = cluster.field("tls", tls).lay_out();
+    let ca = ca();
     for node in cluster.nodes() {
         write_certificate(cluster.folder(), &ca, node.id(), &[]);
     }
@@ -178,7 +179,8 @@ fn commands_trust_the_authority_of_nodes_json_or_of_the_option_ca() {
     let (mut cluster, _ca) = lay_out(3);
     start(&mut cluster);
     let addr = cluster.node("n2").addr().to_string();
-    let (here, elsewhere) = (cluster.folder(), tempfile::tempdir().unwrap());
+    let here = cluster.folder();
+    let elsewhere = tempfile::tempdir().unwrap();
     let ca = here.join("ca.crt");
     let quorate =
         |folder: &Path, args: &[&str]| run_in(folder, &[args, &["--node", &addr]].concat(), &[]);
@@ -227,7 +229,8 @@ fn a_node_with_a_certificate_of_another_authority_is_refused() {
 fn sighup_reloads_a_valid_certificate_and_ignores_an_invalid_one() {
     let (mut cluster, ca) = lay_out(1);
     start(&mut cluster);
-    let (folder, pid) = (cluster.folder().to_owned(), cluster.node("n1").pid());
+    let folder = cluster.folder().to_owned();
+    let pid = cluster.node("n1").pid();
     let renewed = client(&cluster, &[("n1", "renewed.example")]);
     let get = || block_on(renewed.get(b"cat", &GetOptions::default()));
     assert!(get().is_err(), "the certificate does not have the name yet");
@@ -277,7 +280,8 @@ fn a_node_does_not_start_if_others_can_read_its_private_key() {
 
 #[test]
 fn tls_is_turned_on_one_node_at_a_time() {
-    let (mut cluster, ca) = (Cluster::of(3).redis().secret(&"s".repeat(40)).start(), ca());
+    let mut cluster = Cluster::of(3).redis().secret(&"s".repeat(40)).start();
+    let ca = ca();
     fs::write(cluster.folder().join("ca.crt"), ca.pem()).unwrap();
     set_field(&cluster, "tls", json!({"cert": "{id}.crt", "key": "{id}.key", "ca": "ca.crt"}));
     for is_optional in [true, false] {

@@ -84,7 +84,8 @@ fn a_token_must_allow_every_item() {
         start(Cluster::of(1).field("client_auth", "token").field("client_tokens", tokens));
     let node = &cluster.nodes()[0];
     let check = json!({"op": "check", "key": "other", "if_none_match": "*"});
-    let (app, reader) = (&["Authorization: Bearer app"], &["Authorization: Bearer reader"]);
+    let app = &["Authorization: Bearer app"];
+    let reader = &["Authorization: Bearer reader"];
     send(node, &[], [get("app/n")]).expect_status(401);
     for (token, items) in
         [(app, [add("app/n", 1), check.clone()]), (reader, [check.clone(), add("app/n", 1)])]
@@ -126,14 +127,16 @@ fn concurrent_transfers_keep_the_total_and_top_names_the_contended_key() {
         let add = |key: &[u8], by| TransactionItem::add(key, by, Expires::Never);
         client.transaction([add(b"a", -3), add(b"b", 3)], &PutOptions::default()).await?;
         let total = client.transact(Duration::MAX, |keys| async move {
-            let (a, b) = (number(keys.get("a").await?), number(keys.get("b").await?));
+            let a = number(keys.get("a").await?);
+            let b = number(keys.get("b").await?);
             keys.put("a", (a + 1).to_string());
             keys.put("b", (b - 1).to_string());
             Ok::<_, TransactionError>(a + b)
         });
         total.await
     };
-    let (runtime, mut rounds) = (tokio::runtime::Runtime::new().unwrap(), 0);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let mut rounds = 0;
     eventually_some("a key is contended", PATIENCE, || {
         let tasks: Vec<_> = clients.iter().map(|it| runtime.spawn(work(Arc::clone(it)))).collect();
         tasks.into_iter().for_each(|task| assert_eq!(runtime.block_on(task).unwrap(), Ok(0)));
@@ -215,7 +218,8 @@ fn kill_during_transactions() -> Cluster {
     let mut cluster = start(Cluster::of(3));
     let writers = cluster.nodes().iter().map(|node| {
         let items: Vec<_> = (0..KEYS).map(|n| add(&format!("{}/{n}", node.id()), 1)).collect();
-        let (addr, body) = (node.addr(), json!({ "items": items }).to_string());
+        let addr = node.addr();
+        let body = json!({ "items": items }).to_string();
         thread::spawn(move || {
             while request_with(addr, "POST", "/transaction", &[], body.as_bytes()).is_ok() {}
         })
@@ -237,7 +241,8 @@ fn unfinished(node: &Node) -> Option<u64> {
 #[test]
 fn a_restore_after_a_crash_waits_for_unfinished_transactions() {
     let cluster = crash_during_transactions();
-    let (file, addr) = (cluster.folder().join("backup"), cluster.node("n1").addr().to_string());
+    let file = cluster.folder().join("backup");
+    let addr = cluster.node("n1").addr().to_string();
     std::fs::write(&file, r#"{"key": "other", "value": "1"}"#).unwrap();
     eventually("a restore succeeds", PATIENCE, || {
         run(&["import", "--overwrite", file.to_str().unwrap(), "--node", &addr]).code == Some(0)
@@ -263,7 +268,8 @@ fn a_restore_stops_beside_transactions_that_stay_unfinished() {
 #[test]
 fn a_delete_by_prefix_after_a_crash_deletes_locked_keys() {
     let cluster = crash_during_transactions();
-    let (node, addr) = (cluster.node("n1"), cluster.node("n1").addr().to_string());
+    let node = cluster.node("n1");
+    let addr = cluster.node("n1").addr().to_string();
     eventually("a delete succeeds", PATIENCE, || {
         run(&["delete", "--yes", "--prefix", "n", "--node", &addr]).code == Some(0)
     });
@@ -294,7 +300,8 @@ fn a_backup_after_a_crash_contains_only_whole_transactions() {
 #[test]
 fn the_match_of_a_get_is_a_condition_also_for_an_absent_key() {
     let cluster = start(Cluster::of(1));
-    let (node, addr) = (cluster.node("n1"), cluster.node("n1").addr().to_string());
+    let node = cluster.node("n1");
+    let addr = cluster.node("n1").addr().to_string();
     let put_if =
         |found: &Value| json!({"op": "put", "key": "seat", "value": "", "if_match": found});
     for _absent_then_present in 0..2 {
@@ -369,7 +376,8 @@ fn values_can_be_sent_and_returned_as_text() {
 
 #[test]
 fn the_command_reads_one_value_from_stdin() {
-    let (cluster, input) = (start(Cluster::of(1)), tempfile::NamedTempFile::new().unwrap());
+    let cluster = start(Cluster::of(1));
+    let input = tempfile::NamedTempFile::new().unwrap();
     let node = &cluster.nodes()[0];
     std::fs::write(&input, "two\nlines").unwrap();
     for (items, code) in [("put a -", 0), ("put b - put a -", 2)] {

@@ -148,7 +148,8 @@ fn types_and_expiries_are_the_same_after_a_compact_export_and_a_cut_one_is_notic
     let file = folder.path().join("all");
     let name = file.to_str().unwrap();
     let [from, to] = [1, 1].map(crate::expiry::cluster);
-    let (addr, value) = (from.node("n1").addr(), [b'a'; 10_000]);
+    let addr = from.node("n1").addr();
+    let value = [b'a'; 10_000];
     let put = request_with(addr, "PUT", "/kv/a?ttl_ms=600000", &["Content-Type: text/csv"], &value);
     let put = put.unwrap().expect_status(204);
     quorate(&from, &["export", "--quick", "--compact", "--output", name]);

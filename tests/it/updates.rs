@@ -21,7 +21,8 @@ fn preference(cluster: &Cluster, key: &str) -> Vec<String> {
 }
 
 fn metric(node: &Node, name: &str) -> u64 {
-    let (text, name) = (node.request("GET", "/metrics", b"").text(), format!("quorate_{name} "));
+    let text = node.request("GET", "/metrics", b"").text();
+    let name = format!("quorate_{name} ");
     text.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse().unwrap()
 }
 
@@ -105,7 +106,8 @@ fn counters_and_leases_work_through_every_node() {
     assert_eq!(get(node, "n1").text(), "1");
 
     let batch = |items: Value| {
-        let (path, body) = (format!("/batch?{LONG}"), json!({"items": items}).to_string());
+        let path = format!("/batch?{LONG}");
+        let body = json!({"items": items}).to_string();
         let headers = ["Content-Type: application/json"];
         request_with(node.addr(), "POST", &path, &headers, body.as_bytes()).unwrap()
     };
@@ -174,7 +176,9 @@ fn p13_a_counter_survives_the_loss_of_its_preferred_coordinator() {
     let preferred = preference(&cluster, "hot").swap_remove(0);
     let others = cluster.nodes().iter().filter(|node| node.id() != preferred);
     let others: Vec<_> = others.map(Node::addr).collect();
-    let (done, failed, is_over) = (AtomicU64::new(0), AtomicU64::new(0), AtomicBool::new(false));
+    let done = AtomicU64::new(0);
+    let failed = AtomicU64::new(0);
+    let is_over = AtomicBool::new(false);
     let counts = |what: &str| {
         let before = done.load(Ordering::Relaxed);
         eventually(what, PATIENCE, || done.load(Ordering::Relaxed) > before + 50);

@@ -21,7 +21,8 @@ fn wait_while(cluster: &Cluster, id: &str, headers: &[&str], change: impl FnOnce
 #[test]
 fn a_read_waits_for_a_value_for_another_one_and_for_none() {
     let cluster = cluster(3);
-    let (began, other) = (now(), cluster.node("n2"));
+    let began = now();
+    let other = cluster.node("n2");
     let found = wait_while(&cluster, "n1", &[], || _ = other.put("cat", "a").expect_status(204));
     assert_eq!(found.expect_status(200).text(), "a");
     let known = |reply: &Reply| format!("If-None-Match: {}", reply.header("etag"));
@@ -60,14 +61,16 @@ fn a_small_node_limits_its_polls_and_sends_a_large_value_to_all_of_them() {
     let _core = ReservedCore::wait();
     let builder = Cluster::of(1).redis().field("timeout_ms", 60_000);
     let cluster = builder.field("max_memory_bytes", 96 << 20).start();
-    let (node, (sender, responses)) = (cluster.node("n1"), mpsc::channel());
+    let node = cluster.node("n1");
+    let (sender, responses) = mpsc::channel();
     node.wait_for_log("the memory limit allows 256 connections");
     node.redis().expect("CONFIG GET maxclients", "*2 $maxclients $256");
     eventually("the node accepts polls", PATIENCE, || {
         node.request("GET", "/kv/cat?wait_ms=1", "").status == 404
     });
     for _ in 0..=MAX_POLLS {
-        let (addr, sender) = (node.addr(), sender.clone());
+        let addr = node.addr();
+        let sender = sender.clone();
         thread::spawn(move || {
             _ = sender.send(request_with(addr, "GET", "/kv/cat?wait_ms=60000", &[], b""));
         });
@@ -88,15 +91,19 @@ fn the_polls_of_a_key_share_one_copy_of_its_large_siblings() {
     let _core = ReservedCore::wait();
     let cluster =
         Cluster::of(1).field("timeout_ms", 60_000).field("max_memory_bytes", 96 << 20).start();
-    let (node, (sender, responses)) = (cluster.node("n1"), mpsc::channel());
+    let node = cluster.node("n1");
+    let (sender, responses) = mpsc::channel();
     let add_sibling = || {
-        let (headers, value) = (["Quorate-Context: none"], vec![b'x'; 500_000]);
+        let headers = ["Quorate-Context: none"];
+        let value = vec![b'x'; 500_000];
         request_with(node.addr(), "PUT", "/kv/cat", &headers, &value).unwrap().expect_status(204)
     };
     add_sibling();
     let tag = node.get("cat").header("etag").to_owned();
     for _ in 0..=MAX_POLLS {
-        let (addr, sender, tag) = (node.addr(), sender.clone(), tag.clone());
+        let addr = node.addr();
+        let sender = sender.clone();
+        let tag = tag.clone();
         thread::spawn(move || {
             let path = "/kv/cat?siblings=true&wait_ms=60000";
             _ = sender.send(request_with(

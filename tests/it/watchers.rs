@@ -116,7 +116,8 @@ fn follow(seed: &Node) -> mpsc::Receiver<WatchEvent> {
 fn a_copy_stays_current_through_kills_a_join_and_a_restart_of_all_nodes() {
     let mut cluster = cluster(3);
     drop(Watch::start(&cluster, &[], || None));
-    let (mut expected, mut copy) = (BTreeMap::new(), BTreeMap::new());
+    let mut expected = BTreeMap::new();
+    let mut copy = BTreeMap::new();
     let mut round = 0;
     let mut change_keys = |node: &Node| {
         round += 1;

@@ -69,7 +69,8 @@ impl Browser {
         let child = child.expect("a shell starts");
         let to = File::options().write(true).open(to).expect("Chromium opens the other end");
         let from = BufReader::new(File::open(from).expect("Chromium opens the other end"));
-        let (session, events) = (Value::Null, Vec::new());
+        let session = Value::Null;
+        let events = Vec::new();
         let mut browser = Self {
             child,
             to,

@@ -42,7 +42,8 @@ impl Cluster {
     /// for a long request timeout.
     #[must_use]
     pub fn of(nodes: usize) -> Builder {
-        let (fields, options) = (Map::new(), Vec::new());
+        let fields = Map::new();
+        let options = Vec::new();
         let builder = Builder {
             nodes,
             nodes_per_process: 1,

@@ -10,7 +10,8 @@ pub fn copy_folder(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder can be created");
     for entry in fs::read_dir(from).expect("a folder can be read") {
         let entry = entry.expect("a folder can be read");
-        let (path, copied) = (entry.path(), to.join(entry.file_name()));
+        let path = entry.path();
+        let copied = to.join(entry.file_name());
         if entry.file_type().expect("a file has a type").is_dir() {
             copy_folder(&path, &copied);
         } else if let Err(error) = fs::copy(&path, &copied) {

@@ -39,7 +39,8 @@ impl Relay {
                 let target = state.targets.pop_front();
                 state.targets.extend(target);
                 if let Some(Ok(to)) = target.map(TcpStream::connect) {
-                    let (from, to) = (Arc::new(from), Arc::new(to));
+                    let from = Arc::new(from);
+                    let to = Arc::new(to);
                     state.connections.push(Arc::downgrade(&from));
                     forward(&from, &to);
                     forward(&to, &from);
@@ -77,7 +78,8 @@ impl Relay {
 
 /// Spawns a thread that copies bytes from `from` to `to` until either is closed.
 fn forward(from: &Arc<TcpStream>, to: &Arc<TcpStream>) {
-    let (from, to) = (Arc::clone(from), Arc::clone(to));
+    let from = Arc::clone(from);
+    let to = Arc::clone(to);
     thread::spawn(move || {
         let _ = io::copy(&mut &*from, &mut &*to);
         let _ = to.shutdown(Shutdown::Write);

@@ -29,7 +29,8 @@ impl S3Server {
     /// If it is not installed, or does not start.
     #[must_use]
     pub fn rclone() -> Self {
-        let (port, (key, secret)) = (free_ports(1)[0], Minio::CREDENTIALS);
+        let port = free_ports(1)[0];
+        let (key, secret) = Minio::CREDENTIALS;
         let mut command = Command::new("rclone");
         command.args([
             "serve",
@@ -47,7 +48,8 @@ impl S3Server {
     /// If it is not installed, or does not start.
     #[must_use]
     pub fn seaweedfs() -> Self {
-        let (ports, mut command) = (free_ports(8), Command::new("unshare"));
+        let ports = free_ports(8);
+        let mut command = Command::new("unshare");
         command.args(["-rm", "sh", "-c", WEED_WITH_PRIVATE_TMP, "-", "server", "-s3", "-dir=data"]);
         command.args([
             "-ip=127.0.0.1",

@@ -96,7 +96,8 @@ pub fn run(options: &Options) -> Result<()> {
     };
     let keys = TIMES * limit_bytes / VALUE_BYTES as u64;
     let folder = options.common.folder()?;
-    let (dir, path) = (folder.path().to_string_lossy(), group.path.to_string_lossy());
+    let dir = folder.path().to_string_lossy();
+    let path = group.path.to_string_lossy();
     let count = keys.to_string();
     let outcome = run_to_end(&["cgroup", "--dir", &dir, "--keys", &count, "--group", &path]);
     println!(

@@ -160,7 +160,8 @@ fn round<E: Engine>(options: &Options) -> Result<Figures> {
     let folder = options.common.folder()?;
     let store = E::open(folder.path())?;
     let values = Values::new(VALUE_BYTES);
-    let (keys, operations) = (options.keys, options.operations.unwrap_or(options.keys));
+    let keys = options.keys;
+    let operations = options.operations.unwrap_or(options.keys);
     let mut random = Random::new(keys);
     let mut figures = Figures::new();
 
@@ -211,7 +212,10 @@ fn round<E: Engine>(options: &Options) -> Result<Figures> {
     let done = std::thread::scope(|scope| -> Result<u64> {
         let threads: Vec<_> = (0..THREADS)
             .map(|thread| {
-                let (store, values, zipf, watch) = (&store, &values, &zipf, &watch);
+                let store = &store;
+                let values = &values;
+                let zipf = &zipf;
+                let watch = &watch;
                 let more = move |done: u64| done < operations / THREADS && watch.goes_on(done);
                 scope.spawn(move || mixed(store, values, zipf, thread, more))
             })

@@ -70,7 +70,8 @@ fn measure(options: &Options, keys: u64, puts: u64) -> Result<Measured> {
     let folder = options.common.folder()?;
     let dir = folder.path().to_string_lossy();
     let rss = |puts: u64| {
-        let (keys, puts) = (keys.to_string(), puts.to_string());
+        let keys = keys.to_string();
+        let puts = puts.to_string();
         run_to_end(&["memory", "--dir", &dir, "--keys", &keys, "--puts", &puts])?.get("rss")
     };
     Ok(Measured { filled: rss(puts)?, opened: rss(0)? })

@@ -135,7 +135,8 @@ fn rounds(options: &Options, keys: u64, killed: bool) -> Result<Medians> {
     }
     let all =
         |name: &str| reports.iter().map(|report| report.get(name)).collect::<Result<Vec<f64>>>();
-    let (read_s, open_s) = (all("read_s")?, all("open_s")?);
+    let read_s = all("read_s")?;
+    let open_s = all("open_s")?;
     let more_s = read_s.iter().zip(&open_s).map(|(read, open)| open - read);
     Ok(Medians {
         bytes: median(all("bytes")?),
@@ -160,7 +161,8 @@ pub fn fill(task: &FillTask) -> Result<()> {
     }
     report("filled", task.keys)?;
     if task.endless {
-        let (clock, mut random) = (Clock::start(), Random::new(3));
+        let clock = Clock::start();
+        let mut random = Random::new(3);
         for generation in 0.. {
             put(random.below(task.keys), generation)?;
             // Stop eventually, in case the parent fails to kill this process.
@@ -204,7 +206,9 @@ fn read_all(path: &Path) -> Result<u64> {
         let entries = std::fs::read_dir(path)?;
         return entries.map(|entry| read_all(&entry?.path())).sum();
     }
-    let (mut file, mut buffer, mut bytes) = (File::open(path)?, vec![0; READ_BYTES], 0);
+    let mut file = File::open(path)?;
+    let mut buffer = vec![0; READ_BYTES];
+    let mut bytes = 0;
     loop {
         match file.read(&mut buffer)? {
             0 => return Ok(bytes),

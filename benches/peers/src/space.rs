@@ -71,7 +71,8 @@ fn churn(options: &Options, dir: &Path) -> Result<(Quorate, f64)> {
         values.fill(number, generation, &mut value);
         store.put(&key(number), &value)
     };
-    let (is_over, peak) = (AtomicBool::new(false), AtomicU64::new(0));
+    let is_over = AtomicBool::new(false);
+    let peak = AtomicU64::new(0);
     let clock = Clock::start();
     std::thread::scope(|scope| -> Result<()> {
         scope.spawn(|| {
@@ -93,7 +94,8 @@ fn churn(options: &Options, dir: &Path) -> Result<(Quorate, f64)> {
     let idle = wait_until_idle(dir, Duration::from_secs(options.idle_s));
     let live = (options.keys * (KEY_BYTES + VALUE_BYTES) as u64) as f64;
     let stats = store.store().stats();
-    let (rest, peak) = (disk_bytes(dir) as f64, peak.into_inner() as f64);
+    let rest = disk_bytes(dir) as f64;
+    let peak = peak.into_inner() as f64;
     println!(
         "{} keys, {} puts to random ones, {wrote_s:.1} s; {} after {:.1} s\n",
         options.keys,
@@ -127,12 +129,14 @@ fn open(dir: &Path, synced: bool) -> Result<Quorate> {
 
 fn wait_until_idle(dir: &Path, limit: Duration) -> bool {
     let clock = Clock::start();
-    let (mut bytes, mut since) = (disk_bytes(dir), Duration::ZERO);
+    let mut bytes = disk_bytes(dir);
+    let mut since = Duration::ZERO;
     while clock.elapsed() < limit {
         std::thread::sleep(POLL_INTERVAL);
         let now = disk_bytes(dir);
         if now != bytes {
-            (bytes, since) = (now, clock.elapsed());
+            bytes = now;
+            since = clock.elapsed();
         } else if clock.elapsed() - since >= IDLE {
             return true;
         }

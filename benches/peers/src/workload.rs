@@ -98,7 +98,8 @@ pub struct Zipf {
 impl Zipf {
     pub fn new(count: u64, skew: f64) -> Self {
         let zeta_of = |n: u64| (1..=n).map(|rank| (rank as f64).powf(-skew)).sum::<f64>();
-        let (zeta, count) = (zeta_of(count), count as f64);
+        let zeta = zeta_of(count);
+        let count = count as f64;
         let alpha = 1.0 / (1.0 - skew);
         let eta = (1.0 - (2.0 / count).powf(1.0 - skew)) / (1.0 - zeta_of(2) / zeta);
         Self { count, skew, zeta, alpha, eta }
@@ -140,7 +141,8 @@ mod tests {
 
     #[test]
     fn the_first_of_a_thousand_is_picked_about_an_eighth_of_the_time() {
-        let (zipf, mut random) = (Zipf::new(1_000, 0.99), Random::new(1));
+        let zipf = Zipf::new(1_000, 0.99);
+        let mut random = Random::new(1);
         let picks: Vec<u64> = (0..100_000).map(|_| zipf.pick(&mut random)).collect();
         let share = picks.iter().filter(|&&pick| pick == 0).count() as f64 / 100_000.0;
         assert!((0.12..0.14).contains(&share), "{share}");

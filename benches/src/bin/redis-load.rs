@@ -41,7 +41,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let [addresses, mix, connections, pipeline, keys, seconds] = &args[..] else {
         return Err(USAGE.into());
     };
-    let (connections, pipeline, keys) = (connections.parse()?, pipeline.parse()?, keys.parse()?);
+    let connections = connections.parse()?;
+    let pipeline = pipeline.parse()?;
+    let keys = keys.parse()?;
     let start = Instant::now();
     let end = start + Duration::from_secs(seconds.parse()?);
     let load = Load { mix: mix.clone(), connections, pipeline, keys, end };
@@ -51,10 +53,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         socket.set_nodelay(true)?;
         clients.spawn(load.clone().run(BufReader::new(socket), number));
     }
-    let (mut commands, mut errors) = (0, 0);
+    let mut commands = 0;
+    let mut errors = 0;
     while let Some(counts) = clients.join_next().await {
         let counts = counts??;
-        (commands, errors) = (commands + counts.0, errors + counts.1);
+        commands += counts.0;
+        errors += counts.1;
     }
     writeln!(io::stdout(), "RESULT {commands} {} {errors}", start.elapsed().as_micros())?;
     Ok(())
@@ -63,8 +67,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
 impl Load {
     /// Returns the number of commands and of errors.
     async fn run(self, mut socket: BufReader<TcpStream>, number: u64) -> io::Result<(u64, u64)> {
-        let (mut commands, mut errors, mut random) = (0, 0, number + 1);
-        let (mut requests, mut line) = (Vec::new(), Vec::new());
+        let mut commands = 0;
+        let mut errors = 0;
+        let mut random = number + 1;
+        let mut requests = Vec::new();
+        let mut line = Vec::new();
         let is_load = self.mix == "load";
         while if is_load {
             commands * self.connections < self.keys

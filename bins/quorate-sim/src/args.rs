@@ -262,7 +262,8 @@ impl fmt::Display for Changes {
 
 fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
     let bounds = text.split_once("..").and_then(|(first, end)| {
-        let (first, end) = (first.parse().ok()?, end.parse().ok()?);
+        let first = first.parse().ok()?;
+        let end = end.parse().ok()?;
         (first < end).then_some(first..end)
     });
     bounds.ok_or_else(|| "seeds read like 0..1000".to_owned())

@@ -41,12 +41,15 @@ pub(crate) fn print_seeds() -> bool {
 fn search(bugs: &[Bug], jobs: u8, look_for: impl Fn(Bug) -> (String, bool) + Sync) -> bool {
     // A panic in the code under test counts as finding the bug, so suppress its message.
     std::panic::set_hook(Box::new(|_| {}));
-    let (next, all_found) = (AtomicUsize::new(0), AtomicBool::new(true));
+    let next = AtomicUsize::new(0);
+    let all_found = AtomicBool::new(true);
     let (sender, lines) = mpsc::channel();
     thread::scope(|scope| {
         for _ in 0..jobs {
-            let (sender, next, look_for, all_found) =
-                (sender.clone(), &next, &look_for, &all_found);
+            let sender = sender.clone();
+            let next = &next;
+            let look_for = &look_for;
+            let all_found = &all_found;
             scope.spawn(move || {
                 while let Some(&bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let (line, found) = look_for(bug);

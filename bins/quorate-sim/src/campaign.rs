@@ -36,10 +36,14 @@ pub(crate) fn run(seeds: Range<u64>, jobs: usize, options: &RunOptions, terminal
     let began = now();
     let (sender, reports) = mpsc::channel::<(u64, RunReport)>();
     let mut coverage = Coverage::default();
-    let (mut done, mut failed, mut requests, mut virtual_time) = (0, 0, 0, Duration::ZERO);
+    let mut done = 0;
+    let mut failed = 0;
+    let mut requests = 0;
+    let mut virtual_time = Duration::ZERO;
     thread::scope(|scope| {
         for _ in 0..jobs {
-            let (sender, next) = (sender.clone(), &next);
+            let sender = sender.clone();
+            let next = &next;
             scope.spawn(move || {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -69,9 +73,10 @@ pub(crate) fn run(seeds: Range<u64>, jobs: usize, options: &RunOptions, terminal
             if line_due || done == count {
                 let rate = done as f64 / began.elapsed().as_secs_f64();
                 let text = format!("{done} of {count} seeds, {rate:.0} a second, {failed} failed");
-                match terminal {
-                    true => eprint!("\r[{}] {text} ", bar(done, count)),
-                    false => eprintln!("{text}"),
+                if terminal {
+                    eprint!("\r[{}] {text} ", bar(done, count))
+                } else {
+                    eprintln!("{text}")
                 }
             }
         }

@@ -126,7 +126,8 @@ fn is_bounded(seed: u64) -> bool {
 /// Prints the result of one run.
 fn show(report: &RunReport) {
     let Scenario { nodes, owners, quorum, clients, operations, keys, .. } = &report.scenario;
-    let (r, w) = (quorum.r(), quorum.w());
+    let r = quorum.r();
+    let w = quorum.w();
     println!(
         "{nodes} nodes, n={owners} r={r} w={w}, {clients} clients, {operations} requests on {keys} keys"
     );
@@ -168,9 +169,10 @@ impl RunOptions {
 
     fn run(&self, scenario: &Scenario, with_log: bool) -> RunReport {
         let settings = self.settings();
-        match self.liveness {
-            true => quorate_simulator::run_liveness_with(scenario, settings, with_log),
-            false => quorate_simulator::run_with(scenario, settings, with_log),
+        if self.liveness {
+            quorate_simulator::run_liveness_with(scenario, settings, with_log)
+        } else {
+            quorate_simulator::run_with(scenario, settings, with_log)
         }
     }
 

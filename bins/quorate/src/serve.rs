@@ -101,9 +101,10 @@ fn run_node(
                 tracing::warn!("starts a new incarnation: {why}");
                 tokens = TokenFiles::watch(source);
                 // A role whose tokens were all revoked must stay closed.
-                match source.is_pipe() {
-                    true => config.access = Access::clone(&access.current()),
-                    false => config = source.reload(&access.current())?,
+                if source.is_pipe() {
+                    config.access = Access::clone(&access.current())
+                } else {
+                    config = source.reload(&access.current())?
                 }
             }
             Ended::ToBeginAnew(_) | Ended::Stopped => return Ok(()),
@@ -130,9 +131,10 @@ impl ConfigSource {
     }
 
     fn load(&self) -> Result<ClusterConfig> {
-        Ok(match self.is_to_join {
-            true => ClusterConfig::load_to_join(self.file.as_deref(), &self.overrides)?,
-            false => ClusterConfig::load_with(self.file(), &self.overrides)?,
+        Ok(if self.is_to_join {
+            ClusterConfig::load_to_join(self.file.as_deref(), &self.overrides)?
+        } else {
+            ClusterConfig::load_with(self.file(), &self.overrides)?
         })
     }
 
@@ -218,7 +220,8 @@ fn serve(
         certificates,
         tokens,
     };
-    let (stop, serving) = (stop_asked(signals.clone(), reload), signals.clone());
+    let stop = stop_asked(signals.clone(), reload);
+    let serving = signals.clone();
     let mut options = ServeConfig::new(config, id, data_dir);
     options.listen = Some(addr);
     options.join_as = join_as;
@@ -371,7 +374,8 @@ fn own_node(
     join_as: Option<&Address>,
     args: &NodeArgs,
 ) -> Result<ClusterNode> {
-    let (id, file) = (args.id, file.display());
+    let id = args.id;
+    let file = file.display();
     match (join_as, known.node(id)) {
         // A node with data may move. All pods of a StatefulSet have the same options, whether they are founders or join later.
         (Some(addr), Some(node)) if *addr != node.addr && !has_data(args) => {

@@ -50,7 +50,8 @@ struct NodeSignals {
 impl Signals {
     /// Installs handlers for SIGTERM, SIGINT and SIGHUP, in a process with this many nodes.
     pub(crate) fn handle(nodes: usize) -> io::Result<Self> {
-        let ((stop, _), (hurry, _)) = (watch::channel(None), watch::channel(false));
+        let (stop, _) = watch::channel(None);
+        let (hurry, _) = watch::channel(false);
         let nodes = (0..nodes).map(|_| NodeSignals::default()).collect();
         let signals = Self { shared: Arc::new(Shared { stop, hurry, nodes }), node: 0 };
         // Use a separate runtime: the node's runtime is replaced on restart, and cannot handle signals while it opens

@@ -11,7 +11,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         nodes.push("127.0.0.1:9001".into());
     }
     let client = Client::new(nodes, ClientOptions::default())?;
-    let (put, get) = (PutOptions::default(), GetOptions::default());
+    let put = PutOptions::default();
+    let get = GetOptions::default();
 
     let written = client.put(b"cat", "meow", &put).await?;
     println!("written as {}: {}", written.version, written.receipt);

@@ -131,7 +131,8 @@ impl CallFailure {
             }
         };
         let is_node_failure = retriable || matches!(error, ClientError::Indeterminate { .. });
-        let (retry_after, members) = (retry_after(&answer.headers), members.unwrap_or_default());
+        let retry_after = retry_after(&answer.headers);
+        let members = members.unwrap_or_default();
         let code = problem.get("reason").and_then(|it| from_json(it).ok());
         Self { error, code, retriable, is_node_failure, retry_after, members }
     }

@@ -192,7 +192,8 @@ impl BatchItem {
     #[doc(hidden)]
     #[must_use]
     pub fn new(operation: ItemOperation, key: &[u8]) -> Self {
-        let (key, bounds) = (key.to_vec(), Bounds::default());
+        let key = key.to_vec();
+        let bounds = Bounds::default();
         Self(ItemParts {
             key,
             operation,

@@ -140,7 +140,8 @@ impl Client {
     }
 
     fn of_members(members: Members, options: ClientOptions) -> Self {
-        let (members, lock_queues) = (Arc::new(members), LockQueues::default());
+        let members = Arc::new(members);
+        let lock_queues = LockQueues::default();
         Self {
             members,
             options,
@@ -436,7 +437,8 @@ impl Client {
         addr: &str,
         after: Option<&Key>,
     ) -> Result<HeldKeys, ClientError> {
-        let (path, body) = ("/internal/keys", held::question(after));
+        let path = "/internal/keys";
+        let body = held::question(after);
         let answer = self.ask(addr, Method::POST, path, body, self.options.timeout);
         held::keys(&answer.await.map_err(|failure| failure.error)?.body)
     }
@@ -546,7 +548,8 @@ impl Client {
 
     /// Creates a client that shares this one's nodes and connections, but not its default quorums and idempotency keys.
     pub(crate) fn share(&self) -> Self {
-        let (members, options) = (Arc::clone(&self.members), self.options.clone());
+        let members = Arc::clone(&self.members);
+        let options = self.options.clone();
         Self {
             members,
             options,
@@ -765,7 +768,8 @@ pub(crate) fn found(answer: &HttpAnswer) -> Result<Option<Found>, ClientError> {
     if answer.status == StatusCode::NOT_FOUND {
         return Ok(None);
     }
-    let (version, receipt) = (answer.version()?, answer.receipt()?);
+    let version = answer.version()?;
+    let receipt = answer.receipt()?;
     Ok(Some(Found { value: answer.body.clone(), version, receipt }))
 }
 

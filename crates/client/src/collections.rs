@@ -17,11 +17,13 @@ impl ClientError {
     pub const fn is_large_collection(&self) -> bool {
         let Self::BadRequest { status: 409, detail } = self else { return false };
         // `ends_with` is not `const`.
-        let (mut text, mut mark) = (detail.as_bytes(), LARGE_COLLECTION_MARK.as_bytes());
+        let mut text = detail.as_bytes();
+        let mut mark = LARGE_COLLECTION_MARK.as_bytes();
         while let ([text_rest @ .., a], [mark_rest @ .., b]) = (text, mark)
             && *a == *b
         {
-            (text, mark) = (text_rest, mark_rest);
+            text = text_rest;
+            mark = mark_rest;
         }
         mark.is_empty()
     }

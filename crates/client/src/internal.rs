@@ -87,8 +87,8 @@ pub async fn finish_upgrade(
     client: &Client,
     addr: &str,
 ) -> Result<(), (ClientError, Option<ErrorCode>)> {
-    let (path, timeout) =
-        ("/admin/upgrade/finish", client.timeout().max(crate::client::UPGRADE_TIMEOUT));
+    let path = "/admin/upgrade/finish";
+    let timeout = client.timeout().max(crate::client::UPGRADE_TIMEOUT);
     let response = client.ask(addr, hyper::Method::POST, path, bytes::Bytes::new(), timeout).await;
     response.map(drop).map_err(|failure| (failure.error, failure.code))
 }
@@ -168,8 +168,8 @@ fn archive_parameter(name: &str) -> String {
 }
 
 async fn post_report(client: &Client, addr: &str, query: String) -> Result<(), ClientError> {
-    let (path, timeout) =
-        (format!("/admin/last-backup?{query}"), std::time::Duration::from_secs(5));
+    let path = format!("/admin/last-backup?{query}");
+    let timeout = std::time::Duration::from_secs(5);
     client.page(addr, hyper::Method::POST, &path, timeout).await.map(drop)
 }
 

@@ -188,7 +188,9 @@ impl<S: PageSource> Stream for KeyStream<'_, S> {
             if self.is_over {
                 return Poll::Ready(None);
             }
-            let (source, prefix, after) = (self.source, self.prefix.clone(), self.after.clone());
+            let source = self.source;
+            let prefix = self.prefix.clone();
+            let after = self.after.clone();
             let is_strict = self.is_strict;
             let fetching = self
                 .fetching

@@ -104,7 +104,8 @@ impl<E: fmt::Display + Send + 'static> Lock<E> {
     ) -> Result<Self, LockError<E>> {
         let LockOptions { ttl, timeout } = *options;
         options.check()?;
-        let (now, until) = (Instant::now(), instant_after(timeout));
+        let now = Instant::now();
+        let until = instant_after(timeout);
         let request_timeout = source.request_timeout().min(MAX_REQUEST_TIMEOUT);
         let machine = LockMachine::new(unique_id(), ttl, request_timeout, until, now);
         let (machine, mut changes) = watch::channel(machine);

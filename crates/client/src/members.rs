@@ -242,7 +242,8 @@ impl Members {
 
     /// The indices of the nodes to ask. The first response can fix the client's zone, which one slow connection must not decide.
     fn discovery_order(&self, known: &Known) -> Vec<usize> {
-        let (len, first) = (known.len(), known.current.load(Ordering::Relaxed));
+        let len = known.len();
+        let first = known.current.load(Ordering::Relaxed);
         let decides_zone = matches!(*self.zone(), PreferredZone::OfFirstNode);
         let overtaken = (0..len).find(|&at| {
             decides_zone && known.member(at).is_overtaken.swap(false, Ordering::Relaxed)
@@ -252,7 +253,8 @@ impl Members {
 
     /// Health-checks `members`, and returns those that respond.
     async fn reachable(self: &Arc<Self>, members: Vec<Arc<Member>>) -> Vec<Arc<Member>> {
-        let (mut reached, mut tries) = (Vec::new(), JoinSet::new());
+        let mut reached = Vec::new();
+        let mut tries = JoinSet::new();
         let mut members = members.into_iter();
         loop {
             while tries.len() < TRIED_AT_ONCE
@@ -277,7 +279,8 @@ impl Members {
         if !resolver.is_literal() && member.pool.needs_connection() {
             timeout(LOOKUP_TIMEOUT, resolver.resolve()).await.ok()?.ok()?;
         }
-        let (token, target) = (self.options.token.clone(), path.to_owned());
+        let token = self.options.token.clone();
+        let target = path.to_owned();
         let call = HttpCall { token, ..HttpCall::new(Method::GET, target, Bytes::new()) };
         let answer = timeout(after, member.pool.call(&call, None, &mut SendState::NotSent)).await;
         answer.ok()?.ok().filter(|answer| answer.status == StatusCode::OK)
@@ -382,7 +385,8 @@ impl Known {
         let attempts = nodes.iter().copied().map(attempt).collect();
         let (rank, socket) = first_success(attempts).await?;
         // A refusal concerns one node, whereas no response suggests a dead host.
-        let (accepted, is_overtaken) = (nodes[rank], is_pending.load(Ordering::Relaxed));
+        let accepted = nodes[rank];
+        let is_overtaken = is_pending.load(Ordering::Relaxed);
         self.members[at].is_overtaken.fetch_or(is_overtaken, Ordering::Relaxed);
         if is_overtaken && self.host_of(accepted) != self.host_of(at) {
             // Otherwise each node of a dead host would delay a call. The next discovery finds those that are up.

@@ -233,10 +233,8 @@ mod tests {
 
     #[test]
     fn a_token_is_sent_but_not_printed() {
-        let (node, token) = (
-            Endpoint::new("a:1", &ClientOptions::default()).unwrap(),
-            Token::new("sesame").unwrap(),
-        );
+        let node = Endpoint::new("a:1", &ClientOptions::default()).unwrap();
+        let token = Token::new("sesame").unwrap();
         let request = node.request(Method::GET, "/kv/k", Bytes::new(), Some(&token)).unwrap();
         assert_eq!(request.headers()["authorization"], "Bearer sesame");
         assert!(!format!("{request:?}{token:?}").contains("sesame"));

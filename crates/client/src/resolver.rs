@@ -161,7 +161,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_lookup_that_hangs_ends_with_the_call_and_writes_nothing() {
-        let (addr, after) = ("600000.slow.test:1", Duration::from_millis(50));
+        let addr = "600000.slow.test:1";
+        let after = Duration::from_millis(50);
         let client = Client::fixed([addr, addr], options(after)).unwrap();
         let put = PutOptions::default();
         assert_eq!(client.delete(b"k", &put).await, Err(ClientError::TimedOut { after }));

@@ -185,7 +185,8 @@ impl Siblings {
             let only = found(answer)?.map(|found| FoundContent::read(found, answer));
             let sibling = |it: FoundContent| {
                 let mut sibling = Sibling::new(it.found.version, it.found.value);
-                (sibling.media_type, sibling.expires_ms) = (it.media_type, it.expires_ms);
+                sibling.media_type = it.media_type;
+                sibling.expires_ms = it.expires_ms;
                 sibling
             };
             only.map(sibling).into_iter().collect()

@@ -19,7 +19,9 @@ pub(crate) async fn first_success<T, E>(
     attempts: Vec<impl Future<Output = Result<T, E>>>,
 ) -> Result<(usize, T), E> {
     let mut waiting = attempts.into_iter().enumerate();
-    let (mut running, mut delay, mut first_error) = (Vec::new(), FIRST_DELAY, None);
+    let mut running = Vec::new();
+    let mut delay = FIRST_DELAY;
+    let mut first_error = None;
     loop {
         running.extend(waiting.next().map(|(index, attempt)| (index, Box::pin(attempt))));
         if running.is_empty() {

@@ -116,7 +116,8 @@ mod tests {
 
     #[test]
     fn the_options_of_a_call_override_the_defaults_of_the_client() {
-        let (r, w) = (Some(Replicas::All), Some(Replicas::One));
+        let r = Some(Replicas::All);
+        let w = Some(Replicas::One);
         let defaults =
             Quorums { consistency: Some(Consistency::Quorum), r, w, ..Quorums::default() };
         let get = GetOptions { consistency: Some(Consistency::Eventual), ..GetOptions::default() };
@@ -155,7 +156,8 @@ mod tests {
     fn the_query_has_only_the_options_that_are_set() {
         let timeout = Some(Duration::from_millis(800));
         let consistency = Some(Consistency::Atomic);
-        let (w, sloppy) = (Some(Replicas::All), Some(false));
+        let w = Some(Replicas::All);
+        let sloppy = Some(false);
         let put = PutOptions { w, sloppy, consistency, timeout, wait_for_owners: false };
         assert_eq!(
             of_write(b"k", &put, None),

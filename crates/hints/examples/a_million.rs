@@ -157,13 +157,15 @@ fn disk_mib(dir: &Path) -> Result<u64, std::io::Error> {
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let total = std::env::args().nth(1).map_or(Ok(1_000_000), |text| text.parse::<u64>())?;
-    let (dead, alive) = (NodeId::new("n2")?, NodeId::new("n3")?);
+    let dead = NodeId::new("n2")?;
+    let alive = NodeId::new("n3")?;
     let dir = tempfile::tempdir()?;
     let mut driver = Driver::open(dir.path())?;
     driver.keep(
         (0..BATCH).map(|number| hint(dead, number)).collect::<Result<Vec<_>, _>>()?.into_iter(),
     );
-    let (before_kib, start) = (memory_kib(), now());
+    let before_kib = memory_kib();
+    let start = now();
     for from in (BATCH..total).step_by(usize::try_from(BATCH)?) {
         let hints = (from..from + BATCH).map(|number| hint(dead, number));
         driver.keep(hints.collect::<Result<Vec<_>, _>>()?.into_iter());
@@ -199,7 +201,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     let mut alone =
         (0..200).map(|number| one(&mut driver, number)).collect::<Result<Vec<_>, _>>()?;
-    let (start, mut beside) = (now(), Vec::new());
+    let start = now();
+    let mut beside = Vec::new();
     driver.book.target_up(dead, now());
     driver.drive();
     let mut maintained = start;

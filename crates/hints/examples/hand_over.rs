@@ -50,7 +50,8 @@ fn drive(book: &mut HintBook, queue: &mut Vec<Hint>, now: Instant) {
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (now, wall_ms) = (origin(), 1_700_000_000_000);
+    let now = origin();
+    let wall_ms = 1_700_000_000_000;
     let target = NodeId::new("n2")?;
     let writer = Writer { node: NodeId::new("n1")?, incarnation: 1 };
     let mut book = HintBook::new(HintOptions::default());

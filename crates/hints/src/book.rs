@@ -498,7 +498,8 @@ impl HintBook {
                 return self.refuse(offer, HintRefusal::Full);
             }
             self.change(target, key, |pair| pair.awaiting_space += 1);
-            let (key, bytes) = (key.clone(), joined.frame_bytes());
+            let key = key.clone();
+            let bytes = joined.frame_bytes();
             return self.awaiting_space.push_back(AwaitingSpace {
                 offer,
                 target,
@@ -567,7 +568,8 @@ impl HintBook {
             return;
         }
         self.prepare_read();
-        let (batch, is_gentle) = (self.take_id(), !self.pause.is_zero());
+        let batch = self.take_id();
+        let is_gentle = !self.pause.is_zero();
         let max_batch = self.max_batch;
         let handoff = &mut self.target(target).handoff;
         handoff.begin_reading(batch, if is_gentle { GENTLE_WINDOW } else { MAX_WINDOW });
@@ -632,9 +634,11 @@ impl HintBook {
         let Some(known) = self.targets.get_mut(&target) else { return T::default() };
         let Some(pair) = known.pairs.get_mut(key) else { return T::default() };
         self.totals.pending_bytes -= pair.pending_bytes();
-        let (count, bytes) = (u64::from(pair.durable().is_some()), pair.durable_bytes());
+        let count = u64::from(pair.durable().is_some());
+        let bytes = pair.durable_bytes();
         let changed = change(pair);
-        let (new_count, new_bytes) = (u64::from(pair.durable().is_some()), pair.durable_bytes());
+        let new_count = u64::from(pair.durable().is_some());
+        let new_bytes = pair.durable_bytes();
         self.totals.pending_bytes += pair.pending_bytes();
         if pair.is_idle() {
             known.pairs.remove(key);

@@ -206,9 +206,12 @@ mod tests {
         let mut record = Record::live(version, "meow");
         for value in [Some("meow".into()), Some("".into()), None] {
             for expires_ms in [None, Some(7)] {
-                (record.value, record.expires_ms) = (value.clone(), expires_ms);
-                let (target, key) = (NodeId::new("n2").unwrap(), Key::new("cat").unwrap());
-                let (record, kind) = (record.clone(), HintKind::REQUIRED);
+                record.value = value.clone();
+                record.expires_ms = expires_ms;
+                let target = NodeId::new("n2").unwrap();
+                let key = Key::new("cat").unwrap();
+                let record = record.clone();
+                let kind = HintKind::REQUIRED;
                 let hint = Hint { target, key, record, kind, added_ms: 1 };
                 let mut bytes = vec![0; 24];
                 encode_hint(&hint, &mut bytes);

@@ -148,7 +148,8 @@ impl Store {
     /// # Errors
     /// [`StoreError`]. After [`StoreError::Disk`], the value may or may not have been stored.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), StoreError> {
-        let (key, value) = (to_key(key.as_ref())?, value.as_ref());
+        let key = to_key(key.as_ref())?;
+        let value = value.as_ref();
         if value.len() > MAX_VALUE_BYTES {
             return Err(StoreError::ValueTooLong { bytes: value.len() });
         }
@@ -245,7 +246,8 @@ impl Inner {
     fn purge(&self) -> Result<(), LogError> {
         let id = {
             let mut clock = self.clock();
-            let (id, horizon) = (clock.fresh_id(), clock.issue().timestamp);
+            let id = clock.fresh_id();
+            let horizon = clock.issue().timestamp;
             self.engine.keep_notes(id, horizon, b"")?;
             id
         };

@@ -79,7 +79,8 @@ impl Cluster {
 
     fn send(&mut self, from: usize, to: usize, envelope: Envelope) {
         let Envelope { epoch, facts, message, .. } = envelope;
-        let (from, via) = (self.ids[from], from as u64);
+        let via = from as u64;
+        let from = self.ids[from];
         self.inputs.extend(facts.map(|facts| (to, Input::Facts { from, facts: *facts })));
         self.inputs.push_back((to, Input::Received { from, via, epoch, message }));
     }

@@ -165,7 +165,8 @@ impl Admission {
         open: usize,
         cx: &mut Context<'_>,
     ) -> Option<KeyRequest> {
-        let (now, holder) = (cx.now.instant, holder_of(request, body.has_script()));
+        let now = cx.now.instant;
+        let holder = holder_of(request, body.has_script());
         if (!self.may_open(holder, open, cx.options) || buggify!(RefuseClient))
             && !Sender::of(request).is_batch()
         {
@@ -209,7 +210,8 @@ impl Admission {
         if self.limiter.is_at_minimum() {
             cx.note_full(Capacity::MinAdmitted);
         }
-        let (timeout, now) = (queued.body.timeout, cx.now.instant);
+        let timeout = queued.body.timeout;
+        let now = cx.now.instant;
         // A write that starts too late to finish would have an unknown outcome.
         let spare =
             timeout.saturating_sub(queued.body.round_trips() * cx.distances.to_majority(cx.id));
@@ -236,7 +238,8 @@ impl Admission {
             cx.note_full(Capacity::QueuedBytes);
             return false;
         }
-        let (running, queued) = (&self.slots.held, &self.queue.requests);
+        let running = &self.slots.held;
+        let queued = &self.queue.requests;
         let max = cx.options.max_in_flight;
         running.total() + queued.total() < max
             || running.of(holder) + queued.of(holder) < queued.assured(max, holder)

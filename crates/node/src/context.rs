@@ -272,7 +272,8 @@ impl Context<'_> {
     ///
     /// Conditional writes use a majority of the owners, whatever the cluster's W is.
     pub(crate) fn enough_owners(&self) -> usize {
-        let (owners, w) = (self.ring.owners(), self.options.write_quorum);
+        let owners = self.ring.owners();
+        let w = self.options.write_quorum;
         let w = w.min(Quorum::majority(owners));
         (owners + 1).saturating_sub(w)
     }
@@ -361,7 +362,8 @@ impl Context<'_> {
     /// Keeps [`Read::deleted`](crate::context::trees::Read::deleted) for a read that starts again.
     pub(crate) fn note_deleted_pages(&mut self, request: u64, pages: Vec<Vec<PageAddress>>) {
         let delivery = self.routing.delivery(request);
-        (delivery.deleted_pages, delivery.waiter) = (pages, None);
+        delivery.deleted_pages = pages;
+        delivery.waiter = None;
     }
 
     /// Sends a request. The caller must [drop](Self::drop_call) the call when it no longer needs the response.
@@ -428,9 +430,10 @@ impl Context<'_> {
         origin: Origin,
         response: PeerResponse,
     ) {
-        let response = match votes || !origin.is_coordinator() {
-            true => response,
-            false => PeerResponse::Uncounted(Box::new(response)),
+        let response = if votes || !origin.is_coordinator() {
+            response
+        } else {
+            PeerResponse::Uncounted(Box::new(response))
         };
         self.respond(origin, response);
     }

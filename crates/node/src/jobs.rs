@@ -124,10 +124,12 @@ impl EvaluationJob {
             Work::Transactions(pass) => pass.time,
             Work::Read(read) => read.time,
         };
-        let (clock, now_us) = (ScriptClock::default(), time.earliest_ms().saturating_mul(1000));
+        let clock = ScriptClock::default();
+        let now_us = time.earliest_ms().saturating_mul(1000);
         let clock_us = || clock.next_us(now_us);
         let mut environment = Environment::new(0, 0);
-        (environment.scripts, environment.elapsed) = (scripts, elapsed);
+        environment.scripts = scripts;
+        environment.elapsed = elapsed;
         environment.clock_us = Some(&clock_us);
         self.run_in(&environment)
     }

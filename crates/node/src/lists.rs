@@ -101,7 +101,8 @@ impl Lists {
     pub(crate) fn start(&mut self, request: u64, query: ListRequest, cx: &mut Context<'_>) {
         let deadline = cx.now.instant + query.timeout;
         let pending = PendingList { request, query, deadline, earlier: None };
-        let (holder, queued) = (Holder::of_request(request), self.slots.waiting());
+        let holder = Holder::of_request(request);
+        let queued = self.slots.waiting();
         let own = self.slots.waiting_of(holder);
         if !cx.is_full(Capacity::RunningLists, self.open.len()) {
             self.slots.held.add(holder, 1);
@@ -126,11 +127,13 @@ impl Lists {
         let waiting: BTreeSet<NodeId> = members.filter(|node| !cx.is_down(*node)).collect();
         let time_left = deadline.saturating_duration_since(cx.now.instant);
         for &node in &waiting {
-            let (prefix, after) = (query.prefix.clone(), query.after.clone());
+            let prefix = query.prefix.clone();
+            let after = query.after.clone();
             let body = PeerRequest::ListKeys { prefix, after, limit: query.limit };
             cx.call_within(time_left, node, body, ListsCall::Page { id });
         }
-        let (pages, has_busy_node) = (BTreeMap::new(), false);
+        let pages = BTreeMap::new();
+        let has_busy_node = false;
         let list = List {
             request,
             query,
@@ -144,9 +147,10 @@ impl Lists {
             unresolved_locks: 0,
             awaits_locked_keys: false,
         };
-        match list.waiting.is_empty() {
-            true => self.finish(list, cx),
-            false => _ = self.open.insert(id, list),
+        if list.waiting.is_empty() {
+            self.finish(list, cx)
+        } else {
+            self.open.insert(id, list);
         }
     }
 
@@ -158,12 +162,11 @@ impl Lists {
             cx.clear_timer(pending.deadline, Timer::List(id));
             // A list that times out frees its place while the stores still work on its pages. If every list started that
             // late, none would finish.
-            match pending.deadline > cx.now.instant + pending.query.timeout / 2 {
-                true => self.run(pending, cx),
-                false => {
-                    self.slots.held.release(holder, 1);
-                    reject(pending.request, cx);
-                }
+            if pending.deadline > cx.now.instant + pending.query.timeout / 2 {
+                self.run(pending, cx)
+            } else {
+                self.slots.held.release(holder, 1);
+                reject(pending.request, cx);
             }
         }
     }
@@ -242,7 +245,9 @@ impl Lists {
 
     /// Ends a round. Replies, or starts another round if the page has room and ends among hidden keys.
     fn finish(&mut self, mut list: List, cx: &mut Context<'_>) {
-        let (request, deadline, earlier) = (list.request, list.deadline, list.earlier.take());
+        let request = list.request;
+        let deadline = list.deadline;
+        let earlier = list.earlier.take();
         let mut query = list.query.clone();
         let mut page = list.merge(cx);
         query.limit -= page.keys.len();
@@ -344,7 +349,8 @@ impl List {
     }
 
     fn merge(mut self, cx: &Context<'_>) -> KeyList {
-        let (mut has_read_all, mut failed) = (true, BTreeSet::<NodeId>::new());
+        let mut has_read_all = true;
+        let mut failed = BTreeSet::<NodeId>::new();
         for disputed in mem::take(&mut self.disputed) {
             failed.extend(&disputed.failed);
             has_read_all &= disputed.correct(&mut self.pages);
@@ -353,13 +359,15 @@ impl List {
         let has_responded = |node: &NodeId| self.pages.contains_key(node) && !failed.contains(node);
         has_read_all &= failed.is_empty() || covers(has_responded, self.query.replicas, cx);
         let (end, held) = self.held();
-        let (query, pages) = (&self.query, &self.pages);
+        let query = &self.query;
+        let pages = &self.pages;
         let mut keys = Vec::with_capacity(held.len().min(query.limit));
         let mut next = end;
         for (key, by_node) in held {
-            let listed = match query.wants_roots {
-                true => roots::possible_root(key, &by_node, pages, cx),
-                false => present(key, &by_node, pages, cx),
+            let listed = if query.wants_roots {
+                roots::possible_root(key, &by_node, pages, cx)
+            } else {
+                present(key, &by_node, pages, cx)
             };
             let Some(version) = listed else { continue };
             if keys.len() == query.limit {

@@ -205,8 +205,9 @@ impl Node {
         assert!(is_in_ring || config.layout.is_some(), "the ring has no node {id}");
 
         let identity = config.identity;
-        let (layout, addr, restore) =
-            (config.layout.take(), config.addr.take(), config.restore.take());
+        let layout = config.layout.take();
+        let addr = config.addr.take();
+        let restore = config.restore.take();
         let mut node = Self::with_parts(config, now);
         node.incarnations.expect_promises();
         if let Some(layout) = layout {
@@ -223,10 +224,13 @@ impl Node {
     fn with_parts(config: NodeConfig, now: Now) -> Self {
         let NodeConfig { writer, ring, options, requests, limits, ceiling, notes, hints, .. } =
             config;
-        let (id, limits) = (writer.node, limits.clamped());
+        let id = writer.node;
+        let limits = limits.clamped();
         let ids: Vec<NodeId> = ring.nodes().iter().map(|node| node.id).collect();
-        let (nodes, max_skew_ms) = (ids.len(), options.max_clock_skew_ms);
-        let (start, others) = (now.instant, ids.into_iter().filter(|&peer| peer != id));
+        let nodes = ids.len();
+        let max_skew_ms = options.max_clock_skew_ms;
+        let start = now.instant;
+        let others = ids.into_iter().filter(|&peer| peer != id);
         let mut peers = Membership::new(others, options.membership, start);
         if buggify!(PeersRest) {
             peers.set_least_rest(6 * options.membership.ping_every, start);

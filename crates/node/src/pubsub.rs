@@ -271,13 +271,15 @@ impl PubSub {
             return cx.reply(request, Reply::PubSub(not_a_member()));
         }
         self.published = Some(cx.now.instant);
-        let (mut receivers, mut uncounted, mut peers) =
-            (self.subscribers.deliver(&message, cx), Vec::new(), 0);
+        let mut receivers = self.subscribers.deliver(&message, cx);
+        let mut uncounted = Vec::new();
+        let mut peers = 0;
         for (&peer, link) in &mut self.links {
             if link.offer(&message, cx.now.instant) && !cx.is_marked_down(peer) {
-                match link.knows_topics() {
-                    true => receivers += link.receivers(&message),
-                    false => uncounted.push(peer),
+                if link.knows_topics() {
+                    receivers += link.receivers(&message)
+                } else {
+                    uncounted.push(peer)
                 }
                 link.hold(request);
                 peers += 1;

@@ -156,7 +156,8 @@ impl Surroundings {
 
     /// A peer reports the same wall clock as this node has.
     pub(crate) fn hear_wall_clock(&mut self, peer: &str) {
-        let (Environment { clock, peers, .. }, now) = (&mut self.environment, self.now);
+        let Environment { clock, peers, .. } = &mut self.environment;
+        let now = self.now;
         clock.wall_clock_announced(id(peer), now.wall_ms);
         clock.peer_reported(id(peer), now.wall_ms, now.instant, peers, now);
     }

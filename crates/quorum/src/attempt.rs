@@ -191,7 +191,8 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
             let usage = writes(key);
             state.is_written &= usage == Some(true);
             if usage.is_none() {
-                (state.is_needed, state.wants_lock) = (false, false);
+                state.is_needed = false;
+                state.wants_lock = false;
                 self.open -= usize::from(state.has_open_step);
             }
         }
@@ -204,7 +205,8 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
     /// If no [`AttemptAction::Run`] has asked for it.
     pub fn ran(&mut self, used: impl IntoIterator<Item = (K, bool)>) -> RunVerdict {
         assert_eq!(self.phase, Phase::Running, "no pass has ended");
-        let (mut is_valid, mut needs_locks) = (self.is_confirmed, false);
+        let mut is_valid = self.is_confirmed;
+        let mut needs_locks = false;
         for (key, is_written) in used {
             let known = self.keys.get(&key).filter(|it| it.is_needed);
             is_valid &= known.is_some_and(|it| it.lock.is_some() || !is_written);
@@ -305,7 +307,8 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
     /// Begins the next phase once all steps of the current one have ended.
     fn advance(&mut self) {
         if self.open == 0 && self.phase == Phase::Locking {
-            (self.phase, self.is_confirmed) = (Phase::Reading, true);
+            self.phase = Phase::Reading;
+            self.is_confirmed = true;
             self.contention.begin_pass();
             for (key, state) in self.keys.iter_mut().filter(|(_, it)| it.is_needed) {
                 state.has_open_step = true;

@@ -67,7 +67,8 @@ mod tests {
         #[test]
         fn the_doubt_is_that_of_the_first_cause_that_remains(causes in vec(cause(), 0..8)) {
             let mut ticket: Ticket<usize, ()> = Tickets::new(1).issue(0);
-            let (mut doubts, mut unapplied) = (Doubts::default(), Vec::new());
+            let mut doubts = Doubts::default();
+            let mut unapplied = Vec::new();
             for (timestamp, cause) in causes.iter().enumerate() {
                 match cause {
                     Cause::Attempt => doubts.add_attempt(&mut ticket, timestamp),

@@ -38,18 +38,18 @@ pub enum PutError {
 }
 
 fn timed_out(needed: usize, acked: usize) -> String {
-    match acked < needed {
-        true => format!("{acked} of {needed} replicas acknowledged in time"),
-        false => "enough replicas are up, but the request did not finish in time".into(),
+    if acked < needed {
+        format!("{acked} of {needed} replicas acknowledged in time")
+    } else {
+        "enough replicas are up, but the request did not finish in time".into()
     }
 }
 
 fn too_few_replicas(needed: usize, acked: usize) -> String {
-    match acked < needed {
-        true => {
-            format!("{acked} of {needed} replicas acknowledged, and too few others can be reached")
-        }
-        false => "the replicas responded, but the result was lost with an earlier attempt".into(),
+    if acked < needed {
+        format!("{acked} of {needed} replicas acknowledged, and too few others can be reached")
+    } else {
+        "the replicas responded, but the result was lost with an earlier attempt".into()
     }
 }
 

@@ -271,7 +271,8 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         let replica = |(id, layouts)| Replica::new(id, layouts);
         self.replicas = owners.into_iter().map(replica).collect();
         let (absent, present): (VecDeque<I>, VecDeque<I>) = fallbacks.into_iter().partition(&down);
-        (self.fallbacks, self.barred) = (present, barred);
+        self.fallbacks = present;
+        self.barred = barred;
         self.floor_met = false;
         if self.awaits_version {
             // Register the new owners, so that the next phase sends the record to them.
@@ -502,7 +503,8 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         self.may_be_stored = !self.is_certainly_not_stored();
         self.awaits_version = false;
         self.version = version;
-        (self.round, self.phase_began) = (next, now);
+        self.round = next;
+        self.phase_began = now;
         let overdue: Vec<I> =
             self.waiting.drain(..).filter(|it| it.late_at.is_none()).map(|it| it.node).collect();
         for replica in 0..self.replicas.len() {

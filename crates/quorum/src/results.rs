@@ -168,7 +168,8 @@ impl<T: Copy + Ord, V: Copy + Ord, R: Clone> ResultList<T, V, R> {
         let count = old.max(self.results.len().saturating_sub(limit));
         if let Some(dropped) = self.results.drain(..count).next_back() {
             planted!(TrimmedResultsLookComplete, return);
-            (self.since, self.write) = (self.since.max(dropped.round), None);
+            self.since = self.since.max(dropped.round);
+            self.write = None;
         }
     }
 }

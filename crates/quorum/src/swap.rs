@@ -233,7 +233,8 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         let Owners { owners, quorums, .. } = owners;
         let ids: Vec<&I> = owners.iter().map(|(owner, _)| owner).collect();
         assert!(are_distinct(&ids), "the owners repeat a node");
-        (self.owners, self.quorums) = (owners, quorums);
+        self.owners = owners;
+        self.quorums = quorums;
         self.floor = self.floor.take().max(Some(floor));
         self.waiting.clear();
         self.skipped.clear();
@@ -380,7 +381,8 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
 
     fn reserved(&mut self, first: V, last: V, now: Instant) {
         if matches!(self.step, Step::Issuing) && !self.replied {
-            (self.first_reserved, self.version) = (Some(first), Some(last));
+            self.first_reserved = Some(first);
+            self.version = Some(last);
             // Start timing the attempt now: the wait for a version is no measure of how long
             // competing coordinators take.
             self.tried_at = now;
@@ -423,7 +425,9 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     }
 
     fn issue(&mut self) {
-        (self.step, self.wake_at, self.is_promise_held) = (Step::Issuing, None, false);
+        self.step = Step::Issuing;
+        self.wake_at = None;
+        self.is_promise_held = false;
         self.actions.push_back(SwapAction::Issue { above: self.above.clone() });
     }
 
@@ -635,14 +639,12 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         let mut names: Vec<V> =
             self.perhaps.iter().map(|(_, name)| name).chain(sent).cloned().collect();
         names.dedup();
-        let outcome = match names.is_empty() {
-            true => Outcome::Rejected,
-            false => Outcome::Indeterminate,
-        };
+        let outcome = if names.is_empty() { Outcome::Rejected } else { Outcome::Indeterminate };
         let name = names.pop().filter(|_| names.is_empty());
-        let error = match is_late {
-            true => PutError::TimedOut { needed, acked, outcome },
-            false => PutError::TooFewReplicas { needed, acked, outcome },
+        let error = if is_late {
+            PutError::TimedOut { needed, acked, outcome }
+        } else {
+            PutError::TooFewReplicas { needed, acked, outcome }
         };
         SwapError { error, name }
     }

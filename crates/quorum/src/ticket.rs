@@ -163,6 +163,7 @@ impl Tickets {
     }
 
     fn begin_session(&mut self) {
-        (self.session, self.next) = (self.session.wrapping_add(1), 0);
+        self.session = self.session.wrapping_add(1);
+        self.next = 0;
     }
 }

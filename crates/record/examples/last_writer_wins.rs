@@ -10,7 +10,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     // Both clocks start from a ceiling that is ahead of the wall clock, as after a restart. Until
     // the wall clock catches up, only their counters advance.
-    let (mut n1, mut n2) = (clock("n1")?, clock("n2")?);
+    let mut n1 = clock("n1")?;
+    let mut n2 = clock("n2")?;
     n1.reserved(Timestamp::from_wall_ms(wall_ms + 120_000));
     n2.reserved(Timestamp::from_wall_ms(wall_ms + 120_000));
 

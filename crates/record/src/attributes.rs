@@ -261,7 +261,8 @@ impl Record {
         let Some((attributes, value)) = self.split() else { return (self, None) };
         let value = self.value.as_ref().map(|whole| whole.slice_ref(value));
         let Attributes { name, media_type, .. } = attributes;
-        let (version, expires_ms) = (name.unwrap_or(self.version), self.visible_expiry_ms());
+        let version = name.unwrap_or(self.version);
+        let expires_ms = self.visible_expiry_ms();
         (Self { version, expires_ms, value }, media_type)
     }
 
@@ -345,7 +346,8 @@ mod tests {
         assert_eq!(record.expires_ms, Some(1 << 63));
         let longest = Record::live(record.version, vec![0; MAX_VALUE_BYTES]);
         let longest = longest.with_attributes(&attributes);
-        let (key, mut bytes) = (Key::new("k").unwrap(), Vec::new());
+        let key = Key::new("k").unwrap();
+        let mut bytes = Vec::new();
         encode_record(&key, &longest, &mut bytes);
         assert_eq!(decode_record(&bytes.into()), Ok((key, longest)));
     }

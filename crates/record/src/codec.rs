@@ -179,7 +179,8 @@ impl<'a> RecordForm<'a> {
     fn into_view(self) -> Result<RecordView<'a>, DecodeError> {
         let Self { version, key: Counted(key), expires_ms, value } = self;
         let value = value.map(|Counted(value)| value);
-        let (key_bytes, value_bytes) = (key.len(), value.map_or(0, <[u8]>::len));
+        let key_bytes = key.len();
+        let value_bytes = value.map_or(0, <[u8]>::len);
         if key_bytes == 0 || key_bytes > MAX_KEY_BYTES {
             return Err(DecodeError::BadField(format!("a key of {key_bytes} bytes")));
         }
@@ -319,7 +320,8 @@ mod tests {
             expires_ms: None,
             value: Some(Counted(value)),
         };
-        let (long_key, long_value) = (vec![0; MAX_KEY_BYTES + 1], vec![0; MAX_VALUE_BYTES + 1]);
+        let long_key = vec![0; MAX_KEY_BYTES + 1];
+        let long_value = vec![0; MAX_VALUE_BYTES + 1];
         for (key, value) in [(&b""[..], &b""[..]), (&long_key, b""), (key.as_bytes(), &long_value)]
         {
             let mut bytes = Vec::new();

@@ -61,7 +61,8 @@ impl Delta {
     #[must_use]
     pub fn between(base: &Record, record: &Record, anchor_bytes: usize) -> Option<Self> {
         let pieces = Matcher::new(single_value(base)?, single_value(record)?, anchor_bytes).run();
-        let (stamp, expires_ms) = (record.stamp(), record.expires_ms);
+        let stamp = record.stamp();
+        let expires_ms = record.expires_ms;
         Some(Self { base: base.version, stamp, expires_ms, pieces })
     }
 

@@ -149,7 +149,8 @@ mod tests {
             Record::live(version(9), ""),
             Record::tombstone(version(9)),
         ] {
-            let (key, mut bytes) = (Key::new("k".repeat(1024)).unwrap(), Vec::new());
+            let key = Key::new("k".repeat(1024)).unwrap();
+            let mut bytes = Vec::new();
             encode_record(&key, &record, &mut bytes);
             let head = decode_record_head(&bytes[..bytes.len().min(MAX_HEAD_BYTES)]).unwrap();
             let name = record.value.is_some().then(|| record.name());

@@ -87,7 +87,8 @@ impl LockHolder {
     /// Decodes the holder at the start of `input`, and advances past it.
     pub fn decode(input: &mut &[u8]) -> Option<Self> {
         let age = Timestamp::from_bits(input.try_get_u64_le().ok()?);
-        let (attempt, number) = (input.try_get_u64_le().ok()?, input.try_get_u16_le().ok()?);
+        let attempt = input.try_get_u64_le().ok()?;
+        let number = input.try_get_u16_le().ok()?;
         let node = NodeId::from_bytes(take_counted(input)?)?;
         Some(Self { age, journal: JournalId { node, number }, attempt })
     }
@@ -285,7 +286,8 @@ mod tests {
             assert_eq!(locked.clone().into_written(), record.clone().into_written());
             assert_eq!(locked.is_absent(), record.is_absent());
             assert_eq!(locked.visible_expiry_ms(), record.expiry_ms());
-            let (bytes, before) = (encoded(&locked), encoded(&record));
+            let bytes = encoded(&locked);
+            let before = encoded(&record);
             let [head, before] = [&bytes, &before].map(|it| decode_record_head(it).unwrap());
             assert_eq!((head.name, head.expiry_ms), (before.name, before.expiry_ms));
 
@@ -330,8 +332,10 @@ mod tests {
         assert_eq!(hex, format!("01 {name} {granted} {holder} 0000 76").replace(' ', ""));
         assert_eq!(locked.expires_ms, Some(0x9400 << 48));
 
-        let (mut longest, node) = (lock(), NodeId::new(&"n".repeat(MAX_NODE_ID_BYTES)).unwrap());
-        (longest.version.writer.node, longest.holder.journal.node) = (node, node);
+        let mut longest = lock();
+        let node = NodeId::new(&"n".repeat(MAX_NODE_ID_BYTES)).unwrap();
+        longest.version.writer.node = node;
+        longest.holder.journal.node = node;
         let media_type = MediaType::new(&"x".repeat(255));
         let attributes = Attributes { name: Some(longest.version), over: Vec::new(), media_type };
         let record = Record::live(version(7), vec![0; MAX_VALUE_BYTES]).with_lock_and_results(

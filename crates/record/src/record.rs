@@ -167,15 +167,17 @@ impl Stamp {
 
 impl Ord for Record {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.version.cmp(&other.version).then_with(|| match self == other {
-            // Records with equal versions are almost always identical, and comparing them is much
-            // faster than hashing both.
-            true => Ordering::Equal,
-            false => self
-                .content_hash()
-                .cmp(&other.content_hash())
-                .then_with(|| self.value.cmp(&other.value))
-                .then_with(|| self.expires_ms.cmp(&other.expires_ms)),
+        self.version.cmp(&other.version).then_with(|| {
+            if self == other {
+                // Records with equal versions are almost always identical, and comparing them is much
+                // faster than hashing both.
+                Ordering::Equal
+            } else {
+                self.content_hash()
+                    .cmp(&other.content_hash())
+                    .then_with(|| self.value.cmp(&other.value))
+                    .then_with(|| self.expires_ms.cmp(&other.expires_ms))
+            }
         })
     }
 }

@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn the_longest_value_has_room_for_results_and_clients_do_not_see_them() {
-        let (media_type, results) = (MediaType::new("a/b"), vec![1; MAX_RESULTS_BYTES]);
+        let media_type = MediaType::new("a/b");
+        let results = vec![1; MAX_RESULTS_BYTES];
         let attributes = Attributes { media_type: media_type.clone(), ..Attributes::default() };
         let written =
             Record { expires_ms: Some(9), ..Record::live(version(), vec![0; MAX_VALUE_BYTES]) };

@@ -102,9 +102,12 @@ impl From<&Record> for SiblingSet {
             version: record.version,
             history: History::up_to(write.unwrap_or(record.version)),
             rewrite: write.map(|_| record.version),
-            values: Vec::from_iter((!record.is_absent()).then(|| match record.is_locked() {
-                true => record.rewritten(record.version, None),
-                false => record.clone(),
+            values: Vec::from_iter((!record.is_absent()).then(|| {
+                if record.is_locked() {
+                    record.rewritten(record.version, None)
+                } else {
+                    record.clone()
+                }
             })),
         })
     }
@@ -114,7 +117,8 @@ impl SiblingSet {
     /// The record that stores this set. It is an ordinary record if the set is no more than that.
     #[must_use]
     pub fn to_record(&self) -> Record {
-        let (base, is_rewrite) = (self.history.base, self.rewrite == Some(self.version));
+        let base = self.history.base;
+        let is_rewrite = self.rewrite == Some(self.version);
         let is_plain = self.version == base || (is_rewrite && self.history.latest.is_empty());
         match &self.values[..] {
             [] if is_plain && is_rewrite => Record::tombstone(base).rewritten(self.version, None),
@@ -189,7 +193,8 @@ impl SiblingSet {
             // A round below level 8 may have left another copy.
             values.retain(|value| value.version >= copy || value.name() != write);
         }
-        let (version, rewrite) = (self.version.max(other.version), self.rewrite.max(other.rewrite));
+        let version = self.version.max(other.version);
+        let rewrite = self.rewrite.max(other.rewrite);
         let mut merged = Self { version, history: self.history, rewrite, values };
         merged.learn(&other.history);
         merged

@@ -372,7 +372,8 @@ mod tests {
                 only.sort_unstable();
                 only
             };
-            let (local, remote) = (only(&here, &there), only(&there, &here));
+            let local = only(&here, &there);
+            let remote = only(&there, &here);
             let is_ample = cells >= 8 * (local.len() + remote.len()) + 32;
             match difference.decode() {
                 Some(decoded) => prop_assert_eq!(decoded, Difference { local, remote }),

@@ -35,8 +35,8 @@ impl Record {
         let mut bytes = Vec::new();
         Attributes { name: self.attributes().name, ..Attributes::default() }.encode(&mut bytes);
         bytes.extend(self.content_hash().to_le_bytes());
-        (self.expires_ms, self.value) =
-            (Some(STRIPPED | expiry_ms.max(STRIPPED_EXPIRY_MS)), Some(bytes.into()));
+        self.expires_ms = Some(STRIPPED | expiry_ms.max(STRIPPED_EXPIRY_MS));
+        self.value = Some(bytes.into());
     }
 }
 

@@ -43,7 +43,8 @@ fn main() -> Result<(), RingError> {
     let gained = moves.iter().filter(|moved| moved.gaining().any(|id| *id == "n5")).count();
     println!("\nn5 joins: {} ranges change owners, {gained} of them go to n5", moves.len());
     if let Some(first) = moves.first() {
-        let (start, end) = (first.range.start(), first.range.end());
+        let start = first.range.start();
+        let end = first.range.end();
         println!(
             "the first is {start:016x} to {end:016x}: {:?} -> {:?}",
             first.before, first.after

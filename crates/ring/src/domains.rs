@@ -21,9 +21,10 @@ pub(crate) fn shared<I>(nodes: &[RingNode<I>], groups: &[String], owners: usize)
     let crowded: BTreeSet<u16> =
         narrow.flatten().filter(|(_, members)| *members > 1).map(|(zone, _)| zone).collect();
     let is_shared = |zone: &u16| sizes[usize::from(*zone)] > 1 && !crowded.contains(zone);
-    match owners >= MIN_OWNERS && zone_of.iter().any(is_shared) {
-        true => zone_of.iter().map(is_shared).collect(),
-        false => Vec::new(),
+    if owners >= MIN_OWNERS && zone_of.iter().any(is_shared) {
+        zone_of.iter().map(is_shared).collect()
+    } else {
+        Vec::new()
     }
 }
 

@@ -85,7 +85,8 @@ impl<'r> Groups<'r> {
     ) -> Result<Self, GroupError> {
         let mut groups: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (index, (node, name)) in (0..).zip(nodes.iter().zip(names)) {
-            let (id, zone) = (Member { id: node.id.as_ref(), index }, node.zone.clone());
+            let id = Member { id: node.id.as_ref(), index };
+            let zone = node.zone.clone();
             groups.entry(name).or_default().push(RingNode { id, zone, weight: node.weight });
         }
         if let Some((&name, members)) = groups.iter().find(|(_, it)| it.len() < owners) {

@@ -43,7 +43,8 @@ impl<I: AsRef<[u8]> + Clone> Ring<I> {
         for end in ends {
             let range = start..=end;
             start = end.wrapping_add(1); // wraps only after the last range
-            let (before, after) = (self.owners_of(end), new.owners_of(end));
+            let before = self.owners_of(end);
+            let after = new.owners_of(end);
             if same(before.clone(), after.clone()) {
                 continue;
             }

@@ -35,7 +35,8 @@ pub(crate) fn capacity<I>(members: &[RingNode<I>], vnodes: u32, owners: usize) -
 
 /// The number of partitions of each group, rounded by largest remainder. Ties go to the earlier group.
 pub(crate) fn quotas(capacities: &[u64]) -> Vec<u64> {
-    let (total, partitions) = (capacities.iter().sum::<u64>(), u64::from(PARTITIONS));
+    let total = capacities.iter().sum::<u64>();
+    let partitions = u64::from(PARTITIONS);
     let mut quotas: Vec<u64> = capacities.iter().map(|it| it * partitions / total).collect();
     let mut by_remainder: Vec<usize> = (0..capacities.len()).collect();
     by_remainder.sort_by_key(|group| Reverse(capacities[*group] * partitions % total));

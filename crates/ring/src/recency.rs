@@ -25,7 +25,8 @@ impl Recency {
 
     pub(crate) fn touch(&mut self, number: u16) {
         let sentinel = self.sentinel();
-        let (before, after) = (self.prev[usize::from(number)], self.next[usize::from(number)]);
+        let before = self.prev[usize::from(number)];
+        let after = self.next[usize::from(number)];
         self.link(before, after);
         let latest = self.next[usize::from(sentinel)];
         self.link(sentinel, number);

@@ -176,7 +176,8 @@ impl<I: AsRef<[u8]>> Ring<I> {
     /// # Errors
     /// Returns a [`GroupError`] for the first problem found in the groups.
     pub fn with_groups(self, group_of: impl Fn(&I) -> Option<String>) -> Result<Self, GroupError> {
-        let (spreads_zones, groups) = (self.spreads_zones, groups::names(&self.nodes, group_of)?);
+        let spreads_zones = self.spreads_zones;
+        let groups = groups::names(&self.nodes, group_of)?;
         self.arranged(spreads_zones, groups)
     }
 

@@ -206,7 +206,8 @@ fn are_equal(one: &[u8], other: &[u8]) -> bool {
     if one.len() != other.len() {
         return false;
     }
-    let ((words, rest), (other_words, other_rest)) = (one.as_chunks(), other.as_chunks());
+    let (words, rest) = one.as_chunks();
+    let (other_words, other_rest) = other.as_chunks();
     let pairs = words.iter().zip(other_words);
     let equal = pairs.map(|(a, b)| u64::from_ne_bytes(*a).ct_eq(&u64::from_ne_bytes(*b)));
     equal.fold(rest.ct_eq(other_rest), |all, it| all & it).into()
@@ -253,7 +254,8 @@ mod tests {
 
     #[test]
     fn the_own_token_has_the_client_and_operator_roles() {
-        let (clients, own_token) = (Some(Vec::new()), Some("sesame".to_owned()));
+        let clients = Some(Vec::new());
+        let own_token = Some("sesame".to_owned());
         let access = Access { clients, own_token, ..Access::default() };
         assert!(access.client(Some(b"sesame")) == Principal::client());
         assert!(access.rights_of(b"sesame").is_operator && !access.requires_operator_token());

@@ -15,7 +15,8 @@ const PROBE_EVERY: Duration = Duration::from_secs(2);
 /// Blocks to measure the disk before the first write, and returns the task that does all later checks.
 pub(crate) fn start(driver: Arc<Driver>) -> impl Future<Output = ()> {
     driver.data_dir.identify_disk();
-    let (usage, requested) = (driver.data_dir.usage(), Arc::new(Notify::new()));
+    let usage = driver.data_dir.usage();
+    let requested = Arc::new(Notify::new());
     let request = Arc::clone(&requested);
     driver.data_dir.measure_in_background(move || request.notify_one());
     async move {

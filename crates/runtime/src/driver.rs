@@ -389,7 +389,8 @@ impl Driver {
     async fn report_completions(self: Arc<Self>, stored: Arc<Notify>) {
         loop {
             stored.notified().await;
-            let (completions, usage) = (self.data_dir.completions(), self.data_dir.changed_usage());
+            let completions = self.data_dir.completions();
+            let usage = self.data_dir.changed_usage();
             self.update(|state, now| {
                 if let Some(usage) = usage {
                     self.handle_usage(state, usage, now);
@@ -414,7 +415,8 @@ fn respond(outbox: &Outbox, envelope: &mut Envelope) {
     if let SendError::Full { .. } = error
         && let Some(substitute) = envelope.message.overload_substitute()
     {
-        (envelope.message, envelope.facts) = (substitute, None);
+        envelope.message = substitute;
+        envelope.facts = None;
         let _ = outbox.send(envelope);
     }
 }

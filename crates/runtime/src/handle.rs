@@ -210,7 +210,8 @@ impl PendingReply {
         };
         self.cancel = None;
         let (reply, guard, coordinator) = received.map_err(|_| Stopped)?;
-        (self.guard, self.coordinator) = (guard, coordinator);
+        self.guard = guard;
+        self.coordinator = coordinator;
         Poll::Ready(Ok(reply))
     }
 }

@@ -14,7 +14,8 @@ const MAX_DAMAGED_TOKENS: usize = 1024;
 
 /// Writes snapshots, frees the space of delivered hints, and reports damage to the node.
 pub(crate) async fn run(driver: Arc<Driver>, snapshot_interval: Option<Duration>) {
-    let (mut last_snapshot, mut reported_up_to) = (now().instant, None);
+    let mut last_snapshot = now().instant;
+    let mut reported_up_to = None;
     loop {
         tokio::time::sleep(snapshot_interval.map_or(TICK, |interval| interval.min(TICK))).await;
 

@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn a_principal_is_limited_by_its_role_and_its_prefix() {
-        let (inside, outside) = (Key::new("app/cat").unwrap(), Key::new("app").unwrap());
+        let inside = Key::new("app/cat").unwrap();
+        let outside = Key::new("app").unwrap();
         let scopes = [
             Scope::ReadKey(&inside),
             Scope::ReadPrefix(b"app/"),

@@ -215,7 +215,8 @@ mod tests {
 
     #[test]
     fn a_request_is_either_received_or_taken_back() {
-        let (members, mut received) = (members(), Vec::new());
+        let members = members();
+        let mut received = Vec::new();
         members[2].open();
         assert!(send_read(&members[0], 2) && send_read(&members[1], 2));
         assert_eq!(members[0].take_back(2).len(), 1);

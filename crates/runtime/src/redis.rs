@@ -23,7 +23,8 @@ impl Handle {
             let read = Box::new(retry.command(RequestOptions::default(), 0));
             let mut pending = self.execute(&Principal::client(), read);
             if let Ok(found) = pending.boxed().await {
-                (call, reply) = (retry, found);
+                call = retry;
+                reply = found;
             }
         }
         let reply = match self.complete_if_quick(&call, reply) {
@@ -31,7 +32,8 @@ impl Handle {
             Err(reply) => reply,
         };
         let now_ms = if call.needs_time(&reply) { self.unix_ms() } else { 0 };
-        let (workload, age) = (call.workload(), call.age());
+        let workload = call.workload();
+        let age = call.age();
         // Boxed, so that the futures of other operations stay small.
         let completion =
             Box::pin(self.on_worker(workload, age, now_ms, move |it| call.completion(reply, it)));
@@ -110,7 +112,8 @@ impl Handle {
         work: impl FnOnce(&Environment<'_>) -> T + Send + 'static,
     ) -> Result<T, Reply> {
         let work = move |mut environment: Environment<'_>| {
-            (environment.now_ms, environment.seed) = (now_ms, random());
+            environment.now_ms = now_ms;
+            environment.seed = random();
             environment.has_pubsub = true;
             work(&environment)
         };

@@ -163,8 +163,8 @@ impl Runtime {
         started.data_dir.store().expect_lists();
         started.data_dir.check_replacement(); // the first check learns which files are open
 
-        let (Writer { node: id, incarnation }, fingerprint) =
-            (started.node.writer(), started.fingerprint);
+        let Writer { node: id, incarnation } = started.node.writer();
+        let fingerprint = started.fingerprint;
         let identity = Identity { node: id, incarnation, fingerprint, newest: Protocol::NEWEST };
         let scrub = Scrub::new(config.scrub_interval, &dir);
         let mut tasks = JoinSet::new();

@@ -59,7 +59,8 @@ impl Running {
         served: &Arc<ServedNode>,
         pipes: mpsc::UnboundedSender<DuplexStream>,
     ) -> Self {
-        let (handle, served) = (handle.downgrade(), Arc::downgrade(served));
+        let handle = handle.downgrade();
+        let served = Arc::downgrade(served);
         Self { addr, handle, served, pipes }
     }
 }

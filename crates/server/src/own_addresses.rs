@@ -49,7 +49,8 @@ fn moved(listed: &ClusterNode, addr: &Address) -> ClusterNode {
 /// The entry of a node that the configuration does not list. The top-level `peer_addr` and `admin_addr` apply to it.
 fn unlisted(options: &ServeConfig, addr: &Address) -> ClusterNode {
     let ServeConfig { config, id, data_dir, .. } = options;
-    let (single, separate) = (ClusterNode::new(*id, addr.clone()), config.unlisted_node(*id, addr));
+    let single = ClusterNode::new(*id, addr.clone());
+    let separate = config.unlisted_node(*id, addr);
     // Release 0.1.0 ignored those fields for such a node, and peers of that release cannot follow a move.
     let had_single = match NodeAddresses::saved(data_dir, *id) {
         Some(saved) => saved.peer_addr.is_none() && saved.admin_addr.is_none(),

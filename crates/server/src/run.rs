@@ -156,7 +156,8 @@ async fn serve(
     };
     let founding = complete_config(&mut options)?;
     let ServeConfig { config, id, data_dir, listen, tls, access, resolver, .. } = options;
-    let (hurry, on_listening) = (options.hurry, options.on_listening);
+    let hurry = options.hurry;
+    let on_listening = options.on_listening;
     let place = config.node(id).ok_or(ServeError::UnknownNode(id))?;
     let addr = listen.unwrap_or_else(|| place.listen_addr());
     let access = access.unwrap_or_else(|| LiveAccess::new(config.access.clone()));
@@ -189,7 +190,8 @@ async fn serve(
     };
     let needs_main = serves_clients || (place.peer_addr.is_none() && !options.is_standalone);
     let main = needs_main.then(|| bind(addr)).transpose()?;
-    let (peers, operators) = (bind_beside(&place.peer_addr)?, bind_beside(&place.admin_addr)?);
+    let peers = bind_beside(&place.peer_addr)?;
+    let operators = bind_beside(&place.admin_addr)?;
     let main_addr = main.as_ref().map(|main| main.addr);
     let addr = main_addr.unwrap_or(addr);
     let redis = if serves_clients { bind_beside(&place.redis_addr)? } else { None };
@@ -223,12 +225,14 @@ async fn serve(
     }
     let mut runtime = RuntimeConfig::new(&data_dir, node);
     runtime.addresses = config.nodes.iter().map(|node| (node.id, node.into())).collect();
-    (runtime.trust, runtime.resolver) = (trust.clone(), resolver);
+    runtime.trust = trust.clone();
+    runtime.resolver = resolver;
     runtime.cluster_name = config.cluster.clone();
     runtime.snapshot_interval = config.snapshot_interval;
     runtime.process = options.process.as_ref().map(|it| it.member.clone());
     runtime.scrub_interval = config.scrub_interval;
-    (runtime.memory, runtime.max_scripts) = (memory.node, memory.scripts);
+    runtime.memory = memory.node;
+    runtime.max_scripts = memory.scripts;
     runtime.max_disk_reads = memory.disk_reads;
     runtime.script_heap_bytes = memory.script_heap_bytes.clone();
     #[cfg(feature = "scripting")]
@@ -281,7 +285,8 @@ async fn serve(
         clients: ClientContext::new(access, memory, serves_clients, options.process),
     };
     let settings = HttpSettings { tls, ..http_settings(&config, id, files) };
-    let (handle, shutdown_delay) = (runtime.handle().clone(), config.shutdown_delay);
+    let handle = runtime.handle().clone();
+    let shutdown_delay = config.shutdown_delay;
     let discovery = Discovery { handle: handle.clone(), id, config: config.clone() };
     #[cfg(feature = "redis")]
     let redis = redis.zip(environment.redis.clone()).map(|(bound, status)| {
@@ -362,7 +367,10 @@ fn complete_config(options: &mut ServeConfig) -> Result<ClusterConfig, ServeErro
     let own = own_addresses::resolve(options)?;
     if founding.nodes.is_empty() {
         // The member is down, so the data directory must have the layout.
-        (founding.nodes, founding.n, founding.r, founding.w) = (vec![own.clone()], 1, 1, 1);
+        founding.nodes = vec![own.clone()];
+        founding.n = 1;
+        founding.r = 1;
+        founding.w = 1;
     }
     let listed = std::mem::replace(&mut options.config, founding.clone()).nodes;
     let nodes = &mut options.config.nodes;
@@ -407,7 +415,8 @@ fn start_config(
     let mut start = StartConfig::new(id, founding, this_process(Some(addr)), local);
     start.options = node_options(config);
     start.max_promises = config.max_promises;
-    (start.suspend_after, start.max_key_memory_bytes) = (config.suspend_after, memory.key_bytes);
+    start.suspend_after = config.suspend_after;
+    start.max_key_memory_bytes = memory.key_bytes;
     let limits = &mut start.limits;
     limits.request_bytes = memory.max_request_bytes;
     limits.deferred_bytes = memory.deferred_bytes;

@@ -100,7 +100,8 @@ fn write(
     news: &mpsc::Receiver<()>,
     due: mpsc::Sender<()>,
 ) -> Result<(), Failure> {
-    let (mut submitted, mut completed) = (0, 0);
+    let mut submitted = 0;
+    let mut completed = 0;
     let mut done: Vec<Completion<_>> = Vec::new();
     loop {
         while submitted < completed + IN_FLIGHT {
@@ -170,7 +171,8 @@ fn check(dir: &Path, files: &[&str]) -> Result<(), Failure> {
 
 /// The last acknowledged write of each key, and how many there were in all.
 fn read_acknowledged(files: &[&str]) -> Result<(BTreeMap<Key, u64>, u64), Failure> {
-    let (mut greatest, mut acks) = (BTreeMap::new(), 0);
+    let mut greatest = BTreeMap::new();
+    let mut acks = 0;
     for file in files {
         let text = fs::read_to_string(file)?;
         // A line without its line feed is incomplete.

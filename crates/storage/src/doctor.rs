@@ -138,7 +138,8 @@ pub fn examine(
     if log_is_open {
         found.store(fs, dir, token_of);
     }
-    let (hints, options) = (dir.join("hints"), manual_hints());
+    let hints = dir.join("hints");
+    let options = manual_hints();
     if fs.list(&hints).is_ok() && Logs::HINTS.read(fs, &hints, &options.log, &mut found).is_some() {
         let overlay = Arc::new(Overlay::new(fs.clone()));
         match HintLog::open(overlay, &hints, &options, Box::new(|| {})) {

@@ -236,7 +236,8 @@ impl FaultFs {
         content.write(&bytes, 0);
         world.pending.retain(|_, change| change.inode() != Some(inode));
         let inode = world.inodes.get_mut(&inode).expect("a named file has an inode");
-        (inode.saved, inode.seen) = (content.clone(), content);
+        inode.saved = content.clone();
+        inode.seen = content;
         Ok(())
     }
 

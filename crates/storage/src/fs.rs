@@ -424,7 +424,8 @@ mod tests {
     #[test]
     fn a_replaced_file_reads_as_the_new_one() {
         let dir = tempfile::tempdir().unwrap();
-        let (old, new) = (dir.path().join("value"), dir.path().join("value.tmp"));
+        let old = dir.path().join("value");
+        let new = dir.path().join("value.tmp");
         RealFs.create(&old).unwrap().write_at(b"old", 0).unwrap();
         RealFs.create(&new).unwrap().write_at(b"new", 0).unwrap();
         durable_replace(&RealFs, &new, &old).unwrap();

@@ -365,7 +365,8 @@ impl HintLog {
     ) -> Result<HintsFound, ReadError> {
         let mut more = false;
         let mut found = self.found(|state| {
-            let (after, bytes) = (after.map(place), self.max_bytes(StoreCapacity::HintReadBytes));
+            let after = after.map(place);
+            let bytes = self.max_bytes(StoreCapacity::HintReadBytes);
             let spots;
             (spots, more) = state.held.best_effort(after, added_until_ms, max_hints, bytes);
             if more && spots.len() < max_hints {

@@ -338,7 +338,8 @@ impl Log {
 
     /// Rejects an oversized payload before it is copied.
     fn check_size(&self, payload: &[u8]) -> Result<(), LogError> {
-        let (bytes, limit_bytes) = (payload.len() as u64, self.max_payload_bytes());
+        let bytes = payload.len() as u64;
+        let limit_bytes = self.max_payload_bytes();
         if bytes > limit_bytes { Err(LogError::TooLarge { bytes, limit_bytes }) } else { Ok(()) }
     }
 
@@ -489,10 +490,12 @@ impl Log {
     }
 
     fn start_threads(&mut self) -> std::io::Result<()> {
-        let (space, shared) = (self.space.clone(), self.shared.clone());
+        let space = self.space.clone();
+        let shared = self.shared.clone();
         let preparer = thread::Builder::new().name("log-prepare".into());
         self.threads.push(preparer.spawn(move || space.run_background(|| shared.nudge()))?);
-        let (shared, writer) = (self.shared.clone(), self.writer.clone());
+        let shared = self.shared.clone();
+        let writer = self.writer.clone();
         let clock = *self.clock.insert(Clock::start());
         self.lock_writer().clock = Some(clock);
         let thread = thread::Builder::new().name("log-write".into());

@@ -306,7 +306,8 @@ impl Store {
         key: &Key,
         record: &Record,
     ) -> Result<(), LogError> {
-        let (shards, token) = (&self.core.shards, self.token(key));
+        let shards = &self.core.shards;
+        let token = self.token(key);
         let mut is_tombstone = record.is_tombstone();
         planted!(LockPurged, is_tombstone |= record.is_locked() && record.is_absent());
         let entry = shards
@@ -314,7 +315,8 @@ impl Store {
             .map_err(too_many_writers)?;
         let submit = |tag| self.core.submit_record(key, record, tag);
         if shards.apply(id, (key, record, entry), bounds, arrival, submit)? == Outcome::NeedsMerge {
-            let (key, record) = (key.clone(), record.clone());
+            let key = key.clone();
+            let record = record.clone();
             self.core.merge_siblings(vec![Incoming { id, key, record, entry, bounds, arrival }]);
         }
         Ok(())

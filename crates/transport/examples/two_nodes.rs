@@ -40,7 +40,8 @@ impl PeerHandler for Print {
 
 /// Serves a stream that a peer has opened to n2, and responds to its pings.
 async fn answer(stream: Stream) {
-    let (peer, outbox) = (stream.peer().node, stream.outbox());
+    let peer = stream.peer().node;
+    let outbox = stream.outbox();
     let end = stream
         .serve(|incoming| {
             let Incoming::Messages { messages, .. } = incoming else { return };
@@ -64,7 +65,8 @@ async fn answer(stream: Stream) {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (n1, n2) = (NodeId::new("n1")?, NodeId::new("n2")?);
+    let n1 = NodeId::new("n1")?;
+    let n2 = NodeId::new("n2")?;
     let identity = |node| Identity {
         node,
         incarnation: 0x5f0c_21aa,

@@ -164,7 +164,8 @@ impl Acceptor {
         request: &mut Request<B>,
         own: Option<&Introduction>,
     ) -> (Response<Full<Bytes>>, Option<Accepting>) {
-        let (headers, shown) = (request.headers(), request.extensions().get());
+        let headers = request.headers();
+        let shown = request.extensions().get();
         if !asks_for_upgrade(headers) {
             return (upgrade_required(), None);
         }
@@ -186,7 +187,8 @@ impl Acceptor {
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
         headers.insert(UPGRADE, UPGRADE_PROTOCOL);
         let upgrade = hyper::upgrade::on(request);
-        let (unwrap, options) = (bare_socket as fn(_) -> _, self.options);
+        let unwrap = bare_socket as fn(_) -> _;
+        let options = self.options;
         let accepting = Accepting { upgrade, unwrap, peer, introduction, expected, options };
         (response, Some(accepting))
     }
@@ -210,7 +212,8 @@ impl Acceptor {
         }
         let answer = Hello::answer(peer, &self.identity);
         answer.write_headers(answer_headers);
-        let (is, of) = (peer.node, self.identity.node);
+        let is = peer.node;
+        let of = self.identity.node;
         let mut introduction = None;
         if let Some(own) = own
             && let Some(theirs) = Introduction::read_headers(headers)?

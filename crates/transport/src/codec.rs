@@ -266,7 +266,8 @@ fn decode_request(kind: u8, input: &mut Cursor<'_>) -> Result<PeerRequest, Decod
             let groups = input.list("groups", MAX_GROUPS, least::GROUP, group)?;
             let count = groups.iter().map(|group: &Vec<u16>| group.len()).sum::<usize>();
             if count > MAX_BUCKETS {
-                let (what, count) = ("buckets", count as u64);
+                let what = "buckets";
+                let count = count as u64;
                 return Err(DecodeError::TooMany { what, count, limit: MAX_BUCKETS });
             }
             PeerRequest::Sketches { groups }

@@ -253,7 +253,8 @@ fn check_proof(
     nonce: HexBytes,
     answer: &Hello,
 ) -> Result<(HexBytes, Seals), HandshakeError> {
-    let (is, of) = (answer.node, hello.node);
+    let is = answer.node;
+    let of = hello.node;
     let secrets = trust.secrets().expect("a nonce is sent only with secrets").current();
     let (Some(peer_nonce), Some(proof)) = (read_nonce(headers)?, read_proof(headers)?) else {
         return Err(HandshakeError::NoProof { is, of });

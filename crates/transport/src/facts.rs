@@ -301,7 +301,8 @@ mod tests {
 
     #[test]
     fn health_is_read_back() {
-        let (mut facts, unreachable) = (Facts::default(), vec![NodeId::new("n2").unwrap()]);
+        let mut facts = Facts::default();
+        let unreachable = vec![NodeId::new("n2").unwrap()];
         facts.health = Some(Box::new(HealthReport {
             disk_stall: Duration::from_secs(1),
             has_faulty_link: true,
@@ -314,14 +315,17 @@ mod tests {
 
     #[test]
     fn the_bytes_are_frozen() {
-        let mut facts = Facts::default();
-        (facts.number, facts.cluster) = (7, Some(ClusterId::confirmed(5)));
-        facts.claims = Some(vec![Claim::new(
-            NodeId::new("n1").unwrap(),
-            Process::new(Instance::new(8), "127.0.0.1:1".parse().ok()),
-        )]);
-        facts.levels = Some(Levels::new(Level::new(1), Level::new(3)));
-        facts.known = Some(6);
+        let facts = Facts {
+            number: 7,
+            cluster: Some(ClusterId::confirmed(5)),
+            claims: Some(vec![Claim::new(
+                NodeId::new("n1").unwrap(),
+                Process::new(Instance::new(8), "127.0.0.1:1".parse().ok()),
+            )]),
+            levels: Some(Levels::new(Level::new(1), Level::new(3))),
+            known: Some(6),
+            ..Facts::default()
+        };
         let hex: String = encoded(&facts).iter().map(|byte| format!("{byte:02x}")).collect();
         let number = "01080000000700000000000000";
         let cluster = "0209000000050000000000000001";

@@ -233,7 +233,8 @@ mod tests {
 
     #[test]
     fn the_bytes_of_a_frame_are_frozen() {
-        let (time_left, body) = (Duration::from_secs(1), PeerRequest::Ping { wall_ms: 2 });
+        let time_left = Duration::from_secs(1);
+        let body = PeerRequest::Ping { wall_ms: 2 };
         let ping = PeerMessage::Request { id: 1, time_left, body };
         let mut bytes = Vec::new();
         encode_peer_frame(&ping, &mut bytes).unwrap();

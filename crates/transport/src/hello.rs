@@ -186,18 +186,21 @@ impl Hello {
         me: &Identity,
         is_peer: impl FnOnce(NodeId) -> bool,
     ) -> Result<Accepted, HandshakeError> {
-        let (is, of) = (self.node, me.node);
+        let is = self.node;
+        let of = me.node;
         if self.to != of {
             return Err(HandshakeError::OtherNode { meant: self.to, is: of });
         }
         if !is_peer(is) {
             return Err(HandshakeError::UnknownNode { is, of });
         }
-        let (theirs, ours) = (self.fingerprint, me.fingerprint);
+        let theirs = self.fingerprint;
+        let ours = me.fingerprint;
         if theirs != ours {
             return Err(HandshakeError::OtherCluster { is, theirs, of, ours });
         }
-        let (theirs, ours) = (&self.protocols, me.protocols());
+        let theirs = &self.protocols;
+        let ours = me.protocols();
         let newest = *theirs.end().min(ours.end());
         let common = Protocol::from_number(newest)
             .filter(|_| theirs.contains(&newest) && ours.contains(&newest));

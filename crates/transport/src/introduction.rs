@@ -247,7 +247,8 @@ mod tests {
 
     #[test]
     fn different_names_or_confirmed_ids_are_different_clusters() {
-        let (one, other) = (ClusterId::confirmed(1), ClusterId::confirmed(2));
+        let one = ClusterId::confirmed(1);
+        let other = ClusterId::confirmed(2);
         let new = ClusterId::provisional(3);
         let ids = check(&introduction(one, None), &introduction(other, None)).unwrap_err();
         assert!(ids.contains("node n1 belongs to cluster 0000000000000001, node n2 to"), "{ids}");

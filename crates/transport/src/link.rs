@@ -111,7 +111,8 @@ impl Dialer {
     /// Creates a dialer with the default options and the system's resolver.
     #[must_use]
     pub fn new(identity: Identity, trust: Trust, handler: Arc<dyn PeerHandler>) -> Self {
-        let (options, resolver) = (LinkOptions::default(), Arc::new(SystemResolver));
+        let options = LinkOptions::default();
+        let resolver = Arc::new(SystemResolver);
         Self { identity, trust, handler, options, resolver }
     }
 
@@ -295,7 +296,8 @@ impl FromIterator<Link> for PeerLinks {
 impl PeerLinks {
     /// Adds links, either to new peers or to peers whose previous link was [retired](Self::retire).
     pub fn add(&self, links: Self) {
-        let (mut last, mut links) = (self, Box::new(links));
+        let mut last = self;
+        let mut links = Box::new(links);
         loop {
             match last.more.get() {
                 Some(next) => last = next,
@@ -377,7 +379,9 @@ impl Keeper {
     /// Resolves each of the peer's addresses, and tries the results in turn until one connects.
     async fn connect(&self) -> Option<(Address, Stream)> {
         let hosts = locked(&self.shared.addrs).clone();
-        let (mut reasons, mut errors, mut unresolved) = (Vec::new(), Vec::new(), None);
+        let mut reasons = Vec::new();
+        let mut errors = Vec::new();
+        let mut unresolved = None;
         self.shared.was_refused.store(false, Ordering::Relaxed);
         let mut is_other_cluster = false;
         for host in &hosts {
@@ -417,7 +421,8 @@ impl Keeper {
     /// the other's process.
     async fn dial(&self, host: &Address, addr: SocketAddr) -> Result<Stream, DialFailure> {
         let Self { peer, identity, trust, options, .. } = self;
-        let (peer, own) = (*peer, self.handler.introduction());
+        let peer = *peer;
+        let own = self.handler.introduction();
         let identity = (identity, own.as_ref());
         let mut stream = dial_at(addr, host, peer, identity, trust, options.stream).await?;
         let (Some(own), Some(theirs)) = (own, stream.introduction()) else { return Ok(stream) };
@@ -429,7 +434,8 @@ impl Keeper {
         let rival = facts.rival;
         self.handler.received(peer, Incoming::Facts(facts));
         if let Some(rival) = rival {
-            let (node, own) = (self.identity.node, own.process);
+            let node = self.identity.node;
+            let own = own.process;
             return Err(refused(format!(
                 "another process runs as node {node} at {rival}, and this one is at {own}; stop one of them"
             )));

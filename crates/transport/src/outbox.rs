@@ -547,7 +547,8 @@ impl Batch {
         let now = Instant::now();
         let mut marks = self.marks.iter().peekable();
         let mut waited = Duration::ZERO;
-        let (mut at, mut kept) = (first, first);
+        let mut at = first;
+        let mut kept = first;
         while at < self.bytes.len() {
             while let Some((_, since)) = marks.next_if(|(from, _)| *from <= at) {
                 waited = now - *since;

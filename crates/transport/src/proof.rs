@@ -195,7 +195,8 @@ mod tests {
             let ids = format!("02{from}02{to}");
             format!("{}{ids}aa210c5f000000000700000000000000{first}0300", nonce.repeat(32))
         };
-        let (n1, n2) = ("6e31", "6e32");
+        let n1 = "6e31";
+        let n2 = "6e32";
         let said = [hello("01", n1, n2, "0200"), hello("02", n2, n1, "0300")].concat();
         let hex: String = transcript().0.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, said);
@@ -218,8 +219,10 @@ mod tests {
 
     #[test]
     fn a_proof_is_of_everything_that_both_said() {
-        let (dialer, acceptor) = (hello("n1", "n2"), hello("n2", "n1"));
-        let (n, m) = (HexBytes([1; 32]), HexBytes([2; 32]));
+        let dialer = hello("n1", "n2");
+        let acceptor = hello("n2", "n1");
+        let n = HexBytes([1; 32]);
+        let m = HexBytes([2; 32]);
         let good = Transcript::new(&dialer, n, &acceptor, m);
         let proof = secret().prove(End::Dialer, &good);
         let n3 = NodeId::new("n3").unwrap();

@@ -88,13 +88,15 @@ mod tests {
     use super::*;
 
     fn other_cluster(theirs: u64) -> Kind {
-        let (is, of) = (NodeId::new("n1").unwrap(), NodeId::new("n2").unwrap());
+        let is = NodeId::new("n1").unwrap();
+        let of = NodeId::new("n2").unwrap();
         Kind::from(&HandshakeError::OtherCluster { is, theirs, of, ours: 7 })
     }
 
     #[test]
     fn a_caller_that_is_no_peer_cannot_fill_the_log_by_sending_something_else_each_time() {
-        let (refusals, now) = (Refusals::default(), Instant::now());
+        let refusals = Refusals::default();
+        let now = Instant::now();
         let lines = (0..1_000).filter_map(|i| refusals.pass(None, other_cluster(i), now)).count();
         assert_eq!(lines, 1);
         assert_eq!(refusals.pass(None, other_cluster(0), now + QUIET_FOR), Some(999));
@@ -103,7 +105,8 @@ mod tests {
 
     #[test]
     fn another_reason_and_another_peer_are_logged_at_once() {
-        let (refusals, now) = (Refusals::default(), Instant::now());
+        let refusals = Refusals::default();
+        let now = Instant::now();
         let peer = NodeId::new("n1").ok();
         assert_eq!(refusals.pass(peer, other_cluster(8), now), Some(0));
         assert_eq!(refusals.pass(peer, Kind::from(&AcceptError::WrongProof), now), Some(0));

@@ -234,7 +234,8 @@ mod tests {
         let mut sealer = Sealer::new(key());
         let mut bytes = sealer.farewell();
         bytes.extend(sealed(0..1));
-        let (mut opener, mut buffer) = (Opener::new(key()), BytesMut::from(&bytes[..]));
+        let mut opener = Opener::new(key());
+        let mut buffer = BytesMut::from(&bytes[..]);
         assert_eq!(opener.next_frame(&mut buffer), Ok(None));
         assert!(opener.ended);
     }
@@ -252,7 +253,8 @@ mod tests {
         while at < frames.len() {
             at += sealer.seal(&mut frames[at..]);
         }
-        let (mut opener, mut buffer) = (Opener::new(key()), BytesMut::from(&frames[..]));
+        let mut opener = Opener::new(key());
+        let mut buffer = BytesMut::from(&frames[..]);
         while opener.next_frame(&mut buffer).unwrap().is_some() {}
         assert!(buffer.is_empty());
     }

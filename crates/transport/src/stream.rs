@@ -145,9 +145,11 @@ impl Stream {
         seals: Option<Seals>,
         options: StreamOptions,
     ) -> Self {
-        let (is_sealed, theirs) = (seals.is_some(), introduction.as_ref());
+        let is_sealed = seals.is_some();
+        let theirs = introduction.as_ref();
         let outbox = Outbox::new(options.queue_bytes, peer.protocol, is_sealed, theirs);
-        let (io, received) = (Box::new(io), received.into());
+        let io = Box::new(io);
+        let received = received.into();
         Self { peer, introduction, outbox, io, received, seals, options }
     }
 
@@ -393,7 +395,8 @@ async fn write(
     stall: Duration,
 ) -> Result<(), StreamEnd> {
     while let Some(mut batch) = outbox.take().await {
-        let (mut written, mut ready) = (0, 0);
+        let mut written = 0;
+        let mut ready = 0;
         while written < batch.len() {
             if written == ready {
                 let rest = &mut batch[ready..];
@@ -468,7 +471,8 @@ mod tests {
             writer: Writer { node: peer().node, incarnation: 1 },
         };
         let body = PeerResponse::Found(Some(Record::live(version, vec![0; 4 << 20])));
-        let (mut bytes, next) = (Vec::new(), &frames(0..1)[..5]);
+        let mut bytes = Vec::new();
+        let next = &frames(0..1)[..5];
         encode_peer_frame(
             &PeerMessage::Response { id: 0, fence: 0, format: WireFormat::Base, body },
             &mut bytes,

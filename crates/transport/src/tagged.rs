@@ -553,7 +553,8 @@ pub(crate) fn decode(body: &Bytes) -> Option<Result<PeerMessage, DecodeError>> {
 }
 
 fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
-    let (id, time_left) = (input.u64()?, Duration::from_nanos(input.u64()?));
+    let id = input.u64()?;
+    let time_left = Duration::from_nanos(input.u64()?);
     let body = match u16::from_le_bytes(input.array()?) {
         request::RAISE_LEVEL => PeerRequest::RaiseLevel { level: read_level(input)? },
         request::PROMISE_TO_SETTLE => {
@@ -574,7 +575,8 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
             PeerRequest::ListKeys { prefix, after, limit }
         }
         request::WATCH => {
-            let (key, above) = (read_key(input)?, input.option(read_version)?);
+            let key = read_key(input)?;
+            let above = input.option(read_version)?;
             let timeout = Duration::from_millis(u32::from_le_bytes(input.array()?).into());
             PeerRequest::Watch { key, above, timeout }
         }
@@ -607,7 +609,8 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
         request::FORWARD => PeerRequest::Forward(Box::new(forward::read_forward(input)?)),
         request::PREPARE => PeerRequest::Prepare(Box::new(rounds::read_prepare(input)?)),
         request::PUT_AND_PROMISE => {
-            let (key, next) = (read_key(input)?, rounds::read_timestamp(input)?);
+            let key = read_key(input)?;
+            let next = rounds::read_timestamp(input)?;
             PeerRequest::PutAndPromise { key, next, record: read_record(input)? }
         }
         request::PUT_DELTA => PeerRequest::PutDelta(Box::new(delta::read_delta(input)?)),
@@ -630,7 +633,8 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
 }
 
 fn parse_response(input: &mut Cursor<'_>) -> Option<PeerMessage> {
-    let (id, fence) = (input.u64()?, u32::from_le_bytes(input.array()?));
+    let id = input.u64()?;
+    let fence = u32::from_le_bytes(input.array()?);
     let body = parse_response_body(input, true)?;
     Some(PeerMessage::Response { id, fence, format: WireFormat::Tagged, body })
 }
@@ -734,7 +738,8 @@ fn read_indexes(
 }
 
 fn read_listed(input: &mut Cursor<'_>) -> Option<KeyListEntry> {
-    let (key, version) = (read_key(input)?, read_version(input)?);
+    let key = read_key(input)?;
+    let version = read_version(input)?;
     let [state] = input.array()?;
     let name = match state {
         0 | 3 => None,
@@ -811,7 +816,8 @@ fn read_log_read(input: &mut Cursor<'_>) -> Option<LogRead> {
 
 fn read_log_changes(input: &mut Cursor<'_>) -> Option<LogChanges> {
     let incarnation = u32::from_le_bytes(input.array()?);
-    let (floor, horizon) = (Timestamp::from_bits(input.u64()?), Timestamp::from_bits(input.u64()?));
+    let floor = Timestamp::from_bits(input.u64()?);
+    let horizon = Timestamp::from_bits(input.u64()?);
     let mut page = LogPage::new(read_cursor(input)?);
     [page.is_end, page.has_skipped, page.has_lost] = input.array()?.map(|flag| flag != 0);
     for _ in 0..input.length()? {
@@ -821,7 +827,8 @@ fn read_log_changes(input: &mut Cursor<'_>) -> Option<LogChanges> {
 }
 
 fn read_cursor(input: &mut Cursor<'_>) -> Option<LogCursor> {
-    let (seq, offset) = (input.u64()?, u32::from_le_bytes(input.array()?));
+    let seq = input.u64()?;
+    let offset = u32::from_le_bytes(input.array()?);
     Some(LogCursor { seq, offset, checksum: u32::from_le_bytes(input.array()?) })
 }
 
@@ -830,7 +837,8 @@ fn read_usage(input: &mut Cursor<'_>) -> Option<Usage> {
     let mut usage =
         usage.with_received(input.u64()?, input.u64()?).with_activity(read_activity(input));
     if let (Some(_), Some(used), Some(max)) = (usage.activity, input.u64(), input.u64()) {
-        (usage.key_memory_bytes, usage.max_key_memory_bytes) = (used, Some(max));
+        usage.key_memory_bytes = used;
+        usage.max_key_memory_bytes = Some(max);
     }
     usage.disk_id = input.array().and_then(|id| u32::from_le_bytes(id).try_into().ok());
     Some(usage)

@@ -20,7 +20,8 @@ async fn main() -> Result<()> {
     let dir = PathBuf::from(setting("DATA_DIR", &format!("data/{id}")));
     let node = Arc::new(Node::start(dir.join("node"), config(id)?).await?);
 
-    let (public, admin) = (links::routes(), admin::routes(dir.join("backup.jsonl")));
+    let public = links::routes();
+    let admin = admin::routes(dir.join("backup.jsonl"));
     tokio::try_join!(
         serve("links", setting("LISTEN", "127.0.0.1:8001"), public.with_state(node.clone())),
         serve("admin", setting("ADMIN_LISTEN", "127.0.0.1:8101"), admin.with_state(node.clone())),
@@ -62,8 +63,8 @@ fn setting(name: &str, default: &str) -> String {
 
 /// Serves until SIGINT or SIGTERM, and then finishes the requests in progress.
 async fn serve(name: &str, addr: String, routes: Router) -> Result<()> {
-    let (mut interrupt, mut terminate) =
-        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let stop = async move {
         tokio::select! {
             _ = interrupt.recv() => {}

@@ -97,8 +97,8 @@ fn write_credentials(dir: &Path) {
     let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     write("tls/ca.crt", &ca.pem());
     for id in IDS {
-        let (params, key) =
-            (CertificateParams::new([id.into()]).unwrap(), KeyPair::generate().unwrap());
+        let params = CertificateParams::new([id.into()]).unwrap();
+        let key = KeyPair::generate().unwrap();
         write(&format!("tls/{id}.crt"), &params.signed_by(&key, &ca).unwrap().pem());
         write(&format!("tls/{id}.key"), &key.serialize_pem());
     }

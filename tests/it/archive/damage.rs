@@ -18,7 +18,8 @@ fn a_damaged_file_is_named_by_every_command_and_nothing_is_imported() {
     follower.stop();
     cluster.node("n1").delete("old").expect_status(204);
 
-    let (archive, copy) = (cluster.folder().join("archive"), cluster.folder().join("copy"));
+    let archive = cluster.folder().join("archive");
+    let copy = cluster.folder().join("copy");
     let mut names: Vec<_> = fs::read_dir(&archive)
         .unwrap()
         .map(|it| it.unwrap().file_name().into_string().unwrap())
@@ -26,7 +27,8 @@ fn a_damaged_file_is_named_by_every_command_and_nothing_is_imported() {
     names.sort();
     let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
     assert!(mode(&archive) == 0o700 && names.iter().all(|it| mode(&archive.join(it)) == 0o600));
-    let (base, changes) = (&names[0], names[0].replace("base", "changes").replace(".jsonl", ""));
+    let changes = names[0].replace("base", "changes").replace(".jsonl", "");
+    let base = &names[0];
     let damages: [fn(&Path, Vec<u8>); 4] = [
         |path, _| fs::remove_file(path).unwrap(),
         |path, bytes| fs::write(path, &bytes[..bytes.len() - 1]).unwrap(),
@@ -66,7 +68,8 @@ fn a_follower_that_loses_its_directory_starts_an_archive_that_can_share_a_copy_w
     cluster.node("n1").put("k", "old").expect_status(204);
     let follower = Follower::start(&cluster);
     wait_for_archive(&cluster, 0);
-    let (archive, old) = (cluster.folder().join("archive"), cluster.folder().join("old"));
+    let archive = cluster.folder().join("archive");
+    let old = cluster.folder().join("old");
     fs::rename(&archive, &old).unwrap();
     cluster.node("n1").put("k", "new").expect_status(204);
     wait_for_archive(&cluster, next_second());

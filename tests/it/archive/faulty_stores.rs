@@ -178,7 +178,8 @@ fn environment(server: &Server) -> [(&str, &str); 5] {
 
 #[test]
 fn an_old_backup_is_deleted_only_after_the_new_one_was_read_back() {
-    let (cluster, (server, bucket)) = (Cluster::of(1).start(), Bucket::start(Fault::None));
+    let cluster = Cluster::of(1).start();
+    let (server, bucket) = Bucket::start(Fault::None);
     fs::write(cluster.folder().join("empty"), "").unwrap();
     let env = environment(&server);
     let backup = |fault, args: &[&str], code, text| -> Finished {

@@ -178,7 +178,8 @@ fn absent_since_fails_after_another_delete_on_every_node() {
             let item = json!({"op": "add", "key": "k", "by": 1, "if_match": tag});
             node.request("POST", "/transaction", json!({"items": [item]}).to_string()).status
         };
-        let (first, second) = (delete(), delete());
+        let first = delete();
+        let second = delete();
         assert_eq!([put(&first), add(&first), put(&second), put(&second)], [412, 412, 204, 412]);
         assert_eq!([add(&delete()), put("absent-since:x")], [200, 400]);
     }

@@ -43,7 +43,8 @@ fn a_lost_site_is_restored_from_the_bucket_and_the_key_alone() {
     else {
         return;
     };
-    let (variables, safe) = (minio.variables(), tempfile::tempdir().unwrap());
+    let variables = minio.variables();
+    let safe = tempfile::tempdir().unwrap();
     let env: Vec<(&str, &str)> = variables.iter().map(|(name, value)| (*name, &**value)).collect();
     let key_file = |name: &str| safe.path().join(name).display().to_string();
     let [old, new, spare] = ["old", "new", "spare"].map(|name| new_key(&safe.path().join(name)));
@@ -147,8 +148,8 @@ fn an_encrypted_backup_with_a_changed_byte_imports_nothing() {
         0,
         "20 values",
     );
-    let (target, path) =
-        (Cluster::of(1).start(), |name: &str| cluster.folder().join(name).display().to_string());
+    let target = Cluster::of(1).start();
+    let path = |name: &str| cluster.folder().join(name).display().to_string();
     let mut bytes = fs::read(path("backup")).unwrap();
     assert!(!bytes.windows(4).any(|it| it == b"\"key"));
     *bytes.last_mut().unwrap() ^= 1;
@@ -199,10 +200,11 @@ fn backups_do_not_silently_become_unencrypted() {
 
 #[test]
 fn a_post_quantum_key_encrypts_but_not_together_with_a_classic_one() {
-    let (cluster, identity) = (Cluster::of(1).start(), age::pq::Identity::generate());
+    let cluster = Cluster::of(1).start();
+    let identity = age::pq::Identity::generate();
     fs::write(cluster.folder().join("key"), identity.to_string().expose_secret()).unwrap();
-    let (recipient, classic) =
-        (identity.to_public().to_string(), new_key(&cluster.folder().join("classic")));
+    let recipient = identity.to_public().to_string();
+    let classic = new_key(&cluster.folder().join("classic"));
     let backup = [
         "backup",
         "--all",
@@ -231,7 +233,8 @@ fn tls_passes_through_the_tunnel_of_a_proxy() {
     else {
         return;
     };
-    let (proxy, addr) = (TcpListener::bind("127.0.0.1:0").unwrap(), minio.addr());
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let addr = minio.addr();
     let mut variables = minio.variables();
     variables.retain(|it| it.0 != "no_proxy");
     variables.push(("HTTPS_PROXY", proxy.local_addr().unwrap().to_string()));

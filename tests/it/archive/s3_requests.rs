@@ -109,7 +109,8 @@ fn page(name: &str, next: Option<&str>) -> String {
 
 #[test]
 fn a_listing_has_every_page_despite_throttling_and_cut_responses() {
-    let (first, last) = (page("a", Some("x+/=")), page("b", None));
+    let first = page("a", Some("x+/="));
+    let last = page("b", None);
     let cut = last.split_once("<Contents>").unwrap().0;
     let server = Server::scripted(&[
         &error(503, "SlowDown"),
@@ -131,7 +132,8 @@ fn a_listing_has_every_page_despite_throttling_and_cut_responses() {
 #[test]
 fn a_write_whose_response_was_lost_is_told_from_that_of_another_follower() {
     for (stored, outcome) in [("own", None), ("two", Some(ErrorKind::AlreadyExists))] {
-        let (head, body) = (format!("{STORED}{stored}"), format!("206|{stored}"));
+        let head = format!("{STORED}{stored}");
+        let body = format!("206|{stored}");
         let server = Server::scripted(&[
             DROP,
             &error(409, "ConditionalRequestConflict"),
@@ -163,7 +165,8 @@ fn write_only_credentials_tell_an_unknown_outcome_from_an_existing_object() {
 
 #[test]
 fn the_page_of_a_gateway_is_neither_a_write_nor_an_object() {
-    let (page, throttled) = ("200|<html>maintenance</html>", error(400, "ThrottlingException"));
+    let page = "200|<html>maintenance</html>";
+    let throttled = error(400, "ThrottlingException");
     let server = Server::scripted(&[page, "200|", &throttled, STORED, page, "206|own"]);
     let store = server.store(&KEYS);
     store.put("name", &"own".into()).unwrap();
@@ -173,7 +176,8 @@ fn the_page_of_a_gateway_is_neither_a_write_nor_an_object() {
 
 #[test]
 fn only_the_specified_result_and_an_object_complete_an_upload() {
-    let (page, failed) = ("200\r\netag: 1|<html>maintenance</html>", error(200, "InternalError"));
+    let page = "200\r\netag: 1|<html>maintenance</html>";
+    let failed = error(200, "InternalError");
     let (server, _, error) = complete(&[&failed, page, "202|", COMPLETED], true);
     let parts = "<PartNumber>2</PartNumber><ETag>1</ETag>";
     assert_eq!(
@@ -187,7 +191,9 @@ fn only_the_specified_result_and_an_object_complete_an_upload() {
 /// appears after the last one, and one look later if that is an error.
 fn complete(responses: &[&str], is_stored: bool) -> (Server, Arc<dyn Store>, Option<ErrorKind>) {
     let mut responses: Vec<_> = responses.iter().rev().map(ToString::to_string).collect();
-    let (mut token, mut is_late, mut is_busy) = (String::new(), responses[0] != COMPLETED, true);
+    let mut token = String::new();
+    let mut is_late = responses[0] != COMPLETED;
+    let mut is_busy = true;
     let server = Server::start(move |request| match request.split_once(' ').unwrap().0 {
         "POST" if token.is_empty() => {
             token.extend(request.lines().find(|it| it.starts_with("x-amz-meta-")));
@@ -208,7 +214,8 @@ fn complete(responses: &[&str], is_stored: bool) -> (Server, Arc<dyn Store>, Opt
 
 #[test]
 fn a_backup_begins_a_new_upload_after_a_conflict() {
-    let (cluster, mut uploads) = (Cluster::of(1).start(), 0);
+    let cluster = Cluster::of(1).start();
+    let mut uploads = 0;
     for key in 0..9 {
         cluster.node("n1").put(key.to_string(), "a".repeat(1_000_000)).expect_status(204);
     }
@@ -279,7 +286,8 @@ fn a_range_is_located_by_the_response_and_a_wrong_one_is_not_damage() {
 fn a_proxy_gets_the_requests_for_the_store_but_not_those_for_an_agent() {
     let proxy = Server::scripted(&["204|"]);
     let server = Server::scripted(&[r#"200|{"AccessKeyId":"k","SecretAccessKey":"s"}"#, "204|"]);
-    let (url, agent) = (proxy.url.replace("//", "//a:b@"), format!("{}/agent", server.url));
+    let url = proxy.url.replace("//", "//a:b@");
+    let agent = format!("{}/agent", server.url);
     server
         .store(&[("HTTP_PROXY", &url), ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &agent)])
         .delete("name")
@@ -302,7 +310,8 @@ fn a_rejected_upload_is_lost_so_that_the_follower_does_not_retry_it() {
 #[test]
 fn an_upload_whose_response_was_lost_is_told_from_a_rival_and_the_loser_is_aborted() {
     for (suffix, outcome) in [("", None), ("0", Some(ErrorKind::AlreadyExists))] {
-        let (mut token, mut completions) = (String::new(), [DROP, "412|"].into_iter());
+        let mut token = String::new();
+        let mut completions = [DROP, "412|"].into_iter();
         let server = Server::start(move |request| match request.split_once(' ').unwrap().0 {
             "POST" if token.is_empty() => {
                 token.extend(request.lines().find(|it| it.starts_with("x-amz-meta-")));
@@ -461,8 +470,8 @@ fn a_profile_has_the_keys_and_the_region_and_no_other_source_replaces_it() {
         "[default]\nregion = wrong\n[profile backup]\nregion = eu-north-1\n[profile sso]\nsso_account_id = 1\n",
     );
     write("credentials", "# keys\n[backup]\naws_access_key_id = own\naws_secret_access_key = s\n");
-    let (server, home) =
-        (Server::scripted(&["204|"]), ("HOME", directory.path().to_str().unwrap()));
+    let server = Server::scripted(&["204|"]);
+    let home = ("HOME", directory.path().to_str().unwrap());
     server.store(&[home, ("AWS_PROFILE", "backup")]).delete("name").unwrap();
     let error = server.store(&[home, ("AWS_PROFILE", "sso")]).delete("name").unwrap_err();
     assert!(error.to_string().contains("uses sso_account_id"), "{error}");

@@ -30,7 +30,8 @@ fn check(store: &Arc<dyn Store>, has_conditions: bool) {
         objects.into_iter().map(|it| format!("{} {}", it.name, it.bytes)).collect::<Vec<_>>()
     };
 
-    let (name, bytes) = ("a b+c&d%", Bytes::from("contents"));
+    let name = "a b+c&d%";
+    let bytes = Bytes::from("contents");
     (0..2).for_each(|_| store.put(name, &bytes).unwrap());
     assert_eq!(store.put(name, &"Contents".into()).unwrap_err().kind(), ErrorKind::AlreadyExists);
     assert_eq!((store.size(name).unwrap(), store.size("other").unwrap()), (Some(8), None));
@@ -45,9 +46,11 @@ fn check(store: &Arc<dyn Store>, has_conditions: bool) {
         draft.write_all(bytes).and_then(|()| draft.finish()).unwrap();
         draft
     };
-    let (mut small, mut big) = (draft("first", b"small"), draft("large", &large));
+    let mut small = draft("first", b"small");
+    let mut big = draft("large", &large);
     let similar = [&[1], &large[1..]].concat();
-    let (mut rival, mut abandoned) = (draft("large", &similar), draft("abandoned", &large));
+    let mut rival = draft("large", &similar);
+    let mut abandoned = draft("abandoned", &large);
     assert!(small.rename("second") && small.commit().is_ok());
     assert_eq!([big.commit().ok(), big.commit().ok()], [Some(()); 2]);
     assert_eq!(rival.commit().unwrap_err().kind(), ErrorKind::AlreadyExists);
@@ -76,17 +79,16 @@ fn a_bucket_with_an_object_lock_is_a_store() {
     let bucket =
         Bucket::new(endpoint.parse().unwrap(), UrlStyle::Path, "locked", "us-east-1").unwrap();
     let credentials = Credentials::new(Minio::CREDENTIALS.0, Minio::CREDENTIALS.1);
-    let (header, rule) = (
-        "x-amz-bucket-object-lock-enabled",
-        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
-        <Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>",
-    );
-    let (mut create, mut retain) =
-        (bucket.create_bucket(&credentials), bucket.create_bucket(&credentials));
+    let header = "x-amz-bucket-object-lock-enabled";
+    let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+        <Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+    let mut create = bucket.create_bucket(&credentials);
+    let mut retain = bucket.create_bucket(&credentials);
     create.headers_mut().insert(header, "true");
     retain.query_mut().insert("object-lock", "");
     for (action, body) in [(create, ""), (retain, rule)] {
-        let (url, header) = (action.sign(Duration::from_secs(600)), format!("{header}: true"));
+        let url = action.sign(Duration::from_secs(600));
+        let header = format!("{header}: true");
         let headers = if body.is_empty() { vec![&*header] } else { Vec::new() };
         eventually("the bucket is set up", 4 * PATIENCE, || {
             request_with(
@@ -128,7 +130,8 @@ fn a_bucket_with_an_object_lock_is_a_store() {
 
 /// Creates a bucket, and opens a prefix in it.
 fn new_store(server: &S3Server) -> Arc<dyn Store> {
-    let (endpoint, (key, secret)) = (format!("http://{}", server.addr()), Minio::CREDENTIALS);
+    let endpoint = format!("http://{}", server.addr());
+    let (key, secret) = Minio::CREDENTIALS;
     let bucket =
         Bucket::new(endpoint.parse().unwrap(), UrlStyle::Path, "bucket", "us-east-1").unwrap();
     let url = bucket.create_bucket(&Credentials::new(key, secret)).sign(Duration::from_secs(600));

@@ -176,7 +176,8 @@ fn a_window_has_the_milliseconds_that_history_prints(cluster: &Cluster) {
 #[test]
 fn a_conflict_does_not_block_the_unrelated_transactions_of_its_attempt() {
     let cluster = Cluster::of(1).brief_write_grace().start();
-    let (_follower, node) = (Follower::start(&cluster), cluster.node("n1"));
+    let _follower = Follower::start(&cluster);
+    let node = cluster.node("n1");
     wait_for_archive(&cluster, 0);
     let from = next_second().to_string();
     // The key that they all read makes them wait for each other, and so share attempts.

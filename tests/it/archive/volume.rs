@@ -17,7 +17,8 @@ fn a_follower_waits_for_its_volume_and_loses_no_second() {
         return;
     };
     let cluster = Cluster::of(1).brief_write_grace().start();
-    let (place, log) = (cluster.folder().join("archive"), cluster.folder().join("follower.log"));
+    let place = cluster.folder().join("archive");
+    let log = cluster.folder().join("follower.log");
     let mount = |program: &str, args: &[&str]| {
         assert!(Command::new(program).args(args).arg(&place).status().unwrap().success());
     };
@@ -49,7 +50,8 @@ fn a_follower_waits_for_its_volume_and_loses_no_second() {
     attach();
     wait_for_archive(&cluster, next_second());
     follower.stop();
-    let (history, spans) = (run(&cluster, &["history", "archive", "k"]), spans(&cluster));
+    let history = run(&cluster, &["history", "archive", "k"]);
+    let spans = spans(&cluster);
     mount("umount", &["--lazy"]);
     assert_eq!(
         (history.code, history.stdout.lines().count(), spans.len()),

@@ -48,10 +48,11 @@ async fn proxy_until(listener: TcpListener, node: SocketAddr, marker: &'static s
 /// Forwards one connection, and returns whether it ended at the marker.
 async fn forward(mut client: TcpStream, node: SocketAddr, marker: &[u8]) -> io::Result<bool> {
     let mut node = TcpStream::connect(node).await?;
-    let ((mut requests, mut to_client), (mut responses, mut to_node)) =
-        (client.split(), node.split());
+    let (mut requests, mut to_client) = client.split();
+    let (mut responses, mut to_node) = node.split();
     let upstream = async {
-        let (mut received, mut forwarded) = (Vec::new(), 0);
+        let mut received = Vec::new();
+        let mut forwarded = 0;
         while requests.read_buf(&mut received).await? > 0 {
             if received.windows(marker.len()).any(|it| it == marker) {
                 return Ok(true);

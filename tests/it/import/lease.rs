@@ -65,8 +65,8 @@ fn a_backup_notices_an_import_that_begins_and_ends_within_it() {
 fn a_killed_import_suspends_pruning_until_it_is_repeated() {
     let cluster = crate::expiry::cluster(1);
     let saved = cluster.folder().join(quorate(&cluster, BACKUP).trim());
-    let (mut killed, lines) =
-        (spawn(&cluster, &["import"]), line("cat", "meow", 1, None).repeat(100));
+    let mut killed = spawn(&cluster, &["import"]);
+    let lines = line("cat", "meow", 1, None).repeat(100);
     killed.stdin.as_mut().unwrap().write_all(lines.as_bytes()).unwrap();
     let status = |method, name| {
         cluster

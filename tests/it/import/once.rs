@@ -46,7 +46,8 @@ fn a_named_import_that_has_stopped_halfway_is_not_repeated() {
 #[test]
 fn only_one_of_two_concurrent_imports_writes() {
     let cluster = Cluster::of(1).start();
-    let (node, slow) = (cluster.node("n1"), spawn(&cluster, &[&["import"], ONCE].concat()));
+    let node = cluster.node("n1");
+    let slow = spawn(&cluster, &[&["import"], ONCE].concat());
     eventually("it has started", PATIENCE, || node.held("quorate-import/probe").is_some());
     assert_eq!(try_import(&cluster, ONCE, CAT).code, Some(0));
     node.put("cat", "purr").expect_status(204);

@@ -131,7 +131,8 @@ impl Item {
                 let content = |value: Vec<u8>| {
                     media_type.iter().fold(Content::new(value), Content::with_type)
                 };
-                let (value, options) = (self.value(self.bytes / siblings), PutOptions::default());
+                let value = self.value(self.bytes / siblings);
+                let options = PutOptions::default();
                 let oldest = expires_ms
                     .into_iter()
                     .fold(content(value.clone()), Content::with_copied_expiry);
@@ -173,8 +174,8 @@ async fn contents(client: &Client, key: &Key) -> Vec<(Bytes, Option<MediaType>, 
 
 /// Makes a backup, and checks that an export from key listings has the same entries.
 async fn back_up(cluster: &Cluster, client: &Arc<Client>, keys: usize) -> String {
-    let (backup, mut listed) =
-        (quorate(cluster, &["backup", "--all", "--quick", "-"]), String::new());
+    let backup = quorate(cluster, &["backup", "--all", "--quick", "-"]);
+    let mut listed = String::new();
     let exported =
         quorate_transfer::export_listed(client, cluster.nodes().len(), 0, b"", |lines, _| {
             listed += str::from_utf8(lines).unwrap();
@@ -187,7 +188,8 @@ async fn back_up(cluster: &Cluster, client: &Arc<Client>, keys: usize) -> String
 }
 
 async fn round_trip(items: Vec<Item>) {
-    let ((source, from), (target, to)) = (start(1), start(3));
+    let (source, from) = start(1);
+    let (target, to) = start(3);
     let mut keys = Vec::new();
     for item in &items {
         keys.push(item.write(&source, &from).await);

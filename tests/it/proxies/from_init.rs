@@ -67,7 +67,8 @@ impl Setup {
             .arg(file)
             .stdout(log.try_clone().unwrap())
             .stderr(log);
-        let (http, redis) = ((PROXY, port).into(), (PROXY, redis_port).into());
+        let http = (PROXY, port).into();
+        let redis = (PROXY, redis_port).into();
         let proxy = Proxy { addr: http, child: command.spawn().unwrap(), folder };
         eventually("HAProxy listens", PATIENCE, || TcpStream::connect(redis).is_ok());
         Self { proxy, cluster, http, redis }
@@ -104,7 +105,8 @@ fn clients_are_served_while_all_hosts_are_too_slow_for_the_usual_checks() {
     }
     // The health checks that queue up during the pause all take a connection afterward.
     let setup = Setup::start(1000);
-    let (pid, log) = (setup.cluster.node("n1").pid(), setup.proxy.folder.path().join("log"));
+    let pid = setup.cluster.node("n1").pid();
+    let log = setup.proxy.folder.path().join("log");
     // A server that has not passed a check yet is dropped after one failure, but even that takes the slower checks 10 s.
     assert!(signal(pid, Signal::STOP));
     eventually("HAProxy drops the node", PATIENCE, || {

@@ -121,7 +121,8 @@ fn clients_and_the_shipped_proxies_outwait_the_default_deadline() {
 }
 
 fn a_stopping_node_replies_to_commands_in_flight(cluster: &mut Cluster) {
-    let (mut busy, mut idle) = (cluster.node("n1").redis(), cluster.node("n1").redis());
+    let mut busy = cluster.node("n1").redis();
+    let mut idle = cluster.node("n1").redis();
     idle.expect("PING", "+PONG");
     cluster.pause("n2");
     cluster.pause("n3");

@@ -13,7 +13,8 @@ const KEYS: [&[u8]; 9] =
 
 /// The type, expiry time and content of each key of each database.
 fn contents(node: &Node) -> Vec<Frame> {
-    let (mut redis, mut replies) = (node.redis(), Vec::new());
+    let mut redis = node.redis();
+    let mut replies = Vec::new();
     for database in 0..16 {
         redis.expect(&format!("SELECT {database}; DBSIZE"), &format!(":{}", KEYS.len()));
         for key in KEYS {
@@ -34,7 +35,8 @@ fn contents(node: &Node) -> Vec<Frame> {
 
 #[test]
 fn values_of_every_type_in_every_database_survive_a_backup_and_an_import() {
-    let (source, target) = (cluster_of(1).brief_write_grace().start(), cluster_of(1).start());
+    let source = cluster_of(1).brief_write_grace().start();
+    let target = cluster_of(1).start();
     let mut redis = source.node("n1").redis();
     for database in 0..16 {
         let lines = format!(

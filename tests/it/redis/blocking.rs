@@ -33,7 +33,8 @@ pub(super) fn block(node: &Node, lines: &str) -> Connection {
 #[test]
 fn waiters_get_the_elements_that_are_pushed_through_other_nodes() {
     let cluster = cluster_of(3).start();
-    let (node, mut redis) = (cluster.node("n1"), cluster.node("n2").redis());
+    let node = cluster.node("n1");
+    let mut redis = cluster.node("n2").redis();
     for (command, push, expected) in [
         ("BLPOP a b 0", "RPUSH b 1", "*2 $b $1"),
         ("BRPOP a 0", "RPUSH a 1 2", "*2 $a $2"),
@@ -109,7 +110,8 @@ fn one_push_serves_waiters_of_all_forms_in_order(node: &Node, redis: &mut Connec
 }
 
 fn another_client_can_see_and_end_a_wait(node: &Node) {
-    let (mut waiter, mut redis) = (node.redis(), node.redis());
+    let mut waiter = node.redis();
+    let mut redis = node.redis();
     let id = String::from_utf8(waiter.run("CLIENT ID").text.into()).unwrap();
     for (reason, expected) in [("TIMEOUT", "*-1"), ("ERROR", "-UNBLOCKED client unblocked")] {
         redis.expect(&format!("CLIENT UNBLOCK {id}"), ":0");
@@ -132,7 +134,8 @@ fn a_waiter_whose_token_is_revoked_leaves_its_element_to_the_next() {
         redis.expect(&format!("AUTH {token}"), "+OK");
         redis
     };
-    let (mut redis, mut probe) = (connect("kept"), connect("revoked"));
+    let mut redis = connect("kept");
+    let mut probe = connect("revoked");
     let mut count = 0;
     let mut waiters = ["revoked", "kept"].map(|token| {
         let mut waiter = connect(token);
@@ -173,7 +176,8 @@ fn a_planned_stop_closes_the_connections_of_workers_and_loses_no_element() {
     const WORKERS: usize = 4;
     const JOBS: usize = 120;
     let mut cluster = cluster_of(3).start();
-    let (mut redis, idle) = (cluster.node("n2").redis(), block(cluster.node("n1"), "BLPOP idle 0"));
+    let mut redis = cluster.node("n2").redis();
+    let idle = block(cluster.node("n1"), "BLPOP idle 0");
     let addrs = ["n1", "n3"].map(|id| cluster.node(id).redis_addr());
     let workers = [(); WORKERS].map(|()| thread::spawn(move || work(addrs)));
     expect_blocked(cluster.node("n1"), 1 + WORKERS as u64);
@@ -192,7 +196,8 @@ fn a_planned_stop_closes_the_connections_of_workers_and_loses_no_element() {
 #[test]
 fn the_nodes_of_one_process_serve_waiters_for_all_keys() {
     let cluster = cluster_of(6).nodes_per_process(2).start();
-    let (node, mut redis) = (cluster.node("n1"), cluster.node("n6").redis());
+    let node = cluster.node("n1");
+    let mut redis = cluster.node("n6").redis();
     let waiters: Vec<_> = (0..12).map(|it| block(node, &format!("BLPOP queue{it} 0"))).collect();
     for (number, mut waiter) in waiters.into_iter().enumerate() {
         redis.expect(&format!("RPUSH queue{number} job"), ":1");

@@ -29,7 +29,8 @@ fn walk(node: &Node, query: &str, name: &str) -> Vec<usize> {
 #[test]
 fn the_pages_of_small_and_large_collections_have_each_element_once() {
     let cluster = Cluster::of(3).redis().field("timeout_ms", 5_000).start();
-    let (node, mut redis) = (cluster.node("n1"), cluster.node("n2").redis());
+    let node = cluster.node("n1");
+    let mut redis = cluster.node("n2").redis();
     for length in [3, 1_200] {
         for command in ["RPUSH list", "ZADD zset", "HSET hash", "SADD set"] {
             add(&mut redis, &format!("{command}{length}"), 1..length + 1);
@@ -86,8 +87,8 @@ fn a_page_needs_the_right_to_read_its_key_and_truncates_long_elements() {
     redis.call(&[&b"RPUSH"[..], b"shop/jobs", b"\xff", &[0; 9_000]]);
     redis.expect(&format!("XADD shop/log 1-0{}", " a b".repeat(70)), "$1-0");
     let get = |token: &str, query: &str| {
-        let (path, token) =
-            (format!("/collections/page?{query}"), format!("Authorization: Bearer {token}"));
+        let path = format!("/collections/page?{query}");
+        let token = format!("Authorization: Bearer {token}");
         request_with(node.addr(), "GET", &path, &[&token], b"").unwrap()
     };
 

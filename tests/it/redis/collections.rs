@@ -83,8 +83,8 @@ fn a_large_list_is_renamed_and_replaced_although_transactions_are_split() {
 #[test]
 fn a_large_push_waits_for_the_flush_of_the_previous_one() {
     let cluster = cluster_of(1).field("timeout_ms", 10_000).start();
-    let (mut redis, jobs) =
-        (cluster.node("n1").redis(), format!(" {}", "j".repeat(10_000)).repeat(450));
+    let mut redis = cluster.node("n1").redis();
+    let jobs = format!(" {}", "j".repeat(10_000)).repeat(450);
     redis.expect(&format!("RPUSH jobs{jobs}"), ":450");
     redis.expect(&format!("RPUSH jobs{jobs}"), ":900");
     redis.expect(&format!("MULTI; INCR other; RPUSH jobs{jobs}; EXEC"), "*2 :1 :1350");

@@ -29,7 +29,8 @@ fn watch_of_an_absent_key_works_while_tombstones_are_purged() {
     let builder = cluster_of(1).field("timeout_ms", 1_500);
     let cluster = builder.option("--anti-entropy-interval", "100ms").start();
     let node = cluster.node("n1");
-    let (mut watcher, mut other) = (node.redis(), node.redis());
+    let mut watcher = node.redis();
+    let mut other = node.redis();
     watcher.expect("WATCH key", "+OK");
     other.expect("SET key 1; DEL key", ":1");
     eventually("the tombstone is purged", PATIENCE, || node.held("key").is_none());
@@ -63,8 +64,10 @@ fn metrics_count_connections_and_commands(cluster: &Cluster) {
 }
 
 fn database_0_is_the_key_space_of_http(cluster: &Cluster) {
-    let (http, mut redis) = (cluster.node("n1"), cluster.node("n2").redis());
-    let (key, value) = (&b"k\xff\0"[..], &b"\r\n\0\xfe"[..]);
+    let http = cluster.node("n1");
+    let mut redis = cluster.node("n2").redis();
+    let key = &b"k\xff\0"[..];
+    let value = &b"\r\n\0\xfe"[..];
     assert_eq!(redis.call(&[&b"SET"[..], key, value, b"EX", b"1000"]).text, "OK");
     let read = http.request("GET", "/kv/k%FF%00?consistency=atomic", "").expect_status(200);
     assert_eq!(read.body, value);
@@ -80,9 +83,11 @@ fn database_0_is_the_key_space_of_http(cluster: &Cluster) {
 }
 
 fn a_key_with_siblings_reads_as_its_newest_value(cluster: &Cluster) {
-    let (http, mut redis) = (cluster.node("n1"), cluster.node("n2").redis());
+    let http = cluster.node("n1");
+    let mut redis = cluster.node("n2").redis();
     let batch = |query: &str, item| {
-        let (path, body) = (format!("/batch?consistency=quorum{query}"), json!({"items": [item]}));
+        let path = format!("/batch?consistency=quorum{query}");
+        let body = json!({"items": [item]});
         http.request("POST", &path, body.to_string()).expect_status(200).json()["results"][0].take()
     };
     let read = || batch("&siblings=true", json!({"op": "get", "key": "cart"}));
@@ -108,7 +113,8 @@ fn a_key_with_siblings_reads_as_its_newest_value(cluster: &Cluster) {
 }
 
 fn databases_are_separate(cluster: &Cluster) {
-    let (mut first, mut second) = (cluster.node("n1").redis(), cluster.node("n2").redis());
+    let mut first = cluster.node("n1").redis();
+    let mut second = cluster.node("n2").redis();
     first.expect("SET shared 0; SELECT 1; SET shared 1; SELECT 15; SET shared 15", "+OK");
     second.expect("GET shared", "$0");
     second.expect("KEYS *shared", "*1 $shared");
@@ -126,7 +132,8 @@ fn a_scan_continues_on_another_node(cluster: &Cluster) {
     let keys: Vec<_> = (0..250).map(|number| format!("item:{number:03}")).collect();
     let mut connections: Vec<_> = cluster.nodes().iter().map(|node| node.redis()).collect();
     connections[0].expect(&format!("MSET {} v", keys.join(" v ")), "+OK");
-    let (mut cursor, mut found) = (0, Vec::new());
+    let mut cursor = 0;
+    let mut found = Vec::new();
     for redis in &mut connections {
         let page = redis.run(&format!("SCAN {cursor} MATCH item:*")).items;
         cursor = str::from_utf8(&page[0].text).unwrap().parse::<u64>().unwrap();
@@ -152,7 +159,8 @@ fn a_script_is_known_on_every_node(cluster: &Cluster) {
 }
 
 fn watch_sees_every_change(cluster: &Cluster) {
-    let (mut watcher, mut other) = (cluster.node("n1").redis(), cluster.node("n2").redis());
+    let mut watcher = cluster.node("n1").redis();
+    let mut other = cluster.node("n2").redis();
     // The commands before WATCH, those between it and EXEC, and whether they change the key.
     let cases = [
         ("SET KEY 1", "GET KEY", false),

@@ -42,7 +42,8 @@ fn a_pipeline_with_more_replies_than_the_limit_completes_or_is_rejected() {
     let replies = node.redis().pipeline(&vec![echo.clone(); 100]);
     assert!(replies.iter().all(|reply| reply.text == echo[1]));
 
-    let (mut endless, request) = (TcpStream::connect(node.redis_addr()).unwrap(), multibulk(&echo));
+    let mut endless = TcpStream::connect(node.redis_addr()).unwrap();
+    let request = multibulk(&echo);
     endless.set_write_timeout(Some(PATIENCE)).unwrap();
     let error = std::iter::repeat_with(|| endless.write_all(&request)).find_map(Result::err);
     assert_ne!(error.unwrap().kind(), ErrorKind::WouldBlock);
@@ -54,7 +55,8 @@ fn a_revoked_token_does_not_cover_requests_that_were_waiting() {
     let builder = cluster_of(1).field("client_auth", "token");
     let cluster = builder.field("client_tokens", json!(["revoked"])).start();
     let node = cluster.node("n1");
-    let (mut redis, mut other) = (node.redis(), node.redis());
+    let mut redis = node.redis();
+    let mut other = node.redis();
     redis.expect("AUTH revoked; SETRANGE large 1000000 v", ":1000001");
     // `SELECT` waits for the replies before it, which exceed the limit of unread ones.
     redis.send(format!("{}SELECT 0\r\nDEL large\r\n", "GET large\r\n".repeat(100)).as_bytes());
@@ -84,7 +86,8 @@ fn ordered_pipelines_take_effect_in_order_across_keys() {
 fn a_stopping_node_accepts_connections_until_it_drains_them() {
     let cluster = cluster_of(1).field("shutdown_delay_s", 2).start();
     let node = cluster.node("n1");
-    let (mut idle, mut busy) = (node.redis(), node.redis());
+    let mut idle = node.redis();
+    let mut busy = node.redis();
     idle.expect("PING", "+PONG");
     busy.send(b"INCR a\r\nINCR");
     assert_eq!(busy.reply().to_string(), ":1");

@@ -29,8 +29,8 @@ fn cluster(nodes: usize) -> quorate_tests::Builder {
 /// Runs a command with one or two arguments for each number. Names have 1,000 bytes.
 pub(crate) fn add(redis: &mut Connection, command: &str, numbers: std::ops::Range<usize>) {
     let arguments = |number: usize| {
-        let (name, number) =
-            (Bytes::from(format!("{number:<1000}")), Bytes::from(format!("{number}.5")));
+        let name = Bytes::from(format!("{number:<1000}"));
+        let number = Bytes::from(format!("{number}.5"));
         match &command[..4] {
             "HSET" => vec![name, number],
             "ZADD" => vec![number, name],

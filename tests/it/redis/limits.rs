@@ -63,7 +63,8 @@ fn a_client_that_exceeds_a_limit_does_not_affect_the_others() {
 #[test]
 fn an_oversized_set_fails_alone_when_it_is_combined_with_others() {
     let cluster = cluster_of(1).field("max_value_bytes", 1_024).start();
-    let (mut redis, large) = (cluster.node("n1").redis(), "v".repeat(1_025));
+    let mut redis = cluster.node("n1").redis();
+    let large = "v".repeat(1_025);
     for values in [[&large[..], "small"], ["small", &large[..]]] {
         redis.expect(
             &format!("DEL cat; MULTI; SET cat {}; SET cat {}", values[0], values[1]),
@@ -80,7 +81,9 @@ fn an_oversized_set_fails_alone_when_it_is_combined_with_others() {
 fn only_clients_that_stall_are_disconnected() {
     let cluster = start();
     let node = cluster.node("n1");
-    let (mut idle, mut unfinished, _stalled) = (connect(node), connect(node), stall(node));
+    let mut idle = connect(node);
+    let mut unfinished = connect(node);
+    let _stalled = stall(node);
     unfinished
         .send(format!("*2\r\n$4\r\nECHO\r\n$2000000\r\n{}", "x".repeat(1_000_000)).as_bytes());
     node.redis().expect_closed(); // it does not authenticate

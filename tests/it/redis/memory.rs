@@ -85,7 +85,8 @@ fn a_pool_of_clients_can_count_the_keys_at_once() {
 fn p8_stuck_subscribers_are_disconnected_and_logged_while_other_clients_continue() {
     let _core = ReservedCore::wait();
     let cluster = start();
-    let (node, payload) = (cluster.node("n1"), "x".repeat(500_000));
+    let node = cluster.node("n1");
+    let payload = "x".repeat(500_000);
     let mut stuck: Vec<_> = (0..8).map(|_| node.redis()).collect();
     for (number, redis) in stuck.iter_mut().enumerate() {
         redis.run(&format!("SUBSCRIBE {number}"));
@@ -105,7 +106,8 @@ fn p8_stuck_subscribers_are_disconnected_and_logged_while_other_clients_continue
 #[test]
 fn subscribers_without_a_backlog_get_more_large_messages_than_their_share_holds() {
     let cluster = start();
-    let (node, payload) = (cluster.node("n1"), "x".repeat(4 << 20));
+    let node = cluster.node("n1");
+    let payload = "x".repeat(4 << 20);
     let mut subscribers: Vec<_> = (0..7).map(|_| node.redis()).collect();
     for (number, redis) in subscribers.iter_mut().enumerate() {
         redis.run(&format!("SUBSCRIBE {number}"));
@@ -119,7 +121,8 @@ fn subscribers_without_a_backlog_get_more_large_messages_than_their_share_holds(
 #[test]
 fn the_rest_of_a_pipeline_that_does_not_fit_is_rejected_and_its_writes_are_not_repeated() {
     let _core = ReservedCore::wait();
-    let (cluster, value) = (start(), "x".repeat(1 << 20));
+    let cluster = start();
+    let value = "x".repeat(1 << 20);
     let mut redis = cluster.node("n1").redis();
     redis.call(&["SET", "page", &value]);
     let commands =
@@ -137,11 +140,13 @@ fn the_rest_of_a_pipeline_that_does_not_fit_is_rejected_and_its_writes_are_not_r
 #[test]
 fn stalled_uploads_make_room_for_others_and_get_an_error_that_allows_a_retry() {
     let _core = ReservedCore::wait();
-    let (cluster, value) = (start(), "x".repeat(6 << 20));
+    let cluster = start();
+    let value = "x".repeat(6 << 20);
     let set = multibulk(&["SET", "page", &value]);
     let (start, end) = set.split_at(set.len() - 10);
     let watch = multibulk(&words(&format!("WATCH{}", " key".repeat(20_000))));
-    let (mut watcher, cut) = (cluster.node("n1").redis(), watch.len() - 3);
+    let mut watcher = cluster.node("n1").redis();
+    let cut = watch.len() - 3;
     watcher.send(&watch[..cut]);
     let mut clients: Vec<_> = (0..12).map(|_| cluster.node("n1").redis()).collect();
     for redis in &mut clients {
@@ -152,7 +157,8 @@ fn stalled_uploads_make_room_for_others_and_get_an_error_that_allows_a_retry() {
     let mut rejected = 0;
     for redis in &mut clients {
         redis.send(end);
-        let (queued, executed) = (redis.reply(), redis.run("EXEC"));
+        let queued = redis.reply();
+        let executed = redis.run("EXEC");
         if queued.text != "QUEUED" {
             assert_eq!(executed.code(), "TRYAGAIN", "{queued} {executed}");
             rejected += 1;
@@ -170,8 +176,10 @@ fn stalled_uploads_make_room_for_others_and_get_an_error_that_allows_a_retry() {
 #[test]
 fn p8_many_replies_of_small_values_stay_within_the_memory_limit() {
     let _core = ReservedCore::wait();
-    let (cluster, value) = (start(), "x".repeat(9_000));
-    let (node, keys) = (cluster.node("n1"), || (0..64).map(|key| format!("k{key}")));
+    let cluster = start();
+    let value = "x".repeat(9_000);
+    let node = cluster.node("n1");
+    let keys = || (0..64).map(|key| format!("k{key}"));
     let mut redis = node.redis();
     redis.call(&["HSET", "hash", "f", &value]);
     keys().for_each(|key| _ = redis.call(&["SET", &key, &value]));

@@ -16,10 +16,8 @@ use super::cluster_of;
 
 /// Runs a command of `cluster` against the Redis port of `other`.
 fn copy(command: &[&str], cluster: &Cluster, other: &Cluster) -> Finished {
-    let (addr, url) = (
-        cluster.node("n1").addr().to_string(),
-        format!("redis://{}", other.node("n1").redis_addr()),
-    );
+    let addr = cluster.node("n1").addr().to_string();
+    let url = format!("redis://{}", other.node("n1").redis_addr());
     run(&[command, &[&url, "--node", &addr]].concat())
 }
 
@@ -54,8 +52,8 @@ fn all_types_and_databases_move_in_and_out_with_their_expiries() {
 
 #[test]
 fn a_key_that_does_not_fit_is_named_and_the_others_are_copied() {
-    let (cluster, target) =
-        (cluster_of(1).start(), cluster_of(1).field("max_value_bytes", 5).start());
+    let cluster = cluster_of(1).start();
+    let target = cluster_of(1).field("max_value_bytes", 5).start();
     cluster.node("n1").redis().expect("MSET small 1 large 123456", "+OK");
     let copied = copy(&["export"], &cluster, &target);
     assert!(

@@ -69,7 +69,8 @@ fn a_subscriber_that_misses_messages_is_disconnected() {
         ["n1", "n1", "n3"].map(|id| subscribe(cluster.node(id), "c"));
     await_subscribers(cluster.node("n1"), 3);
     cluster.pause("n3");
-    let (mut publisher, payload) = (cluster.node("n1").redis(), "x".repeat(1 << 20));
+    let mut publisher = cluster.node("n1").redis();
+    let payload = "x".repeat(1 << 20);
     for _ in 0..64 {
         assert_eq!(publisher.call(&["PUBLISH", "c", &payload]).kind, b':');
         assert_eq!(reading.reply().items[2].text.len(), payload.len());
@@ -83,8 +84,8 @@ fn a_subscriber_that_misses_messages_is_disconnected() {
 fn transactions_and_scripts_publish_once_and_only_if_they_are_applied() {
     const SCRIPT: &str = "EVAL redis.call('PUBLISH','c',redis.call('INCR',KEYS[1]))";
     let cluster = cluster_of(3).field("timeout_ms", 10_000).start();
-    let (mut subscriber, mut redis) =
-        (subscribe(cluster.node("n1"), "c"), cluster.node("n2").redis());
+    let mut subscriber = subscribe(cluster.node("n1"), "c");
+    let mut redis = cluster.node("n2").redis();
     cluster.running().for_each(|node| await_subscribers(node, 1));
     thread::scope(|scope| {
         for mut redis in cluster.running().map(Node::redis) {
@@ -133,7 +134,8 @@ fn tokens_and_limits_apply_to_channels() {
     let tokens = json!(["all", {"token": "reader", "read_only": true}, {"token": "app", "key_prefix": "app/"}]);
     let cluster =
         cluster_of(1).field("client_auth", "token").field("client_tokens", tokens).start();
-    let (mut other, mut redis) = (cluster.node("n1").redis(), cluster.node("n1").redis());
+    let mut other = cluster.node("n1").redis();
+    let mut redis = cluster.node("n1").redis();
     other.expect("AUTH reader; SUBSCRIBE secret", "*3 $subscribe $secret :1");
     for (lines, expected) in [
         ("SUBSCRIBE a", "-NOAUTH"),
@@ -160,7 +162,8 @@ fn tokens_and_limits_apply_to_channels() {
 #[test]
 fn a_large_message_reaches_many_subscribers_before_their_next_reply() {
     let cluster = cluster_of(1).start();
-    let (node, payload) = (cluster.node("n1"), "x".repeat(4 << 20));
+    let node = cluster.node("n1");
+    let payload = "x".repeat(4 << 20);
     let subscribers: Vec<_> = (0..80).map(|_| subscribe(node, "c")).collect();
     let mut by_pattern = node.redis();
     by_pattern.expect("HELLO 3; PSUBSCRIBE n?w*", ">3 $psubscribe $n?w* :1");

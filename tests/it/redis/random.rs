@@ -26,8 +26,8 @@ fn every_way_to_pick_a_member_picks_each_of_them() {
         "EVAL return(math.random(3)) 1 absent",
         "EVAL return(math.random(3)) 0",
     ] {
-        let (requests, mut seen): (Vec<_>, _) =
-            (lines.split("; ").map(words).collect(), BTreeSet::new());
+        let requests: Vec<_> = lines.split("; ").map(words).collect();
+        let mut seen = BTreeSet::new();
         eventually(lines, PATIENCE, || {
             seen.extend((0..5).map(|_| redis.pipeline(&requests).pop().unwrap().to_string()));
             seen.len() >= 3

@@ -48,7 +48,8 @@ fn a_transaction_counts_the_text_of_a_script_once() {
 #[test]
 fn using_a_script_extends_its_expiry() {
     let cluster = cluster_of(1).start();
-    let (node, digest) = (cluster.node("n1"), "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
+    let node = cluster.node("n1");
+    let digest = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
     let path = format!("/kv/%FFquorate/scripts/{digest}?consistency=atomic");
     node.request("PUT", &format!("{path}&ttl_ms=600000"), "return 1").expect_status(204);
     let expires_ms =

@@ -41,7 +41,8 @@ pub(crate) fn content(redis: &mut Connection, key: &str) -> Vec<String> {
 #[test]
 fn blocked_readers_get_the_entries_that_are_added_through_other_nodes() {
     let cluster = cluster_of(3).start();
-    let (node, mut redis) = (cluster.node("n1"), cluster.node("n2").redis());
+    let node = cluster.node("n1");
+    let mut redis = cluster.node("n2").redis();
     redis.expect("XADD log 1 old 1; XGROUP CREATE log g $", "+OK");
     let readers = ["XREAD BLOCK 0 STREAMS log $", "XREAD BLOCK 0 STREAMS none log 0 1"]
         .map(|it| block(node, it));

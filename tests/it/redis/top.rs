@@ -54,7 +54,8 @@ fn top_names_the_hot_key_the_large_hash_and_the_slow_script_of_other_nodes() {
             && page["tokens"][0]["client"]["token"] == "shop";
         if is_complete { Ok(()) } else { Err(page) }
     });
-    let (full, restricted) = (top(OPERATOR_TOKEN, "--once"), top(MONITORING_TOKEN, "--once"));
+    let full = top(OPERATOR_TOKEN, "--once");
+    let restricted = top(MONITORING_TOKEN, "--once");
     assert!(
         full.contains("hash (db 1)") && !full.contains("private") && !full.contains("password"),
         "{full}"
@@ -72,7 +73,8 @@ fn clients_are_listed_logged_and_killed() {
         .field("max_transaction_bytes", "8MiB")
         .start();
     let node = cluster.node("n1");
-    let (mut admin, mut app) = (node.redis(), node.redis());
+    let mut admin = node.redis();
+    let mut app = node.redis();
     app.expect("AUTH guessed; AUTH app; CLIENT SETNAME web; SELECT 2", "+OK");
     for line in ["CLIENT LIST", "CLIENT KILL TYPE normal", "SLOWLOG GET"] {
         app.expect(line, "-NOPERM");
@@ -122,7 +124,8 @@ fn top_tells_the_tokens_of_a_rotation_apart_and_shows_clients_behind_a_proxy() {
         .field("trusted_proxies", json!(["127.0.0.1"]))
         .start();
     let node = cluster.node("n1");
-    let (mut old, mut direct) = (node.redis(), node.redis());
+    let mut old = node.redis();
+    let mut direct = node.redis();
     old.send(b"PROXY TCP4 192.0.2.7 192.0.2.1 4000 6379\r\n");
     old.expect("AUTH old", "+OK");
     set_field(&cluster, "client_tokens", json!([token("old"), token("new")]));

@@ -81,7 +81,8 @@ fn a_large_delete_finishes_after_its_client_has_left_but_spares_later_writes() {
 fn a_script_takes_effect_once_however_late_it_finds_its_keys(cluster: &Cluster) {
     const FOLLOW: &str = "redis.call('INCR',KEYS[1])redis.call('PUBLISH','news','ran')\
         return(redis.call('INCR',redis.call('GET',redis.call('GET','first'))))";
-    let (mut redis, mut subscriber) = (cluster.node("n1").redis(), cluster.node("n2").redis());
+    let mut redis = cluster.node("n1").redis();
+    let mut subscriber = cluster.node("n2").redis();
     subscriber.run("SUBSCRIBE news");
     redis.expect("MSET runs 0 first second second third third 5", "+OK");
     redis.expect(&format!("EVAL {FOLLOW} 1 runs; MGET runs third"), "*2 $1 $6");
@@ -125,8 +126,8 @@ fn readers_never_see_a_part_of_a_write(cluster: &Cluster) {
 }
 
 fn a_request_beyond_the_limits_runs_key_by_key_if_it_is_safe_to(cluster: &Cluster) {
-    let (node, keys) =
-        (cluster.node("n1"), (0..40_961).map(|it| format!(" k{it} k{it}")).collect::<String>());
+    let node = cluster.node("n1");
+    let keys = (0..40_961).map(|it| format!(" k{it} k{it}")).collect::<String>();
     let mut redis = node.redis();
     redis.expect(&format!("MSETNX{keys}"), TOO_LARGE);
     redis.expect(&format!("WATCH{keys}; MULTI; EXEC"), TOO_MANY_WATCHES);
@@ -147,7 +148,8 @@ fn a_request_beyond_the_limits_runs_key_by_key_if_it_is_safe_to(cluster: &Cluste
 }
 
 fn large_values_are_deleted_without_locks(cluster: &Cluster) {
-    let (node, keys) = (cluster.node("n2"), "large0 large1 large2 large3 large4");
+    let node = cluster.node("n2");
+    let keys = "large0 large1 large2 large3 large4";
     let mut redis = node.redis();
     keys.split(' ').for_each(|key| redis.expect(&format!("SETRANGE {key} 3999999 x"), ":4000000"));
     redis.expect(&format!("DEL {keys}"), ":5");

@@ -47,7 +47,8 @@ fn a_restored_node_has_all_siblings_and_accepts_an_earlier_context() {
 #[test]
 fn an_export_carries_all_siblings_and_a_second_import_adds_none() {
     let [from, to] = [1, 3].map(|nodes| start(Cluster::of(nodes).brief_write_grace()));
-    let (source, target) = (from.node("n1"), to.node("n2"));
+    let source = from.node("n1");
+    let target = to.node("n2");
     send(source, "PUT", "cart?ttl_ms=3600000", &[], "expires").expect_status(204);
     add(source, "cart", &["a"]);
     send(source, "PUT", "cart", &["Quorate-Context: none", "Content-Type: a/b"], "b")

@@ -101,7 +101,8 @@ fn tagged_messages() -> Vec<(&'static str, PeerMessage)> {
     let key = || Key::new("cat").unwrap();
     let record =
         || Record { expires_ms: Some(1_700_000_000_000), ..Record::live(version(), "meow") };
-    let (level, timestamp) = (Level::new(3), Timestamp::from_bits(5));
+    let level = Level::new(3);
+    let timestamp = Timestamp::from_bits(5);
     let usage = Usage::new(1, 2).with_received(3, 4);
     let timeout = Duration::from_secs(30);
     let requests = [
@@ -147,13 +148,16 @@ fn layout_messages() -> Vec<(&'static str, PeerMessage)> {
     let mut epoch = Epoch::founding(layout(&["n1", "n2"], 8));
     // Many vnodes, to check that the memory for decoding does not depend on their number.
     epoch.after = Some(layout(&["n2", "n3"], MAX_VNODES));
-    (epoch.lost, epoch.incarnations) = (BTreeSet::from([node]), known());
+    epoch.lost = BTreeSet::from([node]);
+    epoch.incarnations = known();
     let epoch = Arc::new(epoch);
     let ballot = Ballot { round: 1, node, incarnation: 2 };
-    let mut vote = Vote::default();
-    (vote.promised, vote.accepted) = (Some(ballot), Some((ballot, epoch.clone())));
-    let mut progress = ChangeProgress::default();
-    (progress.done, progress.missing) = (vec![node], vec![NodeId::new("n2").unwrap()]);
+    let vote = Vote { promised: Some(ballot), accepted: Some((ballot, epoch.clone())) };
+    let progress = ChangeProgress {
+        done: vec![node],
+        missing: vec![NodeId::new("n2").unwrap()],
+        ..ChangeProgress::default()
+    };
     let requests = [
         ("layout_latest", Question::Latest),
         ("layout_learn", Question::Learn(epoch.clone())),
@@ -302,16 +306,22 @@ fn save_facts() {
         claim.answered_ago = ago_ms.map(Duration::from_millis);
         claim
     };
-    let mut all = Facts::default();
-    (all.number, all.epoch, all.known) = (7, Some(2), Some(5));
-    (all.cluster, all.wall_ms) = (Some(ClusterId::confirmed(5)), Some(1_700_000_000_000));
-    all.claims = Some(vec![claim("[::1]:7001", Some(41)), claim("", None)]);
-    all.rival = Some(process("127.0.0.1:7001"));
-    all.levels = Some(Levels::new(Level::new(2), Level::OLDEST));
+    let all = Facts {
+        number: 7,
+        epoch: Some(2),
+        known: Some(5),
+        cluster: Some(ClusterId::confirmed(5)),
+        wall_ms: Some(1_700_000_000_000),
+        claims: Some(vec![claim("[::1]:7001", Some(41)), claim("", None)]),
+        rival: Some(process("127.0.0.1:7001")),
+        levels: Some(Levels::new(Level::new(2), Level::OLDEST)),
+        ..Facts::default()
+    };
     // The shortest claims need the most memory per byte, and these have the largest age that can be encoded.
     let claims =
         Facts { claims: Some(vec![claim("", Some(u64::MAX - 2)); 65]), ..Facts::default() };
-    let (all, trace) = (body(&all), body(&Facts::of_trace(TraceId::new(7).unwrap())));
+    let all = body(&all);
+    let trace = body(&Facts::of_trace(TraceId::new(7).unwrap()));
 
     add_to_corpus("facts", "empty", &body(&Facts::default()));
     add_to_corpus("facts", "all", &all);
@@ -330,7 +340,8 @@ fn save_epoch_states() {
 
     // The node count precedes the first node id.
     let id_at = founding.windows(3).position(|bytes| bytes == b"\x02n1").unwrap();
-    let (mut missing_nodes, mut unsorted) = (founding.clone(), founding);
+    let mut missing_nodes = founding.clone();
+    let mut unsorted = founding;
     missing_nodes[id_at - 8..id_at].copy_from_slice(&(MAX_NODES as u64).to_le_bytes());
     add_to_corpus("epoch_state", "missing_nodes", &missing_nodes);
     unsorted[id_at + 2] = b'3';
@@ -338,12 +349,14 @@ fn save_epoch_states() {
 
     // Many vnodes, to check that the memory for decoding does not depend on their number.
     epoch.after = Some(layout(&["n2", "n3"], MAX_VNODES));
-    (epoch.lost, epoch.incarnations) = (BTreeSet::from([node]), BTreeMap::from([(node, 2)]));
+    epoch.lost = BTreeSet::from([node]);
+    epoch.incarnations = BTreeMap::from([(node, 2)]);
     let mut state = EpochState::joining(epoch);
     let ballot = Ballot { round: 1, node, incarnation: 2 };
     state.vote.promised = Some(ballot);
     state.vote.accepted = Some((ballot, state.epoch.clone()));
-    (state.filled_for, state.known) = (Some(1), BTreeMap::from([(node, 2)]));
+    state.filled_for = Some(1);
+    state.known = BTreeMap::from([(node, 2)]);
     add_to_corpus("epoch_state", "changing", &state.encode());
 }
 
@@ -358,7 +371,8 @@ fn save_records() {
         add_to_corpus("record", name, &bytes);
     }
     for (name, kind) in [("hint_owed", HintKind::Owed), ("hint_courtesy", HintKind::Courtesy)] {
-        let (target, record) = (NodeId::new("n2").unwrap(), live.clone());
+        let target = NodeId::new("n2").unwrap();
+        let record = live.clone();
         let mut bytes = Vec::new();
         encode_hint(&Hint { target, key: key.clone(), record, kind, added_ms: 7 }, &mut bytes);
         add_to_corpus("record", name, &bytes);

@@ -19,7 +19,8 @@ pub fn generate_message(input: &[u8]) -> Option<PeerMessage> {
 
 fn message(input: &mut Unstructured<'_>) -> Result<PeerMessage> {
     let (flags, id): (u8, u64) = input.arbitrary()?;
-    let (is_request, is_tagged) = (flags & 0x01 != 0, flags & 0x80 != 0);
+    let is_request = flags & 0x01 != 0;
+    let is_tagged = flags & 0x80 != 0;
     Ok(if is_request {
         let time_left = Duration::from_nanos(input.arbitrary()?);
         let body = if is_tagged { tagged::request(input)? } else { base::request(input)? };

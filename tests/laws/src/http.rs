@@ -16,7 +16,8 @@ pub fn http_params(input: &[u8]) {
     let Some((&[n, r, w], query)) = input.split_first_chunk() else { return };
     let Ok(query) = std::str::from_utf8(query) else { return };
     let n = usize::from(n % 5) + 1;
-    let (r_configured, w_configured) = (usize::from(r) % n + 1, usize::from(w) % n + 1);
+    let r_configured = usize::from(r) % n + 1;
+    let w_configured = usize::from(w) % n + 1;
     let quorum =
         Quorum::new(n, r_configured, w_configured, r & 0x80 != 0).expect("the quorum is in range");
     let settings = HttpSettings::new(NodeId::new("n1").expect("a valid id"), quorum);
@@ -32,7 +33,9 @@ pub fn http_params(input: &[u8]) {
         let majority = Quorum::majority(n);
         assert!(quorum.r() >= majority && quorum.w() >= majority && !quorum.sloppy(), "{quorum:?}");
     }
-    let (r, w, sloppy) = (quorum.r(), quorum.w(), quorum.sloppy());
+    let r = quorum.r();
+    let w = quorum.w();
+    let sloppy = quorum.sloppy();
     let timeout_ms = timeout.as_millis();
     let level = if atomic { "&consistency=atomic" } else { "" };
     let waiting = if wait { "&wait=owners" } else { "" };

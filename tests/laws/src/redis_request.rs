@@ -14,8 +14,10 @@ pub fn redis_request(input: &[u8]) {
         RequestLimits::AUTHENTICATED
     };
     if is_tiny {
-        (limits.max_args, limits.max_arg_bytes) = (3, 8);
-        (limits.max_request_bytes, limits.max_inline_bytes) = (12, 32);
+        limits.max_args = 3;
+        limits.max_arg_bytes = 8;
+        limits.max_request_bytes = 12;
+        limits.max_inline_bytes = 32;
     }
 
     let (requests, error) = collect(limits, [pieces.whole]);

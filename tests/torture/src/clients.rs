@@ -145,7 +145,8 @@ impl Clients {
         let family = Family::of(number);
         let sloppy = family == Family::Mixed && random.chance(0.5);
         let node = self.draw_node(random);
-        let (key, coordinator) = (family.key(number), self.nodes[node].0);
+        let key = family.key(number);
+        let coordinator = self.nodes[node].0;
         (node, OpRequest { key, coordinator, call, needed: 2, sloppy })
     }
 

@@ -36,7 +36,8 @@ impl HotKeys {
         let clients = Arc::new(Clients::new(nodes.iter().map(named).collect()));
         let registers = Arc::new(Registers::default());
         let start = |seed| {
-            let (clients, registers) = (Arc::clone(&clients), Arc::clone(&registers));
+            let clients = Arc::clone(&clients);
+            let registers = Arc::clone(&registers);
             thread::spawn(move || registers.use_keys(&clients, Random::stream(seed, "hot keys")))
         };
         let threads = (0..CLIENTS).map(start).collect();

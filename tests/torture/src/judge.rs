@@ -160,7 +160,8 @@ fn availability(
             if one.answer.as_ref().is_some_and(|(_, outcome)| is_success(outcome)) {
                 available.succeeded += 1;
             } else {
-                let (at_us, key) = (one.invoke_us, &request.key);
+                let at_us = one.invoke_us;
+                let key = &request.key;
                 let took_ms = (returned_us - one.invoke_us) / 1_000;
                 missed.push(format!(
                     "{at_us} µs, {took_ms} ms: {:?} of {key} by {}: {}",
@@ -175,7 +176,8 @@ fn availability(
 fn outcomes(asked: &[RequestRecord]) -> BTreeMap<&'static str, u64> {
     let mut outcomes = BTreeMap::new();
     for one in asked {
-        let (kind, outcome) = (one.request.call, one.answer.as_ref().map(|(_, outcome)| outcome));
+        let kind = one.request.call;
+        let outcome = one.answer.as_ref().map(|(_, outcome)| outcome);
         let name = match (kind, outcome) {
             (_, Some(outcome)) if is_success(outcome) => match kind {
                 Call::Put { .. } => "puts acked",

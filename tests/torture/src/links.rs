@@ -133,7 +133,8 @@ async fn accept(
     let subscribe = |(from, to): (usize, usize)| links[from][to].subscribe();
     loop {
         let Ok((near, _)) = listener.accept().await else { continue };
-        let (there, back) = (subscribe(pair), subscribe((pair.1, pair.0)));
+        let there = subscribe(pair);
+        let back = subscribe((pair.1, pair.0));
         let cut = [&there, &back].iter().any(|link| link.borrow().link == LinkState::Cut);
         match Arc::clone(&permits).try_acquire_owned() {
             Ok(permit) if !cut => {
@@ -155,7 +156,8 @@ async fn forward(
 ) {
     // Read the fault counters before connecting, so that any fault injected after the first byte arrives affects this
     // connection.
-    let (first_there, first_back) = (*there.borrow(), *back.borrow());
+    let first_there = *there.borrow();
+    let first_back = *back.borrow();
     let Ok(mut far) = TcpStream::connect(to).await else { return reset(&near) };
     let ends_well = {
         let (near_read, near_write) = near.split();

@@ -34,7 +34,8 @@ impl Namespaces {
         ip(&["addr", "add", &format!("{}/24", namespaces.ip(None)), "dev", &bridge])?;
         ip(&["link", "set", &bridge, "up"])?;
         for node in 0..nodes {
-            let (space, wire) = (namespaces.space(node), namespaces.wire(node));
+            let space = namespaces.space(node);
+            let wire = namespaces.wire(node);
             ip(&["netns", "add", &space])?;
             ip(&["link", "add", &wire, "type", "veth", "peer", "name", "eth0", "netns", &space])?;
             ip(&["link", "set", &wire, "master", &bridge, "up"])?;
@@ -68,7 +69,8 @@ impl Namespaces {
             LinkState::Cut => Some("unreachable"),
             LinkState::Delay(_) => unreachable!("`Network::set` refuses delays"),
         };
-        let (space, target) = (self.space(from), format!("{}/32", self.ip(Some(to))));
+        let space = self.space(from);
+        let target = format!("{}/32", self.ip(Some(to)));
         let result = match kind {
             Some(kind) => ip(&["-n", &space, "route", "replace", kind, &target]),
             None => ip(&["-n", &space, "route", "flush", "exact", &target]),

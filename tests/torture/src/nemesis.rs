@@ -368,7 +368,8 @@ impl<'a> Nemesis<'a> {
                 (both_ways(&[*one], rest), format!("isolates {}", id(*one)))
             }
             PartitionKind::OneWay => {
-                let (from, to) = (nodes[0], nodes[1]);
+                let from = nodes[0];
+                let to = nodes[1];
                 (vec![(from, to)], format!("drops messages from {} to {}", id(from), id(to)))
             }
         };

@@ -104,18 +104,20 @@ impl RedisHistory {
         let addrs = workload.addrs.iter().map(|&(_, redis)| redis).collect();
         let groups = Groups::new(addrs, workload.hot_keys, operations / 4);
         let epoch = cluster.node("n1").json("/admin/layout")["epoch"].as_u64().expect("a number");
-        let (plan, random) = (Kind::Short.plan(), Random::stream(seed, "nemesis"));
+        let plan = Kind::Short.plan();
+        let random = Random::stream(seed, "nemesis");
         let mut nemesis =
             Nemesis::new(&mut cluster, &network, &placement, Scope::All, plan, random);
         thread::scope(|scope| {
-            let (workload, _stop) = (&workload, StopOnDrop(&workload.stop));
+            let _stop = StopOnDrop(&workload.stop);
+            let workload = &workload;
             for client in 0..CLIENTS_PER_KEY * workload.hot_keys {
                 let random = Random::stream(seed, &format!("client {client}"));
                 scope.spawn(move || workload.run_client(operations, random));
             }
             for client in 0..CLIENTS_PER_GROUP * workload.hot_keys {
-                let (groups, random) =
-                    (&groups, Random::stream(seed, &format!("group client {client}")));
+                let groups = &groups;
+                let random = Random::stream(seed, &format!("group client {client}"));
                 scope.spawn(move || groups.run_client(&workload.stop, random));
             }
             let change = scope.spawn(move || workload.remove_node(epoch, operations / 2));
@@ -193,7 +195,8 @@ impl Workload {
             let number = self.next.fetch_add(1, Ordering::Relaxed);
             let key = number / OPERATIONS_PER_KEY + random.below(self.hot_keys);
             let call = self.draw(key, number, &mut random);
-            let ((http, redis), name) = (self.addrs[node], format!("hot-{key}"));
+            let (http, redis) = self.addrs[node];
+            let name = format!("hot-{key}");
             let start_us = self.now_us();
             let outcome = match http_request(call, &name).filter(|_| random.chance(0.4)) {
                 Some(message) => send_http(http, call, &message),

@@ -63,7 +63,8 @@ pub fn run_retries(options: &Options) -> RetryReport {
     });
     let mut report = RetryReport::default();
     for account in (0..ACCOUNTS).map(account_key) {
-        let (client, options) = (connect(&addrs, 0), PutOptions::default());
+        let client = connect(&addrs, 0);
+        let options = PutOptions::default();
         block_on(client.add(account.as_bytes(), OPENING_BALANCE, Expires::Never, &options))
             .expect("the cluster has no fault yet");
         report.totals.insert(account, OPENING_BALANCE);
@@ -74,14 +75,17 @@ pub fn run_retries(options: &Options) -> RetryReport {
     let placement = Placement::new(ids.iter().copied());
     // These faults lose no data, so the nemesis need not know any key.
     let no_keys = Clients::new(ids.into_iter().zip(addrs.clone()).collect());
-    let (scope, plan) = (Scope::ClientKeys(&no_keys), Plan::of_single_failures());
+    let scope = Scope::ClientKeys(&no_keys);
+    let plan = Plan::of_single_failures();
     let random = Random::stream(options.seed, "nemesis");
     let mut nemesis = Nemesis::new(&mut cluster, &network, &placement, scope, plan, random);
-    let (start, stop) = (now(), AtomicBool::new(false));
+    let start = now();
+    let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         let spawn = |number: usize| {
             let random = Random::stream(options.seed, &format!("client {number}"));
-            let (client, stop) = (connect(&addrs, number), &stop);
+            let client = connect(&addrs, number);
+            let stop = &stop;
             scope.spawn(move || block_on(write_until_stopped(&client, random, stop)))
         };
         let threads: Vec<_> = (0..CLIENTS).map(spawn).collect();

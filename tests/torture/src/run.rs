@@ -97,7 +97,8 @@ pub fn run(options: &Options) -> Report {
             .collect();
         for client in 0..REGISTER_CLIENTS {
             let random = Random::stream(options.seed, &format!("register client {client}"));
-            let (clients, registers) = (&clients, &registers);
+            let clients = &clients;
+            let registers = &registers;
             scope.spawn(move || registers.use_keys(clients, random));
         }
         // Ends the clients even if the nemesis panics.
@@ -111,7 +112,8 @@ pub fn run(options: &Options) -> Report {
             thread::sleep(TICK);
         }
         nemesis.end_all_faults();
-        let (end_us, faults_ended) = (clients.now_us(), now());
+        let end_us = clients.now_us();
+        let faults_ended = now();
         drop(stop);
         let asked: Vec<Vec<RequestRecord>> =
             threads.into_iter().map(|thread| thread.join().expect("threads do not fail")).collect();
@@ -161,7 +163,8 @@ fn read_all(clients: &Clients, asked: &[RequestRecord], seed: u64) -> Vec<Reques
     for key in keys {
         for needed in [2, 1] {
             let node = random.index(NODES);
-            let (key, coordinator) = (key.clone(), clients.nodes[node].0);
+            let key = key.clone();
+            let coordinator = clients.nodes[node].0;
             let request = OpRequest { key, coordinator, call: Call::Get, needed, sloppy: false };
             reads.push(clients.ask(node, request));
         }

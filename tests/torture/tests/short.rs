@@ -31,7 +31,8 @@ fn redis_commands_transactions_and_atomic_http_requests_are_linearizable() {
     let operations = env::var("QUORATE_REDIS_OPERATIONS");
     let operations = operations.map_or(500, |text| text.parse().expect("a number"));
     let history = RedisHistory::record(operations, 1);
-    let (report, groups) = (history.judge(), history.judge_groups());
+    let report = history.judge();
+    let groups = history.judge_groups();
     println!(
         "{} operations on one key and {} on groups are linearizable, {} undecided; \
          {} have an unknown outcome; faults: {:?}",

@@ -31,7 +31,8 @@ pub(super) fn configure_for_small_node(limit_bytes: u64) -> Result<()> {
     let Some(binary) = env::current_exe().ok().filter(|_| !missing.is_empty()) else {
         return Ok(());
     };
-    let (mut command, mut args) = (Command::new(binary), original_args().into_iter());
+    let mut command = Command::new(binary);
+    let mut args = original_args().into_iter();
     if let Ok(name) = fs::read(NAME_FILE) {
         command.env(NAME_VARIABLE, OsStr::from_bytes(name.trim_ascii_end()));
     }

@@ -31,7 +31,9 @@ pub(super) fn run(
     let (report, reports) = mpsc::channel();
     let mut running: Vec<_> = nodes.iter().map(|(it, _)| it.id.to_string()).collect();
     for (index, (node, tokens)) in nodes.into_iter().enumerate() {
-        let (report, source, signals) = (report.clone(), source.clone(), signals.of_node(index));
+        let report = report.clone();
+        let source = source.clone();
+        let signals = signals.of_node(index);
         let thread = thread::Builder::new().name(format!("node-{}", node.id));
         let config = config.clone();
         let run = move || {
@@ -43,7 +45,8 @@ pub(super) fn run(
         thread.stack_size(STACK_BYTES).spawn(run).context("cannot start the thread of a node")?;
     }
     drop(report);
-    let (mut first_failure, mut timeout) = (None, LOG_EVERY);
+    let mut first_failure = None;
+    let mut timeout = LOG_EVERY;
     loop {
         let (id, signals, ended) = match reports.recv_timeout(timeout) {
             Ok(report) => report,

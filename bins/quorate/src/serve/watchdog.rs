@@ -35,7 +35,8 @@ pub(super) fn start(
     signals: &Signals,
 ) -> io::Result<()> {
     let runtime = runtime::Builder::new_current_thread().enable_time().build()?;
-    let (dir, signals) = (node.data_dir.clone(), signals.clone());
+    let dir = node.data_dir.clone();
+    let signals = signals.clone();
     let watch = async move {
         signals.stopped().await;
         let _ = timeout(shutdown_delay, signals.hurried()).await;
@@ -98,7 +99,8 @@ mod tests {
     #[tokio::test]
     async fn a_node_whose_probe_works_hangs_until_its_snapshot_grows() {
         let directory = tempfile::tempdir().unwrap();
-        let (dir, mut reports) = (directory.path(), Vec::new());
+        let dir = directory.path();
+        let mut reports = Vec::new();
         for name in ["log", "snapshot"] {
             fs::create_dir(dir.join(name)).unwrap();
         }

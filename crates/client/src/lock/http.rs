@@ -64,7 +64,8 @@ impl HttpSource {
                 });
             }
             LockRequest::Read => {
-                let (consistency, timeout) = (Some(Consistency::Atomic), Some(timeout));
+                let consistency = Some(Consistency::Atomic);
+                let timeout = Some(timeout);
                 let get = GetOptions { consistency, timeout, ..GetOptions::default() };
                 return Ok(match client.get(key, &get).await? {
                     Some(found) => LockResponse::Found(found.value, found.version),

@@ -209,7 +209,8 @@ impl LockMachine {
         self.check_deadline(now);
         if matches!(self.phase, Phase::Acquiring { .. } | Phase::Held { .. }) {
             self.phase = Phase::Releasing { until: now + self.request_timeout };
-            (self.due, self.late_requests) = (now, 0);
+            self.due = now;
+            self.late_requests = 0;
         }
         self.needs_poll = true;
     }
@@ -288,7 +289,8 @@ impl LockMachine {
         let ttl = self.ttl;
         match self.step {
             Step::Create => {
-                (self.sent, self.attempts) = (now, self.attempts + 1);
+                self.sent = now;
+                self.attempts += 1;
                 LockRequest::Create { value: self.value(), ttl }
             }
             Step::Wait(known) => LockRequest::Wait { known },
@@ -353,7 +355,8 @@ impl LockMachine {
             // The node starts the TTL after the request was sent. The last tenth is a margin for
             // clocks that run at different rates.
             self.phase = Phase::Held { deadline: self.sent + self.ttl - self.ttl / 10 };
-            (self.token, self.due) = (Some(self.claim().token), self.sent + self.ttl / 3);
+            self.token = Some(self.claim().token);
+            self.due = self.sent + self.ttl / 3;
         }
     }
 
@@ -375,7 +378,8 @@ impl LockMachine {
 
     /// Handles a key that does not have this lock's value. An acquisition continues with `next`.
     fn drop_claim(&mut self, next: Step) {
-        (self.claim, self.step) = (None, next);
+        self.claim = None;
+        self.step = next;
         self.phase = match self.phase {
             Phase::Acquiring { .. } => return,
             _ if self.has_unknown_delete || self.token.is_none() => Phase::Ended(Outcome::Released),

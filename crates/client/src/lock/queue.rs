@@ -43,7 +43,8 @@ impl LockQueues {
         options: &LockOptions,
     ) -> Result<Lock<E>, LockError<E>> {
         options.check()?;
-        let (waiter, until) = (self.join(key), instant_after(options.timeout));
+        let waiter = self.join(key);
+        let until = instant_after(options.timeout);
         // A waiter that times out in the queue still makes one attempt, which determines its error.
         let _turn = timeout_at(until, waiter.turn.acquire()).await;
         let remaining = until.saturating_duration_since(Instant::now());
@@ -131,9 +132,11 @@ mod tests {
 
     /// Lets 100 tasks hold a lock in turn, and returns the number of requests per task.
     async fn requests_per_task(queues_of_task: impl Fn() -> LockQueues) -> u64 {
-        let (store, mut tasks) = (Arc::<Store>::default(), JoinSet::new());
+        let store = Arc::<Store>::default();
+        let mut tasks = JoinSet::new();
         for _ in 0..100 {
-            let (store, queues) = (Arc::clone(&store), queues_of_task());
+            let store = Arc::clone(&store);
+            let queues = queues_of_task();
             tasks.spawn(async move {
                 let lock = queues.acquire(store, b"job", &LockOptions::default()).await.unwrap();
                 time::sleep(Duration::from_millis(50)).await;
@@ -160,7 +163,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn waiters_that_time_out_or_are_canceled_leave_the_queue() {
-        let (store, queues) = (Arc::<Store>::default(), LockQueues::default());
+        let store = Arc::<Store>::default();
+        let queues = LockQueues::default();
         let acquire = async |seconds| {
             let options = LockOptions::default().with_timeout(Duration::from_secs(seconds));
             queues.acquire(Arc::clone(&store), b"job", &options).await

@@ -77,7 +77,9 @@ impl Page {
     /// a proxy served another page.
     pub(super) fn read(body: &[u8]) -> Option<Self> {
         let page: ClusterView = serde_json::from_slice(body).ok()?;
-        let (mut nodes, mut places, mut groups) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut nodes = Vec::new();
+        let mut places = Vec::new();
+        let mut groups = BTreeMap::new();
         let zone = page.nodes.iter().find(|it| it.id == page.node).and_then(|it| it.zone.clone());
         for node in page.nodes {
             let id = NodeId::new(&node.id).ok()?;

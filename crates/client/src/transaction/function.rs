@@ -94,7 +94,8 @@ where
     F: Future<Output = Result<T, E>>,
     E: From<TransactionError<S::Error>>,
 {
-    let (deadline, mut backoff) = (instant_after(timeout), BACKOFF);
+    let deadline = instant_after(timeout);
+    let mut backoff = BACKOFF;
     loop {
         let shared = Arc::<Mutex<Run>>::default();
         let result = function(Transaction { source, run: Arc::clone(&shared) }).await;

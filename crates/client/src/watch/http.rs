@@ -62,7 +62,9 @@ impl WatchSource for Client {
         after: Option<Position>,
     ) -> Result<(HttpFeed, Position), WatchError> {
         let limit = OPEN_TIMEOUT.max(self.timeout());
-        let (mut tried, mut unsupported, mut last_error) = (Vec::new(), Vec::new(), None);
+        let mut tried = Vec::new();
+        let mut unsupported = Vec::new();
+        let mut last_error = None;
         loop {
             let known = self.members().known();
             let addr_of = |at: usize| known.member(at).pool.authority().to_owned();
@@ -79,7 +81,8 @@ impl WatchSource for Client {
                     let outcome = known.dial(at, &last).await;
                     let (accepted, socket) = outcome.map_err(|it| OpenError::unavailable(it.0))?;
                     if !last.contains(&accepted) {
-                        (at, dialed) = (accepted, Some(socket));
+                        at = accepted;
+                        dialed = Some(socket);
                     }
                 }
                 self.open_at(&known.member(at).pool, dialed, &prefix, after.as_ref()).await
@@ -162,7 +165,8 @@ impl Client {
         if !essence.trim().eq_ignore_ascii_case(EVENT_STREAM) {
             return Err(OpenError::Final(bad_answer("expected an event stream")));
         }
-        let (addr, body) = (node.authority().to_owned(), response.into_body());
+        let addr = node.authority().to_owned();
+        let body = response.into_body();
         let mut feed = HttpFeed { addr, body, unparsed: Bytes::new(), parser: Parser::default() };
         match feed.read().await.map_err(OpenError::Final)? {
             Some(FeedItem { change: None, position: Some(position) }) => Ok((feed, position)),

@@ -88,7 +88,8 @@ mod tests {
     use super::*;
 
     fn parse(stream: &[u8], chunk_bytes: usize) -> Result<Vec<Event>, TooLarge> {
-        let (mut parser, mut events) = (Parser::default(), Vec::new());
+        let mut parser = Parser::default();
+        let mut events = Vec::new();
         for mut chunk in stream.chunks(chunk_bytes).map(Bytes::copy_from_slice) {
             while let Some(event) = parser.parse(&mut chunk)? {
                 events.push(event);

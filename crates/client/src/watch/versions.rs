@@ -58,12 +58,12 @@ impl Versions {
     pub(super) fn changed(&mut self, change: FeedChange) -> Option<WatchEvent> {
         let FeedChange { key, version, order, is_deleted, expires_ms } = change;
         let kind = if is_deleted { Kind::Deleted } else { Kind::Put };
-        let (previous, last) = (self.delivered(&key), Delivered { order, kind, version });
+        let previous = self.delivered(&key);
+        let last = Delivered { order, kind, version };
         // Merging changes a sibling set without changing its order or its newest value.
         let has_siblings = order.is_dot();
-        let is_known = |it: Delivered| match has_siblings {
-            true => it.order > order,
-            false => (it.order, it.kind) >= (order, kind),
+        let is_known = |it: Delivered| {
+            if has_siblings { it.order > order } else { (it.order, it.kind) >= (order, kind) }
         };
         if previous.is_some_and(is_known) {
             return None;
@@ -79,9 +79,10 @@ impl Versions {
         if !has_siblings && previous.is_some_and(|it| (it.version, it.kind) == (version, kind)) {
             return None;
         }
-        Some(match is_deleted {
-            true => WatchEvent::Deleted { key, version: Some(version) },
-            false => WatchEvent::Put { key, version, expires_ms },
+        Some(if is_deleted {
+            WatchEvent::Deleted { key, version: Some(version) }
+        } else {
+            WatchEvent::Put { key, version, expires_ms }
         })
     }
 

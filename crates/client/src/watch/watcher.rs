@@ -101,7 +101,8 @@ impl<'a, S: WatchSource> Watcher<'a, S> {
         sleep(self.backoff.next_jittered()).await;
         let opening = self.source.open_feed(self.prefix.clone(), self.position.clone());
         let (feed, position) = opening.await?;
-        (self.feed, self.position) = (Some((feed, Instant::now())), Some(position));
+        self.feed = Some((feed, Instant::now()));
+        self.position = Some(position);
         Ok(self.listing.is_none().then_some(WatchEvent::Progress))
     }
 

@@ -40,7 +40,8 @@ async fn a_write_on_a_condition_tells_what_it_was_refused_for() {
     let server = Server::start(replies).await;
     let options = ClientOptions { retry_indeterminate: true, ..ClientOptions::default() };
     let client = Client::new([server.addr], options).unwrap();
-    let (version, options) = (VERSION.parse().unwrap(), PutOptions::default());
+    let version = VERSION.parse().unwrap();
+    let options = PutOptions::default();
     let written = Written { version, receipt: RECEIPT.into() };
     assert_eq!(client.create(b"cat", "meow", &options).await, Ok(Conditional::Written(written)));
     let refused = Conditional::Refused { current: Some(version) };

@@ -25,7 +25,8 @@ async fn only_calls_that_can_be_plain_have_the_parameter() {
     let batch = Reply::Decided(200, r#"{"results": [{"status": 204}]}"#);
     let replies = [204, 200, 200].map(|status| Reply::Decided(status, "1"));
     let server = Server::start(replies.into_iter().chain([batch.clone(), batch])).await;
-    let (client, put) = (client(&server), PutOptions::default());
+    let client = client(&server);
+    let put = PutOptions::default();
     let atomic = GetOptions { consistency: Some(Consistency::Atomic), ..GetOptions::default() };
     client.put(b"k", "1", &put).await.unwrap();
     client.get(b"k", &atomic).await.unwrap();
@@ -58,7 +59,8 @@ async fn the_parameter_is_omitted_after_an_earlier_release_has_rejected_it() {
 async fn a_request_that_is_invalid_for_another_reason_does_not_affect_later_ones() {
     let invalid = Reply::Problem(400, "{}");
     let server = Server::start([invalid.clone(), invalid, Reply::Decided(200, "1")]).await;
-    let (client, get) = (client(&server), GetOptions::default());
+    let client = client(&server);
+    let get = GetOptions::default();
     let error = client.get(b"k", &get).await.unwrap_err();
     assert!(matches!(error, ClientError::BadRequest { status: 400, .. }));
     client.get(b"k", &get).await.unwrap();

@@ -38,7 +38,8 @@ async fn a_read_returns_no_value_one_value_or_several() {
     let replies = [(404, ""), (200, "a"), (300, TWO), (300, "{}")];
     let server =
         Server::start(replies.map(|(status, body)| Reply::WithContext(status, body))).await;
-    let (client, options) = (client(&server), GetOptions::default());
+    let client = client(&server);
+    let options = GetOptions::default();
     assert_eq!(client.get_siblings(b"k", &options).await.unwrap().values, []);
     assert_eq!(client.get_siblings(b"k", &options).await.unwrap().values[0].value, "a");
     let [b, a] = client.get_siblings(b"k", &options).await.unwrap().values.try_into().unwrap();
@@ -81,8 +82,9 @@ async fn a_merge_without_a_result_deletes() {
 #[tokio::test]
 async fn a_single_write_with_a_context_is_not_resent() {
     let server = Server::start([Reply::Break, FULL]).await;
-    let (client, none, options) =
-        (client(&server), CausalContext::default(), PutOptions::default());
+    let client = client(&server);
+    let none = CausalContext::default();
+    let options = PutOptions::default();
     let unknown = client.put_with_context(b"k", &none, "a", &options).await;
     assert!(matches!(unknown, Err(ClientError::Indeterminate { .. })), "{unknown:?}");
     let full = client.put_with_context(b"k", &none, "a", &options).await;

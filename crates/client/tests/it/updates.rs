@@ -20,8 +20,10 @@ fn client(server: &Server) -> Client {
 #[tokio::test]
 async fn updates_send_their_parameters() {
     let replies = [Reply::Decided(200, "-7"), Reply::Decided(204, ""), Reply::Versioned(412)];
-    let (server, put) = (Server::start(replies).await, PutOptions::default());
-    let (client, version) = (client(&server), VERSION.parse().unwrap());
+    let server = Server::start(replies).await;
+    let put = PutOptions::default();
+    let client = client(&server);
+    let version = VERSION.parse().unwrap();
     assert_eq!(client.add(b"k", -7, MINUTE, &put).await.unwrap().value, -7);
     assert_eq!(client.expire(b"k", Expires::Never, &put).await.unwrap().unwrap().version, version);
     let refused = client.expire_if(b"k", &version, Expires::AtMs(9), &put).await;
@@ -34,7 +36,8 @@ async fn updates_send_their_parameters() {
 #[tokio::test]
 async fn updates_are_never_resent_after_an_unknown_outcome() {
     for reply in [Reply::Break, Reply::Problem(504, r#"{"outcome":"indeterminate"}"#)] {
-        let (server, put) = (Server::start(vec![reply; 4]).await, PutOptions::default());
+        let server = Server::start(vec![reply; 4]).await;
+        let put = PutOptions::default();
         let client = client(&server);
         let batch = |update| client.batch([BatchItem::put(b"other", "v"), update], &put);
         let errors = [
@@ -60,7 +63,8 @@ async fn a_rejected_add_is_retried_and_a_conflict_is_not() {
 #[tokio::test]
 async fn responses_of_other_servers_are_errors() {
     let server = Server::start([Reply::Proxied(404, "<html>"), Reply::Decided(200, "ok")]).await;
-    let (client, put) = (client(&server), PutOptions::default());
+    let client = client(&server);
+    let put = PutOptions::default();
     let expired = client.expire(b"k", MINUTE, &put).await;
     assert!(matches!(expired, Err(ClientError::BadRequest { status: 404, .. })), "{expired:?}");
     let added = client.add(b"k", 1, MINUTE, &put).await;

@@ -120,7 +120,8 @@ async fn a_silent_connection_is_replaced_even_if_waits_are_canceled() {
 async fn a_lost_position_is_an_error_before_and_during_a_stream() {
     let server =
         Server::start([Reply::Problem(410, ""), Reply::Events(position("p1") + GONE)]).await;
-    let (client, saved) = (client(&[&server]), "p0".parse().unwrap());
+    let client = client(&[&server]);
+    let saved = "p0".parse().unwrap();
     assert_eq!(client.watch_after(b"", &saved).await.unwrap_err(), WatchError::Gone);
     let mut events = client.watch_after(b"", &saved).await.unwrap();
     assert_eq!(events.next().await, Some(Err(WatchError::Gone)));
@@ -180,7 +181,9 @@ async fn a_listing_follows_the_first_position_and_is_repeated_when_the_position_
     expect(&mut events, &["put c 3 @p1", "put d 3 @p1", "Retrying @none", "put c 4 @none"]).await;
     expect(&mut events, &["delete b None @none", "delete d None @none", "Synced @p2"]).await;
     expect(&mut events, &["put e 5 @p2"]).await;
-    let (watch, list) = ("GET /watch?prefix=", "GET /keys?prefix=&strict=true");
-    let (resumed, second_page) = ("GET /watch?prefix= p1", "GET /keys?prefix=&after=a&strict=true");
+    let watch = "GET /watch?prefix=";
+    let list = "GET /keys?prefix=&strict=true";
+    let resumed = "GET /watch?prefix= p1";
+    let second_page = "GET /keys?prefix=&after=a&strict=true";
     assert_eq!(requests(&server), [watch, list, second_page, resumed, watch, list, list]);
 }

@@ -52,7 +52,8 @@ impl HintBook {
         let Some(why) = self.sweep.pending.take() else { return };
         self.learn(found.as_ref());
         let Some(HintsFound { hints, last, held, .. }) = found else {
-            (self.sweep.expired_after, self.sweep.evicted_after) = (None, None);
+            self.sweep.expired_after = None;
+            self.sweep.evicted_after = None;
             self.sweep.at = self.sweep.at.map(|_| now + LONG_PAUSE);
             return self.refuse_all_waiting();
         };
@@ -150,7 +151,8 @@ impl HintBook {
 
     /// Rejects all offers that are waiting for space. Called when nothing more can be evicted.
     fn refuse_all_waiting(&mut self) {
-        (self.sweep.exceeds_limit, self.sweep.evicts_all) = (false, false);
+        self.sweep.exceeds_limit = false;
+        self.sweep.evicts_all = false;
         for waiting in std::mem::take(&mut self.awaiting_space) {
             self.change(waiting.target, &waiting.key, |pair| pair.awaiting_space -= 1);
             self.refuse(waiting.offer, HintRefusal::Full);
@@ -159,7 +161,8 @@ impl HintBook {
 
     /// Drops a best-effort hint found by a sweep, unless it was modified after the sweep read it.
     fn drop_hint(&mut self, hint: &Hint, why: DropReason) {
-        let (target, key) = (hint.target, hint.key.clone());
+        let target = hint.target;
+        let key = hint.key.clone();
         if self.changed.contains(&(target, key.clone())) {
             return;
         }

@@ -68,10 +68,13 @@ impl Driver {
     }
 
     fn holding(options: HintOptions, hints: impl IntoIterator<Item = Hint>) -> Self {
-        let (queue, now) = (Queue::holding(hints), origin());
+        let queue = Queue::holding(hints);
+        let now = origin();
         let mut book = HintBook::new(options);
         book.restore(&queue.summary(), now, 0);
-        let (persisting, answers, actions) = (Vec::new(), Vec::new(), Vec::new());
+        let persisting = Vec::new();
+        let answers = Vec::new();
+        let actions = Vec::new();
         let mut driver = Self { book, queue, now, persisting, answers, actions };
         driver.serve();
         driver
@@ -450,7 +453,8 @@ fn a_target_that_is_up_gets_its_hints_which_are_then_removed() {
 #[test]
 fn with_a_pause_batches_are_small() {
     let hints = (0..1000).map(|i| required("n2", &format!("{i:04}"), 1));
-    let (mut driver, pause) = (Driver::holding(room(10_000), hints), Duration::from_millis(30));
+    let mut driver = Driver::holding(room(10_000), hints);
+    let pause = Duration::from_millis(30);
     driver.book.set_pause(pause);
     driver.up("n2");
     let mut sizes = Vec::new();
@@ -515,7 +519,8 @@ fn a_newer_hint_offered_during_a_delivery_is_kept() {
 #[test]
 fn hints_that_changed_during_a_read_are_left_to_the_next_batch() {
     let now = origin();
-    let (a, b) = (best_effort("n2", "a", 1), required("n2", "b", 1));
+    let a = best_effort("n2", "a", 1);
+    let b = required("n2", "b", 1);
     let mut book = HintBook::new(room(2));
     book.restore(&Queue::holding([a.clone(), b.clone()]).summary(), now, 0);
     book.target_up(node("n2"), now);

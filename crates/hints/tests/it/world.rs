@@ -168,7 +168,9 @@ impl World {
                     assert!(self.up.contains(&target), "delivered to a target that is down");
                     assert!((1..=windows[&target]).contains(&hints.len()));
                     let size = |(key, record): &(Key, Record)| {
-                        let (key, record, kind) = (key.clone(), record.clone(), HintKind::REQUIRED);
+                        let key = key.clone();
+                        let record = record.clone();
+                        let kind = HintKind::REQUIRED;
                         hint_bytes(&Hint { target, key, record, kind, added_ms: 0 })
                     };
                     let bytes: u64 = hints.iter().map(size).sum();

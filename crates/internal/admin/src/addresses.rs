@@ -78,7 +78,8 @@ impl View<'_> {
     /// `GET /internal/join`: everything that a node needs in order to join.
     pub(crate) fn join_info(&self) -> Value {
         let Some(status) = self.node.layout() else { return Value::Null };
-        let (founding, auth) = (&self.environment.founding, Some(self.required_auth()));
+        let founding = &self.environment.founding;
+        let auth = Some(self.required_auth());
         join::to_json(founding, self.handle.fingerprint(), &status.epoch, auth)
     }
 

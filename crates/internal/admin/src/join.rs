@@ -65,13 +65,17 @@ impl JoinInfo {
         for node in &mut nodes {
             if let Some(own) = config.node(node.id) {
                 let reported = std::mem::replace(node, own.clone());
-                (node.zone, node.group, node.weight) =
-                    (reported.zone, reported.group, reported.weight);
+                node.zone = reported.zone;
+                node.group = reported.group;
+                node.weight = reported.weight;
             }
         }
-        (config.nodes, config.vnodes) = (nodes, vnodes);
+        config.nodes = nodes;
+        config.vnodes = vnodes;
         config.spread_zones = self.founding.spread_zones;
-        (config.n, config.r, config.w) = (n, r, w);
+        config.n = n;
+        config.r = r;
+        config.w = w;
         config.cluster = config.cluster.take().or(cluster);
     }
 

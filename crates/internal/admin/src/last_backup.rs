@@ -194,7 +194,8 @@ impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned + Send + 'sta
 
     fn write(&self) {
         let path = lock(&self.path);
-        let (temporary, json) = (path.with_extension("tmp"), serde_json::json!(self.get()));
+        let temporary = path.with_extension("tmp");
+        let json = serde_json::json!(self.get());
         let written = fs::write(&temporary, format!("{json}\n"));
         if let Err(error) = written.and_then(|()| fs::rename(&temporary, &*path)) {
             tracing::warn!(%error, "cannot save {}", path.display());

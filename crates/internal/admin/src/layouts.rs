@@ -34,7 +34,9 @@ const PROCESS_NOTICE: &str = "nodes of this cluster share a process: use quorate
 pub(crate) fn changed(changes: &NodeChanges, status: &LayoutStatus) -> Result<Layout, String> {
     let before = &status.epoch.before;
     if let Some(after) = status.epoch.after.as_ref().filter(|_| !changes.is_forced) {
-        let (epoch, from, to) = (status.epoch.number, listed(before.ids()), listed(after.ids()));
+        let epoch = status.epoch.number;
+        let from = listed(before.ids());
+        let to = listed(after.ids());
         return Err(format!(
             "a change is in progress (epoch {epoch}: from {from} to {to}); wait for it with `quorate layout wait`, or abort it \
              with `quorate layout abort`"
@@ -189,7 +191,8 @@ impl View<'_> {
     /// The members that clients should use instead, if this node is not a member.
     pub(crate) fn elsewhere(&self) -> Option<Elsewhere> {
         let status = self.node.layout().filter(|status| !status.is_member)?;
-        let (id, epoch) = (self.node.writer().node, &status.epoch);
+        let id = self.node.writer().node;
+        let epoch = &status.epoch;
         let voters = epoch.voters().filter(|node| *node != id);
         let members: Vec<String> = voters.filter_map(|node| self.served_at(node)).collect();
         let state =
@@ -382,9 +385,8 @@ impl View<'_> {
         }
         let voters = epoch.voters().count();
         let missing = Quorum::majority(voters).saturating_sub(voters - status.unconfirmed.len());
-        let names = status.unconfirmed.iter().map(|node| match self.is_down(*node) {
-            true => format!("{node} (down)"),
-            false => node.to_string(),
+        let names = status.unconfirmed.iter().map(|node| {
+            if self.is_down(*node) { format!("{node} (down)") } else { node.to_string() }
         });
         format!(
             "it waits for {missing} of {} to confirm epoch {}, so keep it running",
@@ -418,7 +420,8 @@ impl View<'_> {
                 let left = filled.filter(|it| it.left_bytes > 0).map(|it| {
                     let left = it.left.map(|left| format!(", {} left", rounded(left)));
                     let rate = it.bytes_per_s.map(|rate| format!(" at {}/s", size(rate)));
-                    let (rate, left) = (rate.unwrap_or_default(), left.unwrap_or_default());
+                    let rate = rate.unwrap_or_default();
+                    let left = left.unwrap_or_default();
                     format!(": about {} to go{rate}{left}", size(it.left_bytes))
                 });
                 let left = left.unwrap_or_default();

@@ -58,7 +58,8 @@ impl LogQueue {
     /// # Errors
     /// If the thread cannot be started.
     pub fn start(file: impl Write + Send + 'static, max_bytes: usize) -> io::Result<Self> {
-        let (state, changed) = (Mutex::default(), Condvar::new());
+        let state = Mutex::default();
+        let changed = Condvar::new();
         let shared = Arc::new(Shared { state, changed, max_bytes });
         let writer = Writer { file, shared: Arc::clone(&shared), is_torn: false };
         thread::Builder::new().name("log-lines".into()).spawn(move || writer.run())?;
@@ -142,7 +143,8 @@ impl<W: Write> Writer<W> {
             if written.is_err() {
                 state.drop_line();
             }
-            let (dropped, has_room) = (state.dropped, state.bytes <= self.shared.max_bytes / 2);
+            let dropped = state.dropped;
+            let has_room = state.bytes <= self.shared.max_bytes / 2;
             drop(state);
             self.shared.changed.notify_all();
             if dropped > reported && written.is_ok() && has_room {
@@ -213,7 +215,8 @@ mod tests {
     fn asking(
         max_bytes: usize,
     ) -> (LogQueue, mpsc::Receiver<Vec<u8>>, mpsc::Sender<io::Result<usize>>) {
-        let ((written, seen), (answers, answered)) = (mpsc::channel(), mpsc::channel());
+        let (written, seen) = mpsc::channel();
+        let (answers, answered) = mpsc::channel();
         (LogQueue::start(Asking(written, answered), max_bytes).unwrap(), seen, answers)
     }
 

@@ -52,7 +52,8 @@ pub(crate) fn text(view: &View<'_>, host: &Host) -> String {
 }
 
 fn warnings(view: &View<'_>, registry: &mut Registry) {
-    let (warnings, active) = (view.warnings(), Family::<[(&str, String); 2], Gauge>::default());
+    let warnings = view.warnings();
+    let active = Family::<[(&str, String); 2], Gauge>::default();
     for warning in &warnings {
         let kind = serde_json::json!(warning.kind).as_str().unwrap_or_default().to_owned();
         active.get_or_create(&[("kind", kind), ("about", warning.node.clone())]).set(1);
@@ -283,7 +284,8 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
         view.data_dir.store().max_promises() as u64,
     );
     let own = view.node.writer().node;
-    let (usage, shortage) = (view.own_usage(), view.node.shortage(own));
+    let usage = view.own_usage();
+    let shortage = view.node.shortage(own);
     add("key_memory_bytes", "Memory of the index of keys and hints", usage.key_memory_bytes);
     add(
         "key_memory_max_bytes",
@@ -399,7 +401,8 @@ impl<L: EncodeLabelSet + std::fmt::Debug + Send + Sync + 'static> EncodeMetric f
                     _ => (bound.as_secs_f64(), count),
                 })
                 .collect();
-            let (sum, count) = (times.sum().as_secs_f64(), times.count());
+            let sum = times.sum().as_secs_f64();
+            let count = times.count();
             let mut encoder = encoder.encode_family(labels)?;
             encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)?;
         }

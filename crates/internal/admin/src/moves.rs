@@ -66,7 +66,9 @@ impl Moves {
             }
         }
         let told = before.nodes().iter().filter_map(|node| Some((node.id, usages.get(&node.id)?)));
-        let (mut held, mut memory, mut owned) = (0.0, 0.0, 0.0);
+        let mut held = 0.0;
+        let mut memory = 0.0;
+        let mut owned = 0.0;
         for (node, usage) in told {
             held += usage.held_bytes.saturating_sub(usage.received_bytes) as f64;
             memory += usage.key_memory_bytes as f64;
@@ -220,7 +222,8 @@ mod tests {
         let told = ["n1", "n2", "n3"].map(|name| (id(name), Usage::new(0, 90 * MB)));
         let mut usages: BTreeMap<_, _> = told.into();
         usages.insert(id("n4"), Usage::new(free_bytes, 0));
-        let (before, after) = (ring(&["n1", "n2", "n3"]), ring(&["n1", "n2", "n3", "n4"]));
+        let before = ring(&["n1", "n2", "n3"]);
+        let after = ring(&["n1", "n2", "n3", "n4"]);
         (Moves::between(&before, &after, &BTreeSet::new(), &usages), usages)
     }
 
@@ -274,8 +277,8 @@ mod tests {
                 usage.disk_id = disk_id.try_into().ok();
                 usages.insert(id(node), usage);
             }
-            let (before, after) =
-                (ring(&["n1", "n2", "n3"]), ring(&["n1", "n2", "n3", "n4", "n5"]));
+            let before = ring(&["n1", "n2", "n3"]);
+            let after = ring(&["n1", "n2", "n3", "n4", "n5"]);
             Moves::between(&before, &after, &BTreeSet::new(), &usages).check_room(&usages)
         };
         assert_eq!([check([1, 2]), check([0, 0])], [Ok(()), Ok(())]);

@@ -256,7 +256,8 @@ impl View<'_> {
         let hints = self.node.hints().stats(self.now.wall_ms);
         let store = self.data_dir.store().stats();
         let counters = self.node.counters();
-        let (ready, auth) = (self.ready(ReadyFor::Requests), self.required_auth());
+        let ready = self.ready(ReadyFor::Requests);
+        let auth = self.required_auth();
         let process_nodes = self.environment.clients.process.iter().flat_map(|it| it.member.ids());
         wire::NodeStatus {
             node: writer.node.to_string(),
@@ -358,9 +359,10 @@ impl View<'_> {
         let clock = self.node.clock(self.now);
         let ahead_s = clock.version_ms.saturating_sub(clock.wall_ms) / 1_000;
         let behind: Vec<NodeId> = self.node.peers_behind().collect();
-        let refused = match behind.is_empty() {
-            true => "it rejects those of its peers".to_owned(),
-            false => format!("they are rejected by {}", listed(behind)),
+        let refused = if behind.is_empty() {
+            "it rejects those of its peers".to_owned()
+        } else {
+            format!("they are rejected by {}", listed(behind))
         };
         format!(
             "clocks are or were wrong: versions of this node are {ahead_s} s ahead of its wall clock, and {refused}; \
@@ -466,8 +468,8 @@ impl View<'_> {
         let peers = |which: fn(&PeerStatus) -> bool| {
             listed(self.node.peers().filter(which).map(|peer| peer.id).collect())
         };
-        let (filled, away) =
-            (peers(|peer| peer.is_recovering), peers(|peer| peer.state != PeerState::Up));
+        let filled = peers(|peer| peer.is_recovering);
+        let away = peers(|peer| peer.state != PeerState::Up);
         let disputed =
             self.node.peers().map(|peer| peer.id).filter(|id| self.node.is_disputed(*id));
         let disputed = match listed(disputed.collect()).as_str() {

@@ -161,7 +161,8 @@ impl ServedNode {
             let nodes = self.handle.inspect(|node| node.peers().count() + 1);
             tokio::time::sleep(SETUP_PAUSE_PER_NODE.mul_f64(nodes as f64)).await;
             let setups = SetupReport::collect(&self.handle).await;
-            let (last_backup, now_ms) = (&self.environment.last_backup, self.unix_ms());
+            let last_backup = &self.environment.last_backup;
+            let now_ms = self.unix_ms();
             for setup in setups.values() {
                 last_backup.raise(setup.last_backup_s, now_ms);
                 last_backup.merge_archive(setup.archive);
@@ -174,7 +175,8 @@ impl ServedNode {
     /// Samples the history that the web page shows.
     async fn keep_history(&self) {
         wire::Top::default().publish(&self.handle);
-        let (mut contention, mut disk_fault) = (Contention::default(), None);
+        let mut contention = Contention::default();
+        let mut disk_fault = None;
         loop {
             disk_fault = self.log_disk_change(disk_fault.as_deref());
             let memory = self.memory();
@@ -211,7 +213,8 @@ impl ServedNode {
 
     /// Gives the node the statistics that its peers may request. This sends no message.
     fn report_activity(&self) {
-        let (mut activity, now) = (self.observed.activity(), now());
+        let mut activity = self.observed.activity();
+        let now = now();
         let store = self.handle.data_dir().store().stats();
         KeyCount { keys: activity.keys, tombstones: activity.tombstones } =
             self.observed.key_count(&store);
@@ -435,7 +438,8 @@ impl NodeApi for ServedNode {
     }
 
     fn snapshot(&self) -> oneshot::Receiver<Result<Value, String>> {
-        let (handle, busy) = (self.handle.clone(), "a snapshot is already being written");
+        let handle = self.handle.clone();
+        let busy = "a snapshot is already being written";
         exclusively(&self.snapshots, Err(busy.to_owned()), async move {
             let info = handle.snapshot().await.map_err(|error| with_causes(&error))?;
             Ok(json!({ "path": info.path, "bytes": info.bytes, "records": info.records }))
@@ -443,7 +447,8 @@ impl NodeApi for ServedNode {
     }
 
     fn backup(&self, name: String) -> oneshot::Receiver<Result<Value, NoBackup>> {
-        let (handle, busy) = (self.handle.clone(), "a backup is already being written");
+        let handle = self.handle.clone();
+        let busy = "a backup is already being written";
         exclusively(&self.backups, Err(NoBackup::Failed(busy.to_owned())), async move {
             await_cluster_id(&handle).await;
             match handle.backup(name).await {

@@ -32,15 +32,16 @@ pub(super) fn of_change(
     });
     let down: Vec<NodeId> = down.map(|(node, _)| *node).collect();
     let involved = if down.is_empty() { BTreeSet::new() } else { involved(epoch, after, lost) };
-    let down = down.into_iter().filter_map(|node| match after.has(node) {
-        false => Some(format!(
+    let down = down.into_iter().filter_map(|node| if after.has(node) {
+involved
+            .contains(&node)
+            .then(|| format!("{node} is down, and the change cannot finish until it is back"))
+} else {
+Some(format!(
             "{node} is down, and cannot be removed until it is back; start it, or use --lost {node} if its \
              data is permanently lost"
-        )),
-        true => involved
-            .contains(&node)
-            .then(|| format!("{node} is down, and the change cannot finish until it is back")),
-    });
+        ))
+});
     running
         .chain(down)
         .chain(missing_zones(after))
@@ -61,7 +62,8 @@ fn involved(epoch: &Epoch, after: &Layout, lost: &[NodeId]) -> BTreeSet<NodeId> 
 
 /// Warns if the cluster grows, but the operator has chosen too few copies to survive the loss of a node.
 fn few_copies(before: &Layout, after: &Layout) -> Option<String> {
-    let (nodes, wanted) = (after.nodes().len(), after.nodes().len().min(USUAL_COPIES));
+    let nodes = after.nodes().len();
+    let wanted = after.nodes().len().min(USUAL_COPIES);
     let consequence = match after.n() {
         1 => "only one copy, which is lost with its node",
         _ => "only two copies, and atomic requests need both",

@@ -78,7 +78,8 @@ fn main() {
     remote.0.retain(|_, stamp| *stamp % 33 != 1);
 
     let mut exchange = SketchExchange::<u64>::start(ranges.clone(), 0, 1);
-    let (mut requests, mut cells) = (0, 0);
+    let mut requests = 0;
+    let mut cells = 0;
     let summary = loop {
         requests += 1;
         let action = exchange.poll_action().expect("a running exchange has an action");

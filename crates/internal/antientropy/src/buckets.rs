@@ -80,7 +80,8 @@ mod tests {
                 |xor: &u64| short_digest(&digest(*xor), salt) == short_digest(&digest(0), salt);
             (1..200_000_u64).filter(collides).collect::<Vec<_>>()
         };
-        let (one, other) = (same(1), same(2));
+        let one = same(1);
+        let other = same(2);
         assert!(!one.is_empty() && !other.is_empty());
         assert!(one.iter().all(|xor| !other.contains(xor)));
     }

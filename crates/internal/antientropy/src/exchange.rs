@@ -472,7 +472,8 @@ impl<S: Clone + Ord> Exchange<S> {
 /// Orders the spans by token, beginning at `start_at` and wrapping around. The span that contains
 /// `start_at` is split there.
 fn rotate(spans: Vec<Span>, start_at: u64) -> Vec<Span> {
-    let (mut after, mut before) = (Vec::new(), Vec::new());
+    let mut after = Vec::new();
+    let mut before = Vec::new();
     for Span { first, last } in spans {
         if first >= start_at {
             after.push(Span { first, last });

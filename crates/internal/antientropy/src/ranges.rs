@@ -79,7 +79,8 @@ impl Ranges {
 
     /// The span from the first token to the last; `None` for an empty set.
     pub(crate) fn hull(&self) -> Option<Span> {
-        let (first, last) = (self.spans.first()?, self.spans.last()?);
+        let first = self.spans.first()?;
+        let last = self.spans.last()?;
         Some(Span { first: first.first, last: last.last })
     }
 

@@ -173,7 +173,8 @@ impl<S: Clone + Ord> SketchExchange<S> {
     /// Updates the purge horizons. From now on, values are treated like tombstones if this node lacks them below its horizon. It
     /// would reject them, and only the peer can tell whether they have expired or must be deleted.
     pub fn set_purge_horizons(&mut self, here: u64, there: u64) {
-        (self.purge_horizons, self.skips_deleted) = ((here, there), true);
+        self.purge_horizons = (here, there);
+        self.skips_deleted = true;
     }
 
     /// Handles the result of the most recent action. Any other event is ignored.
@@ -346,7 +347,8 @@ impl<S: Clone + Ord> SketchExchange<S> {
     fn without_purged(&self, mut found: Difference) -> Difference {
         let (here, there) = self.purge_horizons;
         let tokens = |of: &[Symbol]| of.iter().map(|it| it.token).collect::<BTreeSet<_>>();
-        let (on_both, others) = (tokens(&found.local), tokens(&found.remote));
+        let on_both = tokens(&found.local);
+        let others = tokens(&found.remote);
         let is_purged = |it: &Symbol, by: u64, has: &BTreeSet<u64>| {
             it.timestamp < by && !has.contains(&it.token)
         };
@@ -397,7 +399,8 @@ impl<S: Clone + Ord> SketchExchange<S> {
         let ascending = self.to_list.windows(2).take_while(|pair| pair[0] < pair[1]).count() + 1;
         let rest = self.to_list.split_off(ascending.min(LISTED_BUCKETS));
         let buckets = std::mem::replace(&mut self.to_list, rest);
-        let (first, last) = (buckets[0], buckets[buckets.len() - 1]);
+        let first = buckets[0];
+        let last = buckets[buckets.len() - 1];
         let span = *bucket_span(first).start()..=*bucket_span(last).end();
         let parts: Vec<_> = self.ranges.within(&span).collect();
         let leaf_records = if buggify!(SmallLeaf) { 1 } else { LEAF_RECORDS };

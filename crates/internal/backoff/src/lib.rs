@@ -36,7 +36,8 @@ impl Backoff {
     /// Returns between half and all of the next delay, so that callers that have failed together do not retry together. The
     /// choice is random, so simulated code must not call this.
     pub fn next_jittered(&mut self) -> Duration {
-        let (half, share) = (self.next_delay() / 2, RandomState::new().hash_one(()) % 1024);
+        let half = self.next_delay() / 2;
+        let share = RandomState::new().hash_one(()) % 1024;
         half + half.mul_f64(share as f64 / 1024.0)
     }
 

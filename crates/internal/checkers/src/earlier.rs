@@ -54,7 +54,8 @@ mod tests {
     #[test]
     fn greatest_excludes_lighter_and_later_operations() {
         let mut history = History::new(3);
-        let (key, coordinator) = (Key::new("k").unwrap(), NodeId::new("n1").unwrap());
+        let key = Key::new("k").unwrap();
+        let coordinator = NodeId::new("n1").unwrap();
         let get = OpRequest { key, coordinator, call: Call::Get, needed: 1, sloppy: false };
         let [a, b, c] = [0; 3].map(|at_us| history.invoke(get.clone(), at_us));
         let earlier = Earlier::new([(10, 2, 'b', b), (5, 2, 'c', c), (3, 1, 'z', a)]);

@@ -91,7 +91,8 @@ fn receipt_faults(
             faults.push(ViolationKind::NotAnOwner { node });
         }
     }
-    let (counted, needed) = (distinct.len(), op.request.needed);
+    let counted = distinct.len();
+    let needed = op.request.needed;
     if counted < needed {
         faults.push(ViolationKind::TooFew { counted, needed });
     }

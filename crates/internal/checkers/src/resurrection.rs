@@ -86,11 +86,13 @@ impl Deletes {
 impl DeleteIndex {
     fn new(history: &History, deletes: &[OpId]) -> Self {
         let by_version = deletes.iter().filter_map(|&id| {
-            let (op, ack) = (history.op(id), history.op(id).acked()?);
+            let op = history.op(id);
+            let ack = history.op(id).acked()?;
             Some((ack.at_us, op.request.needed, ack.version, id))
         });
         let by_start = deletes.iter().filter_map(|&id| {
-            let (op, ack) = (history.op(id), history.op(id).acked()?);
+            let op = history.op(id);
+            let ack = history.op(id).acked()?;
             let orders = ack.strict && 2 * op.request.needed > history.n();
             orders.then_some((ack.at_us, op.request.needed, op.invoke_us, id))
         });

@@ -36,7 +36,8 @@ impl Probe {
         // Probe concurrently, so that unreachable nodes delay startup by at most one timeout.
         let mut probes = JoinSet::new();
         for node in self.candidates.iter().cloned() {
-            let (client, fallback) = (Arc::clone(&self.anonymous), self.operators_if_unknown);
+            let client = Arc::clone(&self.anonymous);
+            let fallback = self.operators_if_unknown;
             probes.spawn(async move {
                 let mut required = RequiredAuth {
                     clients: requires_client_token(&client, &node.client_addr).await?,

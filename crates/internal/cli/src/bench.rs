@@ -25,10 +25,11 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode> {
     let shows_progress = args.progress || (!args.quiet && can_rewrite_lines(&io::stderr()));
     let on_progress = |progress: &LoadProgress| {
         if shows_progress {
-            note(&match is_dumb() {
-                true => format!("{}\n", progress.line()),
+            note(&if is_dumb() {
+                format!("{}\n", progress.line())
+            } else {
                 // Return to the start of the line, and erase what remains of the previous text.
-                false => format!("\r{}\x1b[K", progress.line()),
+                format!("\r{}\x1b[K", progress.line())
             });
         }
     };
@@ -75,7 +76,8 @@ fn plan(args: &BenchArgs) -> Result<Plan> {
     let pace = match args.rate {
         None => Pace::Closed,
         Some(rate) => {
-            let (arrivals, max_outstanding) = (args.arrivals, args.max_outstanding);
+            let arrivals = args.arrivals;
+            let max_outstanding = args.max_outstanding;
             Pace::Open { rate, arrivals, max_outstanding }
         }
     };

@@ -65,7 +65,8 @@ const NO_RESPONSE: &str = "does not answer";
 /// Requests the pages of all members concurrently. With `compares`, also starts an exchange on each.
 async fn look(nodes: &Nodes, finder: &mut Finder<'_>, compares: bool) -> Result<Pages> {
     let first = finder.member().await?;
-    let (id, is_member) = (first.status.node.clone(), first.status.member);
+    let id = first.status.node.clone();
+    let is_member = first.status.member;
     let own = is_member.then_some((id, first.addr, Ok(first.client)));
     let peers = peers_of(&first.status).map(|(id, peer)| {
         let client = nodes.client_for(&peer);
@@ -121,7 +122,8 @@ impl Watch {
             let pair = (node.to_owned(), peer.to_owned());
             let (last, count) = self.ended.entry(pair).or_insert((as_of, 0));
             if *last != as_of {
-                (*last, *count) = (as_of, *count + 1);
+                *last = as_of;
+                *count += 1;
             }
         }
     }

@@ -38,9 +38,11 @@ pub(crate) fn put(args: PutArgs) -> Result<ExitCode> {
     if let Some(media_type) = args.media_type {
         value = value.with_type(media_type);
     }
-    let (wait_for_owners, timeout) = (args.wait_owners, args.timeout);
+    let wait_for_owners = args.wait_owners;
+    let timeout = args.timeout;
     let options = PutOptions { wait_for_owners, timeout, ..PutOptions::default() };
-    let (bytes, client) = (key.as_bytes(), &nodes.client);
+    let bytes = key.as_bytes();
+    let client = &nodes.client;
     let call = async {
         let outcome = match (args.if_match, &args.context) {
             (Some(Match::Version(version)), _) => {
@@ -68,7 +70,8 @@ pub(crate) fn put(args: PutArgs) -> Result<ExitCode> {
 
 /// Prints a value.
 pub(crate) fn get(args: &KeyArgs) -> Result<ExitCode> {
-    let (key, nodes) = (key(&args.key)?, connect(&args.client, args.consistency, args.r, args.w)?);
+    let key = key(&args.key)?;
+    let nodes = connect(&args.client, args.consistency, args.r, args.w)?;
     if args.siblings {
         return block_on(siblings::get(&nodes, &key, args)).with_context(|| format!("get {key}"));
     }
@@ -92,7 +95,8 @@ pub(crate) fn get(args: &KeyArgs) -> Result<ExitCode> {
     }
     if args.json {
         let mut entry = Entry::new(key, Some(found.value), found.version.timestamp);
-        (entry.expires_ms, entry.media_type) = (expires_ms, media_type);
+        entry.expires_ms = expires_ms;
+        entry.media_type = media_type;
         print(escape::json(&String::from_utf8(entry.to_line(&found.version))?))?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -111,7 +115,8 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<ExitCode> {
     let nodes =
         connect(&args.client, args.consistency, args.r, args.w)?.with_retries(&args.retries);
     let options = PutOptions::default();
-    let (bytes, client) = (key.as_bytes(), &nodes.client);
+    let bytes = key.as_bytes();
+    let client = &nodes.client;
     let call = async {
         let outcome = match (if_match, &args.context) {
             (Some(version), _) => client.delete_if(bytes, version, &options).await,
@@ -159,7 +164,8 @@ pub(crate) fn requested_quorums(
     w: Option<Replicas>,
 ) -> Result<Quorums> {
     let mut quorums = consistency.unwrap_or_default();
-    (quorums.r, quorums.w) = (r, w);
+    quorums.r = r;
+    quorums.w = w;
     check_local(consistency, r.or(w).is_some(), "--r or --w")?;
     Ok(quorums)
 }
@@ -201,7 +207,8 @@ impl PutArgs {
     pub(crate) fn with_value_like_an_option(mut self, line: &[OsString]) -> Self {
         let is_value = |pair: &[OsString]| pair[0] == self.key && pair[1] == "-v";
         if self.value.is_none() && self.verbose && line.windows(2).any(is_value) {
-            (self.value, self.verbose) = (Some("-v".into()), false);
+            self.value = Some("-v".into());
+            self.verbose = false;
         }
         self
     }

@@ -27,7 +27,8 @@ pub(crate) fn bytes(bytes: &[u8]) -> String {
 /// Reverses [`bytes`]. Returns `None` if an escape sequence is invalid.
 pub(crate) fn decode(text: &[u8]) -> Option<Vec<u8>> {
     let digit = |byte: u8| u8::try_from(char::from(byte).to_digit(16)?).ok();
-    let (mut input, mut bytes) = (text.iter().copied(), Vec::new());
+    let mut input = text.iter().copied();
+    let mut bytes = Vec::new();
     while let Some(byte) = input.next() {
         bytes.push(match byte {
             b'\\' => match input.next()? {

@@ -61,7 +61,8 @@ impl FileWatch {
     pub fn poll(&mut self) -> Option<Trigger> {
         let current: Vec<_> = self.paths.iter().map(|path| Content::of(path)).collect();
         if current != self.seen || current.is_empty() {
-            (self.seen, self.unchanged_polls) = (current, 0);
+            self.seen = current;
+            self.unchanged_polls = 0;
             return None;
         }
         self.unchanged_polls = self.unchanged_polls.saturating_add(1);
@@ -76,7 +77,8 @@ impl FileWatch {
         if self.unchanged_polls < polls {
             return None;
         }
-        (self.loaded, self.unchanged_polls) = (current, 0);
+        self.loaded = current;
+        self.unchanged_polls = 0;
         Some(trigger)
     }
 }

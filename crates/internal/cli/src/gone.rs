@@ -28,7 +28,9 @@ pub(crate) fn run(args: &GoneArgs) -> Result<ExitCode> {
 /// Contacts every given node, because the declaration applies only to the node that receives it. Fails if none
 /// responds.
 async fn all_responding(nodes: &Nodes) -> Result<Vec<Contact>> {
-    let (mut contacts, mut ids, mut failures) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let mut contacts = Vec::new();
+    let mut ids = BTreeSet::new();
+    let mut failures = Vec::new();
     for addr in &nodes.addrs {
         match nodes.contact(&Target { id: None, addr: addr.clone() }).await {
             Ok(contact) if ids.insert(contact.status.node.clone()) => contacts.push(contact),

@@ -48,7 +48,8 @@ pub(crate) fn run(args: &InitArgs) -> Result<ExitCode> {
 
 /// Writes a new directory, whole or not at all. Returns the remaining steps.
 fn create(args: &InitArgs, nodes_per_host: usize) -> Result<String> {
-    let (hosts, shown) = (Hosts::new(args, nodes_per_host)?, quoted(&args.dir));
+    let hosts = Hosts::new(args, nodes_per_host)?;
+    let shown = quoted(&args.dir);
     let zones = Zones::parse(&args.zone, &hosts.names(), &hosts)?.for_new_cluster(&hosts)?;
     let is_free =
         !args.dir.exists() || fs::read_dir(&args.dir).is_ok_and(|mut it| it.next().is_none());
@@ -95,11 +96,13 @@ fn create(args: &InitArgs, nodes_per_host: usize) -> Result<String> {
 
 /// Changes an existing directory. Returns the remaining steps.
 fn change(command: &InitCommand, args: &InitArgs, nodes_per_host: Option<usize>) -> Result<String> {
-    let (directory, shown) = (Directory(args.dir.clone()), quoted(&args.dir));
+    let directory = Directory(args.dir.clone());
+    let shown = quoted(&args.dir);
     let mut hosts = directory.hosts()?;
     directory.hide_from_git()?;
     let config = directory.config()?;
-    let (old_proxies, old_proxy_files) = (hosts.proxies.clone(), proxy_files(&directory, &hosts));
+    let old_proxies = hosts.proxies.clone();
+    let old_proxy_files = proxy_files(&directory, &hosts);
     hosts.set_proxies(old_proxies.with_options(args))?;
     ensure!(
         hosts.proxies.names().eq(old_proxies.names()) || matches!(command, InitCommand::Renew),
@@ -131,7 +134,8 @@ fn change(command: &InitCommand, args: &InitArgs, nodes_per_host: Option<usize>)
             checked => checked?,
         }
     }
-    let (mut first_changed, mut steps) = (0, String::new());
+    let mut first_changed = 0;
+    let mut steps = String::new();
     let last_step = match command {
         InitCommand::Add { hosts: named } => {
             first_changed = hosts.nodes.len();

@@ -48,12 +48,11 @@ pub(crate) fn list(args: &ListArgs) -> Result<ExitCode> {
             if chunk.is_empty() {
                 break;
             }
-            let is_open = match args.values {
-                true => print_values(&nodes, &chunk, format).await?,
-                false => {
-                    let lines = chunk.iter().flat_map(|it| format.line(&it.key, &it.version, None));
-                    write(&lines.collect::<Vec<_>>())?
-                }
+            let is_open = if args.values {
+                print_values(&nodes, &chunk, format).await?
+            } else {
+                let lines = chunk.iter().flat_map(|it| format.line(&it.key, &it.version, None));
+                write(&lines.collect::<Vec<_>>())?
             };
             if !is_open {
                 return Ok(ExitCode::SUCCESS);
@@ -124,9 +123,8 @@ impl Format {
     }
 
     fn line(self, key: &Key, version: &Version, value: Option<&[u8]>) -> Vec<u8> {
-        let field = |bytes: &[u8]| match self.is_escaped {
-            true => escape::bytes(bytes).into_bytes(),
-            false => bytes.to_vec(),
+        let field = |bytes: &[u8]| {
+            if self.is_escaped { escape::bytes(bytes).into_bytes() } else { bytes.to_vec() }
         };
         let mut line = field(self.db.name_of(key.as_bytes()));
         let version = self.has_versions.then(|| version.to_string().into_bytes());
@@ -190,7 +188,8 @@ pub(crate) fn delete(prefix: &OsStr, args: &DeleteArgs) -> Result<ExitCode> {
 /// Deletes the import ledger, which lists hide. Otherwise an import into the emptied cluster would skip every key that an
 /// earlier import has written. The Redis databases 1 to 15 have not been emptied, and keep their markers and start times.
 async fn forget_imports(client: &Client) -> Result<()> {
-    let (mut listed, mut items) = (client.list(LEDGER_PREFIX.as_bytes()), Vec::new());
+    let mut listed = client.list(LEDGER_PREFIX.as_bytes());
+    let mut items = Vec::new();
     while let Some(key) = listed.next().await {
         let key = key?.key;
         let marked = key.as_bytes()[LEDGER_PREFIX.len()..].strip_prefix(b"redis/");
@@ -243,7 +242,8 @@ mod tests {
     fn line(options: &[&str], is_terminal: bool, key: &[u8]) -> Vec<u8> {
         let cli = Cli::try_parse_from([&["quorate", "list"], options].concat()).unwrap();
         let Command::List(args) = cli.command else { panic!("{cli:?}") };
-        let (key, version) = (Key::new(key.to_vec()), "0000000000000001-n1.1".parse());
+        let key = Key::new(key.to_vec());
+        let version = "0000000000000001-n1.1".parse();
         let value = args.values.then_some(&b"1\n2"[..]);
         Format::new(&args, is_terminal).line(&key.unwrap(), &version.unwrap(), value)
     }

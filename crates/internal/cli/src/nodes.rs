@@ -92,8 +92,8 @@ impl Nodes {
 
     /// Like [`Self::for_operators`], but also sends a client token, because the logs have values.
     pub(crate) fn for_followers(args: &OperatorArgs, client_token: &TokenArgs) -> Result<Self> {
-        let (nodes, token) =
-            (Self::for_operators(args)?, Self::for_peers(args, client_token)?.0.options().token);
+        let nodes = Self::for_operators(args)?;
+        let token = Self::for_peers(args, client_token)?.0.options().token;
         let options = ClientOptions { token, ..nodes.options() };
         Ok(Self { is_for_operators: true, ..Self::new(nodes.addrs, options)? })
     }
@@ -160,9 +160,11 @@ impl Nodes {
             let addr = self.addrs.iter().find(|addr| **addr == found);
             return addr.map(String::as_str).context("the node that responded is not listed");
         }
-        let (mut addrs, mut failures) = (Vec::from_iter(&self.addrs), Vec::new());
+        let mut addrs = Vec::from_iter(&self.addrs);
+        let mut failures = Vec::new();
         for at in 0..addrs.len() {
-            let (addr, after) = (addrs[at], health_timeout(at + 1 == addrs.len()));
+            let addr = addrs[at];
+            let after = health_timeout(at + 1 == addrs.len());
             let check = unless_dead(&mut addrs[at..], self.client.get_text(addr, "/health"));
             let outcome = timeout(after, check).await;
             match outcome.unwrap_or(Err(ClientError::TimedOut { after })) {
@@ -228,7 +230,8 @@ pub fn authority_of(node: &str) -> &str {
 
 /// Runs a command's future to completion on a single-threaded runtime.
 pub fn block_on<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
-    let (call, mut outcome) = (Box::pin(call), None);
+    let call = Box::pin(call);
+    let mut outcome = None;
     run_to_completion(pin!(async { outcome = Some(call.await) }))?;
     outcome.expect("the future has completed")
 }

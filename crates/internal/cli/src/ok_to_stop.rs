@@ -48,7 +48,8 @@ pub(crate) fn run(args: &OkToStopArgs) -> Result<ExitCode> {
         let nodes = Nodes::for_operators(&args.operator)?;
         block_on(wait_for_verdict(&nodes, &Selection::new(&args.ids, &args.host), patience))?
     };
-    let (names, processes) = (&verdict.subject, indented(&verdict.processes));
+    let names = &verdict.subject;
+    let processes = indented(&verdict.processes);
     if verdict.is_ok() {
         print(format!("ok to stop {names}\n{processes}{}", indented(&verdict.notes)))?;
         return Ok(ExitCode::SUCCESS);
@@ -66,7 +67,8 @@ async fn wait_for_verdict(
     patience: Duration,
 ) -> Result<Verdict> {
     let retry = Retry::start(patience, CHECK_EVERY);
-    let (mut reported, mut reported_at) = (Vec::new(), Instant::now());
+    let mut reported = Vec::new();
+    let mut reported_at = Instant::now();
     loop {
         let outcome = check(nodes, selection).await;
         let objections = match &outcome {
@@ -77,7 +79,8 @@ async fn wait_for_verdict(
         };
         if objections != reported && reported_at.elapsed() >= REPORT_EVERY {
             note(&format!("waiting:\n{}", indented(&objections)));
-            (reported, reported_at) = (objections, Instant::now());
+            reported = objections;
+            reported_at = Instant::now();
         }
         retry.pause().await;
     }
@@ -86,7 +89,8 @@ async fn wait_for_verdict(
 /// Judges the cluster. If a member has requests waiting, that takes until it has stored one of them or is known to be stalled.
 async fn check(nodes: &Nodes, selection: &Selection) -> Result<Verdict> {
     let mut survey = Survey::take(nodes, selection).await?;
-    let (ids, retry) = (selection.ids(&survey)?, Retry::start(STALLED_AFTER, CHECK_EVERY));
+    let ids = selection.ids(&survey)?;
+    let retry = Retry::start(STALLED_AFTER, CHECK_EVERY);
     let ids: &[&str] = &ids.iter().map(String::as_str).collect::<Vec<_>>();
     let mut stalls = Stalls::new(&survey);
     while stalls.has_suspects() {

@@ -19,7 +19,8 @@ pub(crate) fn run(args: ProbeArgs) -> Result<ExitCode> {
         Probe::Health => ("/health", "does not respond"),
     };
     block_on(async {
-        let (mut addrs, mut failures) = (Vec::from_iter(&nodes.addrs), Vec::new());
+        let mut addrs = Vec::from_iter(&nodes.addrs);
+        let mut failures = Vec::new();
         for at in 0..addrs.len() {
             let addr = addrs[at];
             match unless_dead(&mut addrs[at..], nodes.client.get_text(addr, path)).await {

@@ -79,10 +79,12 @@ impl Moment {
 
 /// The current time in the local zone. That is unknown if `TZ` names none, and UTC on a system without any.
 pub(crate) fn now() -> ZonedDateTime {
-    let (now, name) = (ZonedDateTime::now(), std::env::var_os("TZ"));
-    match now.time_zone().is_unknown() && name.is_none_or(|it| it.to_str().is_some_and(is_utc)) {
-        true => now.with_time_zone(TimeZone::UTC),
-        false => now,
+    let now = ZonedDateTime::now();
+    let name = std::env::var_os("TZ");
+    if now.time_zone().is_unknown() && name.is_none_or(|it| it.to_str().is_some_and(is_utc)) {
+        now.with_time_zone(TimeZone::UTC)
+    } else {
+        now
     }
 }
 
@@ -167,9 +169,10 @@ fn timestamp(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
 /// Whether the text ends with two times of day, such as `14:04-15:04`. A parser would take the second one for an offset.
 fn is_range(text: &str) -> bool {
     let Some((start, end)) = text.rsplit_once('-') else { return false };
-    let (start, end) = (start.trim_end(), end.split_whitespace().next().unwrap_or_default());
-    let (clock, end) =
-        (start.rsplit([' ', 't']).next().unwrap_or(start), end.trim_end_matches('z'));
+    let start = start.trim_end();
+    let end = end.split_whitespace().next().unwrap_or_default();
+    let clock = start.rsplit([' ', 't']).next().unwrap_or(start);
+    let end = end.trim_end_matches('z');
     let (Some(from), Some(to)) = (time_of_day(clock), time_of_day(end)) else { return false };
     let is_offset = end.len() == "05:00".len() && to.hour() <= 12 && to.minute() % 15 == 0;
     // Programs print an offset after seconds, or in a time that has a `T`.
@@ -299,9 +302,10 @@ pub(crate) fn show(unix_s: u64) -> String {
 
 fn show_in(unix_s: u64, zone: &TimeZone) -> String {
     let zoned = from_ms(unix_s.saturating_mul(1_000)).to_zoned_datetime(zone.clone());
-    match zoned.offset().is_zero() {
-        true => zoned.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
-        false => zoned.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string(),
+    if zoned.offset().is_zero() {
+        zoned.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    } else {
+        zoned.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string()
     }
 }
 

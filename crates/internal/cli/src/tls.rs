@@ -72,9 +72,12 @@ impl Speaking<'_> {
     /// Builds the client options, with TLS if a certificate authority is known. The certificate of a configured node
     /// must match its id, and that of any other node must match its address.
     pub(crate) fn options(&self, config: Option<&ClusterConfig>) -> Result<ClientOptions> {
-        let files = config.and_then(|config| match self.node.starts_with("https://") {
-            true => config.tls.as_ref(),
-            false => config.required_tls(),
+        let files = config.and_then(|config| {
+            if self.node.starts_with("https://") {
+                config.tls.as_ref()
+            } else {
+                config.required_tls()
+            }
         });
         let ca = self.ca.or(files.map(|files| files.ca.as_path()));
         let Some(ca) = ca.filter(|_| is_wanted(self.node)) else {
@@ -87,7 +90,8 @@ impl Speaking<'_> {
             }
             return Ok(ClientOptions::default());
         };
-        let (roots, own) = (read(ca)?, self.own.and_then(|named| own(named, config)));
+        let roots = read(ca)?;
+        let own = self.own.and_then(|named| own(named, config));
         let tls = match &own {
             None => ClientTls::new(&roots),
             Some((cert, key)) => ClientTls::with_certificate(&roots, &read(cert)?, &read(key)?),

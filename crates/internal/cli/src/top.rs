@@ -87,7 +87,8 @@ fn render(top: &Top, rows: usize) -> String {
     {
         text += &format!("\n{title:width$}  {unit:>10}  {:12}  CLIENT\n", "COMMAND");
         for entry @ TopEntry { amount, command, client, .. } in entries.iter().take(rows) {
-            let (name, amount) = (name(entry), amount / divisor);
+            let name = name(entry);
+            let amount = amount / divisor;
             text += format!("{name:width$}  {amount:10.1}  {command:12}  {client}").trim_end();
             text.push('\n');
         }

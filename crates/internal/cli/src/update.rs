@@ -19,7 +19,9 @@ pub(crate) fn add(args: &AddArgs) -> Result<ExitCode> {
     let options = PutOptions { timeout: args.timeout, ..PutOptions::default() };
     let expires = args.ttl.map_or(Expires::Never, Expires::After);
     let mut bounds = Bounds::default();
-    (bounds.min, bounds.max, bounds.if_present) = (args.min, args.max, args.if_present);
+    bounds.min = args.min;
+    bounds.max = args.max;
+    bounds.if_present = args.if_present;
     let call = async {
         let add = nodes.client.add_within(key.as_bytes(), args.number, bounds, expires, &options);
         match nodes.explain(add.await).await? {
@@ -41,7 +43,8 @@ pub(crate) fn expire(args: &ExpireArgs) -> Result<ExitCode> {
     let key = key(&args.key)?;
     let nodes = Nodes::for_clients(&args.client)?.with_retries(&args.retries);
     let options = PutOptions { timeout: args.timeout, ..PutOptions::default() };
-    let (bytes, client) = (key.as_bytes(), &nodes.client);
+    let bytes = key.as_bytes();
+    let client = &nodes.client;
     let call = async {
         let outcome = match &args.if_match {
             Some(version) => client.expire_if(bytes, version, args.when, &options).await,

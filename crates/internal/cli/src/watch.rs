@@ -93,9 +93,10 @@ async fn print_changes(
         };
         if let Some(mut change) = Change::of(&event) {
             change.key = args.db.unwrap_or_default().name_of(change.key);
-            let line = match args.json {
-                true => change.json(events.position()),
-                false => change.text(args, is_terminal),
+            let line = if args.json {
+                change.json(events.position())
+            } else {
+                change.text(args, is_terminal)
             };
             if !write(&line)? {
                 break;
@@ -155,9 +156,10 @@ impl<'a> Change<'a> {
 
     fn text(&self, args: &WatchArgs, is_terminal: bool) -> Vec<u8> {
         let mut line = Vec::from(if self.is_deleted { "delete\t" } else { "put\t" });
-        match is_terminal {
-            true => line.extend(escape::bytes(self.key).bytes()),
-            false => line.extend(self.key),
+        if is_terminal {
+            line.extend(escape::bytes(self.key).bytes())
+        } else {
+            line.extend(self.key)
         }
         if args.versions {
             line.push(b'\t');
@@ -225,7 +227,8 @@ mod tests {
 
     #[test]
     fn json_has_keys_of_any_bytes_and_a_position_that_after_accepts() {
-        let (key, position) = (Key::new(&b"\xff"[..]).unwrap(), args(&["--after", "-p"]).after);
+        let key = Key::new(&b"\xff"[..]).unwrap();
+        let position = args(&["--after", "-p"]).after;
         let expected = format!(
             r#"{{"key_base64":"/w==","version":"{VERSION}","deleted":false,"expires_ms":7,"position":"-p"}}"#
         );

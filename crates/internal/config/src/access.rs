@@ -184,7 +184,9 @@ impl Reader<'_> {
             self.problems
                 .add(path, "needs either a \"token\", or a \"file\" with one token per line");
         }
-        let (mut is_read_only, mut key_prefix, mut name) = (false, String::new(), None);
+        let mut is_read_only = false;
+        let mut key_prefix = String::new();
+        let mut name = None;
         if has_limits {
             name = fields.take_checked("name", self.problems, check_name);
             fields.set("read_only", &mut is_read_only, self.problems, Ok);

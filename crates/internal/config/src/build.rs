@@ -129,7 +129,9 @@ fn read_replication(fields: &mut Fields, config: &mut ClusterConfig, problems: &
     if let Some(n) =
         fields.take_checked("n", problems, |n| within(n, 1, all, "one replica per node"))
     {
-        (config.n, config.r, config.w) = (n, n / 2 + 1, n / 2 + 1);
+        config.n = n;
+        config.r = n / 2 + 1;
+        config.w = n / 2 + 1;
     }
     let n = config.n;
     fields.set("r", &mut config.r, problems, |r| within(r, 1, n, "n"));
@@ -185,7 +187,8 @@ fn read_limits(fields: &mut Fields, config: &mut ClusterConfig, problems: &mut P
     let limit = |limit| within(limit, 1, to_usize(MAX_LIMIT), "more would not fit on one machine");
     fields.set("max_in_flight", &mut config.max_in_flight, problems, limit);
     if let Some(max) = fields.take_checked("max_connections", problems, limit) {
-        (config.max_connections, config.states_max_connections) = (max, true);
+        config.max_connections = max;
+        config.states_max_connections = true;
     }
     fields.set("max_promises", &mut config.max_promises, problems, |max| {
         within(max, 1_024, to_usize(MAX_LIMIT), "the node scans the whole table regularly")
@@ -309,7 +312,8 @@ fn node(
     node.addr = addr.unwrap_or(node.addr);
     let beside = |text: String| addr_beside(&node.addr, &text).map(Some);
     let of_all = |text: &Option<String>| text.clone().and_then(|text| beside(text).ok()).flatten();
-    (node.peer_addr, node.admin_addr) = (of_all(peer_addr), of_all(admin_addr));
+    node.peer_addr = of_all(peer_addr);
+    node.admin_addr = of_all(admin_addr);
     node.redis_addr = of_all(redis_addr);
     fields.set("peer_addr", &mut node.peer_addr, problems, beside);
     fields.set("admin_addr", &mut node.admin_addr, problems, beside);
@@ -319,9 +323,10 @@ fn node(
     let addrs = has_addr.then(|| ("addr", node.addr.clone())).into_iter().chain(peer_addr);
     for (name, addr) in addrs {
         if let Some(first) = seen.addrs.insert(addr, path.to_owned()) {
-            let what = match first == path {
-                true => "is the same as addr; omit it, or choose another port".to_owned(),
-                false => format!("{first} has the same address"),
+            let what = if first == path {
+                "is the same as addr; omit it, or choose another port".to_owned()
+            } else {
+                format!("{first} has the same address")
             };
             problems.add(&fields.path(name), what);
         }

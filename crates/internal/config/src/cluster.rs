@@ -478,7 +478,8 @@ impl ClusterConfig {
             tls.allow_plaintext();
         }
         loaded.map_err(|error| {
-            let (field, what) = (format!("tls.{}", error.file), error.to_string());
+            let field = format!("tls.{}", error.file);
+            let what = error.to_string();
             let problems = vec![Problem { field, place: None, what }];
             ConfigErrors { source: source.display().to_string(), problems }
         })

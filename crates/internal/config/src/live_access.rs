@@ -103,7 +103,8 @@ impl LiveAccess {
     /// Notes for the node's warnings whether a reload has failed, and which changed settings it has ignored.
     pub fn note_reload(&self, has_failed: bool, ignored: Vec<String>) {
         let mut outcome = self.0.last_reload.write().unwrap_or_else(PoisonError::into_inner);
-        (outcome.has_failed, outcome.ignored) = (has_failed, ignored);
+        outcome.has_failed = has_failed;
+        outcome.ignored = ignored;
     }
 
     /// Notes for the node's warnings whether the reloaded configuration lists other nodes.

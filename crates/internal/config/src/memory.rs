@@ -42,7 +42,8 @@ pub fn small_memory_limit(
 /// Makes and logs the plan of a node that has this many listeners for clients.
 pub fn plan_memory(config: &ClusterConfig, listeners: usize) -> MemoryPlan {
     log_limit(config);
-    let (limit_bytes, max_connections) = (limit_bytes(config), config.explicit_max_connections());
+    let limit_bytes = limit_bytes(config);
+    let max_connections = config.explicit_max_connections();
     let peers = config.nodes.len().saturating_sub(1);
     let max_transaction_bytes = config.max_transaction_bytes;
     let plan = MemoryPlan::new(PlanInput {

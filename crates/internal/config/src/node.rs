@@ -96,9 +96,10 @@ impl ClusterNode {
 fn listen_addr(addr: &Address) -> SocketAddr {
     addr.ip().unwrap_or_else(|| {
         let has_ipv6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
-        match has_ipv6 {
-            true => (Ipv6Addr::UNSPECIFIED, addr.port()).into(), // also accepts IPv4
-            false => (Ipv4Addr::UNSPECIFIED, addr.port()).into(),
+        if has_ipv6 {
+            (Ipv6Addr::UNSPECIFIED, addr.port()).into() // also accepts IPv4
+        } else {
+            (Ipv4Addr::UNSPECIFIED, addr.port()).into()
         }
     })
 }

@@ -177,7 +177,8 @@ mod tests {
         assert_eq!(changed.warnings, [INSECURE]);
 
         let mut changed = config();
-        let (a, b) = ("a".repeat(32), "b".repeat(32));
+        let a = "a".repeat(32);
+        let b = "b".repeat(32);
         changed.apply(&secret(&format!("{a} {b}"))).unwrap();
         assert_eq!(changed.access.cluster_secrets, [a, b]);
         changed.apply(&insecure).unwrap();

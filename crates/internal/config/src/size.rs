@@ -5,9 +5,11 @@ pub fn size(bytes: u64) -> String {
     if bytes < 1024 {
         return format!("{bytes} B");
     }
-    let (mut value, mut unit) = (bytes as f64 / 1024.0, 0);
+    let mut value = bytes as f64 / 1024.0;
+    let mut unit = 0;
     while value >= 1023.5 && unit + 1 < UNITS.len() {
-        (value, unit) = (value / 1024.0, unit + 1);
+        value /= 1024.0;
+        unit += 1;
     }
     let digits = if value < 9.95 { 1 } else { 0 };
     format!("{value:.digits$} {}", UNITS[unit])

@@ -51,7 +51,8 @@ impl ConfigSnapshot {
         current: &Access,
     ) -> Result<ClusterConfig, ConfigErrors> {
         let purpose = if is_joining { Purpose::Joining } else { Purpose::of_node(overrides) };
-        let (text, source) = (self.fields.to_string(), self.path.display().to_string());
+        let text = self.fields.to_string();
+        let source = self.path.display().to_string();
         let loaded = load::read(&text, &source, self.directory(), purpose, Some(current));
         let mut config = loaded.map_err(|mut errors| {
             // The positions are those in `text`, and not in the file.

@@ -199,7 +199,8 @@ fn a_short_secret_is_refused_and_not_shown() {
 
 #[test]
 fn a_secret_is_a_string_or_a_list_of_two_and_opens_the_node_to_others() {
-    let (a, b) = ("a".repeat(32), "b".repeat(32));
+    let a = "a".repeat(32);
+    let b = "b".repeat(32);
     let text = |secret: &str| {
         let nodes = r#""nodes": [{"id": "n1", "addr": "10.0.0.1:9001"}]"#;
         ClusterConfig::parse(&format!("{{{nodes}, \"cluster_secret\": {secret}}}"))
@@ -300,7 +301,8 @@ fn plain_or_atomic_requests_can_be_the_default_and_no_other_level_can() {
         let text = format!(r#"{{"nodes": [{{"id": "n1", "addr": "127.0.0.1:1"}}]{fields}}}"#);
         ClusterConfig::parse(&text).unwrap()
     };
-    let (default, plain) = (parse(""), parse(r#", "consistency": "plain""#));
+    let default = parse("");
+    let plain = parse(r#", "consistency": "plain""#);
     assert!(plain.is_plain_by_default && !default.is_plain_by_default);
     assert_eq!(parse(r#", "consistency": "default""#), default);
     assert_eq!(default.changes_needing_restart(&plain, plain.nodes[0].id), ["consistency"]);

@@ -144,7 +144,8 @@ fn bucket_of(us: u64) -> usize {
 }
 
 fn upper_bound_us(bucket: usize) -> u64 {
-    let (doubling, quarter) = (bucket / BUCKETS_PER_DOUBLING, bucket % BUCKETS_PER_DOUBLING);
+    let doubling = bucket / BUCKETS_PER_DOUBLING;
+    let quarter = bucket % BUCKETS_PER_DOUBLING;
     ((BUCKETS_PER_DOUBLING + quarter) as u64) << (MIN_DOUBLING + doubling - 2)
 }
 
@@ -164,7 +165,8 @@ mod tests {
 
     #[test]
     fn quantiles_are_off_by_a_quarter_at_most_and_absent_without_durations() {
-        let (shared, mut own) = (SharedHistogram::default(), Histogram::default());
+        let shared = SharedHistogram::default();
+        let mut own = Histogram::default();
         assert_eq!(own.quantile(500), None);
         for ms in 1..=1_000 {
             shared.add(Duration::from_millis(ms));
@@ -172,7 +174,8 @@ mod tests {
         }
         assert_eq!(shared.read(), own);
         for (per_mille, exact_ms) in [(500, 500), (990, 990), (1_000, 1_000)] {
-            let (found, exact) = (own.quantile(per_mille), Duration::from_millis(exact_ms));
+            let found = own.quantile(per_mille);
+            let exact = Duration::from_millis(exact_ms);
             assert!(found.is_some_and(|it| it >= exact && it < exact * 5 / 4), "{found:?}");
         }
         assert_eq!(own.since(&own), Histogram::default());

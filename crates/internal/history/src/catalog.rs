@@ -209,7 +209,8 @@ impl Catalog {
         let chain_start = previous.map_or(number, |it| it.chain_start);
         let new_base = batch.base.map(|bounds| {
             // If a file that may be needed is lost, this remains the chain's start, and the base cannot be used.
-            let (mut first_file, mut next) = (chain_start, number);
+            let mut first_file = chain_start;
+            let mut next = number;
             for file in previous.into_iter().flat_map(|it| self.back_from(it.number)) {
                 if file.newest < bounds.since {
                     first_file = next;
@@ -219,9 +220,12 @@ impl Catalog {
             }
             Base { number, first_file, since: bounds.since, end: bounds.end }
         });
-        let jump = self.last.as_ref().and_then(|last| match last.number + 1 == number {
-            true => last.jump,
-            false => Some(Jump { from: last.number, to: number }),
+        let jump = self.last.as_ref().and_then(|last| {
+            if last.number + 1 == number {
+                last.jump
+            } else {
+                Some(Jump { from: last.number, to: number })
+            }
         });
         let cluster = batch.chain.cluster;
         let oldest_kept = keep.and_then(|keep| self.oldest_kept(&batch.chain, keep));
@@ -266,11 +270,13 @@ impl Catalog {
     /// numbers of those bases and of those files, which the caller must delete.
     pub fn take_retired(&mut self) -> Option<(Range<u64>, Range<u64>)> {
         let last = self.last.as_ref().filter(|last| last.first_base > 0)?;
-        let (cluster, first_base) = (last.chain.cluster, last.first_base);
+        let cluster = last.chain.cluster;
+        let first_base = last.first_base;
         let first_file = self.bases.range(first_base..).map(|(_, it)| it.0.first_file).min()?;
         let foreign = self.files.range(..first_file).rfind(|(_, it)| it.cluster != cluster);
         let start = foreign.map_or(0, |(number, _)| number + 1);
-        let (bases, files) = (start..first_base.max(start), start..first_file);
+        let bases = start..first_base.max(start);
+        let files = start..first_file;
         self.bases.retain(|number, _| !bases.contains(number));
         self.files.retain(|number, _| !files.contains(number));
         Some((bases, files))
@@ -371,14 +377,16 @@ impl Catalog {
 
     /// The spans that each intact base can restore, oldest base first. Those of different bases can overlap.
     fn stretches(&self) -> Vec<Stretch> {
-        let (mut all, branches) = (Vec::<Stretch>::new(), self.branches());
+        let mut all = Vec::<Stretch>::new();
+        let branches = self.branches();
         let pairs = self.intact_bases().flat_map(|base| branches.iter().map(|it| (*base, it)));
         for (base, branch) in pairs {
             let position = |number| branch.binary_search_by_key(&number, |it| it.number).ok();
             let Some(start) = position(base.first_file).and(position(base.number)) else {
                 continue;
             };
-            let (first, mut next_s) = (all.len(), base.end.wall_ms() / 1_000 + 1);
+            let first = all.len();
+            let mut next_s = base.end.wall_ms() / 1_000 + 1;
             let last_file = branch[branch.len() - 1].number;
             for &&FileSummary { cluster, complete, ahead_s, .. } in &branch[start..] {
                 let complete_s = complete.wall_ms() / 1_000;

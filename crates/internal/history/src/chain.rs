@@ -191,7 +191,8 @@ impl Chain {
         }
         self.adopt_domains(members);
         let has_missed_epoch = members.epoch > self.epoch + 1;
-        (self.epoch, self.copies) = (members.epoch, members.copies);
+        self.epoch = members.epoch;
+        self.copies = members.copies;
         let mut earlier = std::mem::take(&mut self.logs);
         let mut fenced = std::mem::take(&mut self.fenced);
         for &(node, role) in &members.nodes {
@@ -225,9 +226,10 @@ impl Chain {
 
     /// Fails if there are so many gaps that all copies of a write may be in them. `complete` would never rise again.
     pub(crate) fn check_gaps(&self) -> Result<(), ChainEnd> {
-        match self.may_have_all_copies(self.gaps.keys().copied()) {
-            true => Err(ChainEnd::Gaps(self.gaps.keys().copied().collect())),
-            false => Ok(()),
+        if self.may_have_all_copies(self.gaps.keys().copied()) {
+            Err(ChainEnd::Gaps(self.gaps.keys().copied().collect()))
+        } else {
+            Ok(())
         }
     }
 
@@ -269,7 +271,8 @@ impl Chain {
         let least = Timestamp::from_wall_ms(self.complete.wall_ms().saturating_sub(held_ms));
         self.since = self.since.max(sorted[0].min(self.complete)).max(least);
 
-        let (newest, complete) = (self.newest, self.complete);
+        let newest = self.newest;
+        let complete = self.complete;
         let lasts = |it: &mut Pending| *it.until.get_or_insert(newest) >= complete;
         self.gaps.retain(|_, gap| lasts(gap));
         self.earlier_copies.take_if(|(_, pending)| !lasts(pending));

@@ -87,8 +87,11 @@ pub(crate) mod tests {
             record: Record::tombstone(written),
             group: key.starts_with("unrelated").into(),
         };
-        let (writes, greatest) = (writes.iter().map(write).collect(), Timestamp::from_bits(at));
-        let (mut content, closed, committed) = (Vec::new(), attempt, attempt);
+        let writes = writes.iter().map(write).collect();
+        let greatest = Timestamp::from_bits(at);
+        let mut content = Vec::new();
+        let closed = attempt;
+        let committed = attempt;
         encode_journal(&JournalState { closed, committed, greatest, writes }, &mut content);
         Commit::all_in(&Key::new("journal").unwrap(), &Record::journal(version(2), &content, true))
     }

@@ -188,7 +188,8 @@ mod tests {
 
     /// The value below `cut` of a key that attempt 3 has locked, given the version, `closed` and `committed` of each journal.
     fn resolved(cut: u64, journals: &[(u64, u64, u64)]) -> Vec<String> {
-        let (key, granted) = (Key::new("k").unwrap(), version(10, "a"));
+        let key = Key::new("k").unwrap();
+        let granted = version(10, "a");
         let journal = JournalId { node: granted.writer.node, number: 0 };
         let holder = LockHolder { age: Timestamp::ZERO, journal, attempt: 3 };
         let lock = Lock { version: granted, holder };
@@ -200,7 +201,8 @@ mod tests {
             let record = Record::live(version(11, "a"), "new");
             let write = LockedWrite { key: key.clone(), lock: granted, record, group: 0 };
             let writes = Vec::from_iter((committed == 3).then_some(write));
-            let (mut content, greatest) = (Vec::new(), Timestamp::from_bits(12));
+            let mut content = Vec::new();
+            let greatest = Timestamp::from_bits(12);
             encode_journal(&JournalState { closed, committed, greatest, writes }, &mut content);
             locks.add_journal(&journal.key(), &Record::journal(version(time, "a"), &content, true));
         }

@@ -269,9 +269,10 @@ impl Follower {
         };
         if id == running {
             self.has_failed_export |= !is_complete;
-            self.base = match is_complete {
-                true => NextBase::Exported { after_pass: self.passes, since, start },
-                false => NextBase::Due(after(chain.newest, self.options.export_retry)),
+            self.base = if is_complete {
+                NextBase::Exported { after_pass: self.passes, since, start }
+            } else {
+                NextBase::Due(after(chain.newest, self.options.export_retry))
             };
         }
     }
@@ -279,8 +280,8 @@ impl Follower {
     /// Takes a base as soon as it needs none of the files so far, because one is damaged or has other keys. The chain continues.
     pub fn renew_base(&mut self) {
         if let Some(chain) = &self.chain {
-            (self.base, self.min_base_since) =
-                (NextBase::Due(Timestamp::ZERO), chain.newest.next());
+            self.base = NextBase::Due(Timestamp::ZERO);
+            self.min_base_since = chain.newest.next();
         }
     }
 
@@ -479,7 +480,8 @@ impl Follower {
                 self.base = NextBase::Due(after(newest, self.options.base_interval));
                 let mut end = newest.max(start);
                 planted!(BaseServesItsStart, end = start);
-                (self.base_end, self.has_failed_export) = (Some(end), false);
+                self.base_end = Some(end);
+                self.has_failed_export = false;
                 Some(BaseBounds { since, end })
             }
             _ => None,
@@ -498,8 +500,12 @@ impl Follower {
             self.save(None);
             self.actions.push_back(Action::Notify(Notice::ChainEnded(why)));
         }
-        (self.chain, self.saved, self.pass, self.needs_members) = (None, None, None, true);
-        (self.collector, self.base) = (Collector::default(), NextBase::Due(Timestamp::ZERO));
+        self.chain = None;
+        self.saved = None;
+        self.pass = None;
+        self.needs_members = true;
+        self.collector = Collector::default();
+        self.base = NextBase::Due(Timestamp::ZERO);
         self.base_end = None;
         self.min_base_since = Timestamp::ZERO;
         self.previous.clear();

@@ -64,7 +64,8 @@ impl PageSearch {
 
     /// Returns the pages of a file that the caller must keep.
     pub fn offer_file(&mut self, FilePages(pages): FilePages) -> Vec<(PageAddress, Bytes)> {
-        let (mut open, mut kept) = (Vec::from_iter(pages.keys().copied()), Vec::new());
+        let mut open = Vec::from_iter(pages.keys().copied());
+        let mut kept = Vec::new();
         while let Some(address) = open.pop() {
             if let Some(page) = pages.get(&address)
                 && let Some(children) = self.accept(address, page)
@@ -98,11 +99,14 @@ mod tests {
     #[test]
     fn a_page_that_was_stored_again_has_the_same_bytes() {
         let address = PageAddress { tree: TreeId(1), id: PageId { flush: FlushId(2), number: 3 } };
-        let (key, page) = (TreeKey::Page(address).key(), Bytes::from_static(b"page"));
-        let (mut record, mut attributes) = (Record::tombstone(version(2)), Attributes::default());
+        let key = TreeKey::Page(address).key();
+        let page = Bytes::from_static(b"page");
+        let mut record = Record::tombstone(version(2));
+        let mut attributes = Attributes::default();
         assert_eq!(page_of(&key, &record), None);
 
-        (record.value, attributes.name) = (Some(page.clone()), Some(version(1)));
+        record.value = Some(page.clone());
+        attributes.name = Some(version(1));
         assert_eq!(page_of(&key, &record.with_attributes(&attributes)), Some((address, page)));
     }
 }

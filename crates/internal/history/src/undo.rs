@@ -196,7 +196,8 @@ mod tests {
 
     #[test]
     fn only_a_key_that_still_has_its_later_state_is_undone() {
-        let (good, bad) = (|| value(1, "good", None), || value(2, "bad", None));
+        let good = || value(1, "good", None);
+        let bad = || value(2, "bad", None);
         let changed_again = || UndoOutcome::Conflict(Conflict::ChangedAgain);
         let siblings = UndoOutcome::Conflict(Conflict::Siblings);
         for (before, after, current, expected) in [

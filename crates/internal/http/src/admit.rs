@@ -115,9 +115,10 @@ pub(super) fn needs_credentials(class: Class, access: &Access, has_tls: bool) ->
 /// # Errors
 /// See [`admit`].
 pub(super) fn admit_client(parts: &Parts, access: &Access) -> Result<(), Problem> {
-    match client(parts, access) == Principal::nobody() {
-        true => admit(Class::Client, None, parts, access, false),
-        false => Ok(()),
+    if client(parts, access) == Principal::nobody() {
+        admit(Class::Client, None, parts, access, false)
+    } else {
+        Ok(())
     }
 }
 

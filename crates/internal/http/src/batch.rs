@@ -314,7 +314,8 @@ fn command(mut form: ItemForm, service: &Service, params: &KeyParams) -> Result<
     let mut command = match action {
         ItemAction::Get => {
             let mut read = ReadCommand::new(key);
-            (read.options, read.siblings) = (params.options, params.siblings);
+            read.options = params.options;
+            read.siblings = params.siblings;
             if params.is_stored {
                 read.of_root = RootRead::Stored;
             }
@@ -333,12 +334,16 @@ fn command(mut form: ItemForm, service: &Service, params: &KeyParams) -> Result<
     };
     match &mut command {
         Command::Write(write) => {
-            (write.options, write.condition, write.expiry) = (params.options, condition, expiry);
+            write.options = params.options;
+            write.condition = condition;
+            write.expiry = expiry;
             let context = form.context.map(|text| siblings::context("context", &text));
             write.context = context.transpose()?;
         }
         Command::Update(update) => {
-            (update.options, update.condition, update.expiry) = (params.options, condition, expiry);
+            update.options = params.options;
+            update.condition = condition;
+            update.expiry = expiry;
         }
         _ => {}
     }
@@ -355,7 +360,8 @@ impl Batch<'_> {
 
     /// Executes the items independently.
     async fn run(&self, items: Vec<Command>) -> Finished<'_> {
-        let (mut results, mut running) = (Vec::with_capacity(items.len()), VecDeque::new());
+        let mut results = Vec::with_capacity(items.len());
+        let mut running = VecDeque::new();
         let mut memory = self.value_memory();
         let is_read = |item: &Command| matches!(item, Command::Read(_));
         let mut reads_left = items.iter().filter(|it| is_read(it)).count();

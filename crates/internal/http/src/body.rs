@@ -107,12 +107,14 @@ impl Upload {
         if !memory.accepts_body(announced.unwrap_or(0)) {
             return Err(no_memory());
         }
-        let (mut bytes, mut reservation) = (BytesMut::new(), None::<Box<Reservation>>);
+        let mut bytes = BytesMut::new();
+        let mut reservation = None::<Box<Reservation>>;
         if let State::Finished = self.state {
             return Ok(Received { bytes: bytes.freeze(), _reservation: None });
         }
         self.state = State::Coming;
-        let (mut waiting, mut waited) = (None, Duration::ZERO);
+        let mut waiting = None;
+        let mut waited = Duration::ZERO;
         loop {
             let frame = match self.frame_already_here().await {
                 Some(frame) => frame,
@@ -139,9 +141,10 @@ impl Upload {
             }
             if memory.counts_body(bytes.len() + data.len()) {
                 let new = || Box::new(memory.reservation(Buffer::Requests, self.sender()));
-                let (reservation, began) = (reservation.get_or_insert_with(new), Instant::now());
-                let (final_bytes, time_left) =
-                    (announced.unwrap_or(most_bytes), max_wait.saturating_sub(waited));
+                let reservation = reservation.get_or_insert_with(new);
+                let began = Instant::now();
+                let final_bytes = announced.unwrap_or(most_bytes);
+                let time_left = max_wait.saturating_sub(waited);
                 if !reservation.receive(bytes.len() + data.len(), final_bytes, time_left).await {
                     self.state = State::Dropped;
                     return Err(no_memory());
@@ -247,7 +250,8 @@ impl Upload {
             State::Dropped => limits.body_timeout,
             State::Withheld | State::Finished => return,
         };
-        let (mut incoming, most_bytes) = (self.incoming, limits.linger_bytes);
+        let mut incoming = self.incoming;
+        let most_bytes = limits.linger_bytes;
         tokio::spawn(timeout(most_time, async move {
             let mut seen_bytes = 0;
             while let Some(Ok(frame)) = incoming.frame().await {

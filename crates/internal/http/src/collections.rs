@@ -24,9 +24,10 @@ use super::{
 /// `403` unless the sender may read all keys.
 pub(super) fn check_reads_all(principal: &Principal) -> Result<(), Problem> {
     let detail = "copying a large collection requires a token for all keys";
-    match principal.allows_key(b"", false) {
-        true => Ok(()),
-        false => Err(Problem::new(StatusCode::FORBIDDEN, detail)),
+    if principal.allows_key(b"", false) {
+        Ok(())
+    } else {
+        Err(Problem::new(StatusCode::FORBIDDEN, detail))
     }
 }
 

@@ -299,12 +299,11 @@ pub(super) fn write_error(failure: &RequestFailure<PutError>) -> Problem {
         PutError::TooFewReplicas { needed, acked, .. }
         | PutError::ClockTooFar { needed, acked, .. } => (false, needed, acked),
     };
-    let detail = match acked >= needed && !has_timed_out && !failure.is_contended() {
+    let detail = if acked >= needed && !has_timed_out && !failure.is_contended() {
         // A conditional write can get promises from a majority and still have an unknown outcome.
-        true => {
-            "the replicas responded, but the outcome of the write could not be determined".into()
-        }
-        false => failure.to_string(),
+        "the replicas responded, but the outcome of the write could not be determined".into()
+    } else {
+        failure.to_string()
     };
     let problem = match failure.error.outcome() {
         _ if has_timed_out => Problem::new(StatusCode::GATEWAY_TIMEOUT, detail),

@@ -36,7 +36,8 @@ pub fn asked(query: &str, settings: &HttpSettings) -> Result<Asked, Box<Answer>>
     let params = params::of_key(query).map_err(refused)?;
     let mut defaults = RequestSettings::new(settings.quorum);
     defaults.timeout = settings.timeout;
-    let (rules, options) = (RequestRules::new(defaults), &params.options);
+    let rules = RequestRules::new(defaults);
+    let options = &params.options;
     Ok(Asked {
         quorum: rules.quorum(options, false).map_err(|why| refused(failure::rejection(&why)))?,
         atomic: options.consistency == Some(Consistency::Atomic),

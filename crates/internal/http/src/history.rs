@@ -62,7 +62,8 @@ fn member_failed(detail: String) -> Problem {
 
 /// An operator token alone gives no access to values.
 fn may_read_all_keys(service: &Service, parts: &Parts) -> bool {
-    let (access, has_tls) = (service.node().access(), service.settings().tls.is_some());
+    let access = service.node().access();
+    let has_tls = service.settings().tls.is_some();
     let is_peer = needs_credentials(Class::Peer, &access, has_tls)
         && admit(Class::Peer, None, parts, &access, has_tls).is_ok();
     let token = parts

@@ -106,7 +106,8 @@ impl ItemForm {
         let (expiry, removes_expiry) =
             value::expiry(self.ttl_ms, self.expires_ms, self.copied_expires_ms)?;
         let expiry_name = expiry.map_or("ttl_ms", value::name_of);
-        let (is_put, is_update) = (op == Op::Put, matches!(op, Op::Add | Op::Expire));
+        let is_put = op == Op::Put;
+        let is_update = matches!(op, Op::Add | Op::Expire);
         let misplaced = [
             ("value", self.value.is_some() && !is_put, "allowed only in a put"),
             (
@@ -158,7 +159,8 @@ impl ItemForm {
             Op::PutStaged => ItemAction::PutStaged,
         };
         let mut item = TransactionItem::new(key, action);
-        (item.expiry, item.condition) = (expiry, conditions::of_write(&self.condition_headers()?)?);
+        item.expiry = expiry;
+        item.condition = conditions::of_write(&self.condition_headers()?)?;
         Ok(item)
     }
 

@@ -55,7 +55,9 @@ pub(super) fn command(raw_key: &str, parts: &Parts, service: &Service) -> Result
         check_representation(headers)?;
         let is_put = parts.method == Method::PUT;
         let mut write = WriteCommand::new(key, is_put.then(Bytes::new));
-        (write.options, write.wait_for_owners, write.expiry) = (options, wait_for_owners, expiry);
+        write.options = options;
+        write.wait_for_owners = wait_for_owners;
+        write.expiry = expiry;
         write.condition = conditions::of_write(headers)?;
         write.context = siblings::context_of_write(headers, siblings)?;
         if is_put {
@@ -76,7 +78,8 @@ pub(super) fn command(raw_key: &str, parts: &Parts, service: &Service) -> Result
         idempotency::check_no_marker(&key)?;
         conditions::validate_read(headers)?;
         let mut read = ReadCommand::new(key);
-        (read.options, read.siblings) = (options, siblings);
+        read.options = options;
+        read.siblings = siblings;
         match poll_wait {
             Some(wait) => Command::Poll(PollCommand::new(read, conditions::known(headers), wait)),
             None => Command::Read(read),
@@ -219,7 +222,8 @@ fn update_response(updated: &UpdateReply, this: NodeId) -> Result<Answer, Proble
     if let Some(value) = updated.value.clone() {
         let text = HeaderValue::from_static("text/plain; charset=utf-8");
         response.headers_mut().insert(CONTENT_TYPE, text);
-        (*response.status_mut(), *response.body_mut()) = (StatusCode::OK, value.into());
+        *response.status_mut() = StatusCode::OK;
+        *response.body_mut() = value.into();
     }
     Ok(response)
 }

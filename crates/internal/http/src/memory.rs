@@ -90,8 +90,8 @@ impl Memory {
         if let Source::Ledger(node) = &self.source
             && self.counts_body(bytes)
         {
-            let (needed_bytes, available_bytes) =
-                (ITEM_COPIES * bytes, node.inspect(Node::memory_pool_bytes));
+            let needed_bytes = ITEM_COPIES * bytes;
+            let available_bytes = node.inspect(Node::memory_pool_bytes);
             if needed_bytes > available_bytes {
                 return Err(Rejection::ExceedsMemory { needed_bytes, available_bytes });
             }

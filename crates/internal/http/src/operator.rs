@@ -104,7 +104,8 @@ pub(super) async fn top(service: &Service, parts: &Parts, query: &str) -> Result
 
 /// A monitoring token is not enough to see the names of keys.
 fn may_see_keys(service: &Service, parts: &Parts) -> bool {
-    let (access, has_tls) = (service.node().access(), service.settings().tls.is_some());
+    let access = service.node().access();
+    let has_tls = service.settings().tls.is_some();
     // Without a secret, operators need no credentials, but keys may still need a client token.
     let is_operator = needs_credentials(Class::Operator, &access, has_tls)
         && admit(Class::Operator, None, parts, &access, has_tls).is_ok();

@@ -34,9 +34,10 @@ pub(super) struct KeyParams {
 
 impl KeyParams {
     pub(super) fn check_not_stored(&self) -> Result<(), Problem> {
-        match self.is_stored {
-            true => Err(Problem::bad("stored", "allowed only in POST /batch")),
-            false => Ok(()),
+        if self.is_stored {
+            Err(Problem::bad("stored", "allowed only in POST /batch"))
+        } else {
+            Ok(())
         }
     }
 
@@ -122,7 +123,9 @@ pub(super) fn of_items(query: &str) -> Result<KeyParams, Problem> {
     let copied_ms = copied_ms.map(|text| millis("copied_expires_ms", &text)).transpose()?;
     let (expiry, removes_expiry) = value::expiry(ttl, expires_ms, copied_ms)?;
     let number = |name, text: Option<Vec<u8>>| text.map(|text| integer(name, &text)).transpose();
-    let (add, min, max) = (number("add", add)?, number("min", min)?, number("max", max)?);
+    let add = number("add", add)?;
+    let min = number("min", min)?;
+    let max = number("max", max)?;
     if add.is_none() && min.or(max).is_some() {
         let name = if min.is_some() { "min" } else { "max" };
         return Err(Problem::bad(name, "allowed only together with add"));

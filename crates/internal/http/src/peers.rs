@@ -109,7 +109,8 @@ pub(super) async fn keys(service: &Service, upload: &mut Upload) -> Result<Answe
             ShownKey::KeyBase64(text) => answer.insert("next_base64".into(), text.into()),
         };
     }
-    let (mut named, mut unnamed) = (Map::new(), Vec::new());
+    let mut named = Map::new();
+    let mut unnamed = Vec::new();
     // Pages and markers are not keys of users.
     for (key, record) in page.iter().filter(|(key, _)| !serves_trees(key) && !is_marker(key)) {
         let mut stamp = json::shown_stamp(record);
@@ -155,8 +156,9 @@ pub(super) fn node(service: &Service, query: &str) -> Result<Answer, Problem> {
 }
 
 fn supported(page: &serde_json::Value) -> Result<Answer, Problem> {
-    match page.is_null() {
-        true => Err(Problem::new(hyper::StatusCode::NOT_FOUND, "no such path")),
-        false => Ok(answer::json(page)),
+    if page.is_null() {
+        Err(Problem::new(hyper::StatusCode::NOT_FOUND, "no such path"))
+    } else {
+        Ok(answer::json(page))
     }
 }

@@ -52,7 +52,8 @@ pub(super) fn read(reply: &ReadReply) -> (HeaderName, HeaderValue) {
 /// If the client `waited` for all owners, the receipt also has `owners=all`, or lists the owners
 /// that do not have the write yet, as in `lacking=n2`.
 pub(super) fn add_written(reply: &WriteReply, this: NodeId, waited: bool, text: &mut Vec<u8>) {
-    let (receipt, owners) = (&reply.receipt, reply.changing_owners.as_deref());
+    let receipt = &reply.receipt;
+    let owners = reply.changing_owners.as_deref();
     let replica_of = |node: &NodeId| {
         let hint = receipt.hinted.iter().find(|(_, holder)| *holder == Holder::Fallback(*node));
         hint.map_or(*node, |(replica, _)| *replica)
@@ -77,7 +78,8 @@ pub(super) fn add_written(reply: &WriteReply, this: NodeId, waited: bool, text: 
 
 /// Appends the receipt of a read, such as `r=2/3 from=n1,n3 repaired=n2 quorum=strict`.
 pub(super) fn add_read(reply: &ReadReply, text: &mut Vec<u8>) {
-    let (receipt, owners) = (&reply.receipt, reply.changing_owners.as_deref());
+    let receipt = &reply.receipt;
+    let owners = reply.changing_owners.as_deref();
     text.extend_from_slice(b"r=");
     add_quorums(text, receipt.from.iter().copied(), receipt.n, owners);
     list(text, b" from=", &receipt.from, add_node);

@@ -39,9 +39,12 @@ pub(super) async fn while_readable<T>(
     prefix: &[u8],
     wait: impl Future<Output = T>,
 ) -> Result<T, Problem> {
-    let check = || match current_rights(node, token)?.allows_key(prefix, false) {
-        true => Ok(()),
-        false => Err(failure::rejection(&Rejection::Forbidden)),
+    let check = || {
+        if current_rights(node, token)?.allows_key(prefix, false) {
+            Ok(())
+        } else {
+            Err(failure::rejection(&Rejection::Forbidden))
+        }
     };
     let mut wait = pin!(wait);
     loop {

@@ -332,7 +332,8 @@ impl Service {
         let timeout = command.options().and_then(|options| options.timeout);
         let (came, elapsed) = self.turn(timeout.unwrap_or(self.settings().timeout), pace).await;
 
-        let (method, this) = (&parts.method, self.settings().node);
+        let method = &parts.method;
+        let this = self.settings().node;
         let execution =
             kv::execute(self, || self.current_rights(parts), command.into(), upload, elapsed);
         let success = match &polled_key {

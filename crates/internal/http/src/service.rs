@@ -336,7 +336,8 @@ impl Service {
     /// Logs server errors, with rate limiting. A readiness probe that reports "not ready" is not
     /// logged.
     fn log(&self, problem: &Problem, parts: &Parts) {
-        let (status, path) = (problem.status(), parts.uri.path());
+        let status = problem.status();
+        let path = parts.uri.path();
         if status == StatusCode::UNAUTHORIZED && admit::bearer_token(&parts.headers).is_some() {
             sender::note_failed_login(self);
         }
@@ -345,8 +346,10 @@ impl Service {
             && !matches!(path, "/ready" | "/")
             && let Some(left_out) = self.log.pass(self.started.elapsed().as_secs())
         {
-            let (status, path) = (status.as_u16(), ShownPath::without_key(path));
-            let (method, detail) = (&parts.method, problem.detail());
+            let status = status.as_u16();
+            let path = ShownPath::without_key(path);
+            let method = &parts.method;
+            let detail = problem.detail();
             let trace = trace::of(&parts.headers).map(tracing::field::display);
             tracing::warn!(status, %method, %path, detail, left_out, trace, "request failed");
         }

@@ -112,7 +112,8 @@ impl HttpSettings {
     #[must_use]
     pub fn listener(&self) -> ListenerSettings {
         let HttpLimits { head_timeout, write_timeout, max_refusals, drain, .. } = self.limits;
-        let (tls, max_connections) = (self.tls.clone(), self.max_connections);
+        let tls = self.tls.clone();
+        let max_connections = self.max_connections;
         ListenerSettings { tls, max_connections, max_refusals, head_timeout, write_timeout, drain }
     }
 }

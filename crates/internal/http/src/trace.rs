@@ -16,7 +16,9 @@ pub(super) fn of(headers: &HeaderMap) -> Option<TraceId> {
 /// Logs a completed client request at debug level, if it has a trace id.
 pub(super) fn log(parts: &Parts, status: StatusCode, took: Duration) {
     if let Some(trace) = of(&parts.headers) {
-        let (method, path, status) = (&parts.method, ShownPath(parts.uri.path()), status.as_u16());
+        let method = &parts.method;
+        let path = ShownPath(parts.uri.path());
+        let status = status.as_u16();
         let took_ms = took.as_millis();
         tracing::debug!(%trace, %method, %path, status, took_ms, "answered a request");
     }

@@ -230,12 +230,14 @@ fn shown(result: ItemResult, encoding: Encoding) -> batch::ItemResult {
     let status = match result {
         ItemResult::Found { version, value, expires_ms, media_type } => {
             record = RecordForm::found(version);
-            (record.value, record.expires_ms) = (Some(encoding.encode(&value)), expires_ms);
+            record.value = Some(encoding.encode(&value));
+            record.expires_ms = expires_ms;
             record.content_type = media_type.map(|it| it.as_str().to_owned());
             StatusCode::OK
         }
         ItemResult::Written { version, expires_ms, value } => {
-            (record.version, record.expires_ms) = (Some(version.to_string()), expires_ms);
+            record.version = Some(version.to_string());
+            record.expires_ms = expires_ms;
             record.value = value.map(|value| encoding.encode(&value));
             if record.value.is_some() { StatusCode::OK } else { StatusCode::NO_CONTENT }
         }

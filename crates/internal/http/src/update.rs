@@ -46,7 +46,8 @@ pub(super) fn command(
         (_, None) if expiry.is_none() && !removes_expiry => return Err(missing_expiry()),
         (_, None) => UpdateCommand::expire(key, None),
     };
-    (command.expiry, command.options) = (expiry, options);
+    command.expiry = expiry;
+    command.options = options;
     command.condition = conditions::of_write(headers)?;
     Ok(command)
 }

@@ -77,7 +77,8 @@ impl Extras {
     /// `None` if they are invalid, or change how the request is executed or rendered.
     fn of(parts: &Parts, is_put: bool) -> Option<Box<Self>> {
         let params = params::of_key(parts.uri.query().unwrap_or_default()).ok()?;
-        let (options, expiry) = (params.options, params.expiry.filter(|_| is_put));
+        let options = params.options;
+        let expiry = params.expiry.filter(|_| is_put);
         let condition = conditions::of_write(&parts.headers).ok()?;
         let is_usual = params == KeyParams { options, expiry, ..KeyParams::default() };
         (is_usual && options.timeout.is_none())
@@ -107,8 +108,11 @@ impl Usual {
         if !scope.serves(Class::Client) || raw_key.contains('%') || service.is_stopping() {
             return None;
         }
-        let (mut hosts, mut lengths, mut tokens) = (0, 0, 0);
-        let (mut content_type, mut has_extras) = (None, path.query().is_some());
+        let mut hosts = 0;
+        let mut lengths = 0;
+        let mut tokens = 0;
+        let mut content_type = None;
+        let mut has_extras = path.query().is_some();
         for (name, text) in &parts.headers {
             match *name {
                 HOST if connection_state.knows_host(text, allowed_hosts) => hosts += 1,
@@ -138,7 +142,8 @@ impl Usual {
             None
         };
         parts.headers.clear();
-        let (method, headers) = (parts.method.clone(), mem::take(&mut parts.headers));
+        let method = parts.method.clone();
+        let headers = mem::take(&mut parts.headers);
         Some(Self { key, method, media_type, extras, principal, token, headers })
     }
 
@@ -193,8 +198,9 @@ impl Usual {
         match (self.extras.take(), &mut *command) {
             (Some(extras), Command::Read(read)) => read.options = extras.options,
             (Some(extras), Command::Write(write)) => {
-                (write.options, write.expiry, write.condition) =
-                    (extras.options, extras.expiry, extras.condition);
+                write.options = extras.options;
+                write.expiry = extras.expiry;
+                write.condition = extras.condition;
             }
             _ => {}
         }

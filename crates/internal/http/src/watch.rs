@@ -58,7 +58,8 @@ struct ShownChange {
 }
 
 pub(super) async fn call(service: &Service, parts: &Parts) -> Result<Answer, Problem> {
-    let (command, parts) = (parse(parts)?, parts.clone());
+    let command = parse(parts)?;
+    let parts = parts.clone();
     let resumed = command.after.clone();
     let mut watch =
         Watch { node: service.shared_node(), _place: service.watch_place(&parts)?, parts, command };
@@ -71,7 +72,8 @@ pub(super) async fn call(service: &Service, parts: &Parts) -> Result<Answer, Pro
     }
     write_batch(&batch, &mut first);
     let rest = stream::unfold(Some(watch), |watch| async {
-        let (mut watch, mut events) = (watch?, Vec::new());
+        let mut watch = watch?;
+        let mut events = Vec::new();
         match watch.next_batch().await {
             Ok(batch) => write_batch(&batch, &mut events),
             Err(problem) if problem.status() == StatusCode::GONE => {

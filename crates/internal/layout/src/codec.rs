@@ -283,11 +283,14 @@ impl Encoded for Layout {
         let bits = u64::read(input)?;
         let vnodes = u32::try_from(bits & !(SPREADS_ZONES | HAS_GROUPS)).ok()?;
         let mut size = || usize::try_from(u64::read(input)?).ok();
-        let (n, r, w) = (size()?, size()?, size()?);
+        let n = size()?;
+        let r = size()?;
+        let w = size()?;
         let len = size().filter(|len| *len <= MAX_NODES)?;
         let mut nodes = Vec::new();
         for _ in 0..len {
-            let (id, zone) = (NodeId::read(input)?, Option::read(input)?);
+            let id = NodeId::read(input)?;
+            let zone = Option::read(input)?;
             let weight = f64::from_bits(u64::read(input)?);
             let node = LayoutNode::new(RingNode { id, zone, weight }).at(Option::read(input)?);
             let group = if bits & HAS_GROUPS == 0 { None } else { Some(String::read(input)?) };
@@ -325,14 +328,17 @@ impl Encoded for Epoch {
     }
 
     fn read(input: &mut &[u8]) -> Option<Self> {
-        let (number, before) = (u64::read(input)?, Layout::read(input)?);
+        let number = u64::read(input)?;
+        let before = Layout::read(input)?;
         let mut suspensions = BTreeMap::new();
         if let [SUSPENSIONS, rest @ ..] = *input {
             *input = rest;
             suspensions = read_all(input)?;
         }
-        let (after, lost) = (Option::read(input)?, read_all::<_, BTreeSet<_>>(input)?);
-        let (floor, incarnations) = (Timestamp::read(input)?, read_all(input)?);
+        let after = Option::read(input)?;
+        let lost = read_all::<_, BTreeSet<_>>(input)?;
+        let floor = Timestamp::read(input)?;
+        let incarnations = read_all(input)?;
         Some(Self { number, before, after, lost, floor, incarnations, suspensions })
     }
 }
@@ -345,7 +351,8 @@ impl Encoded for Ballot {
     }
 
     fn read(input: &mut &[u8]) -> Option<Self> {
-        let (round, node) = (u64::read(input)?, NodeId::read(input)?);
+        let round = u64::read(input)?;
+        let node = NodeId::read(input)?;
         Some(Self { round, node, incarnation: u64::read(input)? })
     }
 }
@@ -529,7 +536,8 @@ impl<B: Encoded> Encoded for Letter<B> {
     }
 
     fn read(input: &mut &[u8]) -> Option<Self> {
-        let (epoch, incarnation) = (u64::read(input)?, u64::read(input)?);
+        let epoch = u64::read(input)?;
+        let incarnation = u64::read(input)?;
         Some(Self { epoch, incarnation, known: read_all(input)?, body: B::read(input)? })
     }
 }

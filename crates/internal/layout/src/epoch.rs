@@ -65,7 +65,8 @@ impl Epoch {
         after: Option<Layout>,
         lost: BTreeSet<NodeId>,
     ) -> Self {
-        let (floor, incarnations) = (self.floor, self.incarnations.clone());
+        let floor = self.floor;
+        let incarnations = self.incarnations.clone();
         let mut suspensions = self.suspensions.clone();
         suspensions.retain(|node, stage| *stage == Suspension::Sealed && before.has(*node));
         Self { number: self.number + 1, before, after, lost, floor, incarnations, suspensions }

@@ -387,8 +387,10 @@ impl Epochs {
         self.reports.clear();
         self.joining.retain(|node, _| !epoch.is_member(*node));
         self.awaited = awaited(&epoch);
-        (self.adopted_at, self.ticked_at) = (now, now);
-        (self.asked_at, self.looked_at) = (None, None);
+        self.adopted_at = now;
+        self.ticked_at = now;
+        self.asked_at = None;
+        self.looked_at = None;
         self.changes += 1;
         self.release(EpochAction::Adopted(epoch));
         self.save();
@@ -399,7 +401,8 @@ impl Epochs {
     /// aborted. If that change may have completed instead, the node is treated as a former member
     /// that was removed.
     fn still_waits_after(&self, later: &Epoch) -> bool {
-        let (known, node) = (&self.state.epoch, self.own.node);
+        let known = &self.state.epoch;
+        let node = self.own.node;
         if later.is_member(node) {
             return false;
         }
@@ -540,7 +543,8 @@ impl Epochs {
     fn letter<B>(&self, body: B) -> Letter<B> {
         let mut known = self.state.known.clone();
         known.insert(self.own.node, self.own.incarnation);
-        let (epoch, incarnation) = (self.state.epoch.number, self.own.incarnation);
+        let epoch = self.state.epoch.number;
+        let incarnation = self.own.incarnation;
         Letter { epoch, incarnation, known, body }
     }
 

@@ -33,7 +33,8 @@ impl Placement {
         // A write may be on one owner only, and otherwise on a node that is fenced, or that a suspended one replaces.
         let mut has_suspended = epoch.suspended().next().is_some();
         planted!(SealedWithoutExchanges, has_suspended = false);
-        let (before, after) = (epoch.before.ring(), epoch.after.as_ref().map(Layout::ring));
+        let before = epoch.before.ring();
+        let after = epoch.after.as_ref().map(Layout::ring);
         // An earlier sloppy write may have two copies in one of the new domains, until its hints are delivered.
         let changes_domains = after.as_ref().filter(|it| it.has_domains()).is_some_and(|after| {
             let mut staying = after.nodes().iter().filter(|it| epoch.before.has(it.id));
@@ -149,7 +150,8 @@ impl Placement {
     pub fn receivers(&self) -> BTreeSet<NodeId> {
         let Some(after) = &self.after else { return BTreeSet::new() };
         let receive = |end: &u64| {
-            let (after, end) = (after.owners_of(*end).copied(), *end);
+            let after = after.owners_of(*end).copied();
+            let end = *end;
             after.filter(move |owner| self.receives(*owner, end)).collect::<Vec<_>>()
         };
         self.ends().iter().flat_map(receive).collect()
@@ -232,7 +234,8 @@ pub fn lacks_data(node: Writer, known: &Epoch, is_filled: bool, next: &Epoch) ->
     if is_void || !next.names(node) {
         return true;
     }
-    let (had, has) = (Placement::new(known), Placement::new(next));
+    let had = Placement::new(known);
+    let has = Placement::new(next);
     let after = had.after.as_ref().filter(|_| is_filled);
     let had_it = |token| {
         let is_owner = had.before.owns(&id, token) || after.is_some_and(|it| it.owns(&id, token));

@@ -56,7 +56,8 @@ impl Restore {
             })
         });
         if has_deleted {
-            (self.owned, self.received) = (None, None);
+            self.owned = None;
+            self.received = None;
         }
         has_deleted
     }
@@ -89,7 +90,8 @@ pub(crate) fn outdated(epoch: &Epoch, restores: &BTreeMap<NodeId, &Restore>) -> 
         };
         held.insert(node, (restore.source, restore.layouts().map(place).collect()));
     }
-    let (ring, tolerated) = (epoch.before.ring(), epoch.before.w() - 1);
+    let ring = epoch.before.ring();
+    let tolerated = epoch.before.w() - 1;
     let mut outdated = BTreeSet::new();
     for token in ends(rings.iter().map(|(_, ring)| ring).chain([&ring])) {
         let lacks = |owner: &NodeId| {
@@ -134,20 +136,23 @@ mod tests {
 
     #[test]
     fn backups_from_before_a_node_was_added_are_enough() {
-        let (three, four) = (epoch(1..=3), epoch(1..=4));
+        let three = epoch(1..=3);
+        let four = epoch(1..=4);
         assert_eq!(outdated_in(&four, &[&three, &three, &three, &four]), []);
     }
 
     #[test]
     fn backups_from_before_nodes_were_removed_may_lack_ranges() {
-        let (five, three) = (epoch(1..=5), epoch(1..=3));
+        let five = epoch(1..=5);
+        let three = epoch(1..=3);
         assert_eq!(outdated_in(&three, &[&five, &three, &three]), []);
         assert_eq!(outdated_in(&three, &[&five, &five, &three]), [id(1), id(2)]);
     }
 
     #[test]
     fn an_owner_without_a_backup_lacks_all_ranges() {
-        let (five, three) = (epoch(1..=5), epoch(1..=3));
+        let five = epoch(1..=5);
+        let three = epoch(1..=3);
         assert_eq!(outdated_in(&three, &[&three, &three]), []);
         assert_eq!(outdated_in(&three, &[&three, &five]), [id(2)]);
     }

@@ -121,7 +121,8 @@ impl Permit {
         held.release(self.holder, self.amount);
         let fits = amount < self.amount || held.check(state.quota, holder, amount).is_ok();
         if fits {
-            (self.holder, self.amount) = (holder, amount);
+            self.holder = holder;
+            self.amount = amount;
         }
         held.add(self.holder, self.amount);
         state.grant();

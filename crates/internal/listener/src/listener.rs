@@ -77,7 +77,8 @@ impl<P: Protocol> Listener<P> {
         on_listening: impl Fn(),
         shutdown: impl Future<Output = ()> + Clone,
     ) {
-        let (addr, mut bound) = (bound.addr, Ok(bound));
+        let addr = bound.addr;
+        let mut bound = Ok(bound);
         while unless(shutdown.clone(), self.wait_until(&is_ready, grace())).await {
             match bound.and_then(|it| it.listen(self.settings.max_connections)) {
                 Ok(socket) => {
@@ -273,8 +274,8 @@ mod tests {
     #[tokio::test]
     async fn failing_to_accept_does_not_end_the_loop() {
         let (mut listener, socket, mut client) = connected().await;
-        let (mut errors, socket) =
-            (vec![io::ErrorKind::Other, io::ErrorKind::ConnectionAborted], &socket);
+        let mut errors = vec![io::ErrorKind::Other, io::ErrorKind::ConnectionAborted];
+        let socket = &socket;
         let accepting = listener.accept(|| {
             let error = errors.pop();
             async move {

@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn brief_outages_do_not_add_up_to_a_lasting_one() {
-        let (mut outage, start) = (Outage::default(), Instant::now());
+        let mut outage = Outage::default();
+        let start = Instant::now();
         let is_lasting = |second: &u64| {
             outage.is_lasting(start + Duration::from_secs(*second), || [9, 18, 31].contains(second))
         };

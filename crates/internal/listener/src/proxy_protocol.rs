@@ -100,7 +100,8 @@ async fn has_signature(socket: &TcpStream) -> bool {
 /// Leaves the bytes after the header in the socket.
 async fn consume_header(socket: &mut TcpStream) -> Result<Option<SocketAddr>, HeaderError> {
     let incomplete = |_: io::Error| HeaderError::Incomplete;
-    let (mut received, mut chunk) = (Vec::new(), vec![0; 512]);
+    let mut received = Vec::new();
+    let mut chunk = vec![0; 512];
     loop {
         let consumed = received.len();
         match socket.peek(&mut chunk).await.map_err(incomplete)? {

@@ -63,8 +63,10 @@ impl TimeSlices {
         connection: F,
         now: Clock,
     ) -> impl Future<Output = F::Output> + use<F> {
-        let (slices, mut connection) = (self.clone(), Box::pin(connection));
-        let (mut recent_work, mut due) = (Duration::ZERO, None);
+        let slices = self.clone();
+        let mut connection = Box::pin(connection);
+        let mut recent_work = Duration::ZERO;
+        let mut due = None;
         poll_fn(move |cx| {
             let began = now();
             if let Some(mut state) = slices.lock_if_paused() {
@@ -74,7 +76,8 @@ impl TimeSlices {
             }
             let poll = connection.as_mut().poll(cx);
             let took = now() - began;
-            (recent_work, due) = (took.max(recent_work / 2), None);
+            recent_work = took.max(recent_work / 2);
+            due = None;
             if took >= MIN_COUNTED {
                 slices.count(began, took, now);
             }
@@ -145,7 +148,8 @@ mod tests {
 
     /// Runs connections whose polls take these times beside the node, `.`. Returns the order of the polls, without repetitions.
     async fn schedule(connections: &[(char, Duration)], polls: usize, node: Duration) -> String {
-        let (slices, mut tasks) = (TimeSlices::default(), JoinSet::new());
+        let slices = TimeSlices::default();
+        let mut tasks = JoinSet::new();
         for &(name, time) in connections {
             tasks.spawn(slices.run_with_clock(work(name, time, polls), || NOW.get()));
         }

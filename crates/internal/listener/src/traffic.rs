@@ -205,7 +205,8 @@ impl Request<'_> {
 fn row(key: Option<&Key>, command: &str, client: TopClient) -> TopEntry {
     let (db, name) =
         key.map(|it| split_database(it.as_bytes()).unwrap_or((0, it.as_bytes()))).unzip();
-    let (key, db) = (name.map(escaped), db.unwrap_or(0));
+    let key = name.map(escaped);
+    let db = db.unwrap_or(0);
     TopEntry { amount: 0.0, key, db, command: command.to_uppercase(), client }
 }
 
@@ -225,11 +226,10 @@ fn escaped(key: &[u8]) -> String {
     let mut text = String::new();
     for chunk in key.utf8_chunks() {
         for char in chunk.valid().chars() {
-            match char.is_alphanumeric() || matches!(char, '"' | '\'') {
-                true => text.push(char),
-                false => text.extend(
-                    char.encode_utf8(&mut [0; 4]).as_bytes().escape_ascii().map(char::from),
-                ),
+            if char.is_alphanumeric() || matches!(char, '"' | '\'') {
+                text.push(char)
+            } else {
+                text.extend(char.encode_utf8(&mut [0; 4]).as_bytes().escape_ascii().map(char::from))
             }
         }
         text.extend(chunk.invalid().escape_ascii().map(char::from));
@@ -254,10 +254,8 @@ mod tests {
             let key =
                 Key::new(if number % 8 == 3 { "hot\n".to_owned() } else { number.to_string() })
                     .unwrap();
-            let (bytes, took) = (
-                if number == 70_000 { 9_000 } else { 10 },
-                Duration::from_millis(1 + u64::from(number == 90_000)),
-            );
+            let bytes = if number == 70_000 { 9_000 } else { 10 };
+            let took = Duration::from_millis(1 + u64::from(number == 90_000));
             traffic.record(
                 &Request {
                     command_number: 0,

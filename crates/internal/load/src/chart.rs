@@ -65,10 +65,13 @@ impl Chart<'_> {
             ));
         }
         for mark in &self.x_marks {
-            let (x, y, text) = (x_of(mark.at), HEIGHT - BOTTOM + 16.0, escaped(&mark.text));
+            let x = x_of(mark.at);
+            let y = HEIGHT - BOTTOM + 16.0;
+            let text = escaped(&mark.text);
             add(format!("<text class=\"x\" x=\"{x:.1}\" y=\"{y:.1}\">{text}</text>"));
         }
-        let (middle, bottom) = (f64::midpoint(LEFT, WIDTH - RIGHT), HEIGHT - 4.0);
+        let middle = f64::midpoint(LEFT, WIDTH - RIGHT);
+        let bottom = HEIGHT - 4.0;
         let label = escaped(self.x_label);
         add(format!("<text class=\"x\" x=\"{middle:.1}\" y=\"{bottom}\">{label}</text>"));
         for (i, series) in self.series.iter().enumerate() {

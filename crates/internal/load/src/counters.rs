@@ -67,7 +67,8 @@ impl Counters {
     pub(crate) fn new(plan: &Plan) -> Result<Arc<Self>, AddressError> {
         let mut client = plan.requests.client();
         client.retries = u32::try_from(plan.nodes.len()).unwrap_or(u32::MAX);
-        let (consistency, timeout) = (Some(Consistency::Atomic), plan.requests.timeout);
+        let consistency = Some(Consistency::Atomic);
+        let timeout = plan.requests.timeout;
         Ok(Arc::new(Self {
             client: Client::fixed(&plan.nodes, client)?,
             options: GetOptions { consistency, timeout, ..GetOptions::default() },
@@ -78,7 +79,9 @@ impl Counters {
 
     /// The sum of all counters. It wraps around, which keeps the difference of two sums correct.
     pub(crate) async fn sum(self: &Arc<Self>) -> Result<i64, String> {
-        let (mut sum, mut numbers, mut reads) = (0i64, 0..self.keys, JoinSet::new());
+        let mut sum = 0i64;
+        let mut numbers = 0..self.keys;
+        let mut reads = JoinSet::new();
         loop {
             for number in numbers.by_ref().take(MAX_CONCURRENT_READS - reads.len()) {
                 reads.spawn(Arc::clone(self).read(number));

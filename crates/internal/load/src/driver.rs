@@ -156,9 +156,12 @@ pub async fn run_with(
     stop: impl Future<Output = ()>,
     mut on_progress: impl FnMut(&LoadProgress),
 ) -> Result<LoadReport, LoadError> {
-    let (mut plan, writes) = (plan.clone(), options.writes);
+    let mut plan = plan.clone();
+    let writes = options.writes;
     if writes == Writes::Adds {
-        (plan.workload.mix, plan.workload.value_bytes, plan.load) = (Mix::Put, 0..=0, false);
+        plan.workload.mix = Mix::Put;
+        plan.workload.value_bytes = 0..=0;
+        plan.load = false;
     }
     let plan = &plan;
     plan.check()?;
@@ -224,7 +227,8 @@ async fn preferring_clients(
     options: RunOptions,
 ) -> Result<Vec<Arc<Client>>, AddressError> {
     let mut quorums = Quorums::default();
-    (quorums.local, quorums.plain) = (options.local_quorums, options.plain);
+    quorums.local = options.local_quorums;
+    quorums.plain = options.plain;
     let mut clients = Vec::new();
     for (index, node) in plan.nodes.iter().enumerate() {
         let nodes = plan.nodes[index..].iter().chain(&plan.nodes[..index]);
@@ -263,7 +267,8 @@ async fn open(plan: &Plan) -> Result<Vec<Session>, LoadError> {
             (session, last)
         });
     }
-    let (mut sessions, mut failed) = (Vec::new(), None);
+    let mut sessions = Vec::new();
+    let mut failed = None;
     while let Some(opened) = opening.join_next().await {
         let (session, error) = opened.expect("opening a connection does not panic");
         sessions.push(session);

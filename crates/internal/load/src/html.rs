@@ -36,11 +36,13 @@ pub(crate) fn of(report: &LoadReport) -> String {
     ));
     add(table(report));
     if report.shed + report.not_begun > 0 {
-        let (shed, not_begun) = (report.shed, report.not_begun);
+        let shed = report.shed;
+        let not_begun = report.not_begun;
         add(format!("<p>{shed} operations were shed, {not_begun} had not started at the end.</p>"));
     }
     for (kind, errors) in &report.errors {
-        let (kind, first) = (escaped(kind), escaped(&errors.first));
+        let kind = escaped(kind);
+        let first = escaped(&errors.first);
         add(format!("<p>{} failed, {kind}; first error: {first}</p>", errors.count));
     }
     if let Some(sum) = &report.sum {

@@ -246,7 +246,10 @@ mod tests {
         ) {
             let arrivals = if poisson { Arrivals::Poisson } else { Arrivals::Constant };
             let mut schedule = Schedule::new(arrivals, rate, max_outstanding, SECOND, 5);
-            let (mut now, mut due, mut begun, mut running) = (Duration::ZERO, 0, 0, 0);
+            let mut now = Duration::ZERO;
+            let mut due = 0;
+            let mut begun = 0;
+            let mut running = 0;
             let mut shed = 0usize;
             for (pass, begin, end) in steps {
                 now += ms(pass);

@@ -35,12 +35,15 @@ pub(crate) async fn load(
     sessions: Vec<Session>,
     on_progress: &mut impl FnMut(&LoadProgress),
 ) -> Result<Vec<Session>, LoadError> {
-    let (begin, keys, batch_keys) = (now(), plan.workload.keys, batch_keys(plan));
+    let begin = now();
+    let keys = plan.workload.keys;
+    let batch_keys = batch_keys(plan);
     let next = Arc::new(AtomicU64::new(0));
     let values = Arc::new(ValueGenerator::new(&plan.workload));
     let mut writers = JoinSet::<Result<Session, LoadError>>::new();
     for (i, mut session) in (0u64..).zip(sessions) {
-        let (next, values) = (Arc::clone(&next), Arc::clone(&values));
+        let next = Arc::clone(&next);
+        let values = Arc::clone(&values);
         let mut random = Random::new(plan.workload.seed ^ (i << 32));
         writers.spawn(async move {
             loop {
@@ -62,7 +65,8 @@ pub(crate) async fn load(
             }
         });
     }
-    let (mut sessions, mut ticks) = (Vec::new(), interval(TICK));
+    let mut sessions = Vec::new();
+    let mut ticks = interval(TICK);
     loop {
         tokio::select! {
             written = writers.join_next() => match written {

@@ -127,7 +127,8 @@ impl LoadReport {
     /// Converts the report of a run whose puts were adds.
     pub(crate) fn into_adds(mut self, sum: SumCheck) -> Self {
         self.operations = self.operations.into_values().map(|adds| (ADD, adds)).collect();
-        (self.setup.mix_name, self.sum) = (ADD.to_owned(), Some(sum));
+        self.setup.mix_name = ADD.to_owned();
+        self.sum = Some(sum);
         self
     }
 
@@ -224,7 +225,9 @@ impl OperationReport {
 
 impl Default for OperationReport {
     fn default() -> Self {
-        let (done, failed, absent) = (0, 0, 0);
+        let done = 0;
+        let failed = 0;
+        let absent = 0;
         Self { done, failed, absent, per_second: 0.0, latency: LatencySummary::default() }
     }
 }

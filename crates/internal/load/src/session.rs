@@ -58,8 +58,9 @@ impl Session {
         key_prefix: &str,
         requests: &Requests,
     ) -> Result<Self, AddressError> {
-        let (nodes, node_index, client) =
-            (Arc::clone(nodes), first % nodes.len(), requests.client());
+        let node_index = first % nodes.len();
+        let nodes = Arc::clone(nodes);
+        let client = requests.client();
         let connection = Connection::new(&nodes[node_index], &client)?;
         let batches =
             Client::fixed([&nodes[node_index]], ClientOptions { retries: 0, ..client.clone() })?;
@@ -126,7 +127,8 @@ impl Session {
             && let Err(error) = self.open().await
         {
             let kind = "not connected".to_owned();
-            let (detail, took) = (error.to_string(), Duration::ZERO);
+            let detail = error.to_string();
+            let took = Duration::ZERO;
             return OperationOutcome::Failed(OperationFailure { kind, detail, took });
         }
         let performed = self.perform_connected(operation).await;
@@ -168,9 +170,11 @@ impl Session {
         &mut self,
         operation: &PlannedOperation,
     ) -> Result<OperationOutcome, ClientError> {
-        let (connection, key) = (&mut self.connection, self.key.numbered(operation.key));
+        let connection = &mut self.connection;
+        let key = self.key.numbered(operation.key);
         if let Some(client) = &self.conditional {
-            let (value, get) = (operation.value.clone(), &self.get);
+            let value = operation.value.clone();
+            let get = &self.get;
             // Conditional writes are always atomic, so the quorum and consistency options do not
             // apply.
             let put = &PutOptions { timeout: self.put.timeout, ..PutOptions::default() };
@@ -212,7 +216,8 @@ impl Session {
 }
 
 fn failed(error: &ClientError) -> OperationOutcome {
-    let (detail, took) = (error.to_string(), Duration::ZERO);
+    let detail = error.to_string();
+    let took = Duration::ZERO;
     OperationOutcome::Failed(OperationFailure { kind: kind(error), detail, took })
 }
 
@@ -222,7 +227,8 @@ fn batched(result: BatchResult) -> OperationOutcome {
         _ if result.is_indeterminate => OperationFailure::INDETERMINATE.to_owned(),
         status => format!("status {status}"),
     };
-    let (detail, took) = (result.detail.unwrap_or_default(), Duration::ZERO);
+    let detail = result.detail.unwrap_or_default();
+    let took = Duration::ZERO;
     OperationOutcome::Failed(OperationFailure { kind, detail, took })
 }
 

@@ -160,7 +160,8 @@ impl Tally {
         if now < self.from {
             return;
         }
-        let (was_due, in_time) = (due >= self.from, now < self.to);
+        let was_due = due >= self.from;
+        let in_time = now < self.to;
         if in_time {
             self.extend_to(now);
         }
@@ -248,8 +249,11 @@ impl Tally {
     /// The failed operations by kind of error.
     pub(crate) fn errors(&self) -> BTreeMap<String, Errors> {
         let errors = self.errors.iter().map(|(kind, ErrorTally { count, first, latencies })| {
-            let (p50_us, p99_us) = (latencies.at(0.5), latencies.at(0.99));
-            let (count, first, max_us) = (*count, first.clone(), latencies.max());
+            let p50_us = latencies.at(0.5);
+            let p99_us = latencies.at(0.99);
+            let count = *count;
+            let first = first.clone();
+            let max_us = latencies.max();
             (kind.clone(), Errors { count, first, p50_us, p99_us, max_us })
         });
         errors.collect()

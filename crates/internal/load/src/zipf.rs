@@ -59,7 +59,8 @@ fn zeta(n: u64) -> f64 {
     if n <= EXACT_TERMS {
         return head;
     }
-    let (low, high) = (EXACT_TERMS as f64, n as f64);
+    let low = EXACT_TERMS as f64;
+    let high = n as f64;
     let integral = (high.powf(1.0 - THETA) - low.powf(1.0 - THETA)) / (1.0 - THETA);
     let slopes = THETA * (low.powf(-THETA - 1.0) - high.powf(-THETA - 1.0)) / 12.0;
     head + integral + (power(n) - power(EXACT_TERMS)) / 2.0 + slopes

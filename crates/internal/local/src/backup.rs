@@ -51,7 +51,8 @@ impl DataDir {
     /// [`BackupError`], also if the node entered a new epoch meanwhile: the copied records might
     /// then not match either layout.
     pub fn backup(&self, to: &Path, wall_ms: u64) -> Result<BackupInfo, BackupError> {
-        let (fs, dir) = (&*self.fs, self.path());
+        let fs = &*self.fs;
+        let dir = self.path();
         let missing = || MetaError::Missing { path: dir.join("meta") };
         let meta = Meta::read(fs, dir)?.ok_or_else(missing)?;
         let layout = self.saved_layout();
@@ -74,7 +75,8 @@ impl DataDir {
     pub(crate) fn update_restore(&self, before: &[u8], next: &[u8]) -> io::Result<()> {
         let Some(node) = self.restored_node else { return Ok(()) };
         let epoch = |state| EpochState::decode(state).map(|it| it.epoch).map_err(io::Error::other);
-        let (known, next) = (epoch(before)?, epoch(next)?);
+        let known = epoch(before)?;
+        let next = epoch(next)?;
         if let Some(mut restore) = read_restore(Arc::clone(&self.fs) as _, self.path())?
             && restore.enter_epoch(node, &known, &next)
         {
@@ -96,7 +98,8 @@ pub fn restore(
     node: Option<NodeId>,
     wall_ms: u64,
 ) -> Result<RestoredNode, RestoreError> {
-    let (source, attached) = (backup.meta().node, decode(backup.attachments())?);
+    let source = backup.meta().node;
+    let attached = decode(backup.attachments())?;
     let state = attached.as_ref().map(|(_, state)| state);
     let cluster_id = cluster_of(&backup);
     let store = backup.restore(&*fs, to, node, wall_ms, |dir, meta| {

@@ -80,7 +80,9 @@ impl FaultWatch {
         let failure = self.failure.take();
         // A full disk has its own warning, and its node must stay ready for deletes.
         if is_full || (has_stored && failure.is_none()) {
-            (self.failed_checks, self.rejecting, self.failed_probes) = (0, None, None);
+            self.failed_checks = 0;
+            self.rejecting = None;
+            self.failed_probes = None;
         } else if failure.is_some() {
             self.failed_checks = if has_stored { 1 } else { self.failed_checks.saturating_add(1) };
             if self.failed_checks >= FAILED_CHECKS && self.rejecting.is_none() {
@@ -120,12 +122,14 @@ impl DataDir {
     pub fn check_disk(&self) {
         self.measure_unlocked();
         self.check_replacement();
-        let (last_seq, is_full) = (self.store().last_seq(), self.is_disk_full());
+        let last_seq = self.store().last_seq();
+        let is_full = self.is_disk_full();
         self.fault_watch().check_writes(last_seq, is_full);
         let inodes = RealFs::inodes(self.path()).map(|(free, total)| judge_inodes(free, total));
         let missing_segment = self.fs.pins.missing_segment();
         let mut watch = self.fault_watch();
-        (watch.inodes, watch.missing_segment) = (inodes.unwrap_or_default(), missing_segment);
+        watch.inodes = inodes.unwrap_or_default();
+        watch.missing_segment = missing_segment;
     }
 
     /// How short the disk was of inodes at the last check. This never blocks.
@@ -136,14 +140,16 @@ impl DataDir {
 
     /// Checks that the directory still has the open log, and marks a copy that has taken its place. This can block.
     pub fn check_replacement(&self) {
-        let (log_dir, pins) = (self.store().stats().log_dir, &self.fs.pins);
+        let log_dir = self.store().stats().log_dir;
+        let pins = &self.fs.pins;
         let pinned = pins.pin(&log_dir, &self.path().join(HINTS_DIR));
         let Ok(is_deleted) = pinned.and_then(|()| pins.check()) else { return };
         let lock = file_id(&self.path().join("LOCK")).ok().flatten();
         let mut watch = self.fault_watch();
         let was_deleted = std::mem::replace(&mut watch.is_deleted, is_deleted);
         watch.own_lock = watch.own_lock.or(lock);
-        let (owner, holds_lock) = (watch.owner, watch.own_lock == lock);
+        let owner = watch.owner;
+        let holds_lock = watch.own_lock == lock;
         drop(watch);
         let updated = match owner {
             // A directory that is being emptied must get no new file.

@@ -28,7 +28,8 @@ impl DataDir {
     /// # Errors
     /// The read that remains to be done.
     pub fn try_execute(&self, id: u64, op: &StoreOp) -> Result<Option<StoreResult>, Box<DiskRead>> {
-        let (store, hints) = (self.store(), self.hints());
+        let store = self.store();
+        let hints = self.hints();
         let cached = match op {
             StoreOp::Get { key, known: Some(stamp) } if store.holds(key, stamp) => {
                 Some(StoreResult::Read(PeerResponse::Version(Some(stamp.version))))
@@ -75,11 +76,13 @@ impl DiskRead {
     }
 
     fn of(data_dir: &DataDir, mut op: StoreOp) -> Self {
-        let (store, mut stamp) = (data_dir.store(), None);
+        let store = data_dir.store();
+        let mut stamp = None;
         let bytes = match &mut op {
             StoreOp::Get { key, known } => {
                 // Always return the record, so that reads with different `known` stamps can share the result.
-                (stamp, *known) = (store.stamp(key), None);
+                stamp = store.stamp(key);
+                *known = None;
                 // The key must not keep a receive buffer alive while the read waits.
                 *key = key.detached();
                 store.record_bytes(key).unwrap_or(0)

@@ -154,7 +154,8 @@ impl Local {
         &self,
         on_failure: &dyn Fn(&LogError),
     ) -> impl Iterator<Item = (u64, PutOutcome)> + use<> {
-        let (mut records, mut hints) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut hints = Vec::new();
         self.store.take_completions(&mut records);
         self.hints.take_completions(&mut hints);
         records.iter().filter_map(|it| it.outcome.as_ref().err()).for_each(on_failure);
@@ -190,7 +191,8 @@ fn review_promises(store: &Store, floor: Timestamp, from: u64, count: usize) -> 
     table.limit = Some(store.max_promises());
     table.fulfilled = survey.fulfilled;
     table.open = open.collect();
-    (table.blocking, table.next) = (in_the_way, next);
+    table.blocking = in_the_way;
+    table.next = next;
     StoreResult::PromiseTable(Box::new(table))
 }
 
@@ -221,7 +223,8 @@ fn sync(store: &Store, records: &[(Key, quorate_record::Version)]) -> StoreResul
         Some(own) => own >= *version,
         None => version.timestamp <= store.horizon(),
     };
-    let (held, was_needed) = (records.iter().map(holds).collect(), !store.syncs_each_write());
+    let held = records.iter().map(holds).collect();
+    let was_needed = !store.syncs_each_write();
     StoreResult::Read(match was_needed.then(|| store.sync()) {
         Some(Err(error)) => PeerResponse::Refused(refusal(&error)),
         _ => PeerResponse::Synced { held, was_needed },

@@ -101,7 +101,9 @@ mod tests {
 
     #[test]
     fn a_file_that_was_damaged_or_removed_is_lost_once_nodes_may_have_voted() {
-        let (fs, dir, node) = (FaultFs::new(), Path::new("/data"), id("n1"));
+        let fs = FaultFs::new();
+        let dir = Path::new("/data");
+        let node = id("n1");
         fs.create_dir_all(dir).unwrap();
         let [new, old] =
             [3, 2].map(quorate_node::Level::new).map(|level| Levels::new(level, level));

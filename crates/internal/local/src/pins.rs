@@ -137,7 +137,8 @@ impl Pins {
 impl PinnedLogs {
     fn add(&mut self, path: &Path) {
         let name_in = |dir| path.strip_prefix(dir).ok().and_then(Path::to_str);
-        let (of_records, of_hints) = (name_in(&self.record_dir), name_in(&self.hint_dir));
+        let of_records = name_in(&self.record_dir);
+        let of_hints = name_in(&self.hint_dir);
         if of_records.or(of_hints).is_some_and(is_segment) {
             self.segments.insert(path.to_owned());
         }

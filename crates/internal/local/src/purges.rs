@@ -69,8 +69,9 @@ mod tests {
 
     #[test]
     fn a_purge_is_kept_until_a_later_one_includes_it() {
-        let (mut purges, notes, ms) =
-            (Purges::default(), Notes::default(), Timestamp::from_wall_ms);
+        let mut purges = Purges::default();
+        let notes = Notes::default();
+        let ms = Timestamp::from_wall_ms;
         assert_eq!(purges.encode(&notes), notes.encode());
         for (horizon, at_ms) in [(10, 5), (900, 890), (910, 20), (920, 30)] {
             purges.add(ms(horizon), at_ms);

@@ -62,7 +62,8 @@ impl DataDir {
     pub fn last_usage(&self) -> Usage {
         let held_bytes = self.store().stats().live_bytes;
         let mut space = self.space();
-        (space.usage.held_bytes, space.reported) = (held_bytes, space.usage.shortage);
+        space.reported = space.usage.shortage;
+        space.usage.held_bytes = held_bytes;
         space.usage
     }
 
@@ -214,10 +215,12 @@ impl DataDir {
     /// `earlier` must be read before `disk`. Otherwise, space that is allocated in between would count twice, and a segment that
     /// compaction frees in between would count neither as free nor as dead.
     fn judge(&self, space: &mut Space, disk: Option<DiskSpace>, earlier: Footprint) {
-        let (store, usage) = (self.store().footprint(), &mut space.usage);
+        let store = self.store().footprint();
+        let usage = &mut space.usage;
         space.measurements += 1;
         space.total_bytes = disk.as_ref().map(|it| it.total_bytes);
-        (usage.free_bytes, space.has_room_to_finish) = (u64::MAX, true);
+        usage.free_bytes = u64::MAX;
+        space.has_room_to_finish = true;
         if let Some(disk) = disk {
             // Compaction copies up to a segment and writes a snapshot before it frees anything. Deletes and repair need room meanwhile.
             let reserve = (4 * store.segment_bytes + 3 * store.snapshot_bytes)
@@ -228,9 +231,10 @@ impl DataDir {
             // The node always keeps the room that compaction itself needs.
             let compaction_bytes = store.segment_bytes * 5 / 4 + store.snapshot_bytes;
             let log_bytes = store.log_bytes.max(earlier.log_bytes);
-            let dead_bytes = match free < reserve {
-                true => log_bytes.saturating_sub(self.store().stats().live_bytes),
-                false => 0,
+            let dead_bytes = if free < reserve {
+                log_bytes.saturating_sub(self.store().stats().live_bytes)
+            } else {
+                0
             };
             let usable = free + dead_bytes.min((reserve * 5 / 8).saturating_sub(compaction_bytes));
             let (fullness, pressure) = match free {
@@ -242,7 +246,8 @@ impl DataDir {
                 _ => (Fullness::Ample, DiskPressure::None),
             };
             self.store().set_disk_pressure(pressure);
-            (usage.free_bytes, usage.shortage.disk) = (disk.free_bytes, fullness);
+            usage.free_bytes = disk.free_bytes;
+            usage.shortage.disk = fullness;
             space.is_disk_reserve_low = usable < reserve * 7 / 8;
             space.is_disk_closed = usable < reserve * 5 / 8;
             space.has_room_to_finish = free >= reserve / 4;

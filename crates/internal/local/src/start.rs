@@ -175,7 +175,8 @@ pub fn start(
     clock: impl Fn() -> Now,
     on_progress: impl Fn() + Clone + Send + Sync + 'static,
 ) -> Result<Started, StartError> {
-    let (id, mut ring) = (config.id, config.founding.ring());
+    let id = config.id;
+    let mut ring = config.founding.ring();
     let pinned = Arc::new(PinnedFs::new(fs));
     let fs = Arc::clone(&pinned) as Arc<dyn Fs>;
     create_dir_durably(&*fs, dir)?;
@@ -261,13 +262,19 @@ pub fn start(
     node.ceiling = opened.ceiling();
     node.damaged_segments = opened.damaged_segments();
     let Opened { local, notes, store_found, hints_found, .. } = opened;
-    (node.notes, node.hints) = (notes, local.hints.summary());
-    (node.levels, node.layout, node.addr) = (levels, Some(layout), config.addr);
+    node.notes = notes;
+    node.hints = local.hints.summary();
+    node.levels = levels;
+    node.layout = Some(layout);
+    node.addr = config.addr;
     let restored_node = restore.is_some().then_some(id);
     node.restore = restore;
     node.identity = Some((config.process, cluster));
-    (node.options, node.requests, node.limits) = (config.options, config.requests, config.limits);
-    (node.has_fast_path, node.suspend_after) = (config.has_fast_path, config.suspend_after);
+    node.options = config.options;
+    node.requests = config.requests;
+    node.limits = config.limits;
+    node.has_fast_path = config.has_fast_path;
+    node.suspend_after = config.suspend_after;
     let saved = LogHolds::decode(store_found.notes.as_deref().unwrap_or_default());
     let (holds, saved) = saved.map_err(OpenError::from)?;
     // Versions continue at the ceiling. After a quick restart, writes would be dated later than their acknowledgements.
@@ -310,7 +317,8 @@ impl Opened {
 }
 
 fn log_recovery(opened: &Opened) {
-    let (records, hints) = (opened.store_found.records, opened.local.hints.stats().hints);
+    let records = opened.store_found.records;
+    let hints = opened.local.hints.stats().hints;
     tracing::info!(records, hints, "recovered");
     if opened.notes.counted != opened.writer.incarnation {
         tracing::info!(
@@ -356,7 +364,8 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "an instant has no other source")]
     fn a_slow_recovery_does_not_shorten_the_wait_for_peers() {
-        let (dir, ids) = (tempfile::tempdir().unwrap(), ["n1", "n2", "n3"]);
+        let dir = tempfile::tempdir().unwrap();
+        let ids = ["n1", "n2", "n3"];
         let ids = ids.map(|id| NodeId::new(id).unwrap());
         let nodes = ids.map(|id| LayoutNode::new(RingNode::new(id))).into();
         let layout = Layout::new(nodes, 8, 3, 2, 2).unwrap();
@@ -394,7 +403,8 @@ mod tests {
         let store = StoreOptions::new(quorate_ring::token);
         let mut files = LocalOptions { store, hints: HintLogOptions::default() };
         for log in [&mut files.store.log, &mut files.hints.log] {
-            (log.drive, log.prepare_ahead_bytes) = (quorate_storage::Drive::Manual, 0);
+            log.drive = quorate_storage::Drive::Manual;
+            log.prepare_ahead_bytes = 0;
         }
         let config =
             StartConfig::new(ids[0], founding, Process::new(Instance::new(1), None), files);
@@ -410,7 +420,8 @@ mod tests {
         let version = Version { timestamp: Timestamp::from_wall_ms(1), writer: node.writer() };
         let key = |id: u64| Key::new(id.to_string()).unwrap();
         let stores = |id| {
-            let (store, record) = (data_dir.store(), Record::live(version, vec![1_u8; 900_000]));
+            let store = data_dir.store();
+            let record = Record::live(version, vec![1_u8; 900_000]);
             store.apply(id, key(id), record).and_then(|()| store.sync()).is_ok()
         };
         let saves_level = || {
@@ -444,7 +455,8 @@ mod tests {
             let Started { node, mut data_dir, .. } = start_in(Arc::new(RealFs), &dir).unwrap();
             data_dir.check_replacement();
             let version = Version { timestamp: Timestamp::from_wall_ms(1), writer: node.writer() };
-            let (key, record) = (Key::new("cat").unwrap(), Record::tombstone(version));
+            let key = Key::new("cat").unwrap();
+            let record = Record::tombstone(version);
             data_dir.store().apply(1, key, record).unwrap();
             data_dir.store().sync().unwrap();
             if restarts {
@@ -476,13 +488,14 @@ mod tests {
             let write = |ms| {
                 let timestamp = Timestamp::from_wall_ms(ms);
                 let record = Record::tombstone(Version { timestamp, writer: node.writer() });
-                let (key, target) = (Key::new("cat").unwrap(), NodeId::new("n2").unwrap());
-                let (kind, horizon) = (HintKind::BEST_EFFORT, Timestamp::ZERO);
-                match is_hint {
-                    true => StoreOp::PersistHint {
-                        hint: Hint { target, key, record, kind, added_ms: 1 },
-                    },
-                    false => StoreOp::Merge { key, record, horizon },
+                let key = Key::new("cat").unwrap();
+                let target = NodeId::new("n2").unwrap();
+                let kind = HintKind::BEST_EFFORT;
+                let horizon = Timestamp::ZERO;
+                if is_hint {
+                    StoreOp::PersistHint { hint: Hint { target, key, record, kind, added_ms: 1 } }
+                } else {
+                    StoreOp::Merge { key, record, horizon }
                 }
             };
             let outcome = |id, op| {
@@ -508,8 +521,10 @@ mod tests {
         let Started { node, data_dir, .. } = start_on(&fs).unwrap();
         let version = Version { timestamp: Timestamp::from_wall_ms(1), writer: node.writer() };
         let fault_after_hint = |key: &'static str| {
-            let (target, key) = (NodeId::new("n2").unwrap(), Key::new(key).unwrap());
-            let (record, kind) = (Record::tombstone(version), HintKind::BEST_EFFORT);
+            let target = NodeId::new("n2").unwrap();
+            let key = Key::new(key).unwrap();
+            let record = Record::tombstone(version);
+            let kind = HintKind::BEST_EFFORT;
             data_dir.hints().add(1, &Hint { target, key, record, kind, added_ms: 1 }).unwrap();
             drop(data_dir.hints().sync());
             data_dir.disk_fault(false)
@@ -537,7 +552,9 @@ mod tests {
 
     #[test]
     fn a_read_error_is_not_taken_for_a_missing_level_or_cluster_file() {
-        let (fs, dir, newest) = (FaultFs::new(), Path::new(DIR), Level::NEWEST);
+        let fs = FaultFs::new();
+        let dir = Path::new(DIR);
+        let newest = Level::NEWEST;
         drop(start_on(&fs).unwrap());
         level_file::save(&fs, dir, quorate_node::Levels::new(newest, newest)).unwrap();
         ClusterNote { id: 7, is_confirmed: true }.write(&fs, dir).unwrap();

@@ -85,7 +85,8 @@ fn main() {
         let body = Bytes::from(format!("{SETUP} for i = 1, {ITERATIONS} do {case} end return out"));
         let eval = ["EVAL".into(), body, "1".into(), "k".into()];
         // The two take turns, because the speed of a shared machine varies.
-        let (mut own, mut redis) = (f64::MAX, f64::MAX);
+        let mut own = f64::MAX;
+        let mut redis = f64::MAX;
         for _ in 0..RUNS {
             own = own.min(own_seconds(&Luau::new(limits), &eval));
             redis = redis.min(redis_seconds(&mut server, &eval));

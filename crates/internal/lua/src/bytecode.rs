@@ -82,7 +82,9 @@ impl<'a> Reader<'a> {
     fn lines(&mut self, words: usize) -> Option<Vec<u32>> {
         self.literal(&[1])?;
         let interval = 1_usize.checked_shl(self.byte()?.into())?;
-        let (mut lines, mut base, mut offset) = (Vec::with_capacity(words), 0_u32, 0_u8);
+        let mut lines = Vec::with_capacity(words);
+        let mut base = 0_u32;
+        let mut offset = 0_u8;
         for deltas in self.bytes(words)?.chunks(interval) {
             base = base.wrapping_add(self.word()?);
             for delta in deltas {

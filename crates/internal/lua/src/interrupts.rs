@@ -87,7 +87,8 @@ impl Instruction {
 
 fn move_to_end(code: &mut Code, position: usize, instruction: &Instruction) -> Option<()> {
     let Code { words, lines } = code;
-    let (moved, next) = (words.len(), position + instruction.words);
+    let moved = words.len();
+    let next = position + instruction.words;
     words.extend_from_within(position..next);
     words[position..next].fill(NOP);
     words[position] = long_jump(position, moved)?;
@@ -137,7 +138,8 @@ mod tests {
             let statements = format!("{statement}\n").repeat(1_000);
             let source =
                 format!("local x, s, t = 1, '2', {{}} {statements} return tostring(x) .. s");
-            let (lua, interrupts) = (Lua::new(), Rc::new(Cell::new(0)));
+            let lua = Lua::new();
+            let interrupts = Rc::new(Cell::new(0));
             let expected: String = lua.load(&source).call(()).unwrap();
 
             let counter = Rc::clone(&interrupts);

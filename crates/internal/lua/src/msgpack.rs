@@ -59,7 +59,8 @@ fn unpack(
         )));
     };
     let reads_all = limit == 0 && offset == 0;
-    let (mut decoder, mut values) = (Decoder { call, rest }, Vec::new());
+    let mut decoder = Decoder { call, rest };
+    let mut values = Vec::new();
     while !decoder.rest.is_empty() && (reads_all || values.len() < limit) {
         values.push(decoder.value(kept_arguments + values.len())?);
     }

@@ -48,7 +48,8 @@ pub(crate) fn library(
         let budget = Rc::clone(budget);
         let adapter = lua.create_function(move |lua, mut arguments: MultiValue| {
             let text = |bytes: &[u8]| lua.create_string(bytes).map(Value::String);
-            let (argument_count, arguments) = (arguments.len(), &*arguments.make_contiguous());
+            let argument_count = arguments.len();
+            let arguments = &*arguments.make_contiguous();
             let call = Call { lua, budget: &budget, arguments, argument_count };
             let (error_kind, values) = match function(&call) {
                 Ok(results) => (None, results),

@@ -32,7 +32,8 @@ pub(crate) struct Sandbox {
 
 impl Sandbox {
     pub(crate) fn new(lua: &Lua, budget: &Rc<Budget>) -> Result<Self> {
-        let (globals, host) = (lua.create_table()?, host_functions(lua, budget)?);
+        let globals = lua.create_table()?;
+        let host = host_functions(lua, budget)?;
         // The machine's own globals never change, which lets the libraries call built-ins directly.
         lua.globals().set_safeenv(true);
         let load = |source: &str| {

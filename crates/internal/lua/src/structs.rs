@@ -19,7 +19,9 @@ fn pack(call: &Call<'_>) -> Result<Vec<Value>, CallError> {
     let text = text.as_bytes();
     // Redis reports a missing value as `nil`.
     let call = call.with_trailing_nil();
-    let (mut format, mut out, mut position) = (Format::new(&text), Vec::new(), 2);
+    let mut format = Format::new(&text);
+    let mut out = Vec::new();
+    let mut position = 2;
     while let Some(field) = format.next_field()? {
         let start = out.len() + format.padding_bytes(field, out.len());
         call.budget.check_buffer(start)?;
@@ -51,16 +53,21 @@ fn pack(call: &Call<'_>) -> Result<Vec<Value>, CallError> {
 
 /// `struct.unpack(format, data, start)` returns the values, and the position after them.
 fn unpack(call: &Call<'_>) -> Result<Vec<Value>, CallError> {
-    let (text, data, start) = (call.string(1)?, call.string(2)?, call.integer_or(3, 1)?);
+    let text = call.string(1)?;
+    let data = call.string(2)?;
+    let start = call.integer_or(3, 1)?;
     if start == 0 {
         return Err(CallError::argument(3, "offset must be 1 or greater"));
     }
-    let (text, data) = (text.as_bytes(), data.as_bytes());
+    let text = text.as_bytes();
+    let data = data.as_bytes();
     let too_short = || CallError::argument(2, "data string too short");
     let string = |bytes: &[u8]| call.lua.create_string(bytes).map(Value::String);
     // A negative start is beyond the end.
     let first_offset = usize::try_from(start).map_or(usize::MAX, |start| start - 1);
-    let (mut format, mut values, mut offset) = (Format::new(&text), Vec::new(), first_offset);
+    let mut format = Format::new(&text);
+    let mut values = Vec::new();
+    let mut offset = first_offset;
     while let Some(field) = format.next_field()? {
         call.budget.check()?;
         offset += format.padding_bytes(field, offset);
@@ -102,7 +109,8 @@ fn size(call: &Call<'_>) -> Result<Vec<Value>, CallError> {
     let text = call.string(1)?;
     let text = text.as_bytes();
     let not_fixed = |name| CallError::argument(1, format!("option '{name}' has no fixed size"));
-    let (mut format, mut total) = (Format::new(&text), 0_usize);
+    let mut format = Format::new(&text);
+    let mut total = 0_usize;
     while let Some(field) = format.next_field()? {
         call.budget.check()?;
         match field {

@@ -144,7 +144,8 @@ impl Vm {
         call: &mut dyn FnMut(Vec<Bytes>) -> Reply,
     ) -> mlua::Result<Reply> {
         let budget = &*self.budget;
-        let (keys, args) = (self.string_array(script.keys)?, self.string_array(script.args)?);
+        let keys = self.string_array(script.keys)?;
+        let args = self.string_array(script.args)?;
         self.sandbox.set_arguments(Some(keys), Some(args))?;
         // The state of `math.random` has 48 bits.
         let seed = script.seed.wrapping_mul(SEED_MULTIPLIER) >> 16;

@@ -107,7 +107,8 @@ impl<I: Copy + Ord + Debug> Membership<I> {
     }
 
     fn set_rests(&mut self, now: Instant) {
-        let (rest, count) = (self.longest_rest(), u32::try_from(self.peers.len()).unwrap_or(1));
+        let rest = self.longest_rest();
+        let count = u32::try_from(self.peers.len()).unwrap_or(1);
         let interval = self.options.ping_every + rest;
         for (number, known) in (0..).zip(self.peers.values_mut()) {
             let first_of_group = number - number % PINGED_TOGETHER;
@@ -308,7 +309,8 @@ impl<I: Copy + Ord + Debug> Membership<I> {
 /// Whether more than half of the connected peers, and at least two, stopped responding at about the
 /// time `since`. Peers that stopped responding much earlier are not counted.
 fn is_shared_by_most(since: Instant, silences: &[Silence], together: Duration) -> bool {
-    let (mut count, mut with_it) = (0, 0);
+    let mut count = 0;
+    let mut with_it = 0;
     for other in silences.iter().filter(|other| other.since + together >= since) {
         let is_early = other.since <= since + together;
         let is_with_it = match other.kind {

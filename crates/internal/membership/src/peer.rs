@@ -111,7 +111,8 @@ impl Peer {
     /// Extends the interval after each ping response by about `rest`. `turn` sets the phase of the
     /// ping schedule, so that not all peers are pinged at once.
     pub(crate) fn set_rest(&mut self, rest: Duration, turn: Instant) {
-        (self.rest, self.turn) = (rest, turn);
+        self.rest = rest;
+        self.turn = turn;
     }
 
     /// Whether the peer is in an extended ping interval with no ping outstanding, so that no
@@ -122,9 +123,10 @@ impl Peer {
 
     /// How long the peer has been unresponsive; zero while no response is expected.
     fn silent_for(&self, now: Instant) -> Duration {
-        match self.is_resting() {
-            true => Duration::ZERO,
-            false => now.saturating_duration_since(self.silent_since),
+        if self.is_resting() {
+            Duration::ZERO
+        } else {
+            now.saturating_duration_since(self.silent_since)
         }
     }
 
@@ -223,8 +225,8 @@ impl Peer {
         self.samples = self.samples.saturating_add(is_independent.into());
         let is_measured = self.samples >= PINGS_FOR_DISTANCE || self.usual_rtt < Some(MIN_SLOW_RTT);
         if !self.rest.is_zero() && !self.is_wanted && is_measured {
-            let (earliest, interval) =
-                (sent_at + options.ping_every, options.ping_every + self.rest);
+            let earliest = sent_at + options.ping_every;
+            let interval = options.ping_every + self.rest;
             let since_turn = earliest.saturating_duration_since(self.turn).as_micros();
             let over = u64::try_from(since_turn % interval.as_micros()).unwrap_or(0);
             let rest = interval - Duration::from_micros(over);
@@ -239,10 +241,12 @@ impl Peer {
         let usual = average(Some(usual), sample, if sample < usual { 8 } else { 256 });
         // If the first samples were delayed and pings are rare, the average would take minutes to recover.
         let usual = usual.min((SLOW_FACTOR * sample).max(MIN_SLOW_RTT / SLOW_FACTOR));
-        let (slow, fine) = (SLOW_FACTOR * usual, SLOW_FACTOR * usual / 2);
-        self.slow = match self.slow {
-            true => rtt > fine.max(MIN_SLOW_RTT / 2),
-            false => rtt >= slow.max(MIN_SLOW_RTT),
+        let slow = SLOW_FACTOR * usual;
+        let fine = SLOW_FACTOR * usual / 2;
+        self.slow = if self.slow {
+            rtt > fine.max(MIN_SLOW_RTT / 2)
+        } else {
+            rtt >= slow.max(MIN_SLOW_RTT)
         };
         self.rtt = Some(rtt);
         self.usual_rtt = Some(usual);
@@ -298,7 +302,8 @@ impl Peer {
             if self.is_resting() {
                 self.silent_since = self.silent_since.max(now);
             }
-            (self.asked, self.is_wanted) = (true, false);
+            self.asked = true;
+            self.is_wanted = false;
         }
         due
     }

@@ -20,7 +20,8 @@ pub(crate) fn phi(deviations: f64) -> f64 {
 pub(crate) fn deviations(phi: f64) -> f64 {
     let logit = (phi * LN_10).exp_m1().ln();
     // The one real root of y³ + p·y = q (Cardano); p is positive.
-    let (p, q) = (LINEAR / CUBIC, logit / CUBIC);
+    let p = LINEAR / CUBIC;
+    let q = logit / CUBIC;
     let root = (q * q / 4.0 + p * p * p / 27.0).sqrt();
     (q / 2.0 + root).cbrt() + (q / 2.0 - root).cbrt()
 }

@@ -269,7 +269,8 @@ impl WatchCommand {
 
     /// Turns this into the request for the changes after `batch`.
     pub fn continue_after(&mut self, batch: &ChangeBatch) {
-        (self.after, self.stream) = (Some(batch.position.clone()), Some(batch.stream));
+        self.after = Some(batch.position.clone());
+        self.stream = Some(batch.stream);
     }
 }
 

@@ -112,8 +112,8 @@ impl RedisCall {
         if let Some((value, ttl_ms @ (None | Some(..=MAX_TTL_MS)))) =
             self.operation.as_plain_set(max_value_bytes)
         {
-            let (write, expiry) =
-                (WriteCommand::new(key, Some(value.clone())), ttl_ms.map(Expiry::AfterMs));
+            let write = WriteCommand::new(key, Some(value.clone()));
+            let expiry = ttl_ms.map(Expiry::AfterMs);
             return Command::Write(WriteCommand { expiry, options, ..write });
         }
         self.update_on(key, options)
@@ -344,7 +344,8 @@ pub fn is_quick<'a>(
     operations: impl IntoIterator<Item = &'a Operation>,
     record: Option<&Record>,
 ) -> bool {
-    let (mut passes, mut operation_bytes) = (0_usize, 0);
+    let mut passes = 0_usize;
+    let mut operation_bytes = 0;
     for operation in operations {
         let Some(more) = operation.passes_over_value() else { return false };
         passes += more;

@@ -194,9 +194,10 @@ pub fn publish(
     let Some((record, mut root)) = record.and_then(|it| Some((it, sole_root(it)?))) else {
         return (StepResult::OtherFlush(None), None);
     };
-    match root.publish(publication) {
-        true => (StepResult::Published(version), Some(with_root(record, root.encode(), version))),
-        false => (StepResult::OtherFlush(root.open_flush()), None),
+    if root.publish(publication) {
+        (StepResult::Published(version), Some(with_root(record, root.encode(), version)))
+    } else {
+        (StepResult::OtherFlush(root.open_flush()), None)
     }
 }
 

@@ -46,7 +46,8 @@ impl Append {
         version: Version,
         expires_ms: Option<u64>,
     ) -> Option<Record> {
-        let (part, root) = (Part::decode(self.part.clone()).ok()?, record.and_then(sole_root));
+        let part = Part::decode(self.part.clone()).ok()?;
+        let root = record.and_then(sole_root);
         let root = match root.as_ref().map_or(0, Root::sequence_len).checked_sub(self.offset)? {
             0 => part.append_to(root).ok()?,
             // An earlier try has added it.

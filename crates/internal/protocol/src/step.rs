@@ -314,7 +314,8 @@ pub fn decode_journal(mut input: Bytes) -> Option<JournalState> {
     let take = |input: &mut Bytes, length| {
         (length <= input.len()).then(|| share_or_copy(&whole, &input.split_to(length)))
     };
-    let (closed, committed) = (input.try_get_u64_le().ok()?, input.try_get_u64_le().ok()?);
+    let closed = input.try_get_u64_le().ok()?;
+    let committed = input.try_get_u64_le().ok()?;
     let greatest = Timestamp::from_bits(input.try_get_u64_le().ok()?);
     let mut writes = Vec::new();
     while let Ok(length) = input.try_get_u8() {
@@ -341,7 +342,8 @@ fn groups_entry(
     groups: impl Iterator<Item = u8> + Clone,
 ) -> Option<LockedWrite> {
     groups.clone().find(|it| *it != 0)?;
-    let (key, lock) = (Key::new(GROUPS_KEY).ok()?, Version::buried(Timestamp::ZERO));
+    let key = Key::new(GROUPS_KEY).ok()?;
+    let lock = Version::buried(Timestamp::ZERO);
     let bytes = journal_bytes(journal) + LockedWrite::size_bytes(&key, journal.writes.len());
     let record = Record::live(lock, Vec::from_iter(groups));
     (bytes <= MAX_TRANSACTION_BYTES).then_some(LockedWrite { key, lock, record, group: 0 })
@@ -395,7 +397,8 @@ mod tests {
                 StepResult::Locked(version(2))
             );
         }
-        let (locked, new) = (stored.clone(), Record::live(version(4), "new"));
+        let locked = stored.clone();
+        let new = Record::live(version(4), "new");
         apply(&unlock(3, Some(new.clone())), &mut stored, 5);
         assert_eq!(stored, locked);
         for ms in [6, 7] {
@@ -441,7 +444,8 @@ mod tests {
         let encoded = |group, value_bytes| {
             let record = Record::live(version(3), vec![0; value_bytes]);
             let writes = vec![LockedWrite { key: key("k"), lock: version(2), record, group }];
-            let (journal, mut bytes) = (Journal { writes, ..Journal::default() }, Vec::new());
+            let journal = Journal { writes, ..Journal::default() };
+            let mut bytes = Vec::new();
             encode_journal(&journal, &mut bytes);
             (journal, Bytes::from(bytes))
         };

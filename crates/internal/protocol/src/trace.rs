@@ -24,7 +24,10 @@ impl TraceId {
             let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
             fields.next().filter(|field| field.len() == len && field.bytes().all(is_hex))
         };
-        let (version, trace, parent, _flags) = (field(2)?, field(32)?, field(16)?, field(2)?);
+        let version = field(2)?;
+        let trace = field(32)?;
+        let parent = field(16)?;
+        let _flags = field(2)?;
         let is_valid = version != "ff" && parent.bytes().any(|digit| digit != b'0');
         let has_no_extra_fields = version != "00" || fields.next().is_none();
         u128::from_str_radix(trace, 16)

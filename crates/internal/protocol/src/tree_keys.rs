@@ -96,7 +96,8 @@ impl Home {
     }
 
     fn decode(mut input: &[u8]) -> Option<Self> {
-        let (era, mut keys) = (input.try_get_u32_le().ok()?, Vec::new());
+        let era = input.try_get_u32_le().ok()?;
+        let mut keys = Vec::new();
         while !input.is_empty() {
             let len = usize::from(input.try_get_u16_le().ok()?);
             keys.push(Key::new(input.split_off(..len)?.to_vec()).ok()?);
@@ -113,7 +114,8 @@ mod tests {
 
     #[test]
     fn each_key_has_one_meaning_and_a_home_sorts_before_its_pages() {
-        let (tree, id) = (TreeId(0xab), PageId { flush: FlushId(1), number: 17 });
+        let tree = TreeId(0xab);
+        let id = PageId { flush: FlushId(1), number: 17 };
         let page = TreeKey::Page(PageAddress { tree, id });
         let all = [TreeKey::Marker, TreeKey::Home(tree), page, TreeKey::Hold(tree)];
         assert_eq!(all.map(|it| TreeKey::parse(&it.key())), all.map(Some));

@@ -87,13 +87,15 @@ impl WatchPosition {
             return None;
         }
         let mut long = || take(&mut rest).map(u64::from_le_bytes);
-        let (since, next_since) = (Timestamp::from_bits(long()?), Timestamp::from_bits(long()?));
+        let since = Timestamp::from_bits(long()?);
+        let next_since = Timestamp::from_bits(long()?);
         let mut position = Self { since, next_since, epoch: long()?, cursors: BTreeMap::new() };
         while !rest.is_empty() && position.cursors.len() < MAX_CURSORS {
             let seq = u64::from_le_bytes(take(&mut rest)?);
             let mut word = || take(&mut rest).map(u32::from_le_bytes);
             let log = LogCursor { seq, offset: word()?, checksum: word()? };
-            let (node, incarnation) = (NodeHash(word()?), word()?);
+            let node = NodeHash(word()?);
+            let incarnation = word()?;
             let has_gap = take(&mut rest)? != [0];
             position.cursors.insert(node, NodeCursor { incarnation, log, has_gap });
         }
@@ -121,7 +123,8 @@ mod tests {
             let log = LogCursor { seq: u64::from(node) << 20, offset: 512, checksum: !node };
             (NodeHash(node), NodeCursor { incarnation: 7, log, has_gap: node == 1 })
         };
-        let (since, next_since) = (Timestamp::from_wall_ms(5), Timestamp::from_wall_ms(6));
+        let since = Timestamp::from_wall_ms(5);
+        let next_since = Timestamp::from_wall_ms(6);
         WatchPosition { since, next_since, epoch: 2, cursors: (0..nodes).map(cursor).collect() }
     }
 

@@ -131,7 +131,8 @@ fn stream_demand(read: &Read<'_>, name: &Bytes) -> Demand {
     if let Some((group, _)) = read.group {
         return Demand::undelivered(group.clone(), read.count.saturating_mul(ids.count()));
     }
-    let (mut lowest_id, mut needs_end) = (StreamId::MAX, false);
+    let mut lowest_id = StreamId::MAX;
+    let mut needs_end = false;
     for id in ids {
         match read.position(id) {
             Ok(Position::After(id)) => lowest_id = lowest_id.min(id),
@@ -153,7 +154,8 @@ fn parse(command: &Command) -> Result<(Command, Option<Duration>), Reply> {
         // Its handler ignores the option `BLOCK`.
         return Ok((command.clone(), Read::parse(command)?.block.filter(|it| !it.is_zero())));
     }
-    let (name, args) = (command.spec().name(), &command.args()[1..]);
+    let name = command.spec().name();
+    let args = &command.args()[1..];
     let (last, leading) = args.split_last().expect("it has a timeout");
     let pop =
         |name: &'static str, end: &'static str| multi_pop(name.into(), leading, &[end.into()]);

@@ -147,11 +147,12 @@ pub(crate) trait Collection: Flat {
 
     /// Decodes either form.
     fn decode(bytes: &Bytes, reader: Option<&Reader>) -> Result<Self, Reply> {
-        let decoded = match Root::is_root(bytes) {
-            true => Root::decode(bytes.clone())
+        let decoded = if Root::is_root(bytes) {
+            Root::decode(bytes.clone())
                 .ok()
-                .map(|root| reader.map(|reader| Self::open(root, reader).ok()).ok_or(NO_PAGES)),
-            false => Some(Ok(Self::from_flat(bytes))),
+                .map(|root| reader.map(|reader| Self::open(root, reader).ok()).ok_or(NO_PAGES))
+        } else {
+            Some(Ok(Self::from_flat(bytes)))
         };
         decoded.transpose()?.flatten().ok_or_else(|| {
             error::formatted(format!(
@@ -276,10 +277,7 @@ impl Value {
             let collection = C::decode(root, Some(&without_pages())).ok()?;
             Some(CollectionSize { elements: collection.len(), bytes: collection.flat_bytes() })
         }
-        with_type!(self.value_type(), C => match self.is_root() {
-            true => of_root::<C>(&self.bytes)?,
-            false => CollectionSize { elements: flat::element_count(&self.bytes)?, bytes: self.bytes.len() },
-        })
+        with_type!(self.value_type(), C => if self.is_root() { of_root::<C>(&self.bytes)? } else { CollectionSize { elements: flat::element_count(&self.bytes)?, bytes: self.bytes.len() } })
     }
 
     /// The flat form of a root. `None` if it is too large for that, or damaged. The result counts only if the check of `reader` succeeds.
@@ -302,16 +300,13 @@ impl Value {
 
     /// A value for another key. No two keys may share a tree, so the copy of a root has its elements.
     pub(crate) fn copied(self, reader: Option<&Reader>, form: Form) -> Result<Self, CommandError> {
-        let copy = with_type!(self.value_type(), C => match self.is_root() {
-            true => {
-                let collection = C::decode(&self.bytes, reader)?;
-                if collection.flat_bytes() > form.max_root_bytes {
-                    return Err(CommandError::SizeLimit(ROOT_EXCEEDS_SETTING));
-                }
-                collection.copied().to_value(form)?.bytes
+        let copy = with_type!(self.value_type(), C => if self.is_root() {
+            let collection = C::decode(&self.bytes, reader)?;
+            if collection.flat_bytes() > form.max_root_bytes {
+                return Err(CommandError::SizeLimit(ROOT_EXCEEDS_SETTING));
             }
-            false => self.bytes.clone(),
-        });
+            collection.copied().to_value(form)?.bytes
+        } else { self.bytes.clone() });
         Ok(Self { bytes: copy.unwrap_or(self.bytes), ..self })
     }
 }

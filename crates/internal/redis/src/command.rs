@@ -313,7 +313,8 @@ impl Command {
             return Ok(vec![self]);
         }
         let args_per_key = if self.spec.keys == Keys::Pairs { 2 } else { 1 };
-        let (name, groups) = (&self.args[..1], self.args[1..].chunks_exact(args_per_key));
+        let name = &self.args[..1];
+        let groups = self.args[1..].chunks_exact(args_per_key);
         if !groups.remainder().is_empty() {
             return Err(error::wrong_arity(self.spec.name()));
         }

@@ -215,8 +215,8 @@ impl Supply {
     #[must_use]
     pub fn of(value: Option<&Value>) -> Self {
         let total = value.map_or(0, |it| usize::try_from(element_count(it)).unwrap_or(usize::MAX));
-        let (value_type, stream) =
-            (value.map(Value::value_type), value.and_then(Value::stream_header));
+        let value_type = value.map(Value::value_type);
+        let stream = value.and_then(Value::stream_header);
         Self {
             value_type,
             total,

@@ -65,7 +65,8 @@ pub fn serialize(value: &Value) -> Result<Bytes, Reply> {
 
 /// Like [`serialize`], also for a root.
 pub(crate) fn write(value: &Value, pages: Option<&tree::Reader>) -> Result<Bytes, CommandError> {
-    let (bytes, mut out) = (value.bytes.clone(), Vec::with_capacity(value.bytes.len() + 16));
+    let bytes = value.bytes.clone();
+    let mut out = Vec::with_capacity(value.bytes.len() + 16);
     let mut start = |kind, len| {
         out.push(kind);
         write_length(len, &mut out);

@@ -107,7 +107,8 @@ impl KeyState {
             self.record_write(command);
         }
         let may_overflow = spec.is_write() && self.may_overflow(command)?;
-        let (before, old_bytes) = (may_overflow.then(|| self.checkpoint()), self.stored_bytes());
+        let before = may_overflow.then(|| self.checkpoint());
+        let old_bytes = self.stored_bytes();
         let mut result = handler(self);
         // The elements of a collection are copies.
         if let (Ok(reply), Family::String) = (&mut result, spec.family()) {
@@ -172,12 +173,10 @@ impl KeyState {
 
     /// A value from before the limit was lowered can still be edited, unless it grows.
     fn check_growth(&self, old_bytes: usize, new_bytes: usize) -> Result<(), CommandError> {
-        match new_bytes > self.max_value_bytes.max(old_bytes) {
-            true => Err(CommandError::SizeLimit(Reply::value_too_large(
-                new_bytes,
-                self.max_value_bytes,
-            ))),
-            false => Ok(()),
+        if new_bytes > self.max_value_bytes.max(old_bytes) {
+            Err(CommandError::SizeLimit(Reply::value_too_large(new_bytes, self.max_value_bytes)))
+        } else {
+            Ok(())
         }
     }
 
@@ -208,8 +207,10 @@ impl KeyState {
     }
 
     fn replace(&mut self, value: Option<Value>) {
-        (self.value, self.is_changed) = (value, true);
-        (self.decoded, self.has_stale_bytes) = (None, false);
+        self.value = value;
+        self.is_changed = true;
+        self.decoded = None;
+        self.has_stale_bytes = false;
     }
 
     fn expires_ms(&self) -> Option<u64> {

@@ -134,13 +134,17 @@ fn format_magnitude(bits: u128) -> String {
     const SCALE: u128 = 10_u128.pow(17);
     /// The value of the exponent field at which the 64-bit significand counts whole units.
     const UNIT_EXPONENT: u128 = 16_383 + 63;
-    let (significand, exponent) = (bits & u128::from(u64::MAX), (bits >> 64) & 0x7fff);
+    let significand = bits & u128::from(u64::MAX);
+    let exponent = (bits >> 64) & 0x7fff;
     if exponent >= UNIT_EXPONENT {
         return format_shifted(significand, exponent - UNIT_EXPONENT);
     }
     // The product has at most 121 bits, so every longer shift rounds to zero as well.
-    let (scaled, shift) = (significand * SCALE, (UNIT_EXPONENT - exponent).min(127));
-    let (truncated, remainder, half) = (scaled >> shift, scaled % (1 << shift), 1 << (shift - 1));
+    let scaled = significand * SCALE;
+    let shift = (UNIT_EXPONENT - exponent).min(127);
+    let truncated = scaled >> shift;
+    let remainder = scaled % (1 << shift);
+    let half = 1 << (shift - 1);
     let rounds_up = remainder > half || (remainder == half && truncated % 2 == 1);
     let rounded = truncated + u128::from(rounds_up);
     trim_fraction(&format!("{}.{:017}", rounded / SCALE, rounded % SCALE)).to_owned()
@@ -155,7 +159,8 @@ fn format_shifted(significand: u128, mut shift: u128) -> String {
         let mut carry = 0;
         for limb in &mut limbs {
             let product = (*limb << step) + carry;
-            (*limb, carry) = (product % BASE, product / BASE);
+            *limb = product % BASE;
+            carry = product / BASE;
         }
         limbs.extend((carry > 0).then_some(carry));
         shift -= step;

@@ -43,7 +43,8 @@ impl Glob {
             // In Redis, `**` does not match the empty string.
             matches_empty: matches!(pattern, b"" | b"*"),
         };
-        let (mut rest, mut is_in_prefix) = (pattern, true);
+        let mut rest = pattern;
+        let mut is_in_prefix = true;
         while let Some(&first) = rest.split_off_first() {
             is_in_prefix &= !matches!(first, b'*' | b'?' | b'[');
             match first {
@@ -144,7 +145,8 @@ mod tests {
 
     #[test]
     fn many_stars_do_not_cause_backtracking() {
-        let (pattern, subject) = ("a*".repeat(2047) + "b", "a".repeat(10_000));
+        let pattern = "a*".repeat(2047) + "b";
+        let subject = "a".repeat(10_000);
         assert!(!matches(&pattern, &subject));
         assert!(matches(&pattern, &(subject + "b")));
     }

@@ -345,7 +345,8 @@ impl MultiOperation {
 impl Scope {
     /// Adds the keys that a command names.
     fn add_keys(&self, command: &Command, keys: &mut Vec<(Key, KeyAccess)>) {
-        let (spec, name) = (command.spec(), command.spec().name());
+        let spec = command.spec();
+        let name = command.spec().name();
         let may_write = spec.is_write() && self.rights.may_write;
         let is_about_presence = matches!(name, "exists" | "touch" | "del" | "unlink" | "msetnx");
         let reads_value = !is_about_presence && !command.is_blind_write();

@@ -485,7 +485,8 @@ pub(crate) fn run_commands(
     environment: &Environment<'_>,
     mut execute: impl FnMut(&Command) -> Result<Reply, Reply>,
 ) -> Result<Vec<Reply>, Reply> {
-    let (mut replies, mut reply_bytes) = (Vec::with_capacity(commands.len()), 0);
+    let mut replies = Vec::with_capacity(commands.len());
+    let mut reply_bytes = 0;
     let budget = (commands.len() > 1).then(|| TimeBudget::start(time_factor, environment));
     for command in commands {
         if !replies.is_empty() && budget.as_ref().is_some_and(TimeBudget::is_spent) {

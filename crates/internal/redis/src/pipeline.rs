@@ -298,13 +298,15 @@ impl<T> Pipeline<T> {
     #[inline]
     fn start(&mut self, slot: u64, database: Database, mut plan: Plan) -> Progress {
         let mut is_barrier = false;
-        let (operations, stages) = (mem::take(&mut plan.operations), mem::take(&mut plan.stages));
+        let operations = mem::take(&mut plan.operations);
+        let stages = mem::take(&mut plan.stages);
         let stored = |it: &Operation| database.stored_key(it.key()).expect("it was checked");
         let transaction = match &plan.across_keys {
             None => None,
             Some(AcrossKeys::Atomic(operation)) => Some(operation.clone()),
             Some(AcrossKeys::OnDemand(scope)) => {
-                let (scope, only) = (Scope::clone(scope), &operations[0]);
+                let scope = Scope::clone(scope);
+                let only = &operations[0];
                 let is_needed = self.script_needs_transaction(only);
                 is_barrier = is_needed.is_none();
                 (is_needed == Some(true))
@@ -340,7 +342,8 @@ impl<T> Pipeline<T> {
         is_held: bool,
     ) {
         self.split_count += u64::from(operations.len() > 1);
-        let (first_stage, mut later) = (stages.iter().min(), Vec::new());
+        let first_stage = stages.iter().min();
+        let mut later = Vec::new();
         for (index, operation) in operations.into_iter().enumerate() {
             let key = database.stored_key(operation.key()).expect("the session has checked it");
             let may_merge = operation.watch.is_none() && !operation.forbids_writes;
@@ -524,7 +527,8 @@ impl<T> Pipeline<T> {
     /// Collects `part` and the following operations of its lane that can be merged with it. Skips those that are no longer needed.
     /// Returns none if the lane is then empty, or begins with an announcement that has to wait.
     fn take_parts(&mut self, lane: &Lane, mut part: Part) -> Parts {
-        let (mut parts, mut bytes) = (Parts::new(), part.operation.size_bytes());
+        let mut parts = Parts::new();
+        let mut bytes = part.operation.size_bytes();
         loop {
             let progress = self.progress(part.slot);
             let is_needed = progress.needs(!part.operation.is_read_only());
@@ -532,9 +536,10 @@ impl<T> Pipeline<T> {
                 self.lanes.push_front(lane, part);
                 return parts;
             }
-            match is_needed {
-                true => parts.push(part),
-                false => self.finish(&part, None),
+            if is_needed {
+                parts.push(part)
+            } else {
+                self.finish(&part, None)
             }
             let Some(next) = self.lanes.front(lane) else { return parts };
             bytes += next.operation.size_bytes();
@@ -561,7 +566,8 @@ impl<T> Pipeline<T> {
             unreachable!("a command with operations is running");
         };
         finish(progress);
-        let (remaining, new_bytes) = (progress.remaining, progress.memory_bytes());
+        let remaining = progress.remaining;
+        let new_bytes = progress.memory_bytes();
         self.bytes = self.bytes - mem::replace(bytes, new_bytes) + new_bytes;
         if self.stages.get(&slot).is_some_and(|later| later.len() == remaining) {
             self.start_next_stage(slot);

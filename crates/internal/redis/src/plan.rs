@@ -111,7 +111,8 @@ impl Plan {
     /// operation, even if no command uses it. An `Err` is a command that has its reply already.
     pub(crate) fn transaction(commands: Vec<Result<Command, Reply>>, watched: &[Bytes]) -> Self {
         let mut indexes = BTreeMap::new();
-        let (mut operations, mut effects) = (Vec::new(), Vec::new());
+        let mut operations = Vec::new();
+        let mut effects = Vec::new();
         let mut add = |key: &Bytes, command: Option<Command>, position: usize| {
             let index = *indexes.entry(key.clone()).or_insert(operations.len());
             if index == operations.len() {

@@ -92,7 +92,8 @@ impl TopicKind {
 impl Message {
     /// Parses `PUBLISH` or `SPUBLISH`.
     pub(crate) fn parse(command: &Command) -> Result<Self, Reply> {
-        let (channel, payload) = (checked(&command.args()[1])?, command.args()[2].clone());
+        let channel = checked(&command.args()[1])?;
+        let payload = command.args()[2].clone();
         if payload.len() > MAX_MESSAGE_BYTES {
             return Err(error::of_store("ERR message exceeds 8 MiB"));
         }

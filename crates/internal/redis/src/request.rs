@@ -217,7 +217,8 @@ impl RequestParser {
             _ => {}
         }
         self.announced_args -= mem::take(&mut self.args).len();
-        (self.args_bytes, self.is_skipping) = (0, true);
+        self.args_bytes = 0;
+        self.is_skipping = true;
     }
 
     /// Whether the current request is being dropped.
@@ -247,7 +248,8 @@ impl RequestParser {
             match self.state {
                 State::Failed(error) => return Err(error),
                 State::Start if !self.args.is_empty() || self.is_skipping => {
-                    (self.args_bytes, self.is_skipping) = (0, false);
+                    self.args_bytes = 0;
+                    self.is_skipping = false;
                     return Ok(Some(mem::take(&mut self.args)));
                 }
                 _ => {}
@@ -260,7 +262,8 @@ impl RequestParser {
     fn parse_complete<'a>(&self, input: &'a [u8]) -> Option<(Vec<Bytes>, &'a [u8])> {
         let (count, mut rest) = header(b'*', input).filter(|(count, _)| *count > 0)?;
         self.limits.check_count(count).ok()?;
-        let (mut args, mut args_bytes) = (Vec::with_capacity(count.min(rest.len() / 6)), 0);
+        let mut args = Vec::with_capacity(count.min(rest.len() / 6));
+        let mut args_bytes = 0;
         for _ in 0..count {
             let (len, after) = header(b'$', rest)?;
             self.limits.check_length(len, args_bytes).ok()?;
@@ -424,7 +427,8 @@ fn header(kind: u8, input: &[u8]) -> Option<(usize, &[u8])> {
         match rest {
             [b'\r', b'\n', rest @ ..] => return Some((number, rest)),
             [digit @ b'0'..=b'9', more @ ..] if (1..10_000).contains(&number) => {
-                (number, rest) = (10 * number + usize::from(digit - b'0'), more);
+                number = 10 * number + usize::from(digit - b'0');
+                rest = more;
             }
             _ => return None,
         }

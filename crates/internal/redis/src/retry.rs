@@ -94,7 +94,8 @@ impl Retry {
     /// a large request would never be retried.
     pub fn after(&mut self, error: &Reply, deadline: Deadline, now: Instant) -> Option<Duration> {
         if !self.is_renewed && deadline.is_overrun(self.elapsed(now)) {
-            (self.start, self.is_renewed) = (Some(now), true);
+            self.start = Some(now);
+            self.is_renewed = true;
         }
         if !is_temporary(error) || self.is_lasting(deadline, now) {
             return None;
@@ -140,7 +141,8 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "any instant will do as the origin of a test")]
     fn failure(deadline: Deadline, attempt: impl Fn(Duration) -> Duration) -> (Duration, u32) {
         let start = Instant::now();
-        let (mut retry, mut now) = (Retry::since(start), start);
+        let mut retry = Retry::since(start);
+        let mut now = start;
         for attempts in 1.. {
             now += attempt(retry.age(deadline, now));
             match retry.after(&Reply::error("TRYAGAIN", "timed out"), deadline, now) {

@@ -208,7 +208,8 @@ impl Session {
         let ends_transaction = |it: &Command| matches!(it.spec().name(), "exec" | "discard");
         if command.as_ref().is_ok_and(ends_transaction) && !host.is_authenticated() {
             // The token may have been revoked since `MULTI`, and a client cannot send another one inside a transaction.
-            (self.transaction, self.watches) = (None, Watches::default());
+            self.transaction = None;
+            self.watches = Watches::default();
         }
         let command = command.and_then(|command| self.check(&command, host).map(|()| command));
         let name = command.as_ref().map_or("", |command| command.spec().name());

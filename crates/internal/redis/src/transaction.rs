@@ -51,7 +51,8 @@ impl Transaction {
             Ok(command) => command,
             Err(reply) => return self.abort(reply),
         };
-        let (name, family) = (command.spec().name(), command.spec().family());
+        let name = command.spec().name();
+        let family = command.spec().family();
         let is_allowed = match name {
             "rename" => false,
             "multi" => return error::fixed("ERR MULTI calls can not be nested"),

@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn a_failed_check_and_a_hang_are_outages_but_the_start_is_not() {
-        let (mut availability, start) = (Availability::default(), quorate_runtime::now().instant);
+        let mut availability = Availability::default();
+        let start = quorate_runtime::now().instant;
         let had_outage = |second: &u32| {
             let now = start + SECOND * *second;
             // A connection may run before the listener's next check.

@@ -99,9 +99,12 @@ impl Census {
     /// Takes a new sample, unless the last one is recent.
     pub(super) async fn refresh(&self, handle: &Handle) {
         let start = || {
-            let (census, handle, began) = (self.clone(), handle.clone(), Instant::now());
+            let census = self.clone();
+            let handle = handle.clone();
+            let began = Instant::now();
             let job = spawn_blocking(move || {
-                let (counts, mut state) = (sample(&handle), census.state());
+                let counts = sample(&handle);
+                let mut state = census.state();
                 *state = State {
                     counts: counts.unwrap_or(state.counts),
                     valid_until: Some(began + began.elapsed() * REUSE_FACTOR),
@@ -135,7 +138,8 @@ fn sample(handle: &Handle) -> Option<Counts> {
     let store = handle.data_dir().store();
     let (scanned, has_more) =
         store.scan_keys(None, SAMPLE_KEYS, SAMPLE_BYTES).ok().filter(|_| share > 0.0)?;
-    let (mut counts, mut ttls_ms) = (Counts::default(), [0; Database::COUNT as usize]);
+    let mut counts = Counts::default();
+    let mut ttls_ms = [0; Database::COUNT as usize];
     for (key, record) in scanned
         .records
         .iter()

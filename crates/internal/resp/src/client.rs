@@ -98,7 +98,8 @@ impl<'a> Client<'a> {
     pub(super) fn refresh(&mut self) {
         let access = self.service.access.current();
         if !Arc::ptr_eq(&access, &self.access) {
-            (self.principal, self.access) = (access.client(self.password.as_deref()), access);
+            self.principal = access.client(self.password.as_deref());
+            self.access = access;
             self.holder = self.access.holder(&self.principal);
             self.entry.set_token(self.principal.token_name().cloned());
         }
@@ -127,7 +128,8 @@ impl Host for Client<'_> {
         let is_accepted = password.is_none() || !principal.is_nobody();
         if is_accepted {
             let password = password.filter(|_| self.requires_password());
-            (self.principal, self.password) = (principal, password.cloned());
+            self.principal = principal;
+            self.password = password.cloned();
             self.holder = self.access.holder(&self.principal);
             self.slot = None; // it must not count against the new one
             self.slot =
@@ -199,18 +201,21 @@ impl Host for Client<'_> {
     }
 
     fn info(&self) -> ServerInfo {
-        let (service, now) = (self.service, now());
+        let service = self.service;
+        let now = now();
         let rules = service.store.handle.inspect(|node| node.rules());
-        let mut info = ServerInfo::default();
-        (info.version, info.node, info.port) =
-            (env!("CARGO_PKG_VERSION"), service.node.to_string(), self.entry.port);
-        info.uptime_s = (now.instant - service.started).as_secs();
-        info.now_us = service.store.handle.redis_time_us();
-        info.connections = usize::try_from(self.addressed.status.connections.get()).unwrap_or(0);
-        info.max_connections = service.connection_limit.max;
-        info.max_value_bytes = rules.settings().max_value_bytes;
-        info.max_memory_bytes = service.memory.limit_bytes.unwrap_or(0);
-        info.majority = Quorum::majority(rules.settings().quorum.n());
-        info
+        ServerInfo {
+            version: env!("CARGO_PKG_VERSION"),
+            node: service.node.to_string(),
+            port: self.entry.port,
+            uptime_s: (now.instant - service.started).as_secs(),
+            now_us: service.store.handle.redis_time_us(),
+            connections: usize::try_from(self.addressed.status.connections.get()).unwrap_or(0),
+            max_connections: service.connection_limit.max,
+            max_value_bytes: rules.settings().max_value_bytes,
+            max_memory_bytes: service.memory.limit_bytes.unwrap_or(0),
+            majority: Quorum::majority(rules.settings().quorum.n()),
+            ..ServerInfo::default()
+        }
     }
 }

@@ -205,7 +205,8 @@ pub(super) async fn serve(
     };
     connection.pipeline.set_deadline(Deadline::new(service.timeout, Duration::ZERO));
     connection.run(&mut socket, StopSignal::new(stopped)).await;
-    let (error, linger) = (connection.last_error.take(), connection.linger);
+    let error = connection.last_error.take();
+    let linger = connection.linger;
     drop(connection);
     output::close(socket, error, linger).await;
 }
@@ -284,7 +285,8 @@ impl<'a> Connection<'a> {
                 // Handling this input never waits for the client, so it could starve other tasks.
                 Event::Read | Event::NextChunk => yield_now().await,
                 Event::Written(Ok(())) => {
-                    (self.stalled_since, self.is_reading_ahead) = (None, false);
+                    self.stalled_since = None;
+                    self.is_reading_ahead = false;
                     if !self.output.is_empty() {
                         yield_now().await; // one write can copy several MiB, and small requests must not wait for many
                     }
@@ -309,9 +311,12 @@ impl<'a> Connection<'a> {
     /// Ends a read that has run key by key for too long, unless the client holds it up by not reading. A client that has closed its
     /// side has usually given up, but may still want the replies.
     fn limit_read_time(&mut self, now: impl Fn() -> Instant) {
-        let limit = self.may_start().then(|| match self.input.is_at_end() {
-            true => (self.service.timeout * 10).min(RequestRules::MAX_DURATION),
-            false => RequestRules::MAX_DURATION,
+        let limit = self.may_start().then(|| {
+            if self.input.is_at_end() {
+                (self.service.timeout * 10).min(RequestRules::MAX_DURATION)
+            } else {
+                RequestRules::MAX_DURATION
+            }
         });
         self.pipeline.limit_read_time(limit, now().into_std());
     }
@@ -323,8 +328,10 @@ impl<'a> Connection<'a> {
         if !self.operations.move_to(&service.store) {
             return false;
         }
-        (self.service, self.client.service) = (service, service);
-        (self.slots, self.buffers) = (service.pipeline_slots.for_pipeline(), None);
+        self.service = service;
+        self.client.service = service;
+        self.slots = service.pipeline_slots.for_pipeline();
+        self.buffers = None;
         true
     }
 
@@ -387,7 +394,8 @@ impl<'a> Connection<'a> {
             return Poll::Ready(Event::PubSub);
         }
         let Some((deadline, event)) = self.deadline() else {
-            (self.stalled_since, self.timer) = (None, None);
+            self.stalled_since = None;
+            self.timer = None;
             return Poll::Pending;
         };
         self.timer.take_if(|timer| timer.deadline() != deadline);
@@ -397,7 +405,8 @@ impl<'a> Connection<'a> {
 
     /// If the connection waits for its client or for memory, returns until when, and what happens then.
     fn deadline(&mut self) -> Option<(Instant, Event)> {
-        let (limits, too_slow) = (&self.service.limits, Event::Disconnect(Cause::TooSlow));
+        let limits = &self.service.limits;
+        let too_slow = Event::Disconnect(Cause::TooSlow);
         if let Some(deadline) = self.buffers.as_ref().and_then(|it| it.upload_deadline()) {
             return Some((deadline, Event::UploadTimedOut));
         }
@@ -566,9 +575,10 @@ impl<'a> Connection<'a> {
                 .take_rejected()
                 .then(|| Err(Reply::error("OOM", PIPELINE_TOO_LARGE)));
         }
-        let parsed = self.input.parse(match self.client.is_authenticated() {
-            true => RequestLimits::AUTHENTICATED,
-            false => RequestLimits::UNAUTHENTICATED,
+        let parsed = self.input.parse(if self.client.is_authenticated() {
+            RequestLimits::AUTHENTICATED
+        } else {
+            RequestLimits::UNAUTHENTICATED
         });
         if matches!(parsed, Ok(Some(_))) {
             self.end_upload();
@@ -593,7 +603,8 @@ impl<'a> Connection<'a> {
         if let Action::Keyspace(KeyspaceCommand::Flush(databases)) = &action {
             self.note_flush(databases);
         }
-        let (Service { store, scripts, .. }, protocol) = (self.service, self.session.protocol());
+        let Service { store, scripts, .. } = self.service;
+        let protocol = self.session.protocol();
         let future = match action {
             Action::Reply(reply) => {
                 self.pipeline.note_rejection(call.spec, &reply);
@@ -607,8 +618,8 @@ impl<'a> Connection<'a> {
                 return self.pipeline.push_plan(database, plan, protocol, call);
             }
             Action::Watch(_) => {
-                let (sender, keys) =
-                    (self.client.principal().sender, self.session.unread_watches());
+                let sender = self.client.principal().sender;
+                let keys = self.session.unread_watches();
                 let states =
                     self.with_retries(call, move || store.watch_all(sender, keys.clone()).boxed());
                 states.map(Finished::Watch).boxed()
@@ -618,7 +629,8 @@ impl<'a> Connection<'a> {
                 KeyspaceCommand::Scan(..) | KeyspaceCommand::Keys(..) | KeyspaceCommand::Count(_),
             ) if !self.is_replying => return,
             Action::Keyspace(command) => {
-                let (sender, service) = (self.client.principal().sender, self.service);
+                let sender = self.client.principal().sender;
+                let service = self.service;
                 let command = Arc::new(command);
                 let result = self.with_retries(call, move || {
                     let command = Arc::clone(&command);
@@ -665,13 +677,16 @@ impl<'a> Connection<'a> {
 
     /// Discards the requests that have not started. The client sends them again on another connection.
     fn stop_reading(&mut self) {
-        (self.held, self.drain_timer) = (None, None);
+        self.held = None;
+        self.drain_timer = None;
         self.input.discard();
     }
 
     /// Discards all replies, now and later.
     fn stop_replying(&mut self) {
-        (self.is_replying, self.is_reading_ahead, self.output) = (false, false, Output::default());
+        self.is_replying = false;
+        self.is_reading_ahead = false;
+        self.output = Output::default();
         self.pipeline.discard_replies();
         self.pubsub = None;
     }

@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_token_cannot_fill_the_pool_through_several_addresses() {
-        let ([first, second], mut access) = (pair(8, ""), Access::default());
+        let [first, second] = pair(8, "");
+        let mut access = Access::default();
         access.clients = Some(["a", "b"].map(ClientToken::new).into());
         let [a, b] = [b"a", b"b"].map(|it| access.holder(&access.client(Some(it))));
         let taken: Vec<_> = from_fn(|| first.take_token_slots(a).ok()).collect();

@@ -154,7 +154,8 @@ impl Input {
             chunk.clear();
         }
         self.received_bytes = self.received_bytes.saturating_add(bytes);
-        (self.is_at_end, self.was_full) = (bytes == 0, chunk.len() == chunk.capacity());
+        self.is_at_end = bytes == 0;
+        self.was_full = chunk.len() == chunk.capacity();
         Poll::Ready(())
     }
 
@@ -219,7 +220,8 @@ mod tests {
             (1, "GE", false),
             (200_000, "", false),
         ] {
-            let (mut input, text) = (Input::new(), "GET a\r\n".repeat(reads) + last);
+            let mut input = Input::new();
+            let text = "GET a\r\n".repeat(reads) + last;
             let has_only_reads = input.has_only_reads(&mut text.as_bytes(), MAX_LOOKAHEAD_BYTES);
             assert_eq!(has_only_reads, expected, "{reads} {last}");
             assert_eq!(input.parse(RequestLimits::AUTHENTICATED).unwrap().unwrap(), ["GET", "a"]);
@@ -229,7 +231,8 @@ mod tests {
     #[test]
     fn looking_ahead_stops_at_its_limit() {
         for (reads, expected) in [(3_000, true), (9_000, false)] {
-            let (mut input, text) = (Input::new(), "GET a\r\n".repeat(reads));
+            let mut input = Input::new();
+            let text = "GET a\r\n".repeat(reads);
             assert_eq!(input.has_only_reads(&mut text.as_bytes(), READ_BYTES), expected);
             assert!(input.memory_bytes() <= 2 * READ_BYTES);
         }
@@ -238,7 +241,9 @@ mod tests {
     #[tokio::test]
     async fn requests_that_were_read_ahead_are_parsed_in_order_and_release_their_memory() {
         let text: String = (0..10_000).map(|number| format!("ECHO {number}\r\n")).collect();
-        let (mut input, mut socket, mut count) = (Input::new(), text.as_bytes(), 0);
+        let mut input = Input::new();
+        let mut socket = text.as_bytes();
+        let mut count = 0;
         while input.is_open() {
             poll_fn(|cx| input.poll_read(&mut socket, cx)).await;
         }

@@ -65,7 +65,8 @@ async fn scan(
 ) -> Result<Reply, Reply> {
     let ranges = database.ranges(scan.pattern.literal_prefix());
     let Position { range: mut index, mut after } = cursors.load(scan.cursor, store).await?;
-    let (mut found, mut left) = (Vec::new(), scan.count.clamp(MIN_PAGE, MAX_LISTED));
+    let mut found = Vec::new();
+    let mut left = scan.count.clamp(MIN_PAGE, MAX_LISTED);
     while let Some(range) = ranges.get(usize::from(index)) {
         let page = store.list(range.prefix(), after, left).await?;
         left = left.saturating_sub(page.keys.len());
@@ -85,9 +86,10 @@ async fn scan(
         Ok::<_, Reply>((is_live && name.eq_ignore_ascii_case(own_name.as_bytes())).then_some(key))
     });
     let keys: Vec<Option<Bytes>> = keys.buffered(AT_ONCE).try_collect().await?;
-    let cursor = match usize::from(index) < ranges.len() {
-        true => cursors.save(&Position { range: index, after }, store).await,
-        false => 0,
+    let cursor = if usize::from(index) < ranges.len() {
+        cursors.save(&Position { range: index, after }, store).await
+    } else {
+        0
     };
     let cursor = Reply::Bulk(cursor.to_string().into());
     Ok(Reply::Array(vec![cursor, Reply::bulk_array(keys.into_iter().flatten())]))
@@ -110,7 +112,8 @@ async fn keys(
     sender: Sender,
     service: &Service,
 ) -> Result<Reply, Reply> {
-    let (store, mut bytes) = (&service.store, 0);
+    let store = &service.store;
+    let mut bytes = 0;
     let result = matching_keys(database, pattern, SMALL_KEYS_BYTES, &mut bytes, store).await;
     if bytes <= SMALL_KEYS_BYTES {
         return result;
@@ -136,9 +139,10 @@ async fn matching_keys(
             // A slice would keep its whole page in memory.
             found.push(Bytes::copy_from_slice(&key));
         }
-        match *bytes <= max_bytes {
-            true => Ok(()),
-            false => Err(Reply::error("ERR", "the matching keys exceed 8 MiB; use SCAN")),
+        if *bytes <= max_bytes {
+            Ok(())
+        } else {
+            Err(Reply::error("ERR", "the matching keys exceed 8 MiB; use SCAN"))
         }
     };
     if visit(database, pattern.literal_prefix(), MAX_KEYS, store, collect).await? > MAX_KEYS {
@@ -157,7 +161,8 @@ pub(super) async fn add_listings(
     store: &Store,
 ) -> Result<(), Ending> {
     for prefix in prefixes {
-        let (room, mut names) = (operation.room_for_listed_keys(), Vec::new());
+        let room = operation.room_for_listed_keys();
+        let mut names = Vec::new();
         let collect = |name: Bytes| {
             names.push(Bytes::copy_from_slice(&name));
             Ok(())

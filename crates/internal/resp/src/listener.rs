@@ -191,7 +191,8 @@ impl Handler for Accepted {
 /// The signal for a new connection to drain.
 fn stop_signal(mut all: watch::Receiver<()>, placement: &Placement) -> watch::Receiver<()> {
     let (own, stopped) = watch::channel(());
-    let (earliest, dismissed) = (Instant::now() + MIN_AGE_TO_DRAIN, placement.dismissed());
+    let earliest = Instant::now() + MIN_AGE_TO_DRAIN;
+    let dismissed = placement.dismissed();
     tokio::spawn(async move {
         tokio::select! {
             () = own.closed() => {}

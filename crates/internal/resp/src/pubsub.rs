@@ -127,7 +127,8 @@ impl PubSub {
         is_last: bool,
         client: &Client<'_>,
     ) {
-        let (mut bytes, earlier_changes) = (reply.size_bytes(), self.changes);
+        let mut bytes = reply.size_bytes();
+        let earlier_changes = self.changes;
         if call.is("pubsub") {
             bytes = bytes.max(MAX_REPLY_BYTES); // a list of channels may be long, so one runs at a time
         }
@@ -153,7 +154,8 @@ impl PubSub {
     /// Ends all subscriptions before a `RESET` runs, so that their last messages are sent with the client's protocol and rights.
     pub(super) fn prepare_reset(&mut self) {
         if self.is_subscribed && !self.is_changing() {
-            (self.changes, self.is_resetting) = (1, true);
+            self.changes = 1;
+            self.is_resetting = true;
             drop(self.node.execute(PubSubCommand::Reset));
         }
     }
@@ -164,7 +166,8 @@ impl PubSub {
         for QueuedReply { state, .. } in &mut self.replies {
             let State::Running(future) = state else { continue };
             let Poll::Ready(reply) = future.poll_unpin(cx) else { break };
-            (*state, progress) = (State::Done(reply), Poll::Ready(()));
+            *state = State::Done(reply);
+            progress = Poll::Ready(());
         }
         if let Poll::Ready(delivery) = self.node.poll_delivery(cx) {
             self.add_to_backlog(delivery);
@@ -214,7 +217,8 @@ impl PubSub {
     fn report_progress(&mut self, unsent_bytes: usize) {
         let read_bytes = self.unreported_bytes.saturating_sub(unsent_bytes);
         if read_bytes >= SUBSCRIBER_PROGRESS_BYTES {
-            (self.unreported_bytes, self.reported_at) = (unsent_bytes, Some(Instant::now()));
+            self.unreported_bytes = unsent_bytes;
+            self.reported_at = Some(Instant::now());
             drop(self.node.execute(PubSubCommand::Progress(read_bytes)));
         }
     }

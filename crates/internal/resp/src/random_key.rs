@@ -57,7 +57,8 @@ pub(super) async fn execute(
 
 /// Lists the first keys of each range, and returns whether there may be more.
 async fn first_keys(ranges: &[KeyRange], store: &Store) -> Result<(Vec<Bytes>, bool), Reply> {
-    let (mut keys, mut has_more) = (Vec::new(), false);
+    let mut keys = Vec::new();
+    let mut has_more = false;
     for range in ranges {
         let mut after = None;
         for pages in 1..=MAX_PAGES {

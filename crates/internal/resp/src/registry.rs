@@ -165,7 +165,8 @@ impl Entry {
     }
 
     fn line(&self) -> String {
-        let (Self { id, addr, local_addr, .. }, (session, token)) = (self, &*lock(&self.state));
+        let Self { id, addr, local_addr, .. } = self;
+        let (session, token) = &*lock(&self.state);
         let age = self.opened.elapsed().as_secs();
         let is_blocked = *lock(&self.blocking) != Blocking::No;
         let flags = [(session.is_subscribed, 'P'), (session.is_in_multi, 'x'), (is_blocked, 'b')];

@@ -36,7 +36,8 @@ pub(super) async fn execute(from: Key, to: Key, service: &Service) -> Reply {
 
 /// Returns an error only if the steps may still succeed.
 async fn as_transaction(from: &Key, to: &Key, store: &Store) -> Result<Reply, Reply> {
-    let (operation, options) = (MultiOperation::rename(from, to).into(), RequestOptions::default());
+    let operation = MultiOperation::rename(from, to).into();
+    let options = RequestOptions::default();
     let command = Command::RedisTransaction(RedisTransaction { operation, options });
     match store.run_atomic(command).await.map(RedisTransaction::ending) {
         Ok(Ending::Applied(mut replies)) => Ok(replies.remove(0)),
@@ -88,7 +89,8 @@ fn write(key: Key, expected: Option<Version>, value: Option<Value>) -> Command {
     write.condition = Some(expected.map_or(Condition::Absent, |it| Condition::AnyOf(vec![it])));
     if let Some(value) = value {
         write.expiry = value.expires_ms.map(Expiry::CopiedAtMs);
-        (write.value, write.media_type) = (Some(value.bytes), value.media_type);
+        write.value = Some(value.bytes);
+        write.media_type = value.media_type;
     }
     Command::Write(write)
 }

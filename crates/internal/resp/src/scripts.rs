@@ -114,17 +114,18 @@ impl ScriptCache {
     }
 
     async fn eval(self: &Arc<Self>, eval: Eval, caller: Caller) -> Resolved {
-        let body = match eval.has_digest() {
-            true => match self.find(eval.source(), caller).await {
+        let body = if eval.has_digest() {
+            match self.find(eval.source(), caller).await {
                 Ok(Some(body)) => body,
                 Ok(None) => return Resolved::Reply(Eval::NOT_FOUND),
                 // The client may have loaded the script, and then does not expect a transaction to run without it.
                 Err(Unavailable) => return Resolved::Reject(Eval::NOT_FOUND),
-            },
-            false => match self.remember(eval.source(), caller).await {
+            }
+        } else {
+            match self.remember(eval.source(), caller).await {
                 Ok(body) => body,
                 Err(error) => return Resolved::Reply(error),
-            },
+            }
         };
         Resolved::Run(eval.with_body_and_token(body, caller.token))
     }

@@ -66,7 +66,8 @@ mod tests {
     fn a_pipeline_has_its_own_slots_while_another_holds_all_shared_ones() {
         let plan = MemoryPlan::new(Default::default());
         let shared = PipelineLimits::new(&plan);
-        let (mut greedy, mut other) = (shared.for_pipeline(), shared.for_pipeline());
+        let mut greedy = shared.for_pipeline();
+        let mut other = shared.for_pipeline();
         assert!(greedy.reserve_command(Holder::SOLE, plan.pipeline_commands));
         greedy.reserve_operations(Holder::SOLE, (0, plan.pipeline_operations), || true);
         assert!(

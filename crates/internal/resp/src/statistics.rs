@@ -70,14 +70,17 @@ impl Statistics {
     }
 
     fn fields(&self) -> Vec<(&'static str, String)> {
-        let (mut fields, mut total, mut gets) = (Vec::new(), 0, 0);
+        let mut fields = Vec::new();
+        let mut total = 0;
+        let mut gets = 0;
         for (spec, counts) in CommandSpec::all().iter().zip(&self.commands) {
             let [calls @ (1..), failed, us] =
                 [&counts.calls, &counts.failed, &counts.total_us].map(|it| it.load(Relaxed))
             else {
                 continue;
             };
-            let (name, mean) = (spec.name(), us as f64 / calls as f64);
+            let name = spec.name();
+            let mean = us as f64 / calls as f64;
             let times = format!("usec={us},usec_per_call={mean:.2}");
             fields.push((
                 "Commandstats",

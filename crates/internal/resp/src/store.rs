@@ -81,9 +81,8 @@ impl Store {
     pub(super) async fn run_atomic(&self, mut command: Command) -> Result<NodeReply, Reply> {
         *command.options_mut().expect("it is a client's command") = options(Consistency::Atomic);
         let is_read = matches!(command, Command::Read(_));
-        self.handle.execute(&self.principal, command).await.map_err(|Stopped| match is_read {
-            true => Reply::error("TRYAGAIN", Stopped),
-            false => Reply::indeterminate(Stopped),
+        self.handle.execute(&self.principal, command).await.map_err(|Stopped| {
+            if is_read { Reply::error("TRYAGAIN", Stopped) } else { Reply::indeterminate(Stopped) }
         })
     }
 
@@ -118,7 +117,8 @@ impl Store {
         limit: usize,
     ) -> Result<KeyList, Reply> {
         let mut list = ListCommand::new(prefix.clone());
-        (list.after, list.limit) = (after, limit);
+        list.after = after;
+        list.limit = limit;
         list.options = options(Consistency::Quorum);
         match self.handle.execute(&self.principal, Command::List(list)).await {
             Ok(NodeReply::Listed(page)) if page.is_complete => Ok(page),
@@ -142,7 +142,9 @@ pub(super) fn table_key(table: &str, name: &str) -> Key {
 }
 
 pub(super) fn options(consistency: Consistency) -> RequestOptions {
-    let mut options = RequestOptions::default();
-    (options.consistency, options.needs_ready_cluster) = (Some(consistency), true);
-    options
+    RequestOptions {
+        consistency: Some(consistency),
+        needs_ready_cluster: true,
+        ..RequestOptions::default()
+    }
 }

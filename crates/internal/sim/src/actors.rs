@@ -90,14 +90,12 @@ impl Actors {
             nemesis: Nemesis::new(scenario, settings, world),
             workload: Workload::new(scenario, settings),
             operator: Operator::new(scenario, settings),
-            watchers: match settings.has_watchers {
-                true => Watchers::new(seed, world),
-                false => Watchers::default(),
+            watchers: if settings.has_watchers {
+                Watchers::new(seed, world)
+            } else {
+                Watchers::default()
             },
-            carts: match settings.has_siblings {
-                true => Carts::new(seed, world),
-                false => Carts::default(),
-            },
+            carts: if settings.has_siblings { Carts::new(seed, world) } else { Carts::default() },
             plain: PlainClients::new(scenario, settings),
             audit: Audit::new(scenario, settings),
             backups: Backups::new(scenario, settings),

@@ -83,8 +83,9 @@ const QUANTITIES: [Quantity; 6] = [
 /// expiry or deletes, three or five nodes, a node that is down, and then suspended, or not, and single writes or transactions.
 #[must_use]
 pub fn run_steady_traffic(seed: u64) -> World {
-    let (has_expiry, nodes, has_node_down) =
-        (seed & 1 != 0, if seed & 2 == 0 { 3 } else { 5 }, seed & 4 != 0);
+    let has_expiry = seed & 1 != 0;
+    let nodes = if seed & 2 == 0 { 3 } else { 5 };
+    let has_node_down = seed & 4 != 0;
     let files = FileOptions {
         segment_bytes: SEGMENT_BYTES,
         max_payload_bytes: SEGMENT_BYTES / 2,
@@ -145,7 +146,8 @@ pub fn run_steady_traffic(seed: u64) -> World {
 fn counted(write: WriteCommand) -> Command {
     let mut put =
         TransactionItem::new(write.key, ItemAction::Put { value: VALUE.into(), media_type: None });
-    (put.condition, put.expiry) = (write.condition, write.expiry);
+    put.condition = write.condition;
+    put.expiry = write.expiry;
     let add = TransactionItem::new(Key::new("count").expect("a short key"), ItemAction::Add(1));
     Command::Transaction(TransactionCommand::new(vec![put, add]))
 }
@@ -159,7 +161,8 @@ impl Quantity {
         }
         let mean = |window: &[u64]| window.iter().sum::<u64>() / window.len() as u64;
         let (first, second) = samples.split_at(samples.len() / 2);
-        let (first, second) = (mean(first), mean(second));
+        let first = mean(first);
+        let second = mean(second);
         (second > first + noise).then(|| format!("grows from {first} to {second} {name}"))
     }
 }

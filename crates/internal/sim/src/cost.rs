@@ -151,7 +151,9 @@ fn measure(
         let took = run(&mut world, nodes[rank]);
         let trips = took.as_micros() / ROUND_TRIP.as_micros();
         let meter = world.meter.take().unwrap_or_default();
-        let (syncs, messages, bytes) = (meter.syncs, meter.messages, meter.bytes);
+        let syncs = meter.syncs;
+        let messages = meter.messages;
+        let bytes = meter.bytes;
         let _ = writeln!(
             table,
             "{kind:<20} {role:<12} {trips:>11} {syncs:>6} {messages:>9} {bytes:>6}"

@@ -85,7 +85,8 @@ impl Coverage {
     /// # Errors
     /// A message with the numbers.
     pub fn check_searches(&self) -> Result<(), String> {
-        let (abandoned, all) = (self.of(SEARCHES_ABANDONED), self.of(SEARCHES));
+        let abandoned = self.of(SEARCHES_ABANDONED);
+        let all = self.of(SEARCHES);
         if abandoned * 100 > all {
             return Err(format!(
                 "[cas] {abandoned} of {all} searches were abandoned, more than 1 %"

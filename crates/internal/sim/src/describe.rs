@@ -108,8 +108,9 @@ pub(crate) fn describe_record(record: &Record) -> String {
         }
         Some(_) if record.is_journal() => {
             let journal = quorate_node::internal::journal_of(record).unwrap_or_default();
-            let (closed, committed, writes) =
-                (journal.closed, journal.committed, journal.writes.len());
+            let closed = journal.closed;
+            let committed = journal.committed;
+            let writes = journal.writes.len();
             format!(
                 "{} (closed {closed:x}, committed {committed:x} with {writes} writes)",
                 record.version
@@ -150,7 +151,8 @@ fn describe_body(body: &PeerRequest) -> String {
             )
         }
         PeerRequest::PutDelta(put) => {
-            let (key, delta) = (describe_key(&put.key), &put.delta);
+            let key = describe_key(&put.key);
+            let delta = &put.delta;
             let next =
                 put.next.map_or(String::new(), |it| format!(" and promise {:016x}", it.bits()));
             format!("put {key} {} as a delta from {}{next}", delta.stamp.version, delta.base)

@@ -92,7 +92,8 @@ fn run(
     let mut scenario = Scenario::draw(seed, &mix.profile());
     if atomic == AtomicClients::Updates {
         scenario.faults.extend([(Fault::Update, 1.0), (Fault::Condition, 0.2)]);
-        (scenario.clients, scenario.operations) = (30, 480);
+        scenario.clients = 30;
+        scenario.operations = 480;
     }
     let has_small_limits =
         mix != ElasticMix::Calm && Random::stream(seed, "small limits").chance(0.2);

@@ -418,7 +418,8 @@ impl Nemesis {
             }
             Fault::CrashInTurn if self.lax => self.down(node, Loss::Process, world),
             Fault::CrashInTurn => {
-                let (operations, crash) = (self.random.below(12), self.crash());
+                let operations = self.random.below(12);
+                let crash = self.crash();
                 world.power_fails_in_turn(node, operations, crash);
                 self.plan_restart(node, world);
             }
@@ -479,7 +480,8 @@ impl Nemesis {
                     [FaultKind::Io, FaultKind::Io, FaultKind::ShortWrite, FaultKind::NoSpace];
                 let drawn = if fault == Fault::BrokenDisk { &kinds[..3] } else { &kinds[..] };
                 let kind = *self.random.pick(drawn);
-                let (sticky, seed) = (fault == Fault::BrokenDisk, self.random.number());
+                let sticky = fault == Fault::BrokenDisk;
+                let seed = self.random.number();
                 files.set_fault(Some(fault::Fault { at, kind, sticky, seed }));
                 self.failing.insert(node);
                 world.note_disk_fault(node, sticky);

@@ -93,7 +93,8 @@ fn demand_all(mut run: Run, scenario: &Scenario, core: &Core, mut random: Random
 /// second.
 fn run_beginning(mut run: Run, scenario: &Scenario) -> RunReport {
     let mut random = Random::stream(scenario.seed, "core");
-    let (n, r) = (scenario.quorum.n(), scenario.quorum.r());
+    let n = scenario.quorum.n();
+    let r = scenario.quorum.r();
     let w = scenario.quorum.w().max(scenario.node.write_quorum);
     let core = choose(&run.world, &keys(scenario), (n + 1 - w).max(w).max(r), &mut random);
     let mut agenda = Vec::new();
@@ -178,15 +179,14 @@ fn request(number: usize, scenario: &Scenario, core: &Core, random: &mut Random)
         2 => Command::Write(WriteCommand::new(key, Some(format!("to the core, {number}").into()))),
         _ => Command::Write(WriteCommand::new(key, None)),
     };
-    let (n, r, w) = (scenario.quorum.n(), scenario.quorum.r(), scenario.quorum.w());
+    let n = scenario.quorum.n();
+    let r = scenario.quorum.r();
+    let w = scenario.quorum.w();
     let quorum = Quorum::new(n, r, w, random.chance(scenario.sloppy)).expect("as the scenario's");
-    *command.options_mut().expect("it is a client's command") = match scenario.atomic {
-        true => options::atomic(false, scenario.timeout, random),
-        false => options::for_quorum(
-            quorum,
-            (options::default_quorum(scenario), scenario.timeout),
-            random,
-        ),
+    *command.options_mut().expect("it is a client's command") = if scenario.atomic {
+        options::atomic(false, scenario.timeout, random)
+    } else {
+        options::for_quorum(quorum, (options::default_quorum(scenario), scenario.timeout), random)
     };
     command
 }
@@ -217,7 +217,8 @@ fn demand(world: &mut World, node: usize, command: &Command, timeout: Duration) 
             None => {}
         }
     }
-    let (what, node) = (describe_command(command), name(node));
+    let what = describe_command(command);
+    let node = name(node);
     world.breaks(format!(
         "a core with a quorum fails {what} at {node} for {:?}: {last}",
         2 * timeout

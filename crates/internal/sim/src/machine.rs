@@ -159,7 +159,8 @@ impl Machine {
         self.process = None;
         self.fs = fs;
         self.life += 1;
-        (self.started_us, self.is_stopping) = (u64::MAX, false);
+        self.started_us = u64::MAX;
+        self.is_stopping = false;
         self.paused_until_us = 0;
         self.ends_after_actions = None;
         self.power_fails_after_operations = None;

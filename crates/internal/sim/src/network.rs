@@ -277,7 +277,9 @@ mod tests {
 
     #[test]
     fn a_bad_one_loses_doubles_and_reorders() {
-        let (loss, duplication, reordering) = (0.2, 0.1, 0.5);
+        let loss = 0.2;
+        let duplication = 0.1;
+        let reordering = 0.5;
         let (mut network, number) =
             network(NetworkOptions { loss, duplication, reordering, ..NetworkOptions::default() });
         let arrivals = arrivals(&mut network, number);

@@ -23,15 +23,21 @@ pub(crate) fn for_quorum(
     (default, timeout): (Quorum, Duration),
     random: &mut Random,
 ) -> RequestOptions {
-    let (n, majority) = (wanted.n(), Quorum::majority(wanted.n()));
+    let n = wanted.n();
+    let majority = Quorum::majority(wanted.n());
     let mut options = RequestOptions::default();
-    let (mut r, mut w, mut sloppy) = (default.r(), default.w(), default.sloppy());
+    let mut r = default.r();
+    let mut w = default.w();
+    let mut sloppy = default.sloppy();
     if wanted.r() + wanted.w() > n && !wanted.sloppy() && random.chance(0.3) {
         options.consistency = Some(Consistency::Quorum);
-        (r, w, sloppy) = (majority, majority, false);
+        r = majority;
+        w = majority;
+        sloppy = false;
     } else if wanted.r().min(wanted.w()) == 1 && random.chance(0.3) {
         options.consistency = Some(Consistency::Eventual);
-        (r, w) = (1, 1);
+        r = 1;
+        w = 1;
     }
     let mut replicas = |count: usize, implied: usize| match random.below(4) {
         0..3 if count == implied => None,
@@ -39,7 +45,8 @@ pub(crate) fn for_quorum(
         _ if count == n && random.chance(0.5) => Some(Replicas::All),
         _ => Some(Replicas::Count(count)),
     };
-    (options.r, options.w) = (replicas(wanted.r(), r), replicas(wanted.w(), w));
+    options.r = replicas(wanted.r(), r);
+    options.w = replicas(wanted.w(), w);
     options.sloppy = (wanted.sloppy() != sloppy || random.chance(0.1)).then_some(wanted.sloppy());
     options.timeout = random.chance(0.3).then_some(timeout);
     options

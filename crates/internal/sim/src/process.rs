@@ -113,7 +113,8 @@ impl Process {
 
     /// The hints in the queue; `None` if the disk fails.
     pub(crate) fn hints(&self) -> Option<Vec<Hint>> {
-        let (mut hints, mut after) = (Vec::new(), None);
+        let mut hints = Vec::new();
+        let mut after = None;
         loop {
             let page = self.hint_log().page(after, usize::MAX).ok()?;
             hints.extend(page.hints);

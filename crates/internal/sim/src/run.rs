@@ -93,8 +93,8 @@ impl Run {
 
     /// A run in a world that the caller has set up.
     pub(crate) fn in_world(mut world: World, scenario: Scenario, settings: Settings) -> Self {
-        let (actors, clocks) =
-            (Actors::new(&scenario, settings, &mut world), ClockHistory::default());
+        let actors = Actors::new(&scenario, settings, &mut world);
+        let clocks = ClockHistory::default();
         Self { scenario, settings, world, actors, settled_us: None, clocks, armed: None }
     }
 

@@ -73,15 +73,9 @@ impl Scenario {
         let nodes = *random.pick(profile.nodes);
         let owners = (*random.pick(&[1, 2, 3, 3, 3, 3, 4, 5])).min(nodes);
         let quorum = draw_quorum(&mut random, owners);
-        let sloppy = match random.chance(profile.sloppy) {
-            true => *random.pick(&[0.3, 1.0]),
-            false => 0.0,
-        };
+        let sloppy = if random.chance(profile.sloppy) { *random.pick(&[0.3, 1.0]) } else { 0.0 };
         let atomic = random.chance(profile.atomic);
-        let (quorum, sloppy) = match atomic {
-            true => (majorities(owners), 0.0),
-            false => (quorum, sloppy),
-        };
+        let (quorum, sloppy) = if atomic { (majorities(owners), 0.0) } else { (quorum, sloppy) };
         let ms =
             |random: &mut Random, least, most| Duration::from_millis(random.within(least..=most));
         let node = NodeOptions {
@@ -219,9 +213,10 @@ impl Scenario {
             let mut random = Random::stream(seed, "rot");
             // Corrupt fewer nodes than a write quorum, unless the profile asks for more.
             let most = scenario.quorum.w() - 1;
-            scenario.rotten = match random.chance(profile.beyond) {
-                true => most + 1 + random.index(nodes - most),
-                false => 1 + random.index(most.max(1)),
+            scenario.rotten = if random.chance(profile.beyond) {
+                most + 1 + random.index(nodes - most)
+            } else {
+                1 + random.index(most.max(1))
             };
         }
         let mut random = Random::stream(seed, "sites");

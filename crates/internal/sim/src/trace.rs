@@ -46,7 +46,8 @@ impl Trace {
     /// Adds a line to the text log. `line` is called only if the log is being recorded.
     pub fn line(&mut self, at_us: u64, line: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines {
-            let (seconds, rest) = (at_us / 1_000_000, at_us % 1_000_000);
+            let seconds = at_us / 1_000_000;
+            let rest = at_us % 1_000_000;
             lines.push(format!("{seconds:4}.{rest:06} {}", line()));
         }
     }

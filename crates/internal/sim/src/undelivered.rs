@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn a_lost_disk_explains_only_its_own_hints_and_unfinished_writes() {
-        let (mut undelivered, key) = (Undelivered::default(), Swaps::key(0));
+        let mut undelivered = Undelivered::default();
+        let key = Swaps::key(0);
         undelivered.hint_stored(name(1), &key, version(1));
         undelivered.hint_stored(name(2), &key, version(1));
         undelivered.hint_forgotten(name(2), &key, version(1));

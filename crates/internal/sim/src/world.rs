@@ -271,7 +271,8 @@ impl World {
     pub(crate) fn set_defaults(&mut self, quorum: Quorum, timeout: Duration) {
         let founding = Layout::of_ring(self.ring(), quorum.r(), quorum.w());
         self.found(founding.expect("the quorum fits the ring"));
-        (self.config.requests.quorum, self.config.requests.timeout) = (quorum, timeout);
+        self.config.requests.quorum = quorum;
+        self.config.requests.timeout = timeout;
     }
 
     fn found(&mut self, founding: Layout) {

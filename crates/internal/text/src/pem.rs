@@ -150,8 +150,8 @@ mod tests {
 
     #[test]
     fn a_file_is_the_same_however_it_was_saved_or_copied() {
-        let (certificate, key) =
-            (certificates(CERTIFICATE.as_bytes()), private_key(KEY.as_bytes()));
+        let certificate = certificates(CERTIFICATE.as_bytes());
+        let key = private_key(KEY.as_bytes());
         assert!(certificate.is_ok() && key.is_ok());
         let forms: [(&str, Form); 9] = [
             ("a byte order mark", |text| format!("\u{feff}{text}").into()),

@@ -271,7 +271,8 @@ impl Entry {
         let value = value(line.value, line.value_base64)?;
         let version = line.version.map(|text| text.parse::<Version>()).transpose()?;
         let at = version.map_or(Timestamp::ZERO, |version| version.timestamp);
-        let (expires_ms, media_type) = (line.expires_ms, media_type(line.content_type)?);
+        let expires_ms = line.expires_ms;
+        let media_type = media_type(line.content_type)?;
         Ok(Self { expires_ms, media_type, ..Self::new(Key::new(key)?, Some(value), at) })
     }
 }
@@ -313,7 +314,8 @@ fn exported_values(line: &[u8]) -> Result<(Key, Vec<Sibling>), EntryError> {
     }
     let version = line.version.unwrap_or_default().parse()?;
     let mut only = Sibling::new(version, value(line.value, line.value_base64)?);
-    (only.media_type, only.expires_ms) = (media_type(line.content_type)?, line.expires_ms);
+    only.media_type = media_type(line.content_type)?;
+    only.expires_ms = line.expires_ms;
     Ok((key, vec![only]))
 }
 
@@ -372,11 +374,13 @@ pub(crate) fn line(entry: &Entry, version: &Version) -> Vec<u8> {
     let mut line = Line { key, key_base64, ..Line::default() };
     if entry.older.is_empty() {
         (line.value, line.value_base64) = text(entry.value.as_deref().unwrap_or_default());
-        (line.version, line.expires_ms) = (Some(version.to_string().into()), entry.expires_ms);
+        line.version = Some(version.to_string().into());
+        line.expires_ms = entry.expires_ms;
         line.content_type = entry.media_type.as_ref().map(|it| it.as_str().to_owned());
     } else {
         let mut newest = Sibling::new(*version, entry.value.clone().unwrap_or_default());
-        (newest.media_type, newest.expires_ms) = (entry.media_type.clone(), entry.expires_ms);
+        newest.media_type = entry.media_type.clone();
+        newest.expires_ms = entry.expires_ms;
         line.siblings =
             Some([&newest].into_iter().chain(&entry.older).map(SiblingForm::from).collect());
     }

@@ -170,7 +170,8 @@ impl<'a, S: FnMut(&[u8], Exported) -> io::Result<()>> Export<'a, S> {
         spare: usize,
     ) -> Result<Exported, TransferError> {
         let mut sources: Vec<_> = nodes.iter().cloned().map(Source::new).collect();
-        let (mut held, mut silent) = (Held::new(), Vec::new());
+        let mut held = Held::new();
+        let mut silent = Vec::new();
         while sources.iter().any(|source| source.has_more) {
             // Fetch only from the nodes that are furthest behind. That bounds the buffered keys by how
             // far the other nodes are ahead.
@@ -273,9 +274,10 @@ pub(crate) struct Listed {
 impl Listed {
     /// Fails if keys may be missing, or if more than `spare` of the `nodes` have not responded.
     fn into_keys(self, nodes: usize, spare: usize) -> Result<Vec<Key>, TransferError> {
-        match self.is_complete && self.unreached.len() <= spare {
-            true => Ok(self.keys),
-            false => Err(TransferError::Incomplete { silent: self.unreached, nodes }),
+        if self.is_complete && self.unreached.len() <= spare {
+            Ok(self.keys)
+        } else {
+            Err(TransferError::Incomplete { silent: self.unreached, nodes })
         }
     }
 }

@@ -390,9 +390,10 @@ impl Import {
     }
 
     async fn write_batch(&mut self) -> Result<(), TransferError> {
-        let batch = match self.is_spooled() {
-            true => self.spool.take_batch().map_err(TransferError::Spool)?,
-            false => self.buffer.take_batch(),
+        let batch = if self.is_spooled() {
+            self.spool.take_batch().map_err(TransferError::Spool)?
+        } else {
+            self.buffer.take_batch()
         };
         self.done.count(Outcome::Duplicate, self.spool.take_duplicates());
         if batch.is_empty() {

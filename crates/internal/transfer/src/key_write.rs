@@ -92,7 +92,8 @@ impl KeyWrite<'_> {
     }
 
     async fn send_value(&self, client: &Client) -> Sent {
-        let (key, options) = (self.key.as_bytes(), &write_options(Consistency::Atomic));
+        let key = self.key.as_bytes();
+        let options = &write_options(Consistency::Atomic);
         let outcome = match (self.expected, self.content.clone()) {
             (Expected::Any, Some(content)) => {
                 Conditional::Written(client.put(key, content, options).await?)
@@ -123,7 +124,8 @@ mod tests {
 
     #[test]
     fn a_batch_item_has_the_operation_and_the_condition_of_its_write() {
-        let (key, content) = (Key::new("key").unwrap(), Content::new(vec![7]));
+        let key = Key::new("key").unwrap();
+        let content = Content::new(vec![7]);
         let version: Version = "0000000000000001-n1.1".parse().unwrap();
         let put = || BatchItem::put(key.as_bytes(), content.clone());
         let delete = || BatchItem::delete(key.as_bytes());

@@ -297,9 +297,10 @@ mod tests {
 
     #[test]
     fn an_expiry_is_ignored_once_an_earlier_release_has_written_the_key_again() {
-        let (mut before, mut after) = (Part::default(), Part::default());
-        let (id, noted) =
-            (Id { token: 1, check: 3 }, Noted::new(written(7), State::Written(time(9))));
+        let mut before = Part::default();
+        let mut after = Part::default();
+        let id = Id { token: 1, check: 3 };
+        let noted = Noted::new(written(7), State::Written(time(9)));
         before.note(id, Noted { expires_ms: Some(11), ..noted });
         after.note(id, Noted::new(written(8), State::Written(time(10))));
         assert_eq!(reloaded(&after, &before), after);
@@ -309,7 +310,8 @@ mod tests {
     fn the_newest_entry_wins_and_clients_win_over_all() {
         let noted = |state| Some(Noted::new(written(5), state));
         // The import wrote at 100; a client wrote at 200.
-        let (imported, clients) = (Some(time(100)), Some(time(200)));
+        let imported = Some(time(100));
+        let clients = Some(time(200));
         for (at, noted, held, expected) in [
             (5, None, None, true),
             (5, None, Some(time(4)), true),

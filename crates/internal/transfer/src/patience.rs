@@ -59,7 +59,8 @@ pub(crate) fn strict_get() -> GetOptions {
 fn reader(client: &Client, consistency: Consistency) -> (Client, GetOptions) {
     let mut options = read_options(consistency);
     if consistency == Consistency::Quorum {
-        (options.consistency, options.sloppy) = (None, Some(false));
+        options.consistency = None;
+        options.sloppy = Some(false);
     }
     (with_plain_majorities(client), options)
 }
@@ -94,7 +95,8 @@ where
     O: Send + 'static,
     F: Future<Output = Result<O, TransferError>> + Send + 'static,
 {
-    let (mut running, mut outcomes) = (JoinSet::new(), Vec::new());
+    let mut running = JoinSet::new();
+    let mut outcomes = Vec::new();
     for item in items {
         if running.len() == limit
             && let Some(outcome) = running.join_next().await
@@ -133,9 +135,12 @@ pub(crate) async fn batch(
         return Vec::new();
     }
     let (reader, read) = reader(client, consistency);
-    let (mut client, mut options) = (client, write_options(consistency));
+    let mut client = client;
+    let mut options = write_options(consistency);
     if items.iter().all(|item| item.parts().operation == ItemOperation::Get) {
-        (client, options.consistency, options.sloppy) = (&reader, read.consistency, read.sloppy);
+        client = &reader;
+        options.consistency = read.consistency;
+        options.sloppy = read.sloppy;
     }
     match client.batch(items, &options).await {
         Ok(results) => results.into_iter().map(succeeded).collect(),
@@ -194,7 +199,8 @@ pub(crate) fn only_value(
 ) -> Vec<Sibling> {
     let Some((version, value)) = found else { return Vec::new() };
     let mut only = Sibling::new(version, value);
-    (only.media_type, only.expires_ms) = (media_type, expires_ms);
+    only.media_type = media_type;
+    only.expires_ms = expires_ms;
     vec![only]
 }
 
@@ -227,7 +233,8 @@ async fn read_flat_values(
     batched: Option<BatchResult>,
     consistency: Consistency,
 ) -> Result<Vec<Sibling>, TransferError> {
-    let (bytes, (client, options)) = (key.as_bytes(), reader(client, consistency));
+    let bytes = key.as_bytes();
+    let (client, options) = reader(client, consistency);
     let read_error = |source| failed("read", key, source);
     // Start with a read of the newest value, which a batch may already have returned.
     let (count, newest, media_type, expires_ms) = match batched {

@@ -23,7 +23,8 @@ pub(crate) async fn probe_key(
     client: &Client,
     namespace: &Namespace,
 ) -> Result<Key, TransferError> {
-    let (key, options) = (Location::Usual.probe_key(namespace), strict_get());
+    let key = Location::Usual.probe_key(namespace);
+    let options = strict_get();
     let found = patiently(|| client.get(key.as_bytes(), &options)).await;
     let is_taken = found.map_err(|source| failed("read", &key, source))?.is_some();
     Ok(if is_taken { Location::Alternate.probe_key(namespace) } else { key })
@@ -32,8 +33,8 @@ pub(crate) async fn probe_key(
 impl Probe {
     /// Writes a value that expires at once. Its version is the cluster's time.
     pub(crate) async fn run(client: &Client, namespace: &Namespace) -> Result<Self, TransferError> {
-        let (key, options) =
-            (probe_key(client, namespace).await?, write_options(Consistency::Quorum));
+        let key = probe_key(client, namespace).await?;
+        let options = write_options(Consistency::Quorum);
         let content = Content::new("").with_ttl(Duration::from_millis(1));
         let written = patiently(|| client.put(key.as_bytes(), content.clone(), &options)).await;
         let written = written.map_err(|source| failed("write", &key, source))?;

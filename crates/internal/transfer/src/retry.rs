@@ -67,7 +67,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_last_attempt_is_the_first_at_or_after_the_limit() {
         for (limit_s, expected_s) in [(0, &[0][..]), (4, &[0, 2, 4]), (5, &[0, 2, 4, 6])] {
-            let (retry, mut attempts_s) = (Retry::start(limit_s * SECOND, 2 * SECOND), vec![0]);
+            let retry = Retry::start(limit_s * SECOND, 2 * SECOND);
+            let mut attempts_s = vec![0];
             while retry.wait().await {
                 attempts_s.push(retry.started.elapsed().as_secs());
             }

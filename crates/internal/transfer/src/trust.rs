@@ -61,7 +61,8 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         use CertificateError::{NotValidForNameContext, Other, UnknownIssuer};
         if let Some(parsed) = self.trusted_v1(certificate) {
-            let (validity, now) = (parsed.validity(), now.as_secs().cast_signed());
+            let validity = parsed.validity();
+            let now = now.as_secs().cast_signed();
             return match now {
                 _ if now < validity.not_before.timestamp() => {
                     Err(CertificateError::NotValidYet.into())

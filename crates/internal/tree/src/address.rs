@@ -56,7 +56,8 @@ impl FromStr for PageAddress {
     fn from_str(text: &str) -> Result<Self, DecodeError> {
         let mut parts = text.split('/');
         let mut next = || parse_hex(parts.next().unwrap_or_default());
-        let (tree, flush) = (TreeId(next()?), FlushId(next()?));
+        let tree = TreeId(next()?);
+        let flush = FlushId(next()?);
         let number = usize::try_from(next()?).map_err(|_| DecodeError::OUT_OF_RANGE)?;
         canonical(Self { tree, id: PageId { flush, number } }, text)
     }

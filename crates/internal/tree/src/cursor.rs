@@ -95,7 +95,8 @@ impl Cursor {
     /// Reads the next window, or shrinks it, or returns the pages that it lacks.
     fn read_window(&mut self) -> Vec<NeededPage> {
         let end = self.position.saturating_add(self.window_len).min(self.root.sequence_len());
-        let (reader, mut spans) = (Reader::new(self.pages.clone(), usize::MAX), Vec::new());
+        let reader = Reader::new(self.pages.clone(), usize::MAX);
+        let mut spans = Vec::new();
         layer::of_root(&self.root, Some(&reader)).read(self.position..end, &mut spans);
 
         let mut needed = reader.needed();

@@ -79,7 +79,8 @@ impl Flush {
             if let Some(outcome) = &self.outcome {
                 return outcome.clone().map(FlushAction::Publish);
             }
-            let (tree, sizes) = (self.tree, self.sizes);
+            let tree = self.tree;
+            let sizes = self.sizes;
             let step = if let Some(leaves) = self.writer.next_leaves() {
                 leaves.map(|leaves| self.lowest().done.extend(leaves))
             } else if let Some(draft) = self.lowest().next_draft(tree, source, sizes)? {
@@ -98,7 +99,8 @@ impl Flush {
     #[must_use]
     pub fn replaced(&self) -> Option<Walk> {
         let Some(Ok(Publication { top, .. })) = &self.outcome else { return None };
-        let (mut kept, mut stack) = (BTreeSet::new(), Vec::from_iter(top.iter().map(|it| it.id)));
+        let mut kept = BTreeSet::new();
+        let mut stack = Vec::from_iter(top.iter().map(|it| it.id));
         while let Some(id) = stack.pop() {
             kept.insert(id);
             if id.flush == self.id {

@@ -131,11 +131,13 @@ impl Root {
     pub fn seal(&mut self, new_tree: TreeId, flush: FlushId) {
         let extent = self.open.extent();
         let open = std::mem::replace(&mut self.open, Edits::over(extent));
-        match self.sealed.is_empty() {
-            true => self.sealed = open,
-            false => self.sealed.apply(&open),
+        if self.sealed.is_empty() {
+            self.sealed = open
+        } else {
+            self.sealed.apply(&open)
         }
-        (self.tree, self.flush) = (self.tree.or(Some(new_tree)), Some(flush));
+        self.tree = self.tree.or(Some(new_tree));
+        self.flush = Some(flush);
     }
 
     /// Replaces the sealed edits with the pages of their flush. The base of the open edits keeps its elements, so they stay valid.
@@ -148,7 +150,9 @@ impl Root {
         planted!(PublishIgnoresSeal, has_seal = self.flush.is_some());
         let matches = self.tree == Some(*tree) && has_seal && extent == self.open.base();
         if matches {
-            (self.top, self.sealed, self.flush) = (top.clone(), Edits::over(extent), None);
+            self.top = top.clone();
+            self.sealed = Edits::over(extent);
+            self.flush = None;
         }
         matches
     }
@@ -199,8 +203,8 @@ impl Root {
 
 impl Kind {
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
-        let (byte, all) =
-            (input.byte()?, [Self::List, Self::Hash, Self::Set, Self::SortedSet, Self::Stream]);
+        let byte = input.byte()?;
+        let all = [Self::List, Self::Hash, Self::Set, Self::SortedSet, Self::Stream];
         all.into_iter().find(|kind| *kind as u8 == byte).ok_or(DecodeError("the type is unknown"))
     }
 }
@@ -228,7 +232,8 @@ impl Publication {
     /// [`DecodeError`] if the bytes are not a valid publication.
     pub fn decode(encoded: Bytes) -> Result<Self, DecodeError> {
         Decoder::whole(&encoded, |input| {
-            let (tree, flush) = (TreeId(input.id()?), FlushId(input.id()?));
+            let tree = TreeId(input.id()?);
+            let flush = FlushId(input.id()?);
             Ok(Self { tree, flush, top: input.option(Child::decode)? })
         })
     }

@@ -215,7 +215,8 @@ impl Sequence {
     }
 
     fn spans(&self, positions: Range<usize>) -> Vec<Span<'_>> {
-        let (positions, mut spans) = (clamp(positions, self.len()), Vec::new());
+        let positions = clamp(positions, self.len());
+        let mut spans = Vec::new();
         if !positions.is_empty() && self.may_read(&positions) {
             self.layers().read(positions, &mut spans);
         }

@@ -53,7 +53,8 @@ impl Walk {
     /// Continues with a later root of the tree, and omits the subtrees that are complete. Thus a walk ends although the tree keeps
     /// losing the pages that it is about to read.
     pub fn restart(&mut self, root: &Root) {
-        (self.tree, self.stack) = (root.tree(), Vec::from_iter(root.top.clone().map(Visit::Enter)));
+        self.tree = root.tree();
+        self.stack = Vec::from_iter(root.top.clone().map(Visit::Enter));
     }
 
     /// The next page, or `None` at the end. A leaf is checked only if the source happens to have it.

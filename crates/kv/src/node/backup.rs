@@ -63,7 +63,8 @@ impl Node {
         path: impl AsRef<Path>,
         options: &BackupOptions,
     ) -> Result<Backup, TransferError> {
-        let (path, options) = (path.as_ref().to_owned(), options.clone());
+        let path = path.as_ref().to_owned();
+        let options = options.clone();
         self.transfer(async move |client| write_file(&client, &path, &options).await).await
     }
 }
@@ -121,7 +122,8 @@ impl BackupSource for OwnCluster<'_> {
         &self,
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<(Exported, Vec<quorate_record::Key>), SourceError> {
-        let (mut export, (nodes, spare)) = (Export::new(self.0, b"", sink), self.nodes().await?);
+        let mut export = Export::new(self.0, b"", sink);
+        let (nodes, spare) = self.nodes().await?;
         let done = export.read_listings(nodes, spare).await.map_err(source_error)?;
         Ok((done, export.partial_keys().to_vec()))
     }
@@ -137,7 +139,8 @@ impl Source for OwnCluster<'_> {
         _cluster: u64,
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported, SourceError> {
-        let (mut export, (nodes, spare)) = (Export::new(self.0, b"", sink), self.nodes().await?);
+        let mut export = Export::new(self.0, b"", sink);
+        let (nodes, spare) = self.nodes().await?;
         let base = export.read_base(nodes, spare, async |it| it.read_listings(nodes, spare).await);
         base.await.map_err(source_error)
     }

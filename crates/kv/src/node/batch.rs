@@ -90,7 +90,8 @@ impl Node {
         item: &ItemParts,
         options: &PutOptions,
     ) -> Result<BatchOutcome, NodeError> {
-        let (key, condition) = (&item.key, condition(item));
+        let key = &item.key;
+        let condition = condition(item);
         let (mut update, expires) = match &item.operation {
             ItemOperation::Put(content) => {
                 return self.run_write(writes::put(key, content)?, item, options).await;

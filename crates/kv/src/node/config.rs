@@ -248,7 +248,10 @@ impl Config {
         }
         cluster.tls = self.tls.clone().or(cluster.tls);
         let tls = cluster.load_tls(id, Path::new("the TLS files")).map_err(ServeError::from)?;
-        let (mut listen, mut join_as, mut join, mut seed) = (None, None, None, None);
+        let mut listen = None;
+        let mut join_as = None;
+        let mut join = None;
+        let mut seed = None;
         match &self.cluster {
             Cluster::Single => listen = Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
             Cluster::Join { .. } if self.is_new_cluster => {
@@ -275,12 +278,13 @@ impl Config {
                         return Err(invalid(format!("{id} is the id of the node at {taken}")));
                     }
                 }
-                (join_as, seed) = (Some(addr), Some(member.clone()));
+                join_as = Some(addr);
+                seed = Some(member.clone());
             }
             Cluster::Nodes(_) | Cluster::File(_) => {}
         }
-        let (serves_clients, is_standalone) =
-            (self.serves_clients, matches!(self.cluster, Cluster::Single));
+        let serves_clients = self.serves_clients;
+        let is_standalone = matches!(self.cluster, Cluster::Single);
         let addr = join_as.as_ref().or(cluster.node(id).map(|node| &node.addr));
         let is_exposed =
             addr.is_some_and(|addr| cluster.check_client_addr(addr, &cluster.access).is_err());
@@ -290,12 +294,16 @@ impl Config {
                  Config::with_client_token, or allow that with Config::with_anonymous_clients",
             ));
         }
-        let (dir, shared_tls) = (dir.to_owned(), tls.clone());
+        let dir = dir.to_owned();
+        let shared_tls = tls.clone();
         let options = move || {
             let mut options = ServeConfig::new(cluster.clone(), id, &dir);
-            (options.listen, options.join_as) = (listen, join_as.clone());
-            (options.join, options.member) = (join.clone(), seed.clone());
-            (options.serves_clients, options.is_standalone) = (serves_clients, is_standalone);
+            options.listen = listen;
+            options.join_as = join_as.clone();
+            options.join = join.clone();
+            options.member = seed.clone();
+            options.serves_clients = serves_clients;
+            options.is_standalone = is_standalone;
             options.tls.clone_from(&shared_tls);
             options
         };

@@ -104,15 +104,17 @@ impl Node {
 
     pub(super) fn read_options(&self, options: &GetOptions) -> RequestOptions {
         let mut all = self.options(options.consistency);
-        (all.r, all.sloppy, all.timeout) =
-            (options.r.map(replicas), options.sloppy, options.timeout);
+        all.r = options.r.map(replicas);
+        all.sloppy = options.sloppy;
+        all.timeout = options.timeout;
         global_if_sized(all)
     }
 
     pub(super) fn write_options(&self, options: &PutOptions) -> RequestOptions {
         let mut all = self.options(options.consistency);
-        (all.w, all.sloppy, all.timeout) =
-            (options.w.map(replicas), options.sloppy, options.timeout);
+        all.w = options.w.map(replicas);
+        all.sloppy = options.sloppy;
+        all.timeout = options.timeout;
         global_if_sized(all)
     }
 

@@ -27,7 +27,8 @@ impl Node {
         path: impl AsRef<Path>,
         options: &ImportOptions,
     ) -> Result<Imported, TransferError> {
-        let (path, options) = (path.as_ref().to_owned(), options.clone());
+        let path = path.as_ref().to_owned();
+        let options = options.clone();
         let lease = self.lease(&path, &options);
         self.transfer(async move |client| {
             if has_age_suffix(&path) {
@@ -81,7 +82,8 @@ impl Node {
         dir: impl AsRef<Path>,
         options: &ImportOptions,
     ) -> Result<Imported, TransferError> {
-        let (dir, options) = (dir.as_ref().to_owned(), options.clone());
+        let dir = dir.as_ref().to_owned();
+        let options = options.clone();
         let mut lease = self.lease(&dir, &options);
         self.transfer(async move |client| {
             // Opening would create an empty store at a mistyped path.
@@ -94,7 +96,8 @@ impl Node {
                 return Err(TransferError::file(&dir, problem));
             }
             check_transactions(&client, &options).await?;
-            let (mut records, mut import) = (store.iter(), Import::with_options(client, options));
+            let mut records = store.iter();
+            let mut import = Import::with_options(client, options);
             while let Some(record) = records.next_record() {
                 lease.hold().await.map_err(TransferError::cluster)?;
                 let (key, value, at) = record.map_err(|error| TransferError::file(&dir, error))?;

@@ -33,7 +33,8 @@ impl PageSource for Node {
         is_strict: bool,
     ) -> Result<KeyPage, NodeError> {
         let mut list = ListCommand::new(prefix);
-        (list.after, list.options) = (after, global(self.read_options(&GetOptions::default())));
+        list.after = after;
+        list.options = global(self.read_options(&GetOptions::default()));
         let Reply::Listed(page) = self.execute(Command::List(list)).await? else {
             unreachable!("a successful list has a page");
         };

@@ -73,7 +73,8 @@ impl NodeSource {
                 });
             }
             LockRequest::Read => {
-                let (consistency, timeout) = (Some(Consistency::Atomic), Some(timeout));
+                let consistency = Some(Consistency::Atomic);
+                let timeout = Some(timeout);
                 let get = GetOptions { consistency, timeout, ..GetOptions::default() };
                 return Ok(match node.get_content(key, &get).await? {
                     Some(content) => {

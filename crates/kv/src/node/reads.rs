@@ -126,6 +126,7 @@ pub(super) fn read_reply(reply: Reply) -> ReadReply {
 fn content(reply: ReadReply) -> Option<FoundContent> {
     let record = reply.receipt.found?;
     let found = Found { value: record.value?, version: record.version };
-    let (media_type, sibling_count) = (reply.media_type, reply.sibling_count.max(1));
+    let media_type = reply.media_type;
+    let sibling_count = reply.sibling_count.max(1);
     Some(FoundContent { found, expires_ms: record.expires_ms, media_type, sibling_count })
 }

@@ -37,7 +37,8 @@ impl Node {
         options: &GetOptions,
     ) -> Result<Siblings, NodeError> {
         let mut read = ReadCommand::new(to_key(key)?);
-        (read.options, read.siblings) = (self.read_options(options), true);
+        read.options = self.read_options(options);
+        read.siblings = true;
         let reply = read_reply(self.execute(Command::Read(read)).await?);
         let all = reply.siblings.expect("the read requested siblings");
         Ok(Siblings { values: all.values, context: all.context })

@@ -129,7 +129,8 @@ fn item(parts: &ItemParts) -> Result<quorate_node::TransactionItem, NodeError> {
         ItemOperation::Get => (ItemAction::Get, None),
         ItemOperation::Check => (ItemAction::Check, None),
         ItemOperation::Put(content) => {
-            let (write, value) = (writes::put(key, content)?, content.value().clone());
+            let write = writes::put(key, content)?;
+            let value = content.value().clone();
             (ItemAction::Put { value, media_type: write.media_type }, write.expiry)
         }
         ItemOperation::TakeStaged(len) => (ItemAction::TakeStaged { elements: *len }, None),
@@ -162,11 +163,15 @@ fn result(result: quorate_node::ItemResult) -> ItemResult {
     let mut shown = ItemResult::default();
     match result {
         quorate_node::ItemResult::Found { version, value, expires_ms, media_type } => {
-            (shown.version, shown.value) = (Some(version), Some(value));
-            (shown.expires_ms, shown.media_type) = (expires_ms, media_type);
+            shown.version = Some(version);
+            shown.value = Some(value);
+            shown.expires_ms = expires_ms;
+            shown.media_type = media_type;
         }
         quorate_node::ItemResult::Written { version, expires_ms, value } => {
-            (shown.version, shown.value, shown.expires_ms) = (Some(version), value, expires_ms);
+            shown.version = Some(version);
+            shown.value = value;
+            shown.expires_ms = expires_ms;
         }
         _ => {}
     }

@@ -144,7 +144,8 @@ impl Node {
         condition: Option<Condition<Version>>,
         options: &PutOptions,
     ) -> Result<Conditional, NodeError> {
-        (write.condition, write.wait_for_owners) = (condition, options.wait_for_owners);
+        write.condition = condition;
+        write.wait_for_owners = options.wait_for_owners;
         write.options = self.write_options(options);
         if write.condition.is_some() {
             write.options = global(write.options);
@@ -156,7 +157,8 @@ impl Node {
             Reply::NotUpdated(error) => return Err(NodeError::NotUpdated(error)),
             _ => unreachable!("a successful write has a write reply"),
         };
-        let (version, owners) = (reply.receipt.version, reply.receipt.lacking);
+        let version = reply.receipt.version;
+        let owners = reply.receipt.lacking;
         if options.wait_for_owners && !owners.is_empty() {
             return Err(NodeError::Lacking { version, owners });
         }

@@ -50,7 +50,8 @@ async fn change_layout(addr: &str, query: &str) {
 
 #[tokio::test]
 async fn a_new_cluster_serves_all_requests_before_its_last_node_has_started() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let first = start(dir.path(), "n1", founder("n1", &addrs).new_cluster()).await;
     let second = start(dir.path(), "n2", founder("n2", &addrs).new_cluster()).await;
     let options = PutOptions::default();
@@ -93,7 +94,8 @@ async fn a_node_that_has_lost_its_disk_cannot_declare_the_cluster_new() {
 
 #[tokio::test]
 async fn nodes_join_and_requests_follow_the_new_layout() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let first = start(dir.path(), "n1", founder("n1", &addrs[..1])).await;
     first.put("cat", "meow").await.unwrap();
 
@@ -121,7 +123,8 @@ async fn nodes_join_and_requests_follow_the_new_layout() {
 
 #[tokio::test]
 async fn joining_fails_without_a_member_the_secret_or_a_new_id() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let join = async |config| Node::start(dir.path().join("new"), config).await.err().unwrap();
     let config = |id| Config::join(id, &addrs[1], &addrs[0]);
     assert!(matches!(join(config("n2").with_secret(SECRET)).await, StartError::Join { .. }));

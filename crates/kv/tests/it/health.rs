@@ -11,7 +11,8 @@ use crate::{
 
 #[tokio::test]
 async fn a_node_is_ready_once_its_cluster_has_formed() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let first = start(dir.path(), "n1", founder("n1", &addrs[..2])).await;
     assert!(first.readiness().is_err());
     assert!(first.wait_until_ready(Duration::from_millis(1)).await.is_err());

@@ -16,7 +16,8 @@ fn ids(layout: &Layout) -> Vec<&str> {
 
 #[tokio::test]
 async fn a_cluster_without_a_client_api_grows_and_then_loses_its_founder() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let first = start(dir.path(), "n1", founder("n1", &addrs[..1]).without_client_api()).await;
     first.put("cat", "meow").await.unwrap();
     let joining = |at: usize| {
@@ -51,7 +52,8 @@ async fn a_cluster_without_a_client_api_grows_and_then_loses_its_founder() {
 
 #[tokio::test]
 async fn a_change_that_waits_for_a_stopped_node_times_out_and_is_aborted() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let first = start(dir.path(), "n1", founder("n1", &addrs)).await;
     let second = start(dir.path(), "n2", founder("n2", &addrs)).await;
     let third = start(dir.path(), "n3", founder("n3", &addrs)).await;

@@ -60,7 +60,8 @@ impl Member {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let (requests, answers) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
+        let requests = process.stdin.take().unwrap();
+        let answers = process.stdout.take().unwrap();
         Self { process, requests, answers: BufReader::new(answers) }
     }
 
@@ -113,7 +114,8 @@ pub(crate) fn free_addrs() -> Vec<String> {
 
 #[test]
 fn a_cluster_of_three_programs_works_with_any_two_of_them() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let start = |id| Member::start(id, dir.path(), &addrs);
     let [mut first, mut second, mut third] = ["n1", "n2", "n3"].map(start);
     let stored = first.ask("put cat meow");

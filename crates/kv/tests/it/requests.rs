@@ -22,7 +22,8 @@ pub(crate) fn written(result: Result<Conditional, NodeError>) -> Version {
 
 #[tokio::test]
 async fn conditional_writes_take_effect_only_on_the_expected_version() {
-    let ((node, _dir), options) = (start().await, PutOptions::default());
+    let (node, _dir) = start().await;
+    let options = PutOptions::default();
     let first = written(node.create("lock", "a", &options).await);
     let taken = Conditional::Refused { current: Some(first) };
     assert_eq!(node.create("lock", "b", &options).await.unwrap(), taken);
@@ -41,7 +42,8 @@ async fn conditional_writes_take_effect_only_on_the_expected_version() {
 
 #[tokio::test]
 async fn a_value_keeps_its_type_and_expires() {
-    let ((node, _dir), options) = (start().await, PutOptions::default());
+    let (node, _dir) = start().await;
+    let options = PutOptions::default();
     let session = Content::new("{}").with_type("application/json").with_ttl(LONG);
     let written = node.put_content("session", session, &options).await.unwrap();
     let read = node.get_content("session", &GetOptions::default()).await.unwrap().unwrap();
@@ -82,7 +84,8 @@ async fn a_wait_ends_with_a_change_or_at_its_timeout() {
 #[tokio::test]
 async fn a_list_returns_all_pages_in_order() {
     let node = start().await;
-    let (node, _dir) = (std::sync::Arc::new(node.0), node.1);
+    let _dir = node.1;
+    let node = std::sync::Arc::new(node.0);
     let keys: Vec<String> = (0..=quorate_node::MAX_LISTED).map(|it| format!("a/{it:05}")).collect();
     for keys in keys.chunks(100) {
         let mut writes = tokio::task::JoinSet::new();
@@ -94,7 +97,8 @@ async fn a_list_returns_all_pages_in_order() {
     }
     node.put("b", "").await.unwrap();
 
-    let (mut list, mut listed) = (node.list("a/"), Vec::new());
+    let mut list = node.list("a/");
+    let mut listed = Vec::new();
     while let Some(next) = list.next().await {
         listed.push(String::from_utf8(next.unwrap().key.as_bytes().to_vec()).unwrap());
     }
@@ -107,7 +111,8 @@ async fn a_list_returns_all_pages_in_order() {
 
 #[tokio::test]
 async fn invalid_requests_fail_with_their_cause() {
-    let ((node, _dir), default) = (start().await, PutOptions::default());
+    let (node, _dir) = start().await;
+    let default = PutOptions::default();
     let cause = |error| match error {
         NodeError::BadRequest(cause) => cause,
         error => panic!("{error:?}"),

@@ -91,7 +91,8 @@ async fn a_single_node_without_a_client_api_has_no_port() {
 
 #[tokio::test]
 async fn a_port_without_a_client_api_serves_only_peers_and_operators() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let config = founder("n1", &addrs[..1]).with_client_token(ClientToken::new("writer"));
     let node = start(dir.path(), "n1", config.without_client_api()).await;
     node.put("cat", "meow").await.unwrap();
@@ -116,9 +117,11 @@ async fn a_port_without_a_client_api_serves_only_peers_and_operators() {
 
 #[tokio::test]
 async fn a_node_with_a_peer_address_leaves_its_client_port_closed() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (addr, file) = (taken.local_addr().unwrap(), dir.path().join("nodes.json"));
+    let addr = taken.local_addr().unwrap();
+    let file = dir.path().join("nodes.json");
     let node = serde_json::json!({
         "id": "n1", "addr": addr.to_string(), "peer_addr": addrs[0], "admin_addr": addrs[1],
     });
@@ -136,7 +139,8 @@ async fn a_node_with_a_peer_address_leaves_its_client_port_closed() {
 
 #[tokio::test]
 async fn nodes_with_two_secrets_accept_either_one() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let config = |id, secrets: [&str; 2]| founder(id, &addrs[..2]).with_secret(secrets.join(" "));
     let first = start(dir.path(), "n1", config("n1", [SECRET, OPERATOR])).await;
     let second = start(dir.path(), "n2", config("n2", [OPERATOR, SECRET])).await;

@@ -13,7 +13,9 @@ async fn values(node: &Node) -> Vec<String> {
 
 #[tokio::test]
 async fn a_write_with_a_context_replaces_only_what_it_has_read() {
-    let ((node, _dir), get, put) = (start().await, GetOptions::default(), PutOptions::default());
+    let (node, _dir) = start().await;
+    let get = GetOptions::default();
+    let put = PutOptions::default();
     assert_eq!(values(&node).await, [""; 0]);
     node.put("k", "old").await.unwrap();
     assert_eq!(node.get_content("k", &get).await.unwrap().unwrap().sibling_count, 1);
@@ -34,8 +36,9 @@ async fn a_write_with_a_context_replaces_only_what_it_has_read() {
 
 #[tokio::test]
 async fn a_merge_replaces_all_values_of_a_full_key() {
-    let ((node, _dir), none, put) =
-        (start().await, CausalContext::default(), PutOptions::default());
+    let (node, _dir) = start().await;
+    let none = CausalContext::default();
+    let put = PutOptions::default();
     for _ in 0..32 {
         node.put_with_context("k", &none, "a", &put).await.unwrap();
     }

@@ -19,7 +19,8 @@ fn writes_and_deletes_persist_when_the_store_is_reopened() {
         let store = Store::open(dir.path()).unwrap();
         assert_eq!(contents(&store), expected);
         for number in 0..40 {
-            let (key, value) = (format!("key-{number}"), format!("{round}-{number}"));
+            let key = format!("key-{number}");
+            let value = format!("{round}-{number}");
             if (number + round) % 4 == 0 {
                 store.delete(&key).unwrap();
                 expected.remove(key.as_bytes());

@@ -21,7 +21,8 @@ fn issue(dir: &Path) -> TlsFiles {
     let files = TlsFiles { cert, key, ca: ca_path };
     fs::write(&files.ca, ca.pem()).unwrap();
     for id in IDS {
-        let (own, key) = (files.of(id.parse().unwrap()), KeyPair::generate().unwrap());
+        let own = files.of(id.parse().unwrap());
+        let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new([id.to_owned(), "127.0.0.1".to_owned()]).unwrap();
         fs::write(own.cert, params.signed_by(&key, &ca).unwrap().pem()).unwrap();
         fs::write(&own.key, key.serialize_pem()).unwrap();
@@ -38,7 +39,8 @@ fn client(addr: &str, files: &TlsFiles, token: &str) -> Client {
 
 #[tokio::test]
 async fn a_node_joins_over_tls_and_clients_need_tls_and_a_token() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let files = issue(dir.path());
     let secure = |config: Config| {
         config.with_tls(files.clone()).with_client_token(ClientToken::new("sesame"))
@@ -51,7 +53,8 @@ async fn a_node_joins_over_tls_and_clients_need_tls_and_a_token() {
     let backup = second.backup(dir.path().join("backup"), &BackupOptions::default()).await;
     assert_eq!(backup.unwrap().values, 1);
 
-    let (addr, options) = (&addrs[1], &Default::default());
+    let addr = &addrs[1];
+    let options = &Default::default();
     let found = client(addr, &files, "sesame").get(b"cat", options).await;
     assert_eq!(found.unwrap().unwrap().value, "meow");
     assert_eq!(status(client(addr, &files, "").get(b"cat", options).await), 401);

@@ -8,7 +8,8 @@ const LONG: Duration = Duration::from_secs(600);
 
 #[tokio::test]
 async fn items_run_in_order_and_a_failed_one_undoes_the_others() {
-    let (dir, put) = (tempfile::tempdir().unwrap(), &PutOptions::default());
+    let dir = tempfile::tempdir().unwrap();
+    let put = &PutOptions::default();
     let node = Node::start(&dir, Config::single()).await.unwrap();
     let add = |key: &[u8]| TransactionItem::add(key, 2, Expires::Never);
     let text = TransactionItem::put(b"text", Content::new("a").with_ttl(LONG).with_type("a/b"));
@@ -53,7 +54,8 @@ async fn concurrent_functions_lose_no_write() {
 
 #[tokio::test]
 async fn a_write_with_an_idempotency_key_counts_once() {
-    let (dir, put) = (tempfile::tempdir().unwrap(), &PutOptions::default());
+    let dir = tempfile::tempdir().unwrap();
+    let put = &PutOptions::default();
     let node = Node::start(&dir, Config::single()).await.unwrap().with_safe_retries(LONG);
     let once = node.with_idempotency_key("a");
     for _ in 0..2 {

@@ -20,11 +20,13 @@ async fn single(dir: &Path, name: &str) -> Node {
 
 #[tokio::test]
 async fn a_backup_of_a_cluster_with_a_node_down_restores_every_kind_of_value() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), free_addrs());
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = free_addrs();
     let config = |id| founder(id, &addrs).without_client_api().new_cluster();
     let first = Arc::new(start(dir.path(), "n1", config("n1")).await);
     let second = start(dir.path(), "n2", config("n2")).await;
-    let (put, large) = (PutOptions::default(), vec![0xff; 1 << 20]);
+    let put = PutOptions::default();
+    let large = vec![0xff; 1 << 20];
     second.put(b"\xff\n", &large).await.unwrap();
     second
         .put_content("typed", Content::new("{}").with_type("application/json"), &put)
@@ -37,9 +39,11 @@ async fn a_backup_of_a_cluster_with_a_node_down_restores_every_kind_of_value() {
     second.delete("deleted").await.unwrap();
 
     let path = dir.path().join("backup");
-    let (node, to) = (Arc::clone(&first), path.clone());
+    let node = Arc::clone(&first);
+    let to = path.clone();
     let backup = tokio::spawn(async move { node.backup(to, &BackupOptions::default()).await });
-    let (backup, file) = (backup.await.unwrap().unwrap(), path.metadata().unwrap());
+    let backup = backup.await.unwrap().unwrap();
+    let file = path.metadata().unwrap();
     assert_eq!(
         (backup.values, backup.bytes, file.permissions().mode() & 0o777),
         (3, file.len(), 0o600)
@@ -61,7 +65,8 @@ async fn a_backup_of_a_cluster_with_a_node_down_restores_every_kind_of_value() {
 #[tokio::test]
 async fn files_are_replaced_and_keys_are_rolled_back_only_on_request() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, path) = (single(dir.path(), "node").await, dir.path().join("backup"));
+    let node = single(dir.path(), "node").await;
+    let path = dir.path().join("backup");
     node.put("cat", "meow").await.unwrap();
     fs::write(&path, "other").unwrap();
     let mut options = BackupOptions::default();
@@ -85,8 +90,10 @@ async fn files_are_replaced_and_keys_are_rolled_back_only_on_request() {
 #[tokio::test]
 async fn nothing_is_imported_from_an_incomplete_backup() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, path) = (single(dir.path(), "node").await, dir.path().join("backup"));
-    let (header, cat) = ("{\"backup_began_ms\":7}\n", "{\"key\":\"cat\",\"value\":\"meow\"}\n");
+    let node = single(dir.path(), "node").await;
+    let path = dir.path().join("backup");
+    let header = "{\"backup_began_ms\":7}\n";
+    let cat = "{\"key\":\"cat\",\"value\":\"meow\"}\n";
     for (text, expected) in [
         (String::new(), 1),
         (cat.to_owned(), 1),
@@ -113,7 +120,8 @@ async fn nothing_is_imported_from_an_incomplete_backup() {
 #[tokio::test]
 async fn a_store_is_imported_and_a_second_import_undoes_no_write() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, options) = (dir.path().join("store"), ImportOptions::default());
+    let path = dir.path().join("store");
+    let options = ImportOptions::default();
     let store = Store::open(&path).unwrap();
     for number in 0..40 {
         store.put(format!("key-{number}"), number.to_string()).unwrap();
@@ -140,7 +148,8 @@ async fn a_store_is_imported_and_a_second_import_undoes_no_write() {
     {
         assert_eq!(node.get(key).await.unwrap(), expected.map(Into::into), "{key}");
     }
-    let (mut keys, mut count) = (node.list(""), 0);
+    let mut keys = node.list("");
+    let mut count = 0;
     while keys.next().await.transpose().unwrap().is_some() {
         count += 1;
     }

@@ -13,7 +13,8 @@ const LONG: Duration = Duration::from_secs(600);
 
 #[tokio::test]
 async fn counters_keep_their_expiry_until_it_is_changed() {
-    let (dir, put) = (tempfile::tempdir().unwrap(), &PutOptions::default());
+    let dir = tempfile::tempdir().unwrap();
+    let put = &PutOptions::default();
     let node = Node::start(&dir, Config::single()).await.unwrap();
     assert_eq!(node.expire("n", Expires::Never, put).await.unwrap(), None);
     let first = node.add("n", 5, Expires::After(LONG), put).await.unwrap();
@@ -45,7 +46,8 @@ async fn a_lock_passes_to_the_next_holder_when_it_is_released_or_dropped() {
 
     let token = first.token();
     let (second, released) = tokio::join!(node.lock("lock", &options), first.release());
-    let (second, ()) = (second.unwrap(), released.unwrap());
+    let second = second.unwrap();
+    let () = released.unwrap();
     assert!(second.is_held() && second.token() > token);
     drop(second);
     node.lock("lock", &options).await.unwrap().release().await.unwrap();
@@ -74,7 +76,8 @@ async fn a_lock_does_not_keep_its_node_running_and_loses_its_lease() {
 async fn bounds_apply_alone_in_a_batch_and_in_a_transaction() {
     use quorate_kv::{AddOutcome, BatchItem, Bounds, TransactionError};
 
-    let (dir, put) = (tempfile::tempdir().unwrap(), &PutOptions::default());
+    let dir = tempfile::tempdir().unwrap();
+    let put = &PutOptions::default();
     let node = Node::start(&dir, Config::single()).await.unwrap();
     let bounds = Bounds::default().with_min(0).with_max(9).if_present();
     let add = |by| node.add_within("n", by, bounds, Expires::Never, put);

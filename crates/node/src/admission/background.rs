@@ -34,7 +34,8 @@ pub(super) struct Background {
 
 impl Background {
     pub(super) fn new() -> Self {
-        let (best, known_until) = (None, None);
+        let best = None;
+        let known_until = None;
         Self { pause: MAX_PAUSE, best, total: Duration::ZERO, count: 0, known_until }
     }
 
@@ -48,13 +49,15 @@ impl Background {
         }
         let mean = self.total / self.count;
         let best = self.best.map_or(mean, |best| mean.min(best + best / 1_024)).max(TOLERANCE);
-        let pause = match mean <= best + best / 2 + TOLERANCE {
-            true => self.pause - self.pause / 8,
-            false => (self.pause * 2).clamp(2 * MIN_PAUSE, MAX_PAUSE),
+        let pause = if mean <= best + best / 2 + TOLERANCE {
+            self.pause - self.pause / 8
+        } else {
+            (self.pause * 2).clamp(2 * MIN_PAUSE, MAX_PAUSE)
         };
         self.pause = if pause < MIN_PAUSE { Duration::ZERO } else { pause };
         self.best = Some(best);
-        (self.total, self.count) = (Duration::ZERO, 0);
+        self.total = Duration::ZERO;
+        self.count = 0;
         self.known_until = Some(now + REMEMBERED_FOR);
     }
 

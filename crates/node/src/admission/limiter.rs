@@ -99,9 +99,10 @@ impl Limiter {
 
     /// How long hint deliveries and exchanges pause after each batch. Zero if there were no recent requests.
     pub(super) fn pause(&self, now: Instant) -> Duration {
-        match self.running > 0 || self.serving_until.is_some_and(|until| now < until) {
-            true => self.background.pause(now),
-            false => Duration::ZERO,
+        if self.running > 0 || self.serving_until.is_some_and(|until| now < until) {
+            self.background.pause(now)
+        } else {
+            Duration::ZERO
         }
     }
 
@@ -185,7 +186,8 @@ impl Limiter {
         }
         let is_lagging = loop_delays > 0 && loop_delay / loop_delays > MAX_LOOP_DELAY;
         if is_late || is_lagging {
-            let (least, tried) = (self.min.min(self.max), self.limit.min(peak));
+            let least = self.min.min(self.max);
+            let tried = self.limit.min(peak);
             self.limit = (tried - tried / 4).max(least);
         } else if count > 0 {
             self.limit = (self.limit + self.limit / 16 + 1).min(self.max);
@@ -205,9 +207,10 @@ mod tests {
     impl Limiter {
         fn enter(&mut self, now: Instant) -> bool {
             let has_room = self.running < self.limit_at(now);
-            match has_room {
-                true => self.entered(1),
-                false => self.denied(now),
+            if has_room {
+                self.entered(1)
+            } else {
+                self.denied(now)
             }
             has_room
         }
@@ -235,7 +238,8 @@ mod tests {
 
     #[test]
     fn a_few_requests_with_long_timeouts_do_not_lower_the_limit() {
-        let (mut limiter, start) = (Limiter::new(MIN_LIMIT, 4_096, MS * 200), origin());
+        let mut limiter = Limiter::new(MIN_LIMIT, 4_096, MS * 200);
+        let start = origin();
         for i in 0..1_000 {
             assert!(limiter.enter(start + MS * i));
             limiter.left();
@@ -257,7 +261,8 @@ mod tests {
 
     #[test]
     fn a_driver_that_gets_to_events_late_is_given_fewer_requests() {
-        let (mut limiter, start) = (Limiter::new(MIN_LIMIT, 4_096, MS * 200), origin());
+        let mut limiter = Limiter::new(MIN_LIMIT, 4_096, MS * 200);
+        let start = origin();
         let mut lag = |from: u32, times: u32, by| {
             for i in from..from + times {
                 let now = start + MS * 10 * i;
@@ -278,7 +283,8 @@ mod tests {
 
     #[test]
     fn background_work_pauses_while_there_are_clients() {
-        let (mut limiter, start) = (Limiter::new(MIN_LIMIT, 4_096, MS * 200), origin());
+        let mut limiter = Limiter::new(MIN_LIMIT, 4_096, MS * 200);
+        let start = origin();
         assert_eq!(limiter.pause(start), Duration::ZERO);
         assert!(limiter.enter(start));
         let later = start + MS * 5_000;
@@ -292,7 +298,8 @@ mod tests {
 
     #[test]
     fn after_a_flood_the_limit_comes_back() {
-        let (mut limiter, start) = (Limiter::new(MIN_LIMIT, 4_096, MS * 20), origin());
+        let mut limiter = Limiter::new(MIN_LIMIT, 4_096, MS * 20);
+        let start = origin();
         let (_, limit) = flood(&mut limiter, start, 10_000);
         assert!(limit < 500, "{limit}");
         for i in 0..10_000 {
@@ -306,7 +313,8 @@ mod tests {
 
     #[test]
     fn slow_requests_are_no_reason_to_refuse_a_few() {
-        let (mut limiter, start) = (Limiter::new(MIN_LIMIT, 4_096, MS * 20), origin());
+        let mut limiter = Limiter::new(MIN_LIMIT, 4_096, MS * 20);
+        let start = origin();
         for i in 0..1_000 {
             assert!((0..MIN_LIMIT).all(|_| limiter.enter(start + MS * 500 * i)));
             for _ in 0..MIN_LIMIT {

@@ -85,7 +85,8 @@ impl LargeRequests {
             }
             return cx.reply(request, why);
         }
-        let (large, sender) = (LargeRequest { request, body, need }, Sender::of(request));
+        let large = LargeRequest { request, body, need };
+        let sender = Sender::of(request);
         if !sender.is_pipeline() {
             return self.begin_waiting(large, cx);
         }
@@ -142,7 +143,8 @@ impl LargeRequests {
     }
 
     fn begin_waiting(&mut self, large: LargeRequest, cx: &mut Context<'_>) {
-        let (timeout, since) = (large.body.timeout, cx.now.instant);
+        let timeout = large.body.timeout;
+        let since = cx.now.instant;
         let distance = large.body.round_trips() * cx.distances.to_majority(cx.id);
         let until = since + timeout.saturating_sub(distance) * 3 / 4;
         self.advance(Waiting { large, since, until }, cx);
@@ -204,8 +206,8 @@ impl LargeRequests {
 
     /// Front ends have `max_in_flight` slots for requests, so the queue takes only half as many.
     fn queue(&mut self, waiting: Waiting, cx: &mut Context<'_>) {
-        let (request, limit) =
-            (waiting.large.request, (cx.options.max_in_flight / 2).max(MIN_QUEUE_LEN));
+        let request = waiting.large.request;
+        let limit = (cx.options.max_in_flight / 2).max(MIN_QUEUE_LEN);
         let token = |id: &u64| Sender::of(*id).token();
         let held = 1 + self.waiting.keys().filter(|it| token(it) == token(&request)).count();
         if Quota::within(limit).check(self.waiting.len() + 1, held).is_err() {
@@ -288,9 +290,10 @@ impl LargeRequests {
         self.renew_pipeline(Sender::of(request), cx);
         let reply_bytes =
             reply_bytes.or(cx.memory.held_bytes((Share::Values, request))).unwrap_or(0);
-        match cx.memory.sizes.is_large(reply_bytes) {
-            true => cx.memory.set_buffer((Share::Values, request), reply_bytes),
-            false => cx.memory.release((Share::Values, request)),
+        if cx.memory.sizes.is_large(reply_bytes) {
+            cx.memory.set_buffer((Share::Values, request), reply_bytes)
+        } else {
+            cx.memory.release((Share::Values, request))
         }
     }
 

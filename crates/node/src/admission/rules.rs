@@ -149,13 +149,15 @@ impl RequestRules {
             return Ok(self.default_quorum());
         }
 
-        let (n, majority) = (default.n(), Quorum::majority(default.n()));
+        let n = default.n();
+        let majority = Quorum::majority(default.n());
         let count = |replicas| match replicas {
             Replicas::Count(count) => count,
             Replicas::Majority => majority,
             Replicas::All => n,
         };
-        let (r, w) = (r.map(count), w.map(count));
+        let r = r.map(count);
+        let w = w.map(count);
         if let Some(request) = always_atomic
             && consistency.is_some_and(|it| it != Consistency::Atomic)
         {
@@ -178,7 +180,8 @@ impl RequestRules {
             Some(Consistency::Eventual) => (1, 1, default.sloppy()),
             Some(Consistency::Quorum | Consistency::Atomic) => (majority, majority, false),
         };
-        let (r, w) = (r.unwrap_or(default_r), w.unwrap_or(default_w));
+        let r = r.unwrap_or(default_r);
+        let w = w.unwrap_or(default_w);
         let quorum = Quorum::new(n, r, w, sloppy.unwrap_or(default_sloppy)).map_err(|error| {
             let is_w = matches!(error, QuorumError::WriteOutOfRange { .. });
             Rejection::invalid(if is_w { "w" } else { "r" }, error.to_string())
@@ -363,8 +366,8 @@ impl RequestRules {
             .as_ref()
             .map(|it| self.check_value(it, write.media_type.as_ref()))
             .transpose()?;
-        let (bytes, limit_bytes) =
-            (write.value.as_ref().map_or(0, |value| value.len()), self.settings.max_value_bytes);
+        let bytes = write.value.as_ref().map_or(0, |value| value.len());
+        let limit_bytes = self.settings.max_value_bytes;
         if bytes > limit_bytes {
             return Err(Rejection::ValueTooLarge { bytes, limit_bytes });
         }

@@ -44,9 +44,10 @@ impl Shortages {
     }
 
     pub(crate) fn set(&mut self, node: NodeId, shortage: Shortage) {
-        match shortage == Shortage::default() {
-            true => self.nodes.remove(&node),
-            false => self.nodes.insert(node, shortage),
+        if shortage == Shortage::default() {
+            self.nodes.remove(&node)
+        } else {
+            self.nodes.insert(node, shortage)
         };
     }
 

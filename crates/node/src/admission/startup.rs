@@ -71,7 +71,8 @@ impl Startup {
         if let Command::Write(WriteCommand { value: Some(value), .. }) = &*command {
             self.value_bytes += value.len();
         }
-        let (id, since) = (cx.fresh_id(), cx.now.instant);
+        let id = cx.fresh_id();
+        let since = cx.now.instant;
         let until = since + (time_left / 2).min(end.saturating_duration_since(since));
         cx.set_timer(until, AdmissionTimer::Held(id));
         self.held.insert(id, Held { request, command, since, until });

@@ -120,7 +120,8 @@ fn a_full_queue_delays_neither_other_tokens_nor_the_small_requests_beside_script
         let mut surroundings = Surroundings::new(3);
         let options = NodeOptions { max_in_flight: 16, ..NodeOptions::default() };
         let mut admission = Admission::new(&options, &Limits::default());
-        (surroundings.options().max_in_flight, surroundings.options().max_requests) = (32, 32);
+        surroundings.options().max_in_flight = 32;
+        surroundings.options().max_requests = 32;
         for request in 0..40 {
             admission.admit(request, flood.clone(), 0, &mut surroundings.context());
         }

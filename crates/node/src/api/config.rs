@@ -100,7 +100,8 @@ impl NodeConfig {
     /// fixed ring.
     #[must_use]
     pub fn new(writer: Writer, ring: Ring<NodeId>) -> Self {
-        let (n, majority) = (ring.owners(), Quorum::majority(ring.owners()));
+        let n = ring.owners();
+        let majority = Quorum::majority(ring.owners());
         let quorum = Quorum::new(n, majority, majority, true).expect("a majority is a quorum");
         Self {
             writer,

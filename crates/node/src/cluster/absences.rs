@@ -39,7 +39,8 @@ impl Absences {
     }
 
     pub(crate) fn begin_epoch(&mut self, now: Instant) {
-        (self.check_at, self.paused_at) = (now, now);
+        self.check_at = now;
+        self.paused_at = now;
     }
 
     /// Notes which peers are down, unless that was done recently. Returns whether it has.

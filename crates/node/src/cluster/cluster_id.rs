@@ -55,7 +55,8 @@ impl Agreement {
         theirs: ClusterId,
         members: impl IntoIterator<Item = NodeId>,
     ) -> bool {
-        let (before, mut members) = (self.id, members.into_iter().peekable());
+        let before = self.id;
+        let mut members = members.into_iter().peekable();
         let is_alone = members.peek().is_none();
         self.reported.insert(from, theirs);
         // The only member keeps its id, because a joining node may have confirmed it already.

@@ -116,7 +116,8 @@ impl Incarnations {
         } else if lacks_data && self.is_voting() {
             self.recovery.begin();
         }
-        (self.lacks_data, self.may_rejoin) = (lacks_data, may_rejoin);
+        self.lacks_data = lacks_data;
+        self.may_rejoin = may_rejoin;
     }
 
     /// Adopts the write floor of a new epoch, and forgets the statuses of peers and the progress of the recovery.
@@ -218,9 +219,10 @@ impl Incarnations {
 
     /// The latest known incarnation of a node, which may be this one; 0 if none is known.
     pub(crate) fn latest(&self, node: NodeId) -> u64 {
-        match node == self.own.node {
-            true => self.own.incarnation,
-            false => self.peers.get(node).map_or(0, |known| known.latest),
+        if node == self.own.node {
+            self.own.incarnation
+        } else {
+            self.peers.get(node).map_or(0, |known| known.latest)
         }
     }
 
@@ -322,7 +324,8 @@ impl Incarnations {
         cx: &mut Context<'_>,
     ) {
         let known = self.peers.value(peer);
-        let (log, knows) = (&mut known.log, mem::take(&mut known.knows));
+        let log = &mut known.log;
+        let knows = mem::take(&mut known.knows);
         let remembered = if log.incarnation == incarnation { log.frames } else { 0 };
         if incarnation >= log.incarnation {
             *log = LogFrames { incarnation, frames: remembered.max(frames) };

@@ -192,7 +192,8 @@ impl Instances {
     fn note_own_claims(&mut self, claims: &[Claim], now: Instant, until: Instant) {
         let claims = claims.iter().map(Claim::summary);
         if !claims.clone().eq(self.own_claims.iter().copied()) {
-            (self.own_claims, self.send_claims_until) = (claims.collect(), Some(until));
+            self.own_claims = claims.collect();
+            self.send_claims_until = Some(until);
             self.claims_changed = Some(now);
         }
     }
@@ -303,7 +304,8 @@ impl Instances {
             let ended = std::mem::take(&mut known.connections).into_keys();
             let replaced = |connection| Verdict::Replaced { connection, by: process };
             self.verdicts.extend(ended.map(replaced));
-            (known.proven, known.accepted_at) = (None, Some(now));
+            known.proven = None;
+            known.accepted_at = Some(now);
             // The new process numbers its facts from the start, so those of the old one would outrank them forever.
             known.facts = None;
             let replaced = known.accepted.map(|first| (first.instance, process));
@@ -312,11 +314,13 @@ impl Instances {
             known.replaced = replaced.or(known.replaced);
             // This is now the first process, and gets its time to respond.
             for other in self.arrivals.values_mut().filter(|other| other.peer == peer) {
-                (other.since, other.ask_at) = (now, now);
+                other.since = now;
+                other.ask_at = now;
                 other.accept_at = now + PROCESS_TIMEOUT;
             }
         }
-        (known.accepted, known.may_have_ended) = (Some(process), false);
+        known.accepted = Some(process);
+        known.may_have_ended = false;
         known.connections.insert(connection, is_dialled);
         self.looked = None;
         self.verdicts.push_back(Verdict::Accepted { connection });
@@ -349,9 +353,10 @@ impl Instances {
                 .filter(|it| it.outdated_at.is_none() && states.get(&peer) == Some(&PeerState::Up));
             let claims = facts.flat_map(|facts| facts.claims.iter().map(move |it| (facts, it)));
             for (facts, claim) in claims.filter(|(_, claim)| !claim.is_pending) {
-                match self.is_predecessor(claim, facts) {
-                    true => has_predecessor = true,
-                    false => note(claim.node, claim.process),
+                if self.is_predecessor(claim, facts) {
+                    has_predecessor = true
+                } else {
+                    note(claim.node, claim.process)
                 }
             }
         }
@@ -479,7 +484,8 @@ impl Instances {
             let Some(is_dialled) = known.connections.remove(&connection) else { continue };
             known.may_have_ended |= is_dialled;
             if known.connections.is_empty() {
-                (known.accepted, known.proven) = (None, None);
+                known.accepted = None;
+                known.proven = None;
                 self.has_news = true;
             }
         }
@@ -506,7 +512,8 @@ impl Instances {
         let is_fresh = self.looked.is_some_and(|at| now < at + CHECK_CLAIMS_EVERY);
         if is_fresh && self.peers.len() > FEW_PEERS && !self.is_unsettled(now) {
             self.facts_sent += 1;
-            let (number, cluster) = (self.facts_sent, self.cluster_id());
+            let number = self.facts_sent;
+            let cluster = self.cluster_id();
             return Some(Facts { number, cluster, ..Facts::default() });
         }
         let mut facts = self.facts(peers, now);
@@ -538,7 +545,8 @@ impl Instances {
             .map(|arrival| Claim { is_pending: true, ..Claim::new(arrival.peer, arrival.process) });
         let claims: Vec<Claim> = accepted.chain(pending).collect();
         self.note_own_claims(&claims, now, now + SEND_CLAIMS_FOR + peers.longest_rest());
-        let (number, cluster) = (self.facts_sent, self.cluster_id());
+        let number = self.facts_sent;
+        let cluster = self.cluster_id();
         Facts { number, cluster, claims: Some(claims), ..Facts::default() }
     }
 
@@ -546,7 +554,8 @@ impl Instances {
         let Facts { number, cluster, claims, rival, .. } = facts;
         if let Some(rival) = rival {
             self.rivals.insert(from, (rival, cx.now.instant + REFUSED_FOR));
-            (self.has_news, self.was_refused) = (true, true);
+            self.has_news = true;
+            self.was_refused = true;
             return News::default();
         }
         if let Some(known) = self.peers.get_mut(&from) {

@@ -198,9 +198,10 @@ impl ClusterLayout {
     }
 
     pub(crate) fn set_connected(&mut self, peer: NodeId, is_connected: bool) {
-        match is_connected {
-            true => self.connected.insert(peer),
-            false => self.connected.remove(&peer),
+        if is_connected {
+            self.connected.insert(peer)
+        } else {
+            self.connected.remove(&peer)
         };
     }
 
@@ -226,8 +227,10 @@ impl ClusterLayout {
     /// Their records must be removed first: they are left from an earlier ownership, and may have been deleted since.
     pub(crate) fn prepare(&mut self, id: NodeId, epoch: Arc<Epoch>) -> Vec<RangeInclusive<u64>> {
         let Some(epochs) = &self.epochs else { return Vec::new() };
-        let (known, next) = (Placement::new(epochs.epoch()), Placement::new(&epoch));
-        (self.pending, self.prepare_at) = (Some(epoch), None);
+        let known = Placement::new(epochs.epoch());
+        let next = Placement::new(&epoch);
+        self.pending = Some(epoch);
+        self.prepare_at = None;
         quorate_layout::gained(id, &known, &next)
     }
 
@@ -498,7 +501,8 @@ mod tests {
 
     #[test]
     fn records_are_removed_in_batches_with_pauses() {
-        let (mut layout, now) = (ClusterLayout::default(), origin());
+        let mut layout = ClusterLayout::default();
+        let now = origin();
         layout.forget_at = Some(now);
         assert!(layout.take_forgetting(now));
         assert!(!layout.take_forgetting(now), "a batch is under way");

@@ -83,9 +83,10 @@ impl ClusterLevel {
     pub(crate) fn told(&mut self, peer: NodeId, levels: Levels, now: Instant) {
         self.peers.insert(peer, (levels, now));
         self.want(levels.reached);
-        match levels.newest < self.own.newest {
-            true => self.older.insert(peer, levels.newest),
-            false => self.older.remove(&peer),
+        if levels.newest < self.own.newest {
+            self.older.insert(peer, levels.newest)
+        } else {
+            self.older.remove(&peer)
         };
     }
 
@@ -183,7 +184,8 @@ impl ClusterLevel {
             return cx.reply(request, Reply::Upgrade(Err(why)));
         }
         let nodes: Vec<NodeId> = cx.ring.nodes().iter().map(|node| node.id).collect();
-        let (id, responses_due) = (cx.fresh_id(), nodes.len());
+        let id = cx.fresh_id();
+        let responses_due = nodes.len();
         let finishing =
             Finishing { request, responses_due, unconfirmed: Vec::new(), refusal: None };
         self.finishing.insert(id, finishing);

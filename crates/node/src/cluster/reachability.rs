@@ -86,8 +86,10 @@ mod tests {
 
     #[test]
     fn a_node_waits_for_all_peers_at_first_and_for_one_later() {
-        let (now, later) = (origin(), origin() + WAIT_FOR_ALL);
-        let (peers, mut node) = (connected_peers(now), Reachability::new(now));
+        let now = origin();
+        let later = origin() + WAIT_FOR_ALL;
+        let peers = connected_peers(now);
+        let mut node = Reachability::new(now);
         assert_eq!(node.awaited(&peers, later), ["n2", "n3"].map(id));
         node.called_by(id("n2"), 0, &peers, now);
         assert_eq!(node.awaited(&peers, now), [id("n3")]);
@@ -97,7 +99,8 @@ mod tests {
     #[test]
     fn a_peer_that_was_down_is_not_awaited_when_it_returns() {
         let now = origin();
-        let (mut peers, mut node) = (connected_peers(now), Reachability::new(now));
+        let mut peers = connected_peers(now);
+        let mut node = Reachability::new(now);
         peers.lost(id("n3"), now);
         node.called_by(id("n2"), 0, &peers, now);
         assert_eq!(node.awaited(&connected_peers(now), now), []);
@@ -106,7 +109,8 @@ mod tests {
     #[test]
     fn a_peer_in_a_later_epoch_is_awaited_until_the_node_has_caught_up() {
         let now = origin();
-        let (peers, mut node) = (connected_peers(now), Reachability::new(now));
+        let peers = connected_peers(now);
+        let mut node = Reachability::new(now);
         node.called_by(id("n2"), 2, &peers, now);
         node.called_by(id("n3"), 0, &peers, now);
         assert_eq!(node.awaited(&peers, now), [id("n2")]);

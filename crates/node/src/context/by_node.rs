@@ -20,9 +20,10 @@ impl<V> Default for ByNode<V> {
 
 impl<V> ByNode<V> {
     fn place(&self, node: NodeId) -> Option<usize> {
-        match self.names.len() <= FEW {
-            true => self.names.iter().position(|name| *name == node),
-            false => self.names.binary_search(&node).ok(),
+        if self.names.len() <= FEW {
+            self.names.iter().position(|name| *name == node)
+        } else {
+            self.names.binary_search(&node).ok()
         }
     }
 

@@ -285,10 +285,7 @@ impl NodeClock {
     pub(crate) fn reserved(&mut self, ceiling: Timestamp, is_persisted: bool) {
         self.is_reserving = false;
         self.ceiling_fault = (!is_persisted).then_some(CeilingFault::Rejected);
-        match is_persisted {
-            true => self.versions.reserved(ceiling),
-            false => self.ceiling = Timestamp::ZERO,
-        }
+        if is_persisted { self.versions.reserved(ceiling) } else { self.ceiling = Timestamp::ZERO }
     }
 
     pub(crate) const fn note_late_versions(&mut self) {
@@ -361,9 +358,10 @@ impl NodeClock {
     /// Whether `node` would reject the next version, as far as its clock is known.
     pub(crate) fn is_refused_by(&self, node: NodeId, now: Now) -> bool {
         let version_ms = self.next_version_ms(now);
-        match node == self.writer().node {
-            true => version_ms > self.time.now_ms(now) + self.max_skew_ms,
-            false => self.time.is_refused_by(node, version_ms, now),
+        if node == self.writer().node {
+            version_ms > self.time.now_ms(now) + self.max_skew_ms
+        } else {
+            self.time.is_refused_by(node, version_ms, now)
         }
     }
 
@@ -388,7 +386,8 @@ mod tests {
 
     fn clock(nodes: usize) -> (NodeClock, Routing) {
         let writer = Writer { node: id("n1"), incarnation: 1 };
-        let (zero, now) = (Timestamp::ZERO, start().instant);
+        let zero = Timestamp::ZERO;
+        let now = start().instant;
         let clock = NodeClock::new(writer, 1, nodes, 10_000, zero, zero, now);
         (clock, Routing::new(id("n1"), &NodeOptions::default()))
     }
@@ -415,7 +414,8 @@ mod tests {
 
     #[test]
     fn versions_above_a_late_ceiling_increase_and_differ_from_those_of_other_starts() {
-        let ((usual, mut routing), zero) = (clock(1), Timestamp::ZERO);
+        let (usual, mut routing) = clock(1);
+        let zero = Timestamp::ZERO;
         let [first, second] = [1, u64::MAX].map(|start_id| {
             let mut clock =
                 NodeClock::new(usual.writer(), start_id, 1, 10_000, zero, zero, start().instant);
@@ -453,7 +453,8 @@ mod tests {
 
     #[test]
     fn the_offset_of_a_former_member_is_forgotten() {
-        let ((mut clock, _), now) = (clock(3), start());
+        let (mut clock, _) = clock(3);
+        let now = start();
         let peers =
             |name| Membership::new([id(name)], NodeOptions::default().membership, now.instant);
         clock.peer_reported(id("n2"), START_MS + 4_000, now.instant, &peers("n2"), now);

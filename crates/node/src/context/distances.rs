@@ -62,7 +62,8 @@ impl Distances {
         let mut nearest: Vec<Duration> = up.map(|(peer, _)| self.to(peer)).collect();
         nearest.sort_unstable();
         nearest.truncate(Quorum::majority(peers.iter().count() + 1) - 1);
-        let (reported, measured) = (self.to_majority(own), nearest.pop().unwrap_or_default());
+        let reported = self.to_majority(own);
+        let measured = nearest.pop().unwrap_or_default();
         // The choice of coordinators must not follow jitter.
         if reported.abs_diff(measured) > reported / 4 {
             // Peers get whole milliseconds.
@@ -79,9 +80,10 @@ impl Distances {
     }
 
     pub(crate) fn reported(&mut self, node: NodeId, to_majority: Duration) {
-        match to_majority.is_zero() {
-            true => self.to_majority.remove(&node),
-            false => self.to_majority.insert(node, to_majority),
+        if to_majority.is_zero() {
+            self.to_majority.remove(&node)
+        } else {
+            self.to_majority.insert(node, to_majority)
         };
     }
 

@@ -144,9 +144,10 @@ impl Health {
 
     /// Whether a node has a working disk and working links, so that all nodes can agree on it as a coordinator.
     pub(crate) fn is_healthy(&self, node: NodeId) -> bool {
-        let has_faulty_link = match node == self.id {
-            true => self.faulty_link_at.is_some(),
-            false => self.peers.get(&node).is_some_and(|it| it.report.has_faulty_link),
+        let has_faulty_link = if node == self.id {
+            self.faulty_link_at.is_some()
+        } else {
+            self.peers.get(&node).is_some_and(|it| it.report.has_faulty_link)
         };
         !has_faulty_link && !self.is_stalled(node)
     }

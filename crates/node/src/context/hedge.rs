@@ -33,7 +33,8 @@ pub(crate) fn responsiveness(
     if let Some(rtt) = peers.prompt_rtt(peer) {
         return Some(Responsiveness::Prompt { rtt });
     }
-    let (evidence, rtt) = (peers.evidence(peer, now)?, peers.rtt(peer).unwrap_or_default());
+    let evidence = peers.evidence(peer, now)?;
+    let rtt = peers.rtt(peer).unwrap_or_default();
     let since_response = now.saturating_duration_since(evidence.last_answered?);
     match evidence.reason {
         _ if since_response.max(rtt) >= MAX_BUSY_TIME => None,
@@ -114,7 +115,8 @@ impl HedgePolicy {
             if self.outlier_at.is_some_and(|at| sent < at) {
                 return;
             }
-            (took, self.outlier_at) = (limit, Some(now));
+            took = limit;
+            self.outlier_at = Some(now);
         }
         self.deviation = (self.deviation * 3 + mean.abs_diff(took)) / 4;
         self.mean = Some((mean * 7 + took) / 8);
@@ -166,7 +168,8 @@ mod tests {
 
     #[test]
     fn an_overdue_peer_comes_last_and_is_not_used_once_it_has_stopped_responding() {
-        let (ids, start) = (["n2", "n3"].map(crate::testing::id), origin());
+        let ids = ["n2", "n3"].map(crate::testing::id);
+        let start = origin();
         let mut peers = Membership::new(ids, crate::NodeOptions::default().membership, start);
         for peer in ids {
             peers.connected(peer, start);

@@ -254,9 +254,10 @@ impl Context<'_> {
             return true;
         }
         let has_room = self.memory.try_resize(holder, bytes);
-        match has_room {
-            true => self.count_until_reply(request),
-            false => self.note_full(Capacity::RequestBytes),
+        if has_room {
+            self.count_until_reply(request)
+        } else {
+            self.note_full(Capacity::RequestBytes)
         }
         has_room
     }

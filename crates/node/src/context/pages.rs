@@ -129,7 +129,9 @@ impl Context<'_> {
         deadline: Option<Instant>,
     ) {
         let earlier = self.take_load(id);
-        let (mut held, mut wanted, mut bytes) = (BTreeMap::new(), Vec::new(), 0);
+        let mut held = BTreeMap::new();
+        let mut wanted = Vec::new();
+        let mut bytes = 0;
         for NeededPage { address, bytes: page_bytes } in needed {
             let known = earlier.as_ref().and_then(|it| it.held.get(&address));
             match self.pages.cache.get(&address).or(known) {

@@ -32,7 +32,8 @@ impl Resize {
             return Quorum::local(self.to.n());
         }
         let quorum = adapted(quorum, self.from.n());
-        let (r, w) = (self.r(quorum.r()), self.size(quorum.w(), self.from.w(), self.to.w()));
+        let r = self.r(quorum.r());
+        let w = self.size(quorum.w(), self.from.w(), self.to.w());
         Quorum::new(self.to.n(), r, w, quorum.sloppy()).expect("sizes are between one and all")
     }
 

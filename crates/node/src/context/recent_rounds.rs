@@ -109,9 +109,11 @@ impl RecentRounds {
         now: Instant,
     ) {
         if now > self.current_since + self.retention || self.current.len() >= GENERATION_KEYS {
-            (self.previous, self.current_since) = (mem::take(&mut self.current), now);
+            self.previous = mem::take(&mut self.current);
+            self.current_since = now;
         }
-        let (token, coordinator) = (token(key), coordinator.map_or(0, hash));
+        let token = token(key);
+        let coordinator = coordinator.map_or(0, hash);
         let needed_until = match self.recent(token, now) {
             Some(it) if it.coordinator != coordinator && !it.has_left => now + self.retention,
             Some(it) => it.needed_until,
@@ -126,14 +128,15 @@ impl RecentRounds {
             is_given_up: false,
         };
         let known = self.current.entry(token).or_insert(new);
-        *known = match known.timestamp > timestamp {
-            true => RecentPromise {
+        *known = if known.timestamp > timestamp {
+            RecentPromise {
                 timestamp: known.timestamp,
                 coordinator: known.coordinator,
                 is_given_up: known.is_given_up,
                 ..new
-            },
-            false => new,
+            }
+        } else {
+            new
         };
     }
 
@@ -141,7 +144,8 @@ impl RecentRounds {
     pub(crate) fn note_update(&mut self, key: &Key, now: Instant) {
         let needed_until = now + self.retention;
         if let Some(known) = self.promise_mut(token(key)) {
-            (known.needed_until, known.has_left) = (needed_until, false);
+            known.needed_until = needed_until;
+            known.has_left = false;
         }
     }
 
@@ -167,7 +171,8 @@ impl RecentRounds {
     pub(crate) fn note_left(&mut self, key: &Key, now: Instant) {
         self.note_promise(key, Timestamp::ZERO, None, now);
         if let Some(known) = self.promise_mut(token(key)) {
-            (known.needed_until, known.has_left) = (now, true);
+            known.needed_until = now;
+            known.has_left = true;
             known.is_given_up = true;
         }
     }
@@ -210,7 +215,8 @@ impl RecentRounds {
         let token = token(key);
         let slot = &mut self.writes[write_slot(token)];
         if slot.token != token {
-            (slot.token, slot.others) = (token, slot.latest);
+            slot.token = token;
+            slot.others = slot.latest;
         }
         slot.latest = slot.latest.max(timestamp);
     }
@@ -274,7 +280,8 @@ mod tests {
 
     #[test]
     fn a_promise_is_active_for_a_second_and_recent_for_two_timeouts_more() {
-        let (now, cat) = (origin(), key("cat"));
+        let now = origin();
+        let cat = key("cat");
         let mut rounds = RecentRounds::new(800 * MS, now);
         let noted = now + 2_500 * MS;
         rounds.note_promise(&cat, Timestamp::from_bits(9), Some(id("n2")), noted);
@@ -288,7 +295,9 @@ mod tests {
 
     #[test]
     fn a_key_leaves_its_rounds_only_after_a_retention_with_one_coordinator_and_no_update() {
-        let (now, cat, at) = (origin(), key("cat"), Timestamp::from_bits);
+        let now = origin();
+        let cat = key("cat");
+        let at = Timestamp::from_bits;
         let mut rounds = RecentRounds::new(500 * MS, now);
         rounds.note_promise(&cat, at(1), Some(id("n2")), now);
         assert!(!rounds.leave(&cat, id("n3"), at(1), now), "the round is another node's");
@@ -307,7 +316,8 @@ mod tests {
 
     #[test]
     fn a_hot_key_neither_hides_nor_raises_the_write_of_another_in_its_slot() {
-        let (mut rounds, cold) = (RecentRounds::new(MS, origin()), key("cold"));
+        let mut rounds = RecentRounds::new(MS, origin());
+        let cold = key("cold");
         let shares_slot = |other: &Key| write_slot(token(other)) == write_slot(token(&cold));
         let hot = (0..).map(|number| key(&format!("{number}"))).find(shares_slot).unwrap();
         rounds.note_write(&cold, Timestamp::from_bits(1));

@@ -172,7 +172,8 @@ impl Routing {
         waiter: Waiter,
         now: Instant,
     ) -> (u64, bool) {
-        let (format, value_bytes) = (body.format(), body.value_bytes());
+        let format = body.format();
+        let value_bytes = body.value_bytes();
         let mut id = self.fresh_id();
         planted!(CallIdReused, id %= 64);
         // A watch lasts for seconds and costs the peer nothing. Without status requests, a slow peer would look down.
@@ -187,7 +188,8 @@ impl Routing {
             Some(calls) => calls.has_background_room(value_bytes, self.peer_limits),
             None => true,
         };
-        let (is_accepted, mut is_sent) = (has_room || is_for_client, false);
+        let is_accepted = has_room || is_for_client;
+        let mut is_sent = false;
         if !is_accepted || !body.is_within_limit() {
             self.report(Internal::Unsent { call: id });
         } else if to == self.id {

@@ -122,9 +122,10 @@ impl Coordinator {
         is_starting: bool,
         cx: &mut Context<'_>,
     ) {
-        match !is_starting && self.forwarder.preference().is_fit(cx) {
-            true => self.transactions.runner.start_remote(origin, delegation, cx),
-            false => cx.respond(origin, PeerResponse::Declined),
+        if !is_starting && self.forwarder.preference().is_fit(cx) {
+            self.transactions.runner.start_remote(origin, delegation, cx)
+        } else {
+            cx.respond(origin, PeerResponse::Declined)
         }
     }
 
@@ -134,16 +135,18 @@ impl Coordinator {
         proposal: CommitProposal,
         cx: &mut Context<'_>,
     ) {
-        match self.transactions.runner.allow_commit(proposal) {
-            true => cx.respond(origin, PeerResponse::CommitAllowed),
-            false => cx.respond(origin, PeerResponse::Declined),
+        if self.transactions.runner.allow_commit(proposal) {
+            cx.respond(origin, PeerResponse::CommitAllowed)
+        } else {
+            cx.respond(origin, PeerResponse::Declined)
         }
     }
 
     pub(crate) fn keep_result(&mut self, origin: Origin, keep: KeepResult, cx: &mut Context<'_>) {
-        match self.forwarder.keep_result(keep) {
-            true => cx.respond(origin, PeerResponse::CommitAllowed),
-            false => cx.respond(origin, PeerResponse::Declined),
+        if self.forwarder.keep_result(keep) {
+            cx.respond(origin, PeerResponse::CommitAllowed)
+        } else {
+            cx.respond(origin, PeerResponse::Declined)
         }
     }
 

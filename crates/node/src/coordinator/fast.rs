@@ -162,13 +162,14 @@ impl FastPath {
                 self.own_version_found(id, own, cx);
             }
             (FastRequest::Query(query), StoreResult::VersionInRounds { version, is_locked }) => {
-                match cx.environment.recent_rounds.may_have_forgotten(
+                if cx.environment.recent_rounds.may_have_forgotten(
                     query.token,
                     is_locked,
                     cx.now.instant,
                 ) {
-                    true => self.hand_over(id, cx),
-                    false => self.own_version_found(id, version, cx),
+                    self.hand_over(id, cx)
+                } else {
+                    self.own_version_found(id, version, cx)
                 }
             }
             (FastRequest::Write(_), StoreResult::Written(PutOutcome::Stored)) => self.held(id, cx),
@@ -323,7 +324,9 @@ fn best_owners<R: Copy + Ord>(
     rank: impl Fn(NodeId) -> Option<R>,
 ) -> (bool, [Option<NodeId>; 2]) {
     let Environment { id, ring, distances, health, .. } = environment;
-    let (mut is_owner, mut nearest, mut second) = (false, None, None);
+    let mut is_owner = false;
+    let mut nearest = None;
+    let mut second = None;
     for owner in ring.owners_of(token) {
         if owner == id {
             is_owner = true;

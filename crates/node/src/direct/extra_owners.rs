@@ -89,7 +89,8 @@ impl ExtraOwners {
     pub(super) fn recount(&mut self, key: &Key, receipt: &mut Receipt, cx: &Context<'_>) {
         let Some(quorum) = self.unmet else { return };
         let owners = participants(key, quorum, true, cx);
-        (receipt.acks, receipt.lacking) = (Vec::new(), owners.iter().copied().collect());
+        receipt.acks = Vec::new();
+        receipt.lacking = owners.iter().copied().collect();
         (receipt.w, receipt.n) = owners.write_quorum();
         self.stand_ins.clear();
     }
@@ -165,10 +166,13 @@ impl ExtraOwners {
     /// The reply at the end of the wait, if the quorum is still missing.
     pub(super) fn failure(&self, receipt: &Receipt) -> Option<Reply> {
         self.unmet?;
-        let (needed, acked, outcome) = (receipt.w, receipt.acks.len(), Outcome::Indeterminate);
-        let error = match receipt.lacking.is_empty() {
-            true => PutError::TooFewReplicas { needed, acked, outcome },
-            false => PutError::TimedOut { needed, acked, outcome },
+        let needed = receipt.w;
+        let acked = receipt.acks.len();
+        let outcome = Outcome::Indeterminate;
+        let error = if receipt.lacking.is_empty() {
+            PutError::TooFewReplicas { needed, acked, outcome }
+        } else {
+            PutError::TimedOut { needed, acked, outcome }
         };
         let failure = RequestFailure::new(error, None, false);
         Some(Reply::WriteFailed { failure, version: None, is_conditional: false })
@@ -185,7 +189,8 @@ mod tests {
     #[test]
     fn only_voting_owners_with_the_deciding_round_count() {
         let mut surroundings = Surroundings::new(3);
-        let (cx, key) = (&surroundings.context(), &key("cat"));
+        let cx = &surroundings.context();
+        let key = &key("cat");
         let mut extra = ExtraOwners::new(Quorum::new(3, 2, 3, false).unwrap(), false).unwrap();
         extra.majority = vec![id("n1"), id("n2")];
         let mut receipt = Receipt {

@@ -56,7 +56,8 @@ impl Issue {
             self.reason = Some(Refusal::ClockAhead);
         }
         planted!(IssuerNotPinged, own.append(&mut peers));
-        (self.responsive, self.to_ping) = (own.into(), peers);
+        self.responsive = own.into();
+        self.to_ping = peers;
     }
 
     fn ping_owners(&mut self, id: u64, timeout: Duration, cx: &mut Context<'_>) {
@@ -71,7 +72,8 @@ impl Issue {
         let key = self.write.header.key.clone();
         let mut write = SiblingWrite::new(key, self.context.clone(), None, timeout);
         if let KeyAction::Put { value, media_type } = &self.write.operation.action {
-            (write.value, write.media_type) = (Some(value.clone()), media_type.clone());
+            write.value = Some(value.clone());
+            write.media_type = media_type.clone();
         }
         cx.call_within(
             timeout,
@@ -197,7 +199,8 @@ impl Direct {
             let rejection = Rejection::LargeCollection(Box::new(collection));
             return self.reports.reply(issue.write.header.request, rejection, cx);
         }
-        let (needed, acked) = (issue.write.header.quorum.w(), 0);
+        let needed = issue.write.header.quorum.w();
+        let acked = 0;
         let error = if cx.now.instant < issue.write.header.deadline {
             PutError::TooFewReplicas { needed, acked, outcome }
         } else {

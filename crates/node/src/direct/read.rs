@@ -462,9 +462,10 @@ impl Direct {
                 GetAction::Reply(Ok(GetReceipt { found: Some(found), .. }))
                     if found.is_locked() && minds_locks =>
                 {
-                    self.events.push_back(match read.is_step {
-                        true => read.end_step(Ok(Some(found))),
-                        false => read.continue_in_round(cx),
+                    self.events.push_back(if read.is_step {
+                        read.end_step(Ok(Some(found)))
+                    } else {
+                        read.continue_in_round(cx)
                     });
                 }
                 // Delete the expired value. Otherwise a coordinator whose clock is behind would return it again.
@@ -622,7 +623,8 @@ impl Read {
         hedge_after: Duration,
         cx: &Context<'_>,
     ) -> Self {
-        let (time_left, atomic) = (header.time_left(began), header.mode.is_atomic());
+        let time_left = header.time_left(began);
+        let atomic = header.mode.is_atomic();
         // This node first, then prompt peers, then by distance, and stalled disks last. A stable sort keeps the ring order among equals.
         let owners =
             participants(&header.key, header.read_quorum(), false, cx).sorted_by_key(|&node| {

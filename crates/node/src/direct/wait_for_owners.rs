@@ -224,7 +224,8 @@ impl Direct {
             && wait.extra.as_mut().is_some_and(ExtraOwners::take_rewrite)
         {
             // The coordinator of the round may not reach this owner, so this node stores the key's record again.
-            let (key, version) = (wait.key.clone(), receipt.version);
+            let key = wait.key.clone();
+            let version = receipt.version;
             self.events.push_back(Event::OwnerLags { key, version });
         }
     }

@@ -135,9 +135,10 @@ impl Direct {
         };
         cx.counters.writes += u64::from(!entry.is_restart());
         let ClientOperation { header, operation, wait_for_owners } = new;
-        let record = match entry.is_announced() {
-            true => marked_as_write(record_of(operation, version.to_atomic())),
-            false => record_of(operation, version),
+        let record = if entry.is_announced() {
+            marked_as_write(record_of(operation, version.to_atomic()))
+        } else {
+            record_of(operation, version)
         };
         let write = Write::new(Header { mode, ..header }, record, wait_for_owners, entry, cx);
         self.begin_write(Write { is_bound_for_round: is_bound_for_round && atomic, ..write }, cx);
@@ -154,7 +155,8 @@ impl Direct {
         if !entry.is_in_doubt() {
             return self.reject(request, why, cx);
         }
-        let (needed, outcome) = (cx.requests.quorum.w(), Outcome::Indeterminate);
+        let needed = cx.requests.quorum.w();
+        let outcome = Outcome::Indeterminate;
         let error = match why {
             Refusal::TooLate => PutError::TimedOut { needed, acked: 0, outcome },
             _ => PutError::TooFewReplicas { needed, acked: 0, outcome },
@@ -168,7 +170,8 @@ impl Direct {
     }
 
     pub(super) fn begin_write(&mut self, write: Write, cx: &mut Context<'_>) {
-        let (key, version) = (write.header.key.clone(), write.record.version);
+        let key = write.header.key.clone();
+        let version = write.record.version;
         self.events.push_back(Event::Writes { key, version });
         self.run_write(cx.fresh_id(), Box::new(write), cx);
     }
@@ -183,9 +186,10 @@ impl Direct {
         let HandedOverWrite { header, record, owners, has_replied } = taken;
         let was_sent = |node: &NodeId| owners.iter().any(|(owner, _)| owner == node);
         let is_down = |node: &NodeId| !was_sent(node) && cx.is_down(*node);
-        let (nodes, timeout) =
-            (participants(&header.key, header.write_quorum(), true, cx), header.timeout());
-        let (version, patience) = (record.version, patience(timeout));
+        let nodes = participants(&header.key, header.write_quorum(), true, cx);
+        let timeout = header.timeout();
+        let version = record.version;
+        let patience = patience(timeout);
         let mut put =
             Put::start_in(nodes, false, is_down, version, patience, timeout, header.began);
         let atomic = header.mode.is_atomic();
@@ -407,7 +411,8 @@ impl Direct {
                 }
                 PutAction::Reply(_) if write.has_replied => {}
                 PutAction::Send { to, hint_for, round: phase } => {
-                    let (key, record) = (write.header.key.clone(), write.record.clone());
+                    let key = write.header.key.clone();
+                    let record = write.record.clone();
                     let body = match phase {
                         Round::Asking => write.version_request(),
                         _ => PeerRequest::Put { key, record, hint_for },
@@ -417,7 +422,8 @@ impl Direct {
                     write.calls.push(cx.call(time_left, to, body, DirectCall::Write { id, phase }));
                 }
                 PutAction::Restamp { above } => {
-                    (write.exceed, write.is_querying) = (above.timestamp, false);
+                    write.exceed = above.timestamp;
+                    write.is_querying = false;
                     needs_version = true;
                 }
                 PutAction::KeepHint { replica, round: phase } => {
@@ -441,7 +447,8 @@ impl Direct {
                         .push_back(Event::NeedsRound(write.into_operation(), Earlier::Outbid));
                 }
                 PutAction::Reply(result) => {
-                    (write.has_replied, write.is_querying) = (true, false);
+                    write.has_replied = true;
+                    write.is_querying = false;
                     match result {
                         Ok(receipt) => self.quorum_reached(id, &mut write, receipt, cx),
                         Err(error) => {
@@ -507,10 +514,12 @@ impl Write {
         let now = cx.now.instant;
         // The time before a restart does not count as latency.
         let header = Header { began: now.min(header.deadline), ..header };
-        let (atomic, timeout) = (header.mode.is_atomic(), header.timeout());
-        let version = match atomic && entry.is_announced() {
-            true => Version::buried(Timestamp::ZERO),
-            false => record.version,
+        let atomic = header.mode.is_atomic();
+        let timeout = header.timeout();
+        let version = if atomic && entry.is_announced() {
+            Version::buried(Timestamp::ZERO)
+        } else {
+            record.version
         };
         let owners = participants(&header.key, header.write_quorum(), true, cx);
         let is_down = |node: &NodeId| cx.is_down(*node);

@@ -30,7 +30,8 @@ impl Lists {
             entries.filter_map(|it| it.into_values().max_by_key(|it| (it.version, it.is_locked)));
         let keys: Vec<Key> = newest.filter(|it| it.is_locked).map(|it| it.key.clone()).collect();
         if !keys.is_empty() {
-            (list.unresolved_locks, list.awaits_locked_keys) = (keys.len(), true);
+            list.unresolved_locks = keys.len();
+            list.awaits_locked_keys = true;
             cx.set_timer(list.deadline, Timer::List(id));
             self.locked_reads.push(LockedKeys { list: id, keys, deadline: list.deadline });
         }

@@ -68,7 +68,8 @@ fn a_key_whose_sibling_sets_differ_is_read_from_its_owners() {
     };
     for (is_readable, nodes, is_complete) in [(true, 2, true), (false, 2, false), (false, 3, true)]
     {
-        let (mut surroundings, mut lists) = (Surroundings::new(nodes), Lists::default());
+        let mut surroundings = Surroundings::new(nodes);
+        let mut lists = Lists::default();
         let cx = &mut surroundings.context();
         lists.start(7, ListRequest::new(Bytes::new(), 2, Duration::from_secs(1)), cx);
         let list = *lists.open.keys().next().unwrap();
@@ -93,7 +94,8 @@ fn a_key_whose_sibling_sets_differ_is_read_from_its_owners() {
 
 #[test]
 fn locked_keys_are_listed_as_committed_or_else_counted() {
-    let (mut surroundings, mut lists) = (Surroundings::new(1), Lists::default());
+    let mut surroundings = Surroundings::new(1);
+    let mut lists = Lists::default();
     let locked = |name| KeyListEntry { is_locked: true, ..listed(name, 5) };
     let absent = |entry| KeyListEntry { name: None, ..entry };
     let entries = vec![absent(locked("created")), locked("deleted"), locked("unknown")];
@@ -194,7 +196,8 @@ fn a_list_that_lacks_the_pages_of_busy_nodes_is_overloaded() {
 
 #[test]
 fn nodes_that_are_being_rebuilt_make_a_list_incomplete_but_not_overloaded() {
-    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    let mut surroundings = Surroundings::new(3);
+    let mut lists = Lists::default();
     let cx = &mut surroundings.context();
     lists.start(7, request(), cx);
     let list = *lists.open.keys().next().unwrap();
@@ -209,14 +212,16 @@ fn nodes_that_are_being_rebuilt_make_a_list_incomplete_but_not_overloaded() {
 
 #[test]
 fn lists_beyond_the_limit_run_in_order_and_those_beyond_the_queue_are_rejected() {
-    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    let mut surroundings = Surroundings::new(3);
+    let mut lists = Lists::default();
     let accepted = (Limits::default().running_lists + Limits::default().queued_lists) as u64;
     (0..=accepted).for_each(|number| lists.start(number, request(), &mut surroundings.context()));
     let rejected = KeyList { is_overloaded: true, ..KeyList::default() };
     assert_eq!(ended(&mut surroundings), [(accepted, rejected)]);
     for number in 0..accepted {
         assert!(lists.open.len() <= Limits::default().running_lists);
-        let (list, cx) = (*lists.open.keys().min().unwrap(), &mut surroundings.context());
+        let list = *lists.open.keys().min().unwrap();
+        let cx = &mut surroundings.context();
         for node in ["n1", "n2", "n3"] {
             lists.answered(list, id(node), true, page(vec![], false), cx);
         }
@@ -229,8 +234,10 @@ fn lists_beyond_the_limit_run_in_order_and_those_beyond_the_queue_are_rejected()
 
 #[test]
 fn the_list_of_another_token_overtakes_a_full_queue() {
-    let (mut surroundings, mut lists) = (Surroundings::new(1), Lists::default());
-    let (cx, light) = (&mut surroundings.context(), Sender::with_token_id(1).id(0));
+    let mut surroundings = Surroundings::new(1);
+    let mut lists = Lists::default();
+    let cx = &mut surroundings.context();
+    let light = Sender::with_token_id(1).id(0);
     (0..1_000).chain([light]).for_each(|number| lists.start(number, request(), cx));
     let first = *lists.open.keys().min().unwrap();
     lists.answered(first, id("n1"), true, page(vec![], false), cx);
@@ -239,11 +246,13 @@ fn the_list_of_another_token_overtakes_a_full_queue() {
 
 #[test]
 fn a_list_that_was_queued_for_half_of_its_timeout_is_rejected() {
-    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    let mut surroundings = Surroundings::new(3);
+    let mut lists = Lists::default();
     let queued = Limits::default().running_lists as u64;
     (0..=queued).for_each(|number| lists.start(number, request(), &mut surroundings.context()));
     surroundings.pass(request().timeout / 2);
-    let (list, cx) = (*lists.open.keys().min().unwrap(), &mut surroundings.context());
+    let list = *lists.open.keys().min().unwrap();
+    let cx = &mut surroundings.context();
     for node in ["n1", "n2", "n3"] {
         lists.answered(list, id(node), true, page(vec![], false), cx);
     }
@@ -253,7 +262,8 @@ fn a_list_that_was_queued_for_half_of_its_timeout_is_rejected() {
 
 #[test]
 fn a_node_serves_the_running_lists_of_many_coordinators_up_to_a_limit() {
-    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    let mut surroundings = Surroundings::new(3);
+    let mut lists = Lists::default();
     let origin = Origin::Peer { node: id("n2"), via: 1, id: 2, format: crate::WireFormat::Base };
     for _ in 0..=Limits::default().served_lists {
         lists.serve(origin, (Bytes::new(), None, 1), &mut surroundings.context());
@@ -267,7 +277,8 @@ fn a_node_serves_the_running_lists_of_many_coordinators_up_to_a_limit() {
 
 /// Lists one page of a cluster whose three nodes all store `stored`. Also returns the number of rounds.
 fn page_of(stored: &BTreeSet<Key>, query: ListRequest) -> (KeyList, usize) {
-    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    let mut surroundings = Surroundings::new(3);
+    let mut lists = Lists::default();
     lists.start(7, query, &mut surroundings.context());
     let mut rounds = 0;
     while let Some(list) = lists.open.keys().next().copied() {
@@ -336,7 +347,8 @@ fn internal_keys_are_listed_under_their_own_prefix() {
 
 #[test]
 fn a_late_list_returns_a_hidden_cursor_and_the_next_request_skips_its_range() {
-    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    let mut surroundings = Surroundings::new(3);
+    let mut lists = Lists::default();
     lists.start(7, request(), &mut surroundings.context());
     let list = *lists.open.keys().next().unwrap();
     surroundings.pass(Duration::from_millis(900));

@@ -135,7 +135,9 @@ impl HistoryReads {
         members: Members,
         cx: &mut Context<'_>,
     ) -> u64 {
-        let (id, floor, newest) = (cx.fresh_id(), Timestamp::ZERO, Timestamp::ZERO);
+        let id = cx.fresh_id();
+        let floor = Timestamp::ZERO;
+        let newest = Timestamp::ZERO;
         let oldest_hints = Vec::new();
         let status =
             LogStatus { members, floor, oldest_lock: None, oldest_hints, newest, ahead_ms: 0 };
@@ -153,7 +155,8 @@ impl HistoryReads {
         cx: &mut Context<'_>,
     ) {
         if let Some((_, status)) = self.statuses.get_mut(&id) {
-            (status.floor, status.oldest_hints) = (floor, pending_hints);
+            status.floor = floor;
+            status.oldest_hints = pending_hints;
             cx.store(StoreOp::ListOpenWork, LogsStore::History { id });
         }
     }
@@ -174,7 +177,8 @@ impl HistoryReads {
             status.oldest_hints.extend(oldest_hints);
             // A pending write is no copy: its delivery has a new version in the logs.
             status.oldest_hints.retain(|(target, _)| *target != NodeId::of_pending_writes());
-            (status.oldest_lock, status.newest) = (oldest_lock, newest(cx));
+            status.oldest_lock = oldest_lock;
+            status.newest = newest(cx);
             status.ahead_ms =
                 clock.now_ms(cx.now).wrapping_sub(clock.unix_ms(cx.now)).cast_signed();
             HistoryResponse::Status(status)
@@ -245,7 +249,8 @@ impl HistoryReads {
 /// The value for [`LogStatus::newest`]. The follower waits for this time, so it is capped at the allowed skew: otherwise one fast
 /// clock would delay the follower. No majority stores a version beyond that cap.
 fn newest(cx: &Context<'_>) -> Timestamp {
-    let (clock, at) = (cx.clock(), Timestamp::from_wall_ms);
+    let clock = cx.clock();
+    let at = Timestamp::from_wall_ms;
     let accepted = at(clock.now_ms(cx.now).saturating_add(clock.max_skew_ms() + 1));
     clock.greatest_version().timestamp.min(accepted).max(at(clock.agreed_ms(cx.now)))
 }
@@ -277,8 +282,10 @@ mod tests {
 
     #[test]
     fn a_follower_is_expected_in_a_new_epoch_until_it_has_read_the_whole_log_or_is_overdue() {
-        let (mut surroundings, mut reads) = (Surroundings::new(3), HistoryReads::default());
-        let (now, cx) = (surroundings.now.instant, &mut surroundings.context());
+        let mut surroundings = Surroundings::new(3);
+        let mut reads = HistoryReads::default();
+        let now = surroundings.now.instant;
+        let cx = &mut surroundings.context();
         assert!(!reads.expects_follower(1, now));
         serve_pass(&mut reads, 7, 0, true, cx);
         serve_pass(&mut reads, 7, 1, false, cx);

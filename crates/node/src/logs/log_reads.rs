@@ -69,7 +69,8 @@ impl LogReads {
         if has_lost {
             read.start = LogStart::Since;
         }
-        let (id, until) = (cx.fresh_id(), cx.now.instant + read.wait.min(MAX_REQUEST_DURATION));
+        let id = cx.fresh_id();
+        let until = cx.now.instant + read.wait.min(MAX_REQUEST_DURATION);
         let open = OpenRead { origin, read, until, has_lost, is_waiting: false };
         open.read_store(id, cx);
         self.open.insert(id, open);
@@ -97,7 +98,8 @@ impl LogReads {
         });
         let has_news = !page.records.is_empty() || page.has_skipped || page.has_lost;
         if page.is_end && !has_news && open.until > cx.now.instant {
-            (open.read.start, open.is_waiting) = (LogStart::After(page.next), true);
+            open.read.start = LogStart::After(page.next);
+            open.is_waiting = true;
             cx.set_timer(open.until, LogsTimer::LogRead(id));
             self.open.insert(id, open);
             return;

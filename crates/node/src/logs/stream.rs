@@ -167,7 +167,8 @@ impl Stream {
             self.end_calls(cx);
         }
         self.delivered = Some(self.position.clone());
-        let (changes, position) = (mem::take(&mut self.changes), self.position.clone());
+        let changes = mem::take(&mut self.changes);
+        let position = self.position.clone();
         ChangeBatch { changes, position, stream: self.id }
     }
 
@@ -184,7 +185,8 @@ impl Stream {
 
     /// Sends the reads that are due. Returns the time of the next one.
     fn read_logs(&mut self, cx: &mut Context<'_>) -> Option<Instant> {
-        let (now, is_open) = (cx.now.instant, self.delivered.is_some());
+        let now = cx.now.instant;
+        let is_open = self.delivered.is_some();
         let mut next_read = None;
         for (&node, source) in &mut self.sources {
             let is_readable = source.is_readable == Some(true);
@@ -280,7 +282,9 @@ impl Stream {
         // The key shares memory with the whole response.
         let key = key.detached();
         self.recent[0].insert(key.clone(), version);
-        let (order, version, is_deleted) = (version, name.unwrap_or(version), name.is_none());
+        let order = version;
+        let version = name.unwrap_or(version);
+        let is_deleted = name.is_none();
         self.changes.push(KeyChange { key, version, order, is_deleted, expires_ms: expiry_ms });
     }
 
@@ -298,7 +302,8 @@ impl Stream {
         // A position may come from a node that has adopted a later epoch than this one.
         if position.epoch <= self.epoch {
             position.since = position.since.max(position.next_since);
-            (position.next_since, position.epoch) = (floor, self.epoch);
+            position.next_since = floor;
+            position.epoch = self.epoch;
             let members: Vec<NodeHash> = self.sources.keys().copied().map(NodeHash::of).collect();
             position.cursors.retain(|node, _| members.contains(node));
             position.cursors.values_mut().for_each(|cursor| cursor.has_gap = false);
@@ -348,6 +353,7 @@ fn needed_owners(cx: &Context<'_>) -> usize {
 
 impl Source {
     fn failed(&mut self, now: Instant) {
-        (self.is_readable, self.not_before) = (Some(false), Some(now + RETRY_PAUSE));
+        self.is_readable = Some(false);
+        self.not_before = Some(now + RETRY_PAUSE);
     }
 }

@@ -58,7 +58,8 @@ impl Case {
 
     /// Continues the watch as another coordinator would.
     fn resume(&mut self) {
-        (self.streams, self.command.stream) = (Streams::default(), None);
+        self.streams = Streams::default();
+        self.command.stream = None;
         self.stream = self.surroundings.context().fresh_id() + 1;
         self.next().unwrap();
     }
@@ -132,7 +133,8 @@ fn a_watch_starts_with_two_of_three_owners_and_later_reads_the_third_by_timestam
 
 #[test]
 fn a_node_without_a_write_floor_does_not_lower_a_new_position() {
-    let (floor, horizon) = (version(9).timestamp, version(5).timestamp);
+    let floor = version(9).timestamp;
+    let horizon = version(5).timestamp;
     for rebuilt in NODES {
         let mut case = Case::new();
         for node in NODES {
@@ -197,7 +199,8 @@ fn serve(reads: &mut LogReads, surroundings: &mut Surroundings) {
 
 #[test]
 fn a_replica_waits_at_the_end_of_its_log_until_it_stores_a_key_with_the_prefix() {
-    let (mut surroundings, mut reads) = (Surroundings::new(3), LogReads::default());
+    let mut surroundings = Surroundings::new(3);
+    let mut reads = LogReads::default();
     surroundings.limits().log_reads = 1;
     serve(&mut reads, &mut surroundings);
     let Some((_, StoreWaiter::Logs(LogsStore::Log { id }))) = surroundings.stores().pop() else {
@@ -220,7 +223,8 @@ fn a_replica_waits_at_the_end_of_its_log_until_it_stores_a_key_with_the_prefix()
 
 #[test]
 fn a_watched_replica_delays_purging_for_the_retention() {
-    let (mut surroundings, mut reads) = (Surroundings::new(3), LogReads::default());
+    let mut surroundings = Surroundings::new(3);
+    let mut reads = LogReads::default();
     let report = version(0).timestamp;
     assert_eq!(reads.limit_report(report, TIMEOUT, false, &surroundings.context()), report);
     serve(&mut reads, &mut surroundings);

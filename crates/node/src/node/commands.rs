@@ -38,7 +38,8 @@ impl Node {
     #[must_use]
     pub fn admits_batch(&self, sender: Sender, stages: usize, timeout: Duration) -> bool {
         let time = timeout / u32::try_from(stages.max(1)).unwrap_or(u32::MAX);
-        let (options, open) = (&self.environment.options, self.open_requests());
+        let options = &self.environment.options;
+        let open = self.open_requests();
         self.admission.admits_batch(sender, time, open, options, self.now.instant)
     }
 

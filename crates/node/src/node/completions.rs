@@ -219,9 +219,10 @@ impl Node {
             LogsStore::Log { id } => {
                 let bounds = Bounds {
                     // A node that is being rebuilt learns its floor from its peers after every start.
-                    write_floor: match self.incarnations.is_voting() {
-                        true => self.incarnations.durable_floor(),
-                        false => self.incarnations.latest_floor(),
+                    write_floor: if self.incarnations.is_voting() {
+                        self.incarnations.durable_floor()
+                    } else {
+                        self.incarnations.latest_floor()
                     },
                     oldest_hint: self.handoff.oldest_hint(),
                     horizon: self.incarnations.purge_horizon(),

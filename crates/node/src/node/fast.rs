@@ -64,8 +64,8 @@ impl Node {
     /// Resolves the options of several reads; `None` if they must be checked, and perhaps held or rejected, one by one.
     fn batch_terms(&mut self, options: &RequestOptions, now: Now) -> Option<ReadTerms> {
         let rules = self.rules();
-        let (quorum, timeout) =
-            (rules.quorum(options, false).ok()?, rules.time_left(options).ok()?);
+        let quorum = rules.quorum(options, false).ok()?;
+        let timeout = rules.time_left(options).ok()?;
         let mode = rules.read_mode(options, quorum);
         let qualifies = options.trace.is_none()
             && !self.startup.is_holding()

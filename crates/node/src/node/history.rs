@@ -46,7 +46,8 @@ impl Node {
 
     /// Continues a status with the durable write floor. If the disk is full, that is an earlier one.
     pub(super) fn continue_history_status(&mut self, id: u64, now: Now) {
-        let (floor, cx) = (self.incarnations.durable_floor(), context!(self, now));
+        let floor = self.incarnations.durable_floor();
+        let cx = context!(self, now);
         let mut hints = self.handoff.book().oldest_pending();
         // The floor does not stop a coordinator's own hints, and the follower would skip a record that arrives below all bounds.
         hints.extend(self.coordinator.possible_hints(floor, cx));

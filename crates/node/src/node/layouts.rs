@@ -155,7 +155,8 @@ impl Node {
         }
         if self.layout.take_forgetting(now.instant) {
             let Some(epochs) = self.layout.epochs() else { return };
-            let (id, placement) = (self.environment.id, Placement::new(epochs.epoch()));
+            let id = self.environment.id;
+            let placement = Placement::new(epochs.epoch());
             let mut ranges = placement.ranges(|token| !placement.owns(id, token));
             planted!(
                 DroppedDuringChange,
@@ -173,7 +174,8 @@ impl Node {
 
     fn update_layout(&mut self, now: Now) {
         if let Some(change) = &mut self.environment.epoch.change {
-            let (hints, is_voting) = (self.handoff.count(), self.incarnations.is_voting());
+            let hints = self.handoff.count();
+            let is_voting = self.incarnations.is_voting();
             let expects_follower =
                 self.history.expects_follower(self.environment.epoch.number, now.instant);
             let pending_writes = self.handoff.pending_writes(0).map_or(0, |it| it.count);
@@ -283,7 +285,8 @@ impl Node {
         self.layout.usages.begin_epoch(now.instant);
         self.purge.give_up(now.instant);
 
-        let (id, placement) = (self.environment.id, Placement::new(epoch));
+        let id = self.environment.id;
+        let placement = Placement::new(epoch);
         let members = epoch.members();
         let is_member = self.layout.epochs().is_some_and(Epochs::is_member);
         let resize = self.layout.begin_epoch(id, epoch, &placement, now.instant);
@@ -292,7 +295,8 @@ impl Node {
         let environment = &mut self.environment;
         environment.ring = epoch.before.ring();
         environment.options.write_quorum = epoch.before.w();
-        let (layout, sloppy) = (&epoch.before, environment.requests.quorum.sloppy());
+        let layout = &epoch.before;
+        let sloppy = environment.requests.quorum.sloppy();
         environment.requests.quorum = Quorum::new(layout.n(), layout.r(), layout.w(), sloppy)
             .expect("a layout has a valid quorum");
         environment.epoch =
@@ -309,10 +313,7 @@ impl Node {
         self.review_transaction_limits();
         self.incarnations.begin_epoch(epoch.floor, context!(self, now));
         self.update_layout(now);
-        let shared = |peer| match is_member {
-            true => placement.co_owned(id, peer),
-            false => Vec::new(),
-        };
+        let shared = |peer| if is_member { placement.co_owned(id, peer) } else { Vec::new() };
         self.anti_entropy.begin_epoch(others.iter().copied(), shared, context!(self, now));
         self.handoff.begin_epoch(|node| members.contains(&node), &*context!(self, now));
         self.absences.begin_epoch(now.instant);

@@ -99,7 +99,8 @@ impl Node {
                 self.anti_entropy.answered(id, question, outcome, context!(self, now));
             }
             RepairCall::PurgeReport { round } => {
-                let (cx, co_owners) = (context!(self, now), self.anti_entropy.co_owners());
+                let cx = context!(self, now);
+                let co_owners = self.anti_entropy.co_owners();
                 let horizon = self.incarnations.durable_horizon();
                 let new = self.purge.reported(round, to, outcome, horizon, co_owners, cx);
                 self.raise_horizon(new, now);
@@ -220,12 +221,13 @@ impl Node {
             return;
         }
         // More time would only lengthen the queues of an overloaded cluster.
-        let timeout = match distances.are_due_to_load(self.admission.load(now.instant).is_slow) {
-            true => self.configured_timeout,
-            false => timeout::for_distance(
+        let timeout = if distances.are_due_to_load(self.admission.load(now.instant).is_slow) {
+            self.configured_timeout
+        } else {
+            timeout::for_distance(
                 self.configured_timeout,
                 distances.longest_to_majority(*id, peers),
-            ),
+            )
         };
         options.write_grace = options.write_grace + timeout * 2 - requests.timeout * 2;
         recent_rounds.set_timeout(timeout);

@@ -178,9 +178,10 @@ impl Node {
             PeerMessage::Response { id, fence, body, .. } => {
                 // Only a response shows that messages pass in both directions.
                 self.environment.peers.heard(from, now.instant);
-                let body = match is_fast(id) {
-                    true => self.fast.responded(from, id, fence, body, fast_context!(self, now)),
-                    false => Some(body),
+                let body = if is_fast(id) {
+                    self.fast.responded(from, id, fence, body, fast_context!(self, now))
+                } else {
+                    Some(body)
                 };
                 self.pass_fast_events(now);
                 let Some(body) = body else { return true };
@@ -259,7 +260,8 @@ impl Node {
                 replica::put(origin, key, record, status, cx);
             }
             PeerRequest::Put { key, record, hint_for: Some(target) } => {
-                let (version, votes) = (record.version.timestamp, cx.is_voting);
+                let version = record.version.timestamp;
+                let votes = cx.is_voting;
                 let floor = self.incarnations.write_floor(&key, version, votes, cx);
                 self.handoff.accept(origin, target, key, record, floor, cx);
             }
@@ -377,7 +379,8 @@ impl Node {
     }
 
     fn serve_prepare(&mut self, origin: Origin, prepare: Prepare, now: Now) {
-        let (key, cx) = (&prepare.key, context!(self, now));
+        let key = &prepare.key;
+        let cx = context!(self, now);
         if self.incarnations.lacks_promises(key, cx) || self.promises.rejects(key, cx) {
             return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
         }
@@ -415,7 +418,8 @@ impl Node {
             PeerRequest::Merge { records } => records.iter().map(|(key, _)| key).collect(),
             _ => Vec::new(),
         };
-        let (floor, cx) = (self.incarnations.durable_floor(), context!(self, now));
+        let floor = self.incarnations.durable_floor();
+        let cx = context!(self, now);
         let token = |key: &Key| quorate_ring::token(key.as_bytes());
         records.into_iter().any(|key| self.layout.lacks_promises(token(key), floor, cx))
     }

@@ -16,9 +16,10 @@ use crate::{
 impl Node {
     /// Handles a result of the store. Returns whether it concerns one client request and nothing else.
     pub(super) fn stored(&mut self, id: u64, reply: StoreResult, now: Now) -> bool {
-        let reply = match is_fast(id) {
-            true => self.fast.stored(id, reply, fast_context!(self, now)),
-            false => Some(reply),
+        let reply = if is_fast(id) {
+            self.fast.stored(id, reply, fast_context!(self, now))
+        } else {
+            Some(reply)
         };
         self.pass_fast_events(now);
         let Some(reply) = reply else { return true };

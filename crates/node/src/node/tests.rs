@@ -41,7 +41,9 @@ impl Case {
 
         adjust(&mut config);
         let now = start();
-        let (node, syncing, sent) = (Node::start(config, now), Vec::new(), Vec::new());
+        let node = Node::start(config, now);
+        let syncing = Vec::new();
+        let sent = Vec::new();
         Self { node, now, stored: None, syncing, reads: 0, sent, replies: Vec::new() }
     }
 
@@ -139,7 +141,8 @@ fn alone() -> RequestOptions {
 
 #[test]
 fn a_poll_waits_while_its_key_is_a_sibling_set_without_values() {
-    let (mut case, mut set) = (Case::new(1), SiblingSet::default());
+    let mut case = Case::new(1);
+    let mut set = SiblingSet::default();
     set.write(&CausalContext::default(), Record::tombstone(version(1)));
     case.stored = Some(set.to_record());
     case.command(1, poll(Condition::Absent, LONG));

@@ -86,7 +86,8 @@ impl Node {
 
     /// Follows the changes of the cluster and of the free memory.
     pub(super) fn run_trees(&mut self, now: Now) {
-        let (cluster, is_space_short) = (self.cluster_id(), self.is_space_short());
+        let cluster = self.cluster_id();
+        let is_space_short = self.is_space_short();
         let cx = context!(self, now);
         let cache_bytes = cx.page_cache_bytes();
         self.trees.era.update(cluster, &self.incarnations, cx);

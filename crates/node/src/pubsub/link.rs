@@ -189,9 +189,10 @@ impl Link {
     /// Queues a message if the peer may have a subscriber for it. Returns whether it has.
     pub(super) fn offer(&mut self, message: &Arc<Message>, now: Instant) -> bool {
         let is_wanted = self.wants(message);
-        match is_wanted {
-            true => self.outbound.push(RelayEvent::Message(Arc::clone(message)), now),
-            false => self.filtered = Some(now),
+        if is_wanted {
+            self.outbound.push(RelayEvent::Message(Arc::clone(message)), now)
+        } else {
+            self.filtered = Some(now)
         }
         is_wanted
     }
@@ -238,7 +239,8 @@ impl Link {
         if self.next_send(cx).is_some_and(|at| at <= now) {
             let batch = self.outbound.batch(process, now);
             let bytes = batch.events.iter().map(RelayEvent::size_bytes).sum();
-            let (start, end) = (batch.start, self.outbound.end());
+            let start = batch.start;
+            let end = self.outbound.end();
             self.sent_end = batch.first + batch.events.len() as u64;
             let body = PeerRequest::Relay(Box::new(batch));
             // A batch that is slow to transmit must not time out on every attempt.
@@ -318,7 +320,9 @@ impl Link {
         own: &mut Subscribers,
         cx: &mut Context<'_>,
     ) -> Option<RelayAck> {
-        let (start, first, now) = (batch.start, batch.first, cx.now.instant);
+        let start = batch.start;
+        let first = batch.first;
+        let now = cx.now.instant;
         if self.former_process == Some(batch.process) {
             self.probe(now);
             return None;
@@ -384,7 +388,9 @@ impl Link {
     }
 
     fn forget_inbound(&mut self, now: Instant) {
-        (self.inbound, self.topics, self.incomplete_since) = (None, Topics::default(), Some(now));
+        self.inbound = None;
+        self.topics = Topics::default();
+        self.incomplete_since = Some(now);
     }
 
     fn restart(&mut self, own: &Subscribers, now: Instant) {
@@ -434,7 +440,8 @@ mod tests {
     #[test]
     fn a_returning_peer_disconnects_only_the_subscribers_that_it_did_not_know() {
         for was_announced in [true, false] {
-            let (mut surroundings, mut own) = (Surroundings::new(2), Subscribers::default());
+            let mut surroundings = Surroundings::new(2);
+            let mut own = Subscribers::default();
             let start = surroundings.now.instant;
             let mut link = Link::new(id("n2"), 0, None, RemovedLink::default(), &own, start);
             subscribe(&mut own, 1, start);
@@ -458,7 +465,8 @@ mod tests {
 
     #[test]
     fn a_returning_peer_learns_of_the_messages_that_were_dropped_with_its_link() {
-        let (mut surroundings, own) = (Surroundings::new(2), Subscribers::default());
+        let mut surroundings = Surroundings::new(2);
+        let own = Subscribers::default();
         let start = surroundings.now.instant;
         let mut link = Link::new(id("n2"), 0, None, RemovedLink::default(), &own, start);
         let message = Message { is_sharded: false, channel: "news".into(), payload: "a".into() };
@@ -470,7 +478,8 @@ mod tests {
 
     #[test]
     fn a_closed_link_awaits_no_response() {
-        let (mut surroundings, own) = (Surroundings::new(2), Subscribers::default());
+        let mut surroundings = Surroundings::new(2);
+        let own = Subscribers::default();
         let cx = &mut surroundings.context();
         let mut link = Link::new(id("n2"), 0, None, RemovedLink::default(), &own, cx.now.instant);
         link.send(1, &own, cx);
@@ -482,7 +491,8 @@ mod tests {
 
     #[test]
     fn a_restarted_peer_gets_the_messages_that_were_not_sent_to_its_former_process() {
-        let (mut surroundings, mut own) = (Surroundings::new(2), Subscribers::default());
+        let mut surroundings = Surroundings::new(2);
+        let mut own = Subscribers::default();
         let [old, new] = ["old", "new"].map(|it| {
             Arc::new(Message { is_sharded: false, channel: "news".into(), payload: it.into() })
         });

@@ -100,7 +100,8 @@ impl Outbound {
     }
 
     pub(super) fn batch(&self, process: u64, now: Instant) -> RelayBatch {
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         for event in &self.events {
             bytes += event.size_bytes();
             if !events.is_empty() && bytes > MAX_BATCH_BYTES {
@@ -122,7 +123,8 @@ impl Outbound {
             }
             self.bytes -= event.size_bytes();
             self.first += 1;
-            (self.dropped, self.waiting_since) = (None, self.events.front().map(|_| now));
+            self.dropped = None;
+            self.waiting_since = self.events.front().map(|_| now);
         }
     }
 }

@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn the_oldest_link_is_forgotten_but_its_dropped_messages_are_not() {
-        let (mut links, now) = (RemovedLinks::default(), Some(origin()));
+        let mut links = RemovedLinks::default();
+        let now = Some(origin());
         let complete = RemovedLink { announced_until: now, dropped: None };
         links.insert(id("n0"), RemovedLink { dropped: now, ..complete });
         (1..=MAX_NODES).for_each(|number| links.insert(id(&format!("n{number}")), complete));

@@ -177,7 +177,9 @@ impl Subscribers {
         let mut total = 0;
         for (pattern, ids) in self.topics.matching(message) {
             ids.iter().for_each(|id| self.backlogs.add(*id, message.size_bytes(), cx));
-            let (message, pattern, receivers) = (Arc::clone(message), pattern.cloned(), ids.len());
+            let message = Arc::clone(message);
+            let pattern = pattern.cloned();
+            let receivers = ids.len();
             let delivery = Delivery::Message { message, pattern, receivers };
             cx.output(Output::Deliver { subscribers: ids.iter().copied().collect(), delivery });
             total += receivers;
@@ -224,9 +226,10 @@ impl Subscribers {
 
     /// The memory for one more subscription. The subscribers of a pattern share its compiled form.
     fn added_bytes(&self, kind: TopicKind, name: &Bytes) -> usize {
-        match self.topics.of(kind).contains_key(name) {
-            true => ENTRY_BYTES + name.len(),
-            false => unshared_bytes(kind, name),
+        if self.topics.of(kind).contains_key(name) {
+            ENTRY_BYTES + name.len()
+        } else {
+            unshared_bytes(kind, name)
         }
     }
 }

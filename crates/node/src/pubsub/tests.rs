@@ -62,7 +62,8 @@ impl Case {
     fn run(&mut self, node: usize) -> bool {
         let (pubsub, surroundings) = &mut self.nodes[node];
         pubsub.run(&mut surroundings.context());
-        let (outputs, n2) = (surroundings.actions(), id("n2"));
+        let outputs = surroundings.actions();
+        let n2 = id("n2");
         let has_output = !outputs.is_empty();
         let (peer, surroundings) = &mut self.nodes[1 - node];
         let cx = &mut surroundings.context();

@@ -69,10 +69,7 @@ impl Repair {
 
     /// The number of damaged segments that are restored: all after a full exchange with each of these peers, and none before.
     pub(crate) fn refilled_segments(&self, mut co_owners: impl Iterator<Item = NodeId>) -> u64 {
-        match co_owners.all(|peer| self.compared.contains(&peer)) {
-            true => self.damaged_segments,
-            false => 0,
-        }
+        if co_owners.all(|peer| self.compared.contains(&peer)) { self.damaged_segments } else { 0 }
     }
 
     /// Notes an exchange that has covered all ranges that this node shares with `peer`.
@@ -169,8 +166,8 @@ impl Repair {
                     requested.add(&records);
                 }
                 if !records.is_empty() {
-                    let (body, waiter) =
-                        (PeerRequest::Merge { records }, RepairCall::DamagedRecord { token });
+                    let body = PeerRequest::Merge { records };
+                    let waiter = RepairCall::DamagedRecord { token };
                     cx.call_within(RESPONSE_TIMEOUT, cx.id, body, waiter);
                     return;
                 }
@@ -262,7 +259,8 @@ mod tests {
 
     #[test]
     fn an_overloaded_node_repairs_one_record_at_a_time() {
-        let (mut repair, mut surroundings) = (Repair::default(), Surroundings::new(3));
+        let mut repair = Repair::default();
+        let mut surroundings = Surroundings::new(3);
         surroundings.load.is_overloaded = true;
         repair.add(0..3, &mut surroundings.context());
         repair.run(&mut surroundings.context());
@@ -272,7 +270,8 @@ mod tests {
     #[test]
     fn a_repair_that_a_promise_has_blocked_may_be_retried_at_once() {
         for (refusal, may_retry) in [(Refusal::Overloaded, true), (Refusal::DiskFull, false)] {
-            let (mut repair, mut surroundings) = (Repair::default(), Surroundings::new(3));
+            let mut repair = Repair::default();
+            let mut surroundings = Surroundings::new(3);
             let cx = &mut surroundings.context();
             repair.requested.insert(7, Requested { responses_due: 1, ..Requested::default() });
             repair.replaced(7, &PutOutcome::Refused(refusal), cx);
@@ -283,7 +282,8 @@ mod tests {
 
     #[test]
     fn a_token_waits_once_and_a_missed_one_is_requested_again_later() {
-        let (mut repair, mut surroundings) = (Repair::default(), Surroundings::new(3));
+        let mut repair = Repair::default();
+        let mut surroundings = Surroundings::new(3);
         let cx = &mut surroundings.context();
         (0..3).for_each(|_| repair.add_token(7, cx));
         assert_eq!((repair.next(cx), repair.next(cx)), (Some(7), None));
@@ -297,9 +297,12 @@ mod tests {
 
     #[test]
     fn the_tables_are_bounded_however_many_records_are_damaged() {
-        let (mut repair, mut surroundings) = (Repair::default(), Surroundings::new(3));
+        let mut repair = Repair::default();
+        let mut surroundings = Surroundings::new(3);
         let limits = surroundings.limits();
-        (limits.queued_repairs, limits.running_repairs, limits.failed_repairs) = (5, 2, 3);
+        limits.queued_repairs = 5;
+        limits.running_repairs = 2;
+        limits.failed_repairs = 3;
         let cx = &mut surroundings.context();
         repair.add(0..10, cx);
         repair.run(cx);

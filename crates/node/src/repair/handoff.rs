@@ -87,7 +87,9 @@ impl Handoff {
             book.target_up(NodeId::of_pending_writes(), now.instant);
         }
         let dropped = VecDeque::new();
-        let (offers, waiters, spread) = (IdMap::default(), IdMap::default(), IdMap::default());
+        let offers = IdMap::default();
+        let waiters = IdMap::default();
+        let spread = IdMap::default();
         Self {
             book,
             offers,
@@ -369,9 +371,10 @@ impl Handoff {
 
     /// Ends a batch of pending writes. Backing off after an incomplete one would delay the keys that have a majority.
     pub(crate) fn pending_writes_delivered(&mut self, batch: u64, is_complete: bool, now: Instant) {
-        match is_complete {
-            true => self.book.delivered(batch, &vec![Handed::Taken; self.pending_batch_len], now),
-            false => self.book.postpone_delivery(batch, now),
+        if is_complete {
+            self.book.delivered(batch, &vec![Handed::Taken; self.pending_batch_len], now)
+        } else {
+            self.book.postpone_delivery(batch, now)
         }
     }
 

@@ -443,7 +443,8 @@ mod tests {
     fn a_round_ends_when_a_node_does_not_report_or_starts_a_new_incarnation() {
         let mut surroundings = Surroundings::new(3);
         let (mut purge, round) = reporting(&mut surroundings);
-        let (none, zero) = (std::iter::empty(), Timestamp::ZERO);
+        let none = std::iter::empty();
+        let zero = Timestamp::ZERO;
         let failure = Err(Failure::Unknown);
         purge.reported(round, id("n2"), failure, zero, none, &mut surroundings.context());
         assert_eq!(purge.delay(), Some(PurgeDelay::NoReport(id("n2"))));

@@ -320,13 +320,15 @@ fn check_limits(
     settings: &RequestSettings,
     owners: usize,
 ) -> Result<Record, SiblingOverflow> {
-    let (limit_values, limit_bytes) = match write.context.is_for_restore(&write.key) {
+    let (limit_values, limit_bytes) = if write.context.is_for_restore(&write.key) {
         // A backup can hold the merged sets of all owners, or come from a cluster with a smaller N.
-        true => (CausalContext::MAX_RESTORED_SIBLINGS, settings.max_value_bytes),
+        (CausalContext::MAX_RESTORED_SIBLINGS, settings.max_value_bytes)
+    } else {
         // Owners that were separated can then merge their sets into one record.
-        false => (MAX_SIBLINGS, settings.max_value_bytes / owners),
+        (MAX_SIBLINGS, settings.max_value_bytes / owners)
     };
-    let (values, bytes) = (set.len(), set.siblings().map(|sibling| sibling.value.len()).sum());
+    let values = set.len();
+    let bytes = set.siblings().map(|sibling| sibling.value.len()).sum();
     let is_within_limits =
         write.value.is_none() || (values <= limit_values && bytes <= limit_bytes);
     let record = is_within_limits.then(|| set.to_record()).filter(Record::is_within_limit);

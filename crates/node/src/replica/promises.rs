@@ -33,7 +33,8 @@ pub(crate) fn found(record: Record) -> ReplicaRecord<Version, Record> {
         // The key is present, but no client has this name, so `If-Match` never matches.
         name = Some(Version::buried(record.version.timestamp));
     }
-    let (version, over) = (record.version, attributes.over);
+    let version = record.version;
+    let over = attributes.over;
     ReplicaRecord { version, name, over, is_held: !version.is_buried(), payload: record }
 }
 
@@ -103,7 +104,9 @@ pub(crate) fn promise_to_settle(
 }
 
 fn submit(request: Box<PromiseRequest>, cx: &mut Context<'_>) {
-    let (key, version, floor) = (request.key.clone(), request.version, request.floor);
+    let key = request.key.clone();
+    let version = request.version;
+    let floor = request.floor;
     let active = request.gives_way.then(|| cx.recent_rounds.active_promise(&key, cx.now.instant));
     if let Some(other) = active.flatten().filter(|it| !it.is_for(version.writer.node)) {
         return cx.respond(request.origin, PeerResponse::Taken(other.timestamp));
@@ -239,7 +242,8 @@ mod tests {
     fn ask_if_absent(surroundings: &mut Surroundings) -> Box<PromiseRequest> {
         let origin =
             Origin::Peer { node: id("n2"), via: 1, id: 2, format: crate::WireFormat::Base };
-        let (key, condition) = (key("cat"), Some(Condition::Absent));
+        let key = key("cat");
+        let condition = Some(Condition::Absent);
         let prepare =
             Prepare { key, version: version(5), condition, known: None, gives_way: false };
         promise(origin, prepare, VOTES, &mut surroundings.context());
@@ -270,7 +274,8 @@ mod tests {
     #[test]
     fn a_promise_after_a_late_read_is_subject_to_the_current_floor_and_epoch() {
         let mut surroundings = Surroundings::new(3);
-        let (absent, floor) = (|| PeerResponse::Found(None), version(9).timestamp);
+        let absent = || PeerResponse::Found(None);
+        let floor = version(9).timestamp;
         let status = ReplicaStatus { write_floor: floor, ..VOTES };
         let request = ask_if_absent(&mut surroundings);
         condition_read(request, absent(), status, &mut surroundings.context());

@@ -13,9 +13,10 @@ pub(crate) fn first_expiry_ms(record: &Record) -> Option<u64> {
             return record.visible_expiry_ms();
         }
     );
-    match record.is_sibling_set() {
-        true => SiblingSet::from(record).first_expiry_ms(),
-        false => record.expiry_ms(),
+    if record.is_sibling_set() {
+        SiblingSet::from(record).first_expiry_ms()
+    } else {
+        record.expiry_ms()
     }
 }
 

@@ -138,7 +138,8 @@ pub(crate) fn is_too_far_ahead(key: &Key, quorum: Quorum, cx: &Context<'_>) -> b
 
 /// The quorum of a round.
 pub(crate) fn majorities(cx: &Context<'_>) -> Quorum {
-    let (n, majority) = (cx.ring.owners(), Quorum::majority(cx.ring.owners()));
+    let n = cx.ring.owners();
+    let majority = Quorum::majority(cx.ring.owners());
     Quorum::new(n, majority, majority, false).expect("a majority is a quorum")
 }
 

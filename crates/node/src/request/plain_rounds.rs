@@ -45,7 +45,8 @@ impl BeforeRound {
 
 /// When the round of a plain write must have ended, so that the write can start again; `None` if it has no chance by then.
 pub(crate) fn write_round_deadline(header: &Header, cx: &Context<'_>) -> Option<Instant> {
-    let (timeout, round_trip) = (header.timeout(), round_trip(&header.key, header.quorum, cx));
+    let timeout = header.timeout();
+    let round_trip = round_trip(&header.key, header.quorum, cx);
     let time = |round_trips| round_trip.mul_f64(round_trips);
     let for_distance =
         timeout.saturating_sub(time(SLOW_ROUND)).clamp(time(TWO_PHASES), time(FOUR_PHASES));

@@ -118,7 +118,9 @@ pub(crate) fn redis_environment<'a>(
     max_value_bytes: usize,
 ) -> Environment<'a> {
     let mut environment = worker.copied().unwrap_or(Environment::new(0, 0));
-    (environment.now_ms, environment.max_value_bytes) = (time.earliest_ms(), max_value_bytes);
-    (environment.has_pubsub, environment.aborts_at_other_key) = (true, true);
+    environment.now_ms = time.earliest_ms();
+    environment.max_value_bytes = max_value_bytes;
+    environment.has_pubsub = true;
+    environment.aborts_at_other_key = true;
     environment
 }

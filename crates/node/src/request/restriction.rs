@@ -107,7 +107,8 @@ impl HeldWrite {
     fn replaces_enough(&self, old: &Record, context: &CausalContext, cx: &Context<'_>) -> bool {
         let bytes = |set: &SiblingSet| set.siblings().map(|it| it.value.len()).sum::<usize>();
         let before = SiblingSet::from(old);
-        let (mut kept, mut dot) = (before.clone(), cx.clock().greatest_version());
+        let mut kept = before.clone();
+        let mut dot = cx.clock().greatest_version();
         let latest = before.version().max(context.version()).timestamp;
         dot.timestamp = latest.next();
         if dot.timestamp <= latest {

@@ -59,7 +59,8 @@ impl<P> Steps<P> {
         purpose: P,
         cx: &mut Context<'_>,
     ) {
-        let (id, mut timeout) = (cx.fresh_id(), timeout.max(cx.requests.timeout));
+        let id = cx.fresh_id();
+        let mut timeout = timeout.max(cx.requests.timeout);
         // Recoveries and flushes have no client whose timeout has grown with the record.
         let bytes = step.value_bytes().max(cx.large_bytes(&key));
         if bytes > quorate_record::MAX_VALUE_BYTES {
@@ -98,8 +99,10 @@ impl<P> Steps<P> {
 
     pub(crate) fn start(&mut self, id: u64, cx: &Context<'_>) {
         let Some(OpenStep { key, step, timeout, .. }) = self.open.get(&id) else { return };
-        let (began, quorum) = (cx.now.instant, majorities(cx));
-        let (key, deadline) = (key.clone(), began + *timeout);
+        let began = cx.now.instant;
+        let quorum = majorities(cx);
+        let key = key.clone();
+        let deadline = began + *timeout;
         self.ready.push_back(Box::new(ClientOperation {
             header: Header {
                 request: id,

@@ -58,13 +58,14 @@ pub(crate) fn may_be_from_round(record: &Record) -> bool {
 
 /// The record of an atomic write, in a form that no round has. An interrupted write finds its outcome by that.
 pub(crate) fn marked_as_write(record: Record) -> Record {
-    match record.is_tombstone() {
-        true => tombstone(
+    if record.is_tombstone() {
+        tombstone(
             record.version,
             None,
             &Results::new(record.version.timestamp, Some(record.version)),
-        ),
-        false => record,
+        )
+    } else {
+        record
     }
 }
 
@@ -107,7 +108,8 @@ fn decode(mut input: Bytes) -> Option<Results> {
     let mut list = Results::new(since, take_version(&mut input)?);
     while input.len() >= RESULT_BYTES {
         let id = OperationId { session: input.get_u64_le(), number: input.get_u32_le() };
-        let (hop, round) = (input.get_u16_le(), Timestamp::from_bits(input.get_u64_le()));
+        let hop = input.get_u16_le();
+        let round = Timestamp::from_bits(input.get_u64_le());
         let length = usize::from(input.get_u16_le());
         let reply = Some(take(&mut input, length)?).filter(|reply| !reply.is_empty());
         list.results.push(StoredResult { id, hop, round, reply });

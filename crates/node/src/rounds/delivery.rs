@@ -54,7 +54,8 @@ impl Deliveries {
         skipped: &BTreeSet<Version>,
         cx: &mut Context<'_>,
     ) {
-        (self.batch, self.is_complete) = (batch, true);
+        self.batch = batch;
+        self.is_complete = true;
         // A write can also end without a delivery.
         self.damaged.retain(|_, since| cx.now.instant < *since + 4 * REPAIR_TIME);
         for (key, write) in writes {
@@ -189,8 +190,10 @@ mod tests {
     #[test]
     fn the_owners_get_the_original_record_unless_they_have_a_later_one() {
         for (found, offers) in [(None, 3), (Some(record(1)), 3), (Some(record(3)), 0)] {
-            let (mut node, mut deliveries) = (Surroundings::new(3), Deliveries::default());
-            let (writes, cx) = (vec![(key("cat"), record(2))], &mut node.context());
+            let mut node = Surroundings::new(3);
+            let mut deliveries = Deliveries::default();
+            let writes = vec![(key("cat"), record(2))];
+            let cx = &mut node.context();
             deliveries.start(0, writes.clone(), &BTreeSet::new(), cx);
             let step = deliveries.poll_step().unwrap().header.request;
             deliveries.step_ended(step, Ok(StepReply::Found(found)), cx);

@@ -92,11 +92,16 @@ impl Attempt {
         operations: impl Iterator<Item = (u64, &'a KeyOperation)>,
         worker: Option<&Environment<'_>>,
     ) -> Evaluation {
-        let (last, time) = (self.last, self.time);
+        let last = self.last;
+        let time = self.time;
         let mut environment = redis_environment(worker, time, self.max_value_bytes);
-        let (mut record, mut latest) = (self.found.clone(), self.absent_since.or(self.latest));
-        let (mut is_changed, mut results) = (false, Vec::new());
-        let (mut reply_bytes, mut usage, mut waits_for_flush) = (0, PageUsage::default(), false);
+        let mut record = self.found.clone();
+        let mut latest = self.absent_since.or(self.latest);
+        let mut is_changed = false;
+        let mut results = Vec::new();
+        let mut reply_bytes = 0;
+        let mut usage = PageUsage::default();
+        let mut waits_for_flush = false;
         for ((id, operation), before_last) in operations.zip((0..self.capacity as u64).rev()) {
             let has_many_pages = self.pages.as_ref().is_some_and(|it| usage.is_full(it));
             if !results.is_empty() && (has_many_pages || (environment.elapsed)() > ROUND_DURATION) {
@@ -168,7 +173,8 @@ impl Attempt {
                 (None, None) => Ok(operation.apply(&mut record, version)),
             };
             if result.as_ref().is_ok_and(|result| result.written().is_some()) {
-                (is_changed, latest) = (true, Some(version));
+                is_changed = true;
+                latest = Some(version);
             }
             if let Ok(result @ OperationResult::Redis { .. }) = &result {
                 reply_bytes += result.value_bytes();
@@ -251,7 +257,8 @@ mod tests {
         let operation = KeyOperation::new(KeyAction::Update(Update::Redis(operation)));
         let mut surroundings = Surroundings::new(1);
         let cx = surroundings.context();
-        let (last, time) = (version(9_000), cx.unix_time(1));
+        let last = version(9_000);
+        let time = cx.unix_time(1);
         let attempt = Attempt {
             id: (1, 1),
             found: None,

@@ -313,7 +313,8 @@ fn failed(error: PutError) -> OperationOutcome {
 }
 
 fn undecided(outcome: Outcome, refusal: Option<Refusal>, cx: &Context<'_>) -> OperationOutcome {
-    let (needed, is_contended) = (Quorum::majority(cx.ring.owners()), refusal.is_none());
+    let needed = Quorum::majority(cx.ring.owners());
+    let is_contended = refusal.is_none();
     let error = PutError::TooFewReplicas { needed, acked: 0, outcome };
     OperationOutcome::Failed {
         failure: RequestFailure::new(error, refusal, is_contended),
@@ -323,12 +324,14 @@ fn undecided(outcome: Outcome, refusal: Option<Refusal>, cx: &Context<'_>) -> Op
 
 /// The outcome of a forwarded operation that got no response.
 pub(super) fn unknown_outcome(pending: &PendingOperation, cx: &Context<'_>) -> OperationOutcome {
-    let (needed, acked) = (Quorum::majority(cx.ring.owners()), 0);
+    let needed = Quorum::majority(cx.ring.owners());
+    let acked = 0;
     let outcome =
         if pending.operation.is_read() { Outcome::Rejected } else { Outcome::Indeterminate };
-    let error = match pending.deadline <= cx.now.instant {
-        true => PutError::TimedOut { needed, acked, outcome },
-        false => PutError::TooFewReplicas { needed, acked, outcome },
+    let error = if pending.deadline <= cx.now.instant {
+        PutError::TimedOut { needed, acked, outcome }
+    } else {
+        PutError::TooFewReplicas { needed, acked, outcome }
     };
     failed(error)
 }

@@ -143,7 +143,8 @@ mod tests {
     fn the_locks_of_a_large_attempt_share_one_read_of_its_journal() {
         let journal = JournalId { node: id("n2"), number: 0 };
         let holder = LockHolder { age: Timestamp::ZERO, journal, attempt: 1 };
-        let (lock, now) = (Lock { version: version(2), holder }, origin());
+        let lock = Lock { version: version(2), holder };
+        let now = origin();
         let release = |it: &mut Decisions, check| it.release(check, &key("a"), lock, now);
         let mut decisions = Decisions::default();
         for _ in 0..MAX_SINGLE_CLOSES {
@@ -166,7 +167,8 @@ mod tests {
     fn a_lock_gets_only_the_write_that_its_attempt_has_committed_for_it() {
         let write =
             |name| LockedWrite { key: key(name), lock: version(2), record: record(3), group: 0 };
-        let (greatest, writes) = (version(3).timestamp, vec![write("c"), write("b"), write("a")]);
+        let greatest = version(3).timestamp;
+        let writes = vec![write("c"), write("b"), write("a")];
         let journal = JournalState { closed: 8, committed: 7, greatest, writes };
         for (attempt, name, lock, above, write) in [
             (7, "a", version(2), greatest, Some(record(3))),

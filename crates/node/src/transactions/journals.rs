@@ -183,7 +183,8 @@ impl Journals {
         let unlocks = writes.len();
         journal.unsent = writes.into_iter().map(|it| it.into_unlock(greatest)).collect();
         journal.state = State::Taking { open_steps: 1 + unlocks };
-        (journal.last_attempt, journal.uncleared) = (closed, (unlocks > 0).then_some(committed));
+        journal.last_attempt = closed;
+        journal.uncleared = (unlocks > 0).then_some(committed);
     }
 
     /// The next unlock to send for a journal that is being taken.
@@ -222,7 +223,8 @@ impl Journals {
     /// Makes a journal available again. If the attempt has `committed`, all its writes must have reached their keys.
     pub(super) fn release(&mut self, number: u16, committed: Option<u64>, now: Instant) {
         if let Some(journal) = self.0.get_mut(&number) {
-            (journal.state, journal.since) = (State::Idle, now);
+            journal.state = State::Idle;
+            journal.since = now;
             journal.uncleared = committed.or(journal.uncleared);
         }
     }
@@ -231,7 +233,8 @@ impl Journals {
     /// commit for that of the attempt. They have `until` then to read it. Sweeps clear its earlier writes.
     pub(super) fn retire(&mut self, number: u16, until: Instant) {
         if let Some(journal) = self.0.get_mut(&number) {
-            (journal.state, journal.uncleared) = (State::Retired { until }, None);
+            journal.state = State::Retired { until };
+            journal.uncleared = None;
         }
         let retired = self.0.iter().filter(|(_, it)| matches!(it.state, State::Retired { .. }));
         if retired.clone().count() > MAX_RETIRED

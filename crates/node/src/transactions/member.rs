@@ -235,7 +235,8 @@ impl Member {
     /// Starts a default timeout again if half of it is used, because the transaction has made progress. Load decides how long
     /// thousands of steps take, and a retry would only add to it.
     pub(super) fn renew_timeout(&mut self, request: u64, cx: &mut Context<'_>) {
-        let (now, timeout) = (cx.now.instant, self.scale.timeout(cx.requests.timeout));
+        let now = cx.now.instant;
+        let timeout = self.scale.timeout(cx.requests.timeout);
         if self.scale != TimeoutScale::FIXED && self.deadline < now + timeout / 2 {
             cx.clear_timer(self.deadline, TransactionsTimer::Transaction(request));
             let latest = self.arrived + MAX_REQUEST_DURATION;
@@ -369,8 +370,8 @@ mod tests {
 
     #[test]
     fn only_a_large_commit_needs_a_part_of_its_timeout() {
-        let (start, program) =
-            (Surroundings::new(1).now.instant, Program::new(Body::Items(Vec::new())));
+        let start = Surroundings::new(1).now.instant;
+        let program = Program::new(Body::Items(Vec::new()));
         let member = Member::new(program, Timestamp::ZERO, MS * 60_000, TimeoutScale::FIXED, start);
         let may_commit = [(1, 59_999), (8, 58_000), (8, 58_001)]
             .map(|(mib, ms)| member.has_time_to_commit(mib << 20, MS * 800, start + MS * ms));

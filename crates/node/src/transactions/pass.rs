@@ -130,7 +130,8 @@ impl Pass {
         if !self.programs.iter().all(is_bounded) && has_root() {
             return false;
         }
-        let (mut passes, mut bytes) = (0_usize, 0);
+        let mut passes = 0_usize;
+        let mut bytes = 0;
         for operation in self.redis_operations() {
             let Some(more) = operation.passes_over_values() else { return false };
             passes += more;
@@ -168,7 +169,8 @@ impl Pass {
         });
         environment.now_ms =
             alive.map(|ms| ms.saturating_sub(1)).fold(environment.now_ms, u64::min);
-        let (mut run, mut reply_bytes) = (Run { attempt: self.attempt, ..Run::default() }, 0);
+        let mut run = Run { attempt: self.attempt, ..Run::default() };
+        let mut reply_bytes = 0;
         let started = (environment.elapsed)();
         for (request, program) in &self.programs {
             let is_over = reply_bytes >= ROUND_REPLY_BYTES
@@ -206,8 +208,10 @@ impl Pass {
             if disputed.iter().any(is_used) {
                 effect = Effect { reply: Refusal::ClockAhead.into(), ..effect }.without_writes();
             }
-            let (Effect { reply, writes, used }, request) = (effect, *request);
-            let (has_written, write_bytes) = (!writes.is_empty(), size_bytes(writes.iter()));
+            let Effect { reply, writes, used } = effect;
+            let request = *request;
+            let has_written = !writes.is_empty();
+            let write_bytes = size_bytes(writes.iter());
             let spared_bytes = self.spared_bytes(program, &writes);
             if spared_bytes > 0 {
                 run.oversized.push((request, writes.keys().cloned().collect()));
@@ -229,20 +233,22 @@ impl Pass {
             }
             // A larger journal has no entry for write groups, so it must have the writes of only one transaction.
             let is_first_writer = run.results.iter().all(|it| !it.has_written);
-            let journal_bytes = match is_first_writer {
-                true => max_bytes.max(MAX_TRANSACTION_BYTES),
-                false => MAX_TRANSACTION_BYTES,
+            let journal_bytes = if is_first_writer {
+                max_bytes.max(MAX_TRANSACTION_BYTES)
+            } else {
+                MAX_TRANSACTION_BYTES
             };
-            match values.write(writes, journal_bytes) {
-                true => run.results.push(MemberResult {
+            if values.write(writes, journal_bytes) {
+                run.results.push(MemberResult {
                     request,
                     reply,
                     has_written,
                     write_bytes,
                     used,
                     times_us,
-                }),
-                false => run.deferred.push(request),
+                })
+            } else {
+                run.deferred.push(request)
             }
         }
         (run.writes, run.greatest) = values.into_writes();

@@ -662,8 +662,10 @@ mod tests {
     #[test]
     fn the_rounds_of_a_locked_key_resume_if_its_owners_cannot_be_reached() {
         for (reason, resumes) in [(None, true), (Some(Refusal::Overloaded), false)] {
-            let (mut node, mut resolver) = (Surroundings::new(3), Resolver::default());
-            let (cx, journal) = (&mut node.context(), JournalId { node: id("n2"), number: 0 });
+            let mut node = Surroundings::new(3);
+            let mut resolver = Resolver::default();
+            let cx = &mut node.context();
+            let journal = JournalId { node: id("n2"), number: 0 };
             let holder = LockHolder { age: Timestamp::ZERO, journal, attempt: 1 };
             let lock = Lock { version: version(1), holder };
             resolver.watch(key("cat"), lock, false, cx);
@@ -679,7 +681,8 @@ mod tests {
     #[test]
     fn an_unreachable_journal_is_reported_for_all_locks_that_share_a_read_of_it() {
         const LOCKS: usize = 12;
-        let (mut node, mut resolver) = (Surroundings::new(3), Resolver::default());
+        let mut node = Surroundings::new(3);
+        let mut resolver = Resolver::default();
         let journal = JournalId { node: id("n2"), number: 0 };
         let holder = LockHolder { age: Timestamp::ZERO, journal, attempt: 1 };
         for key in (0..LOCKS).map(|it| key(&it.to_string())) {
@@ -688,7 +691,8 @@ mod tests {
             resolver.decide(resolver.by_key[&key], Holder::Gone, cx);
         }
         node.pass(2 * TAKEOVER_PATIENCE);
-        let (cx, mut reported) = (&mut node.context(), 0);
+        let cx = &mut node.context();
+        let mut reported = 0;
         while let Some(event) = resolver.poll_event() {
             reported += usize::from(matches!(event, Event::JournalUnreachable { .. }));
             if let Event::Step(close) = event {

@@ -142,7 +142,8 @@ impl Sweeper {
             self.large_journals.remove(key);
             return true;
         }
-        let (now, version) = (cx.now.instant, record.version);
+        let now = cx.now.instant;
+        let version = record.version;
         if self.large_journals.get(key).is_none_or(|it| it.version != version) {
             let new = LargeJournal { version, since: now, released: BTreeSet::new() };
             self.large_journals.insert(key.detached(), new);
@@ -264,7 +265,8 @@ mod tests {
                 .rewritten(version(stored_ms), Some(&Lock { version: version(lock_ms), holder }))
         };
         for (later, is_due) in [(locked(2, 2), true), (locked(2, 3), true), (locked(3, 3), false)] {
-            let (mut surroundings, mut sweeper) = (Surroundings::new(3), Sweeper::default());
+            let mut surroundings = Surroundings::new(3);
+            let mut sweeper = Sweeper::default();
             for (stored, fetches) in [(&locked(2, 2), 0), (&later, 1)] {
                 let listed = vec![(token_of(&key("k")), stored.stamp())];
                 sweeper.fetch_lasting(listed, &mut surroundings.context());
@@ -274,8 +276,8 @@ mod tests {
                     fetches
                 );
             }
-            let (fetched, cx) =
-                (PeerResponse::Fetched(vec![(key("k"), later)]), &mut surroundings.context());
+            let fetched = PeerResponse::Fetched(vec![(key("k"), later)]);
+            let cx = &mut surroundings.context();
             sweeper.store_read(fetched, &Runner::default(), &Resolver::default(), cx);
             assert_eq!(sweeper.poll_step().is_some(), is_due);
         }

@@ -112,7 +112,8 @@ impl Waiting {
 
     /// Forgets the keys that have become free, given those of the running attempts that are not [large](is_large).
     pub(super) fn reset<'a>(&mut self, running: impl Iterator<Item = &'a Key>) {
-        (self.busy, self.lacks_room) = (running.map(hash).collect(), false);
+        self.busy = running.map(hash).collect();
+        self.lacks_room = false;
         self.large.clear();
     }
 
@@ -130,9 +131,12 @@ impl Waiting {
         may_start_script: impl Fn(u32) -> bool,
         wide_room: impl Fn(u32) -> usize,
     ) -> Vec<u64> {
-        let (mut chosen, mut keys) = (Vec::new(), BTreeSet::new());
-        let (mut write_bytes, mut is_full) = (0, false);
-        let (mut tokens, mut has_slow) = (BTreeSet::new(), false);
+        let mut chosen = Vec::new();
+        let mut keys = BTreeSet::new();
+        let mut write_bytes = 0;
+        let mut is_full = false;
+        let mut tokens = BTreeSet::new();
+        let mut has_slow = false;
         let first_token = self.first_token.take();
         self.has_skipped = false;
         for request in self.requests.range((from, 0)..).map(|(_, request)| *request) {
@@ -141,7 +145,8 @@ impl Waiting {
             if member.is_paused || (!self.stuck.is_empty() && member.keys.keys().any(is_stuck)) {
                 continue;
             }
-            let (token, is_script) = (Sender::of(request).token(), member.program.has_script());
+            let token = Sender::of(request).token();
+            let is_script = member.program.has_script();
             let is_slow = is_script || is_wide(member.keys.len());
             if ((is_slow || has_slow) && tokens.iter().any(|it| *it != token))
                 || (is_script && !may_start_script(token))
@@ -215,7 +220,8 @@ mod tests {
 
     /// The indexes of the commands that form the first attempt. Each has a token. If the first has the token `busy`, it is running.
     fn first_attempt(commands: &[(&str, &'static str)], may_start_script: bool) -> Vec<u64> {
-        let (mut waiting, mut members) = (Waiting::default(), IdMap::default());
+        let mut waiting = Waiting::default();
+        let mut members = IdMap::default();
         for (index, (token, line)) in (0..).zip(commands) {
             let command = Command::new(line.split(' ').map(Bytes::from).collect()).unwrap();
             let scope = (Database::default(), Rights { prefix: Bytes::new(), may_write: true });
@@ -244,14 +250,16 @@ mod tests {
 
     #[test]
     fn a_token_overtakes_a_busier_one_except_on_the_same_key() {
-        let (running, waiting) = (("busy", "SET a 1"), ("busy", "SET b 1"));
+        let running = ("busy", "SET a 1");
+        let waiting = ("busy", "SET b 1");
         assert_eq!(first_attempt(&[running, waiting, ("light", "SET c 1")], true), [2]);
         assert!(first_attempt(&[running, waiting, ("light", "SET b 1")], true).is_empty());
     }
 
     #[test]
     fn a_wide_transaction_that_waits_for_its_token_holds_back_only_its_own_keys() {
-        let (running, wide) = (("busy", "SET z 1"), "DEL a b c d e f g h i j k l m n o p q");
+        let running = ("busy", "SET z 1");
+        let wide = "DEL a b c d e f g h i j k l m n o p q";
         assert_eq!(
             first_attempt(
                 &[running, ("busy", wide), ("busy", "SET a 1"), ("busy", "SET y 1")],
@@ -271,7 +279,8 @@ mod tests {
 
     #[test]
     fn a_script_shares_its_attempt_only_with_its_own_token() {
-        let (script, set) = ("EVAL return 1 k", "SET k 1");
+        let script = "EVAL return 1 k";
+        let set = "SET k 1";
         assert_eq!(
             first_attempt(&[("a", script), ("b", set), ("b", script), ("a", set)], true),
             [0, 3]

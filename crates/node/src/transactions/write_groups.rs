@@ -22,7 +22,8 @@ impl WriteGroups {
         self.parents.push(number);
         for key in keys {
             if let Some(earlier) = self.writers.insert(key.clone(), number) {
-                let (one, other) = (self.root(earlier), self.root(number));
+                let one = self.root(earlier);
+                let other = self.root(number);
                 self.parents[usize::from(one.max(other))] = one.min(other);
             }
         }

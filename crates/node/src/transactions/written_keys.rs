@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn a_script_locks_the_keys_at_the_positions_that_its_last_runs_have_written() {
-        let (mut history, script) = (WrittenKeys::default(), program("EVAL one 3 a b c"));
+        let mut history = WrittenKeys::default();
+        let script = program("EVAL one 3 a b c");
         history.learn(&script, &[(key("c"), true), (key("a"), false)]);
         assert_eq!(locked(&history, "EVAL one 3 x y z"), [key("z")]);
         assert_eq!(locked(&history, "EVAL one 3 x y x"), [key("x")]);

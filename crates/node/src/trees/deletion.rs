@@ -60,7 +60,8 @@ impl Garbage {
         walk: Option<Walk>,
         cx: &Context<'_>,
     ) -> Self {
-        let (pages, walks) = (Vec::from_iter(pages), Vec::from_iter(walk));
+        let pages = Vec::from_iter(pages);
+        let walks = Vec::from_iter(walk);
         Self { tree, pages, walks, era: cx.pages.era }
     }
 
@@ -123,8 +124,8 @@ impl Deletions {
 
     pub(super) fn start_ready(&mut self, io: &mut Io, cx: &mut Context<'_>) {
         while !self.ready.is_empty() && !cx.is_full(Capacity::RunningSweeps, self.running.len()) {
-            let (id, ((tree, _), garbage)) =
-                (cx.fresh_id(), self.ready.pop_first().expect("there is one"));
+            let id = cx.fresh_id();
+            let ((tree, _), garbage) = self.ready.pop_first().expect("there is one");
             self.len -= garbage.len();
             // An export writes its hold before it reads a root, and these pages were found unused before this read.
             io.read(Job::Deletion(id), TreeKey::Hold(tree).key(), cx);

@@ -24,12 +24,14 @@ struct Fetch {
 
 impl Fetches {
     pub(super) fn start(&mut self, address: PageAddress, io: &mut Io, cx: &mut Context<'_>) {
-        let (id, key) = (cx.fresh_id(), TreeKey::Page(address).key());
+        let id = cx.fresh_id();
+        let key = TreeKey::Page(address).key();
         let owners = cx.owners(quorate_ring::token(key.as_bytes()));
         let is_usable = |owner: &_| cx.peers.is_prompt(*owner);
-        let source = match owners.contains(&cx.id) && cx.is_voting {
-            true => Some(cx.id),
-            false => owners.into_iter().filter(is_usable).min_by_key(|it| cx.distances.to(*it)),
+        let source = if owners.contains(&cx.id) && cx.is_voting {
+            Some(cx.id)
+        } else {
+            owners.into_iter().filter(is_usable).min_by_key(|it| cx.distances.to(*it))
         };
         self.0.insert(id, Fetch { address, is_atomic: source.is_none() });
         match source {

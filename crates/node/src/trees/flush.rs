@@ -177,22 +177,21 @@ impl Flushes {
             && !cx.is_full(Capacity::RunningFlushes, self.running)
             && (self.running == 0 || self.memory_bytes() < cx.page_cache_bytes() / 2)
         {
-            let (id, key) = (cx.fresh_id(), self.ready.pop_front().expect("there is one"));
+            let id = cx.fresh_id();
+            let key = self.ready.pop_front().expect("there is one");
             let wanted = self.keys.get_mut(&key).expect("it is wanted");
             let root_bytes = wanted.root.bytes;
             // Writes that still wait report that again.
-            (wanted.place, wanted.root.needs_flush, wanted.root.is_awaited) =
-                (Place::Running, false, false);
+            wanted.place = Place::Running;
+            wanted.root.needs_flush = false;
+            wanted.root.is_awaited = false;
             wanted.patience.note_started(cx.now.instant);
-            (self.running, self.root_bytes) = (self.running + 1, self.root_bytes + root_bytes);
-            match self.marker_era == Some(cx.pages.era) {
-                true => self.seal(id, &key, io, cx),
-                false => io.replace(
-                    Job::Flush(id),
-                    (TreeKey::Marker.key(), None),
-                    Some(Bytes::new()),
-                    cx,
-                ),
+            self.running += 1;
+            self.root_bytes += root_bytes;
+            if self.marker_era == Some(cx.pages.era) {
+                self.seal(id, &key, io, cx)
+            } else {
+                io.replace(Job::Flush(id), (TreeKey::Marker.key(), None), Some(Bytes::new()), cx)
             }
             self.jobs.insert(id, (key, Some(Running { root_bytes, build: None })));
         }
@@ -269,10 +268,12 @@ impl Flushes {
         cx: &mut Context<'_>,
     ) -> Option<Leftover> {
         io.release(id, cx);
-        (self.running, self.root_bytes) = (self.running - 1, self.root_bytes - running.root_bytes);
+        self.running -= 1;
+        self.root_bytes -= running.root_bytes;
         let wanted = self.keys.get_mut(&key).expect("it is wanted");
         wanted.broken_top = running.build.as_ref().filter(|it| it.lacks_page).and_then(|it| it.top);
-        let (own, root) = (running.build.as_ref().map(|it| it.id), &mut wanted.root);
+        let own = running.build.as_ref().map(|it| it.id);
+        let root = &mut wanted.root;
         let is_closed = matches!(ending, Some(Ending::Unpublished(open)) if open != own);
         let unpublished = running.build.filter(|it| is_closed && it.pages_written > 0).map(|it| {
             let pages = (0..it.pages_written).map(|number| PageId { flush: it.id, number });
@@ -292,10 +293,12 @@ impl Flushes {
                 (None, false)
             }
             Some(Ending::Unpublished(open)) => {
-                (root.open_flush, root.needs_flush) = (open, true);
-                match open == own {
-                    true => wanted.patience.note_failed(cx.now.instant),
-                    false => wanted.patience.note_replaced(cx.now.instant),
+                root.open_flush = open;
+                root.needs_flush = true;
+                if open == own {
+                    wanted.patience.note_failed(cx.now.instant)
+                } else {
+                    wanted.patience.note_replaced(cx.now.instant)
                 }
                 (None, true)
             }

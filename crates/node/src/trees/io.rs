@@ -315,8 +315,8 @@ fn list_request(prefix: &'static [u8], cx: &Context<'_>) -> ListRequest {
 
 /// A write or a delete that needs a majority.
 fn write_request(key: Key, value: Option<Bytes>, mode: Mode, cx: &Context<'_>) -> KeyRequest {
-    let (action, timeout) =
-        (value.map_or(Action::Delete, Action::Put), TIMEOUTS * cx.requests.timeout);
+    let action = value.map_or(Action::Delete, Action::Put);
+    let timeout = TIMEOUTS * cx.requests.timeout;
     KeyRequest::new(key, action, majorities(cx), mode, timeout, TimeoutScale::FIXED)
 }
 

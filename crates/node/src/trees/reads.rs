@@ -58,7 +58,8 @@ struct OpenRead {
 impl ReadWork {
     /// Evaluates the read. One that is not quick needs the interpreter and the clocks of a `worker`.
     pub(crate) fn run(&self, worker: Option<&Environment<'_>>) -> ReadResult {
-        let (id, mut usage) = (self.id, PageUsage::default());
+        let id = self.id;
+        let mut usage = PageUsage::default();
         let uses_time = matches!(&self.read.wanted, RootRead::Redis(call) if call.uses_time());
         if let Err(why) = check_time(uses_time, self.time.agreed_ms()) {
             return ReadResult { id, reply: why.into(), usage };
@@ -91,7 +92,8 @@ impl Reads {
             }
             _ => Duration::ZERO,
         };
-        let (id, deadline) = (cx.fresh_id(), cx.now.instant + cx.requests.timeout + allowance);
+        let id = cx.fresh_id();
+        let deadline = cx.now.instant + cx.requests.timeout + allowance;
         cx.set_timer(deadline, Job::Read(id).timer());
         self.0.insert(id, OpenRead { read, deadline, scale: TimeoutScale::DEFAULT });
         self.loaded(id, io, cx);
@@ -101,8 +103,8 @@ impl Reads {
     pub(super) fn loaded(&mut self, id: u64, io: &mut Io, cx: &mut Context<'_>) {
         let Some(OpenRead { read, deadline, .. }) = self.0.get(&id) else { return };
         let pages = cx.page_access(id).with_deleted(read.deleted.iter().flatten().copied());
-        let (time, max_value_bytes) =
-            (cx.unix_time(read.reply.receipt.r), cx.requests.max_value_bytes);
+        let time = cx.unix_time(read.reply.receipt.r);
+        let max_value_bytes = cx.requests.max_value_bytes;
         let work = ReadWork { id, read: read.clone(), pages, time, max_value_bytes };
         if !read.is_quick() {
             return cx.evaluate(EvaluationJob::of_read(work, *deadline));
@@ -129,7 +131,8 @@ impl Reads {
         }
         cx.end_page_usage(id, &usage);
         cx.note_lost_page(&usage);
-        let (request, bytes) = (open.read.request, reply.value_bytes());
+        let request = open.read.request;
+        let bytes = reply.value_bytes();
         if cx.memory.sizes.is_large(bytes) && !cx.hold_values(request, READ_COPIES * bytes) {
             return self.restart(id, Vec::new(), READ_COPIES * bytes, io, cx);
         }
@@ -177,7 +180,8 @@ impl Read {
 
     /// The rejection if its client wants one value, and the collection does not fit in one.
     fn too_large(&self) -> Option<Rejection> {
-        let (root, version) = (self.root(), self.reply.receipt.found.as_ref()?.version);
+        let root = self.root();
+        let version = self.reply.receipt.found.as_ref()?.version;
         let size = (self.wanted == RootRead::Elements).then(|| root.collection_size())??;
         let collection = LargeCollection::of(root, version)?;
         (!size.has_flat_form()).then(|| Rejection::LargeCollection(Box::new(collection)))

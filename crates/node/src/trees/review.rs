@@ -261,9 +261,10 @@ impl Review {
                 self.read_home(Stage::ReadingHome, io, cx)
             }
             (Stage::ReadingHomeAgain, Completion::Read(_, home)) => {
-                match value_of(home).map(|it| it.0) == self.home_version {
-                    true => self.end_with_roots(surveys, cx),
-                    false => Next::End(None),
+                if value_of(home).map(|it| it.0) == self.home_version {
+                    self.end_with_roots(surveys, cx)
+                } else {
+                    Next::End(None)
                 }
             }
             _ => Next::End(None),
@@ -361,8 +362,8 @@ impl Review {
         io: &mut Io,
         cx: &mut Context<'_>,
     ) -> Next {
-        let (version, root) =
-            (record.as_ref().map(|it| it.version), record.as_ref().and_then(sole_root));
+        let version = record.as_ref().map(|it| it.version);
+        let root = record.as_ref().and_then(sole_root);
         if root.is_none()
             && record.is_some_and(|it| it.is_sibling_set() || root_value(&it).is_some())
         {
@@ -394,7 +395,8 @@ impl Review {
 
     fn walk(&mut self, surveys: &mut Surveys, io: &mut Io, cx: &mut Context<'_>) -> Next {
         let (state, digest) = self.found.as_ref().and_then(|it| it.root).expect("it has a root");
-        let (pages, sweep) = (cx.page_access(self.id), self.sweep.as_mut().expect("it has begun"));
+        let pages = cx.page_access(self.id);
+        let sweep = self.sweep.as_mut().expect("it has begun");
         match sweep.poll(&pages).map_err(|error| (pages.judge(&error), error)) {
             Ok(unused) => {
                 let is_clean = unused.is_empty();

@@ -312,7 +312,8 @@ impl Listing {
 fn own_share(cx: &Context<'_>) -> Option<RangeInclusive<TreeId>> {
     let members = cx.ring.nodes().iter().map(|it| it.id);
     let up = BTreeSet::from_iter(members.filter(|it| *it == cx.id || cx.peers.is_up(*it)));
-    let (position, count) = (up.iter().position(|it| *it == cx.id)? as u128, up.len() as u128);
+    let position = up.iter().position(|it| *it == cx.id)? as u128;
+    let count = up.len() as u128;
     let width = u128::MAX / count;
     let end = if position + 1 == count { u128::MAX } else { (position + 1) * width - 1 };
     Some(TreeId(position * width)..=TreeId(end))

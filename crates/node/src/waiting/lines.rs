@@ -114,7 +114,8 @@ impl Waiters {
             return Err(Rejection::TooManyWaiters);
         }
         self.bytes.add(holder, bytes);
-        let (now, place) = (cx.now.instant, (since, cx.fresh_id()));
+        let now = cx.now.instant;
+        let place = (since, cx.fresh_id());
         let until = time_left.filter(|_| is_blocked).and_then(|it| self.ticks.after(now, it));
         // The other half is left for a slow read, so that the timeout is not late.
         let presumption = time_left.map_or(MAX_PRESUMPTION, |it| MAX_PRESUMPTION.min(it / 2));
@@ -225,11 +226,13 @@ impl Waiters {
         read.decode_attributes();
         let found = read.receipt.found.and_then(|record| value(record, read.media_type));
         let mut supply = Supply::of(found.as_ref());
-        let (mut released, mut done) = (Vec::new(), Vec::new());
+        let mut released = Vec::new();
+        let mut done = Vec::new();
         let line = self.lines.get_mut(key).expect("a line outlasts its read");
         line.end_read(version).iter().for_each(|demand| supply.reserve(demand));
         for entry in line.covered_entries() {
-            let (request, index) = (entry.request, usize::from(entry.index));
+            let request = entry.request;
+            let index = usize::from(entry.index);
             let waiter = self.waiters.get_mut(&request).expect("it is open");
             if waiter.offer(index, &mut supply, version) == Offer::Release {
                 released.push((request, waiter.keys[index].demand.clone()));
@@ -334,16 +337,18 @@ impl Waiters {
 
     /// The owners keep a watch until its timeout, so it does not outlast the waiters by much, unless they keep coming back.
     fn watch(&mut self, key: &Key, cx: &mut Context<'_>) {
-        let (id, now) = (self.new_step(0, key, cx), cx.now.instant);
+        let id = self.new_step(0, key, cx);
+        let now = cx.now.instant;
         cx.capture_replies(id, StepWaiter::Line);
         let line = self.lines.get_mut(key).expect("it exists");
         let time_left = |entry: &Entry| {
             let until = self.waiters[&entry.request].until;
             until.map_or(MAX_WATCH, |it| it.saturating_duration_since(now) + MAX_PAUSE)
         };
-        let timeout = match line.has_timed_out() {
-            true => MAX_WATCH,
-            false => line.entries.values().map(time_left).max().unwrap_or_default().min(MAX_WATCH),
+        let timeout = if line.has_timed_out() {
+            MAX_WATCH
+        } else {
+            line.entries.values().map(time_left).max().unwrap_or_default().min(MAX_WATCH)
         };
         let mut above = line.start_watch(id, now);
         planted!(LineWatchesLate, {

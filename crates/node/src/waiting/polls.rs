@@ -80,7 +80,9 @@ impl Polls {
         if cx.is_full(Capacity::Polls, self.open.len()) {
             return Err(Rejection::TooManyPolls);
         }
-        let (until, pause, state) = (cx.now.instant + wait, MIN_PAUSE, State::Reading);
+        let until = cx.now.instant + wait;
+        let pause = MIN_PAUSE;
+        let state = State::Reading;
         let poll = Poll { read, known, until, pause, state, has_read: false, is_cancelled: false };
         self.open.insert(request, poll);
         cx.capture_replies(request, StepWaiter::Poll);
@@ -104,7 +106,8 @@ impl Polls {
     }
 
     fn next_step(&mut self, request: u64, reply: Reply, cx: &mut Context<'_>) -> Option<PollStep> {
-        let (poll, now) = (self.open.get_mut(&request)?, cx.now.instant);
+        let poll = self.open.get_mut(&request)?;
+        let now = cx.now.instant;
         let mut is_waiting = now < poll.until;
         planted!(PollEndsEarly, is_waiting &= !poll.has_read);
         let is_over = match (&reply, poll.state) {
@@ -200,7 +203,8 @@ impl Poll {
     /// Waits for a newer record than `found`, or until it expires.
     fn watch(&mut self, found: Option<&Record>, cx: &Context<'_>) -> PollStep {
         let now = cx.now.instant;
-        (self.state, self.has_read) = (State::Watching { since: now }, true);
+        self.state = State::Watching { since: now };
+        self.has_read = true;
         let mut expires_in = found.and_then(Record::visible_expiry_ms).map(|expiry_ms| {
             Duration::from_millis(expiry_ms.saturating_sub(cx.unix_ms())) + MIN_PAUSE
         });

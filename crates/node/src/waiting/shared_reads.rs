@@ -58,7 +58,8 @@ impl SharedReads {
             shared.waiting.push(poll);
             return false;
         }
-        let (followers, waiting) = (Vec::new(), Vec::new());
+        let followers = Vec::new();
+        let waiting = Vec::new();
         reads.push(SharedRead { read: read.clone(), leader: poll, followers, waiting });
         true
     }

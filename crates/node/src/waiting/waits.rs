@@ -82,7 +82,8 @@ impl Waits {
         if cx.is_full(Capacity::Watches, self.watches.len()) {
             return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
         }
-        let (id, until) = (cx.fresh_id(), cx.now.instant + timeout);
+        let id = cx.fresh_id();
+        let until = cx.now.instant + timeout;
         cx.set_timer(until, WaitingTimer::Watch(id));
         self.by_key.entry(key.clone()).or_default().push(id);
         // A write that is durable is found by this read. One that is still being synced ends the watch when it completes.

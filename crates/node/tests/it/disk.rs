@@ -212,7 +212,8 @@ impl Disk {
         if self.full || self.store_full {
             return PutOutcome::Refused(Refusal::DiskFull);
         }
-        let (held, timestamp) = (self.records.get(&key), record.version.timestamp);
+        let held = self.records.get(&key);
+        let timestamp = record.version.timestamp;
         let is_too_old = timestamp < floor || (held.is_none() && timestamp < horizon);
         if held.is_none_or(|held| *held < record) && is_too_old {
             return PutOutcome::Below(floor.max(horizon));

@@ -493,7 +493,8 @@ impl World {
         let Some(machine) = self.nodes.get_mut(&to) else { return };
         let Some(node) = &mut machine.node else { return };
         node.handle_input(input, now);
-        let (mut sent, mut late) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut late = Vec::new();
         while let Some(output) = node.poll_output() {
             match output {
                 Output::Send { to: peer, envelope } => sent.push((peer, envelope)),

@@ -74,9 +74,10 @@ impl Contention {
 
     /// Whether to lock a key before the next pass.
     pub(super) const fn calls_for_lock(&self, key: KeyHistory) -> bool {
-        match key.is_contended {
-            true => !key.has_plain_write && self.passes >= OPTIMISTIC_PASSES,
-            false => self.locks_all_keys,
+        if key.is_contended {
+            !key.has_plain_write && self.passes >= OPTIMISTIC_PASSES
+        } else {
+            self.locks_all_keys
         }
     }
 }

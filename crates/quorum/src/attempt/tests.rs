@@ -170,8 +170,10 @@ proptest! {
         let keys = ['a', 'b', 'c'];
         let mut attempt = TestAttempt::start(keys.into_iter().zip(wants), true);
         let mut registers: BTreeMap<char, Register> = keys.map(|it| (it, Register::default())).into();
-        let (mut at_pass, mut seen) = (registers.clone(), registers.clone());
-        let (mut open, mut granted) = (Vec::new(), 0);
+        let mut at_pass = registers.clone();
+        let mut seen = registers.clone();
+        let mut open = Vec::new();
+        let mut granted = 0;
         // The schedule ends without interference, so the attempt must finish.
         let mut schedule = schedule.into_iter().map(Some).chain([None; 100]);
         loop {

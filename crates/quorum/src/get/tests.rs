@@ -81,7 +81,8 @@ fn receipt(
     from: &[&'static str],
     repaired: &[&'static str],
 ) -> GetReceipt<&'static str, u32> {
-    let (from, repaired) = (from.to_vec(), repaired.to_vec());
+    let from = from.to_vec();
+    let repaired = repaired.to_vec();
     GetReceipt { found: found.into(), r: 2, n: 3, from, repaired, sloppy: false }
 }
 

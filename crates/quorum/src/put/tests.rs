@@ -338,7 +338,9 @@ fn a_write_that_all_nodes_refused_is_rejected_and_leaves_no_hint() {
     let mut case = Case::sent(&["a", "b", "c"], &[], 1, false);
     assert_eq!(case.on(refused("a")), []);
     assert_eq!(case.on(refused("b")), []);
-    let (needed, acked, outcome) = (1, 0, Outcome::Rejected);
+    let needed = 1;
+    let acked = 0;
+    let outcome = Outcome::Rejected;
     let rejected = Reply(Err(PutError::TooFewReplicas { needed, acked, outcome }));
     assert_eq!(case.on(refused("c")), [rejected]);
     assert!(case.put.is_done());
@@ -374,7 +376,9 @@ fn a_missing_answer_makes_the_outcome_indeterminate() {
     let mut case = Case::sent(&["a", "b", "c"], &[], 1, false);
     case.on(refused("a"));
     assert_eq!(case.on(failed("b", Failure::Unknown)), [keep("a"), keep("b")]);
-    let (needed, acked, outcome) = (1, 0, Outcome::Indeterminate);
+    let needed = 1;
+    let acked = 0;
+    let outcome = Outcome::Indeterminate;
     let lost = Reply(Err(PutError::TooFewReplicas { needed, acked, outcome }));
     assert_eq!(case.on(refused("c")), [lost, keep("c")]);
 }
@@ -512,7 +516,9 @@ fn a_write_fails_if_the_clock_cannot_issue_the_next_version() {
     let mut case = Case::sent(&["a", "b", "c"], &[], 2, false);
     case.on(superseded("a", 30));
     case.on(superseded("b", 20));
-    let (needed, acked, outcome) = (2, 0, Outcome::Indeterminate);
+    let needed = 2;
+    let acked = 0;
+    let outcome = Outcome::Indeterminate;
     let too_far = Reply(Err(PutError::ClockTooFar { needed, acked, outcome }));
     assert_eq!(case.on(PutEvent::RestampFailed), [too_far]);
     assert_eq!(case.on(stored("c")), []);
@@ -652,7 +658,9 @@ fn a_version_query_uses_no_fallbacks_and_stores_nothing() {
 fn an_atomic_write_whose_timer_fires_late_leaves_no_hint() {
     let mut case = Case::atomic(&["a", "b", "c"], &[]);
     case.actions();
-    let (needed, acked, outcome) = (2, 0, Outcome::Rejected);
+    let needed = 2;
+    let acked = 0;
+    let outcome = Outcome::Rejected;
     let timed_out = PutError::TimedOut { needed, acked, outcome };
     assert_eq!(case.fire_at(3 * TIMEOUT), [Reply(Err(timed_out))]);
     assert!(case.put.is_done());
@@ -687,7 +695,9 @@ fn an_atomic_write_without_a_new_version_is_sent_to_no_node() {
     case.on(told("a", Some(99)));
     case.on(told("b", None));
     case.on(told("c", None));
-    let (needed, acked, outcome) = (2, 0, Outcome::Rejected);
+    let needed = 2;
+    let acked = 0;
+    let outcome = Outcome::Rejected;
     let too_far = Reply(Err(PutError::ClockTooFar { needed, acked, outcome }));
     assert_eq!(case.on(PutEvent::RestampFailed), [too_far]);
     assert!(case.put.is_done());

@@ -48,9 +48,12 @@ fn steps(may_lose_results: bool) -> impl Strategy<Value = Vec<Step>> {
 
 /// Panics if an operation is applied after it has written or has had its reply. Returns the number of undecided copies.
 fn run(steps: Vec<Step>) -> usize {
-    let (mut tickets, mut list) = (Tickets::new(1), ResultList::<u32, Version, ()>::new(0, None));
-    let (mut open, mut copies) = (Vec::new(), Vec::new());
-    let (mut decided, mut undecided) = (BTreeSet::new(), 0);
+    let mut tickets = Tickets::new(1);
+    let mut list = ResultList::<u32, Version, ()>::new(0, None);
+    let mut open = Vec::new();
+    let mut copies = Vec::new();
+    let mut decided = BTreeSet::new();
+    let mut undecided = 0;
     for (now, step) in (1..).zip(steps) {
         match step {
             Step::Begin => {
@@ -115,7 +118,8 @@ proptest! {
 
 #[test]
 fn the_list_is_as_long_as_the_number_of_open_operations() {
-    let (mut tickets, mut list) = (Tickets::new(1), ResultList::<u32, Version, ()>::new(0, None));
+    let mut tickets = Tickets::new(1);
+    let mut list = ResultList::<u32, Version, ()>::new(0, None);
     let _slow_on_another_key: Ticket<u32, Version> = tickets.issue(KEY + 1);
     for round in 1..100 {
         let ticket = tickets.issue(KEY);

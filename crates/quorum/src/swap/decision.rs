@@ -139,7 +139,8 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         let current = Current { found: greatest, is_agreed: agree || all_absent };
         match &self.goal {
             Goal::Update | Goal::Round => {
-                let (round, found) = (self.round, current.found.clone());
+                let round = self.round;
+                let found = current.found.clone();
                 self.actions.push_back(SwapAction::Evaluate { round, version, found });
                 self.step = Step::Evaluating(current);
             }

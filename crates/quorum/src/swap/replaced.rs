@@ -26,7 +26,8 @@ impl<I, V: Clone + Ord, P> Swap<I, V, P> {
         if self.goal == Goal::Round {
             return EarlierAttempts::NoEffect; // the evaluation decides
         }
-        let (at, name) = (current.map(|it| &it.version), current.and_then(|it| it.name.as_ref()));
+        let at = current.map(|it| &it.version);
+        let name = current.and_then(|it| it.name.as_ref());
         let over = current.map(|it| &it.over[..]).unwrap_or_default();
         let attempt =
             |it: &V| self.perhaps.iter().chain(&self.refused).find(|(version, _)| version == it);

@@ -19,8 +19,10 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             return;
         }
         self.actions.retain(|action| !matches!(action, SwapAction::Issue { .. }));
-        (self.version, self.is_promise_held) = (Some(version.clone()), true);
-        let (round, found) = (self.round, Some(found));
+        self.version = Some(version.clone());
+        self.is_promise_held = true;
+        let round = self.round;
+        let found = Some(found);
         self.step = Step::Evaluating(Current { found: found.clone(), is_agreed: true });
         self.actions.push_back(SwapAction::Evaluate { round, version, found });
     }

@@ -233,7 +233,8 @@ fn a_recovering_owner_helps_to_settle_a_key_once_enough_voters_have_promised() {
 
 #[test]
 fn an_error_describes_the_layout_without_a_majority() {
-    let (now, quorum) = (origin(), Quorum::new(3, 2, 2, false).unwrap());
+    let now = origin();
+    let quorum = Quorum::new(3, 2, 2, false).unwrap();
     let owners = Owners::of_two((&[1, 2, 3], quorum), (&[1, 4, 5], quorum), []);
     let mut swap: Machine = Swap::start_in(owners, Goal::Read, None, 7, TIMEOUT, now);
     swap.handle(SwapEvent::Issued { version: 10 }, now);

@@ -143,7 +143,8 @@ impl World {
             Step::Answer { which } => {
                 let held = self.held.clone();
                 if let Some(sent) = self.open(which) {
-                    let (from, found) = (sent.to, held[usize::from(sent.to)]);
+                    let from = sent.to;
+                    let found = held[usize::from(sent.to)];
                     sent.end = End::Answered(found);
                     sent.after_reply = replied;
                     self.report(GetEvent::Answer { from, found }, setting);

@@ -76,7 +76,8 @@ impl Sent {
     }
 
     fn certainly_not_stored(&self) -> bool {
-        let (from, round) = (self.to, self.round);
+        let from = self.to;
+        let round = self.round;
         let refused = PutEvent::Failed { from, round, failure: Failure::Refused };
         round == Round::Asking
             || self.ended.as_ref() == Some(&refused)
@@ -103,7 +104,8 @@ impl World {
     fn start(setting: &Setting, atomic: bool) -> Self {
         let now = first_instant();
         let down = |node: &u8| setting.is_down(*node);
-        let (nodes, quorum) = (&setting.nodes, setting.quorum);
+        let nodes = &setting.nodes;
+        let quorum = setting.quorum;
         let start = if atomic { Put::start_atomic } else { Put::start };
         let put = start(nodes, down, quorum, VERSION, PATIENCE, TIMEOUT, now);
         let mut world = Self {
@@ -226,7 +228,8 @@ impl World {
         let count = open.len();
         if let Some(keep) = open.into_iter().nth(which % count.max(1)) {
             keep.2 = Some(well);
-            let (replica, round) = (keep.0, keep.1);
+            let replica = keep.0;
+            let round = keep.1;
             self.report(if well {
                 PutEvent::HintKept { replica, round }
             } else {
@@ -288,7 +291,8 @@ impl World {
     fn check_receipt(&self, receipt: &PutReceipt<u8, u32>, setting: &Setting) {
         let quorum = setting.quorum;
         let mut seats = BTreeSet::new();
-        let (mut by_fallback, mut all_stored) = (false, true);
+        let mut by_fallback = false;
+        let mut all_stored = true;
         for node in &receipt.acks {
             let sent = self.sends.iter().find(|s| (s.to, s.round) == (*node, receipt.round));
             let sent = sent.expect("an ack of a node that was asked");

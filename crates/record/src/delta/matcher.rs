@@ -54,7 +54,8 @@ impl<'a> Matcher<'a> {
             let after = common_prefix(&self.old[old_at..], &self.new[new_at..]);
             self.insert_up_to(new_at - before);
             self.pieces.push(Piece::Copy(old_at - before..old_at + after));
-            (self.old_at, self.new_at) = (old_at + after, new_at + after);
+            self.old_at = old_at + after;
+            self.new_at = new_at + after;
         }
         self.insert_up_to(self.new.len());
         self.pieces
@@ -96,7 +97,8 @@ impl<'a> Matcher<'a> {
         if self.old.get(aligned..).is_some_and(|rest| rest.starts_with(anchor)) {
             return Some(aligned);
         }
-        let (finder, end) = (Finder::new(anchor), self.old.len());
+        let finder = Finder::new(anchor);
+        let end = self.old.len();
         let ahead = self.old_at..end.min(self.old_at + width);
         // An earlier match in repetitive data may have jumped too far.
         let behind = self.old_at.saturating_sub(width)..end.min(self.old_at + self.anchor_bytes);

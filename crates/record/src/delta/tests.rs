@@ -95,7 +95,8 @@ proptest! {
         new in vec(0u8..3, 0..1_200),
         anchor_bytes in 0usize..12,
     ) {
-        let (base, new) = (record(1, old), record(2, new));
+        let base = record(1, old);
+        let new = record(2, new);
         let delta = Delta::between(&base, &new, anchor_bytes).unwrap();
         prop_assert_eq!(delta.apply(&base), Some(new));
     }

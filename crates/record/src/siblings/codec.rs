@@ -28,7 +28,8 @@ pub(super) fn encode(set: &SiblingSet) -> Record {
     let value_bytes: usize = values.iter().flat_map(|it| &it.value).map(|it| it.len()).sum();
     let mut bytes =
         Vec::with_capacity(value_bytes + 40 * (2 + history.latest.len() + values.len()));
-    let (name, over) = (values.iter().map(Record::name).max(), Vec::from_iter(*rewrite));
+    let name = values.iter().map(Record::name).max();
+    let over = Vec::from_iter(*rewrite);
     Attributes { name, over, ..Attributes::default() }.encode(&mut bytes);
     history.encode(&mut bytes);
     for Record { version, expires_ms, value } in values {
@@ -53,7 +54,8 @@ pub(super) fn encode(set: &SiblingSet) -> Record {
 pub(crate) fn decode(record: &Record) -> Option<SiblingSet> {
     let bytes = record.value.as_ref().filter(|_| record.is_sibling_set())?;
     let (attributes, attribute_bytes) = Attributes::decode(bytes)?;
-    let (mut input, rewrite) = (&bytes[attribute_bytes..], attributes.over.first().copied());
+    let mut input = &bytes[attribute_bytes..];
+    let rewrite = attributes.over.first().copied();
     let history = History::decode(&mut input)?;
     let mut values: Vec<Record> = Vec::new();
     while !input.is_empty() {

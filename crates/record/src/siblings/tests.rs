@@ -40,8 +40,10 @@ fn the_bytes_of_a_set_and_of_a_context_are_frozen() {
     let encoded = |timestamp, flag, node| {
         [18, timestamp, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, flag, 1, node].to_vec()
     };
-    let (plain, dot) = (&encoded(1, 0, b'a')[..], &encoded(2, 0x80, b'b')[..]);
-    let (name, history) = ([&[1], dot].concat(), [plain, dot, &[0]].concat());
+    let plain = &encoded(1, 0, b'a')[..];
+    let dot = &encoded(2, 0x80, b'b')[..];
+    let name = [&[1], dot].concat();
+    let history = [plain, dot, &[0]].concat();
     let values = [plain, &[0, 1, 0, 0, 0], b"x", dot, &[0, 2, 0, 0, 0], b"yz"].concat();
     let value = Some([name, history, values].concat().into());
     let expires_ms = Some(0xc000 << 48);
@@ -133,7 +135,8 @@ fn merged_values(records: &[&Record]) -> Vec<Bytes> {
 fn a_rewrite_neither_erases_a_later_sibling_nor_restores_the_value_that_it_has_replaced() {
     for written in [version("a", 1), version("a", 1).to_round()] {
         let old = Record::live(written, "old");
-        let (first, second) = (rewrite(&old, 3), rewrite(&old, 4));
+        let first = rewrite(&old, 3);
+        let second = rewrite(&old, 4);
         let beside = with((&old).into(), version("a", 2), "new").to_record();
         assert_eq!(merged_values(&[&old, &beside, &first, &second]), ["new", "old"]);
         assert_eq!(beside.merge(first.clone()).as_written().value.unwrap(), "new");
@@ -151,7 +154,8 @@ fn a_rewrite_neither_erases_a_later_sibling_nor_restores_the_value_that_it_has_r
 #[test]
 fn a_client_that_has_read_a_rewrite_does_not_replace_the_siblings_that_it_lacked() {
     for old in [Record::live(version("a", 1), "old"), Record::tombstone(version("a", 1))] {
-        let (unseen, again) = (with((&old).into(), version("a", 2), "unseen"), rewrite(&old, 3));
+        let unseen = with((&old).into(), version("a", 2), "unseen");
+        let again = rewrite(&old, 3);
         let mut set = SiblingSet::from(&again);
         assert_eq!(set.to_record(), again);
         set.write(&set.context(&key()), Record::live(version("c", 4), "new"));
@@ -164,9 +168,10 @@ fn a_client_that_has_read_a_rewrite_does_not_replace_the_siblings_that_it_lacked
 
 #[test]
 fn a_rewrite_cancels_an_unfinished_write_of_a_round_and_replaces_what_its_own_write_did() {
-    let (old, earlier) =
-        (Record::live(version("a", 2), "old"), with(SiblingSet::default(), version("a", 1), "x"));
-    let (failed, again) = (Record::live(version("a", 3).to_round(), "failed"), rewrite(&old, 5));
+    let old = Record::live(version("a", 2), "old");
+    let earlier = with(SiblingSet::default(), version("a", 1), "x");
+    let failed = Record::live(version("a", 3).to_round(), "failed");
+    let again = rewrite(&old, 5);
     assert_eq!(earlier.to_record().merge(again.clone()), again);
     let set = with((&failed).into(), version("a", 4), "new").to_record();
     assert_eq!(merged_values(&[&failed, &set, &again]), ["new", "old"]);
@@ -234,7 +239,8 @@ fn states() -> impl Strategy<Value = Vec<State>> {
         },
     );
     prop::collection::vec(step, 1..24).prop_map(|steps| {
-        let (mut replicas, mut states) = (vec![State::default(); 3], vec![State::default()]);
+        let mut replicas = vec![State::default(); 3];
+        let mut states = vec![State::default()];
         for (number, step) in (1..).zip(steps) {
             let (Step::Write { replica, .. }
             | Step::Overwrite { replica, .. }
@@ -247,7 +253,8 @@ fn states() -> impl Strategy<Value = Vec<State>> {
             };
             match step {
                 Step::Write { read, is_delete, .. } => {
-                    let (read, record) = (read.get(&states), record(is_delete));
+                    let read = read.get(&states);
+                    let record = record(is_delete);
                     state.set.write(&read.set.context(&key()), record);
                     state.replaced.extend(read.written.union(&read.replaced));
                 }

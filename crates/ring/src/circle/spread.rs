@@ -20,7 +20,8 @@ impl Circle {
 
         let mut table = Vec::with_capacity(self.len() * owners);
         for position in 0..self.len() {
-            let (mut seen, mut extra) = (vec![0; self.zones], owners - taken_by(full_passes));
+            let mut seen = vec![0; self.zones];
+            let mut extra = owners - taken_by(full_passes);
             let is_owner = |node: &u16| {
                 let seen = &mut seen[usize::from(zone_of[usize::from(*node)])];
                 *seen += 1;

@@ -65,7 +65,8 @@ fn the_members_of_a_group_are_first_equally_often() {
 
 #[test]
 fn a_new_group_moves_little_more_than_its_share() {
-    let (before, after) = (grouped(&[3; 3]), grouped(&[3; 4]));
+    let before = grouped(&[3; 3]);
+    let after = grouped(&[3; 4]);
     let moved = (0..1_024).filter(|it| !after.owns(before.primary(it << 54), it << 54)).count();
     assert!((256..300).contains(&moved), "{moved}");
 }

@@ -45,7 +45,8 @@ proptest! {
     fn co_owned_ranges_agree_with_look_ups(
         ring in rings(), a: prop::sample::Index, b: prop::sample::Index,
     ) {
-        let (a, b) = (&a.get(ring.nodes()).id, &b.get(ring.nodes()).id);
+        let a = &a.get(ring.nodes()).id;
+        let b = &b.get(ring.nodes()).id;
         let shared = ring.co_owned(a, b);
         prop_assert!(apart(&shared));
         prop_assert_eq!(&shared, &ring.co_owned(b, a));
@@ -75,8 +76,8 @@ proptest! {
             }
         }
         let owners = before.len().min(nodes.len()).min(5);
-        let (before, after) =
-            (Ring::new(before, vnodes, owners).unwrap(), Ring::new(nodes, vnodes, owners).unwrap());
+        let before = Ring::new(before, vnodes, owners).unwrap();
+        let after = Ring::new(nodes, vnodes, owners).unwrap();
         let moves = before.moved_to(&after);
         for pair in moves.windows(2) {
             prop_assert!(pair[0].range.end() < pair[1].range.start());

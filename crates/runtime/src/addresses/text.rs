@@ -18,13 +18,16 @@ pub(super) fn encode(node: NodeId, Announcement { version, addresses }: &Announc
 pub(super) fn decode(text: &str) -> impl Iterator<Item = (NodeId, Announcement)> {
     text.lines().filter_map(|line| {
         let mut fields = line.split(' ');
-        let (node, version) = (NodeId::new(fields.next()?).ok()?, fields.next()?.parse().ok()?);
+        let node = NodeId::new(fields.next()?).ok()?;
+        let version = fields.next()?.parse().ok()?;
         let addr = fields.next()?.parse().ok()?;
         let mut optional = || match fields.next()? {
             "-" => Some(None),
             addr => addr.parse().ok().map(Some),
         };
-        let (peer_addr, admin_addr, client_addr) = (optional()?, optional()?, optional()?);
+        let peer_addr = optional()?;
+        let admin_addr = optional()?;
+        let client_addr = optional()?;
         let addresses = NodeAddresses { addr, peer_addr, admin_addr, client_addr };
         Some((node, Announcement { version, addresses }))
     })

@@ -146,7 +146,8 @@ impl Driver {
             }
             Some((reply_to, key))
         });
-        let (mut reads, mut count) = (reads.peekable(), 0);
+        let mut reads = reads.peekable();
+        let mut count = 0;
         while reads.peek().is_some() {
             let group = batch.reads_with(options);
             for (reply_to, key) in reads.by_ref().take(MAX_BATCHED_READS - group.len()) {
@@ -175,7 +176,8 @@ impl Driver {
     }
 
     pub(super) async fn close_batches(self: Arc<Self>) {
-        let (mut arrived, mut reads) = (Vec::new(), Vec::new());
+        let mut arrived = Vec::new();
+        let mut reads = Vec::new();
         loop {
             self.batch_opened.notified().await;
             while_growing(|| self.lock().batch.size).await;

@@ -48,7 +48,8 @@ impl Driver {
     /// order, but then runs in the background.
     pub(super) async fn write_files(self: Arc<Self>, mut queue: Queue) {
         while let Some((id, op)) = queue.recv().await {
-            let (lane, driver) = (Lane::of(&op), Arc::clone(&self));
+            let lane = Lane::of(&op);
+            let driver = Arc::clone(&self);
             let executed = async move {
                 if let Some(result) = driver.blocking(move |it| it.execute(id, op)).await {
                     driver.report(Input::Stored { id, result });

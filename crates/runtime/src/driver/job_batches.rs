@@ -24,12 +24,14 @@ pub(super) struct JobResults {
 pub(super) fn group(
     jobs: impl Iterator<Item = EvaluationJob>,
 ) -> (BTreeMap<Workload, Vec<EvaluationJob>>, Vec<EvaluationJob>) {
-    let (mut batches, mut alone) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    let mut batches = BTreeMap::<_, Vec<_>>::new();
+    let mut alone = Vec::new();
     for job in jobs {
         let workload = job.workload();
-        match workload.script.is_some() && job.delay().is_zero() {
-            true => batches.entry(workload).or_default().push(job),
-            false => alone.push(job),
+        if workload.script.is_some() && job.delay().is_zero() {
+            batches.entry(workload).or_default().push(job)
+        } else {
+            alone.push(job)
         }
     }
     (batches, alone)
@@ -39,9 +41,10 @@ pub(super) fn group(
 pub(super) fn run(jobs: Vec<EvaluationJob>, environment: &Environment<'_>) -> JobResults {
     let mut results = JobResults::default();
     for job in jobs {
-        match (environment.elapsed)() < BATCH_DURATION {
-            true => results.evaluated.push(job.run_in(environment)),
-            false => results.deferred.push(job),
+        if (environment.elapsed)() < BATCH_DURATION {
+            results.evaluated.push(job.run_in(environment))
+        } else {
+            results.deferred.push(job)
         }
     }
     results

@@ -43,7 +43,8 @@ mod tests {
 
     #[tokio::test]
     async fn jobs_share_a_few_threads_that_an_async_task_can_drop() {
-        let (threads, mut used) = (JobThreads::new(2), HashSet::new());
+        let threads = JobThreads::new(2);
+        let mut used = HashSet::new();
         for job in [(); 50].map(|()| threads.spawn(|| thread::current().id())) {
             used.insert(job.await.unwrap());
         }

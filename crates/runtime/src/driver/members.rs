@@ -69,7 +69,8 @@ impl Driver {
 
     pub(super) fn adopted(&self, node: &Node, epoch: &Epoch) {
         let nodes: Vec<_> = epoch.members().iter().map(NodeId::to_string).collect();
-        let (epoch, is_changing) = (epoch.number, epoch.is_changing());
+        let is_changing = epoch.is_changing();
+        let epoch = epoch.number;
         tracing::info!(epoch, is_changing, nodes = nodes.join(", "), "adopted a new layout");
         if node.layout().is_some_and(|layout| layout.is_removed) {
             tracing::warn!(

@@ -67,7 +67,8 @@ impl Lease {
 
     /// Reports the size of the buffer, whether or not there is room. This cancels a claim.
     pub fn set(&mut self, bytes: usize) {
-        (self.bytes, self.grant) = (bytes, None);
+        self.bytes = bytes;
+        self.grant = None;
         self.change(BufferChange::Set(bytes), None);
     }
 
@@ -98,14 +99,16 @@ impl Lease {
     /// How short this kind of memory is now.
     #[must_use]
     pub fn pressure(&self) -> Pressure {
-        let (MemoryGuard { buffer, id, .. }, driver) = (&self.guard, self.driver.upgrade());
+        let MemoryGuard { buffer, id, .. } = &self.guard;
+        let driver = self.driver.upgrade();
         driver.map_or(Pressure::Low, |it| it.inspect(|node| node.memory_pressure(*buffer, *id)))
     }
 
     /// Whether other connections wait for this kind of memory.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
-        let (MemoryGuard { buffer, id, .. }, driver) = (&self.guard, self.driver.upgrade());
+        let MemoryGuard { buffer, id, .. } = &self.guard;
+        let driver = self.driver.upgrade();
         driver.is_some_and(|it| it.inspect(|node| node.is_memory_wanted(*buffer, *id)))
     }
 

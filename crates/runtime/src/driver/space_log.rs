@@ -84,7 +84,8 @@ mod tests {
     #[test]
     fn a_shortage_that_comes_and_goes_is_logged_once() {
         use Fullness::{Ample, Exhausted, Full, Low};
-        let (mut episode, start) = (Episode::default(), now().instant);
+        let mut episode = Episode::default();
+        let start = now().instant;
         let seconds = [
             (0, Low),
             (1, Full),

@@ -81,7 +81,8 @@ impl Driver {
         }
         let permits =
             timeout_at(deadline.into(), self.workers.shares.acquire(workload)).await.ok()?;
-        let (scripts, clock_us) = (self.workers.scripts.clone(), self.script_clock());
+        let scripts = self.workers.scripts.clone();
+        let clock_us = self.script_clock();
         let (own_bytes, max_bytes) = self.workers.heap_bytes.clone().into_inner();
         let (built_bytes, limits, time_limit) = self.inspect(|node| {
             (
@@ -97,7 +98,8 @@ impl Driver {
             let started = now().instant;
             let elapsed = || now().instant - started;
             let mut environment = Environment::new(0, 0);
-            (environment.scripts, environment.elapsed) = (scripts.as_deref(), &elapsed);
+            environment.scripts = scripts.as_deref();
+            environment.elapsed = &elapsed;
             environment.clock_us = Some(&clock_us);
             environment.cpu_time = Some(&thread_cpu_time);
             // A runtime whose settings state no time keeps the default.
@@ -134,7 +136,8 @@ impl Driver {
 
     /// Runs the jobs that the node outputs.
     pub(super) async fn evaluate(self: Arc<Self>, mut jobs: Jobs) {
-        let (mut running, mut arrived) = (JoinSet::new(), Vec::new());
+        let mut running = JoinSet::new();
+        let mut arrived = Vec::new();
         loop {
             let alone = tokio::select! {
                 1.. = jobs.recv_many(&mut arrived, MAX_BATCH_JOBS) => {

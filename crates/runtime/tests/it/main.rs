@@ -60,7 +60,8 @@ async fn open_poll(handle: &Handle) -> PendingReply {
 async fn a_command_without_the_right_has_no_effect() {
     let dir = tempfile::tempdir().unwrap();
     let runtime = start(dir.path()).unwrap();
-    let (handle, forbidden) = (runtime.handle(), Ok(Rejection::Forbidden.into()));
+    let handle = runtime.handle();
+    let forbidden = Ok(Rejection::Forbidden.into());
     assert_eq!(handle.execute(&Principal::nobody(), write()).await, forbidden);
     assert!(!is_stored(handle).await);
     assert_eq!(handle.execute(&Principal::client(), Command::CompareReplicas).await, forbidden);
@@ -91,7 +92,8 @@ async fn a_mailbox_gets_one_reply_for_each_tag_also_when_the_node_stops() {
     let runtime = start(dir.path()).unwrap();
     let mailbox = Mailbox::new(runtime.handle().clone(), Principal::client());
     let receive = async |count| {
-        let (mut all, mut replies) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut replies = Vec::new();
         while all.len() < count {
             poll_fn(|cx| mailbox.poll_replies(cx, &mut replies)).await;
             all.append(&mut replies);
@@ -163,12 +165,14 @@ fn the_data_directory_is_locked_while_a_node_runs_and_keeps_its_data() {
 
 #[test]
 fn writes_can_leave_measuring_the_disk_to_the_driver() {
-    let (fs, dir) = (Arc::new(FaultFs::new()), Path::new("/data"));
+    let fs = Arc::new(FaultFs::new());
+    let dir = Path::new("/data");
     fs.report_free_bytes(Some(1 << 30));
     let mut settings = config(dir).node;
     settings.max_key_memory_bytes = Some(1_024); // so that each write is due for a measurement
     let started = quorate_local::start(fs.clone(), dir, settings, now, || {}).unwrap();
-    let (data_dir, (request, requests)) = (started.data_dir, mpsc::channel());
+    let data_dir = started.data_dir;
+    let (request, requests) = mpsc::channel();
     data_dir.measure_in_background(move || request.send(()).unwrap());
 
     let version = Version { timestamp: Timestamp::from_wall_ms(1), writer: started.node.writer() };

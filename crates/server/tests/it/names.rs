@@ -79,7 +79,8 @@ async fn a_cluster_by_names_continues_when_its_nodes_change_their_addresses() {
     let secret = "0123456789abcdef0123456789abcdef";
     let text = format!(r#"{{"nodes": [{listed}], "cluster_secret": "{secret}"}}"#);
     let config = ClusterConfig::parse(&text).unwrap();
-    let (folder, names) = (tempfile::tempdir().unwrap(), Arc::default());
+    let folder = tempfile::tempdir().unwrap();
+    let names = Arc::default();
     let start = |id| Node::start(&config, id, folder.path(), &names);
 
     // The names of the later nodes do not resolve when the first one starts.

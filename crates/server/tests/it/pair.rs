@@ -74,7 +74,8 @@ impl Pair {
             store.sketch_cells = quorate_node::MAX_CELLS;
             let mut hints = HintLogOptions::default();
             for log in [&mut store.log, &mut hints.log] {
-                (log.drive, log.sync) = (Drive::Manual, SyncPolicy::Os);
+                log.drive = Drive::Manual;
+                log.sync = SyncPolicy::Os;
             }
             let options = LocalOptions { store, hints };
             let dir = folder.path().join(id(side).as_str());
@@ -90,7 +91,9 @@ impl Pair {
             config.options.anti_entropy_max_per_tick = 1_024;
             Side { node: Node::start(config, now), data_dir }
         });
-        let (passed, in_flight, cost) = (Duration::ZERO, VecDeque::new(), Cost::default());
+        let passed = Duration::ZERO;
+        let in_flight = VecDeque::new();
+        let cost = Cost::default();
         let mut pair = Self { sides, _folder: folder, started, passed, in_flight, cost };
         for side in 0..2 {
             pair.fill(side, 0..keys, 0);

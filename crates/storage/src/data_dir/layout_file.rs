@@ -126,7 +126,8 @@ impl LayoutFile {
                 file.write_at(&bytes, slot_bytes)?;
                 file.sync_data()?;
                 durable_replace(&*self.fs, &unfinished, &self.path)?;
-                (self.file, self.slot_bytes) = (Some(file), slot_bytes);
+                self.file = Some(file);
+                self.slot_bytes = slot_bytes;
             }
         }
         self.number = number;

@@ -65,7 +65,8 @@ mod tests {
 
     /// Checks that a note is read back, and that a missing, changed or truncated file is `None`. Returns the text of the file.
     fn round_trip<N: Note + Debug + PartialEq>(note: N, file_name: &str) -> String {
-        let (fs, dir) = (FaultFs::new(), Path::new("/data"));
+        let fs = FaultFs::new();
+        let dir = Path::new("/data");
         fs.create_dir_all(dir).unwrap();
         assert_eq!(read::<N>(&fs, dir), None);
         write(&note, &fs, dir).unwrap();

@@ -161,7 +161,8 @@ impl File for OverlayFile {
         let end = offset + len as u64;
         for (number, page) in inode.pages.range(offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES)) {
             let start = number * PAGE_BYTES;
-            let (from, to) = (start.max(offset), (start + PAGE_BYTES).min(end));
+            let from = start.max(offset);
+            let to = (start + PAGE_BYTES).min(end);
             if from < to {
                 buf[index(from - offset)..index(to - offset)]
                     .copy_from_slice(&page[index(from - start)..index(to - start)]);
@@ -173,7 +174,8 @@ impl File for OverlayFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut changes = lock(&self.changes);
         let inode = &mut changes.inodes[self.inode];
-        let (mut at, mut rest) = (offset, bytes);
+        let mut at = offset;
+        let mut rest = bytes;
         while !rest.is_empty() {
             let start = at / PAGE_BYTES * PAGE_BYTES;
             let (now, later) = rest.split_at(rest.len().min(index(start + PAGE_BYTES - at)));

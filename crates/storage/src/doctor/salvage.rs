@@ -227,7 +227,9 @@ fn hints(
     let options = manual_hints();
     let (found, _) = HintLog::open(overlay, &dir.join("hints"), &options, Box::new(|| {}))?;
     let (hints, _) = HintLog::open(to_fs.clone(), &to.join("hints"), &options, Box::new(|| {}))?;
-    let (mut count, mut done, mut after) = (0, Vec::new(), None);
+    let mut count = 0;
+    let mut done = Vec::new();
+    let mut after = None;
     loop {
         let page = found.page(after, HINTS_AT_ONCE)?;
         for hint in &page.hints {

@@ -76,7 +76,8 @@ fn examined(fs: &FaultFs) -> Diagnosis {
 
 fn salvaged(fs: &FaultFs) -> (FaultFs, Salvaged) {
     let to = FaultFs::new();
-    let (from, shared): (Arc<dyn Fs>, Arc<dyn Fs>) = (Arc::new(fs.clone()), Arc::new(to.clone()));
+    let from: Arc<dyn Fs> = Arc::new(fs.clone());
+    let shared: Arc<dyn Fs> = Arc::new(to.clone());
     let salvaged = salvage(&from, DIR.as_ref(), &shared, DIR.as_ref(), token, 77).unwrap();
     (to, salvaged)
 }
@@ -92,7 +93,8 @@ fn kept(fs: &FaultFs) -> Vec<u64> {
 #[test]
 fn a_sound_folder_has_no_problems_and_stays_as_it_is() {
     let fs = stopped();
-    let (before, syncs) = (files(&fs), fs.syncs());
+    let before = files(&fs);
+    let syncs = fs.syncs();
     let found = examined(&fs);
     assert_eq!(found.problems, []);
     assert_eq!((found.records, found.keys, found.hints), (40, 40, 10));
@@ -156,7 +158,8 @@ fn every_kind_of_file_is_found_damaged_and_what_is_left_is_salvaged() {
 
 #[test]
 fn salvage_keeps_the_cluster_id_and_the_records_after_a_bad_frame_of_the_last_batch() {
-    let (fs, dir) = (FaultFs::new(), Path::new(DIR));
+    let fs = FaultFs::new();
+    let dir = Path::new(DIR);
     let options = StoreOptions { log: manual_log(), ..StoreOptions::new(token) };
     let (store, _) = Store::open(Arc::new(fs.clone()), dir, &options, Box::new(|| {})).unwrap();
     (0..5).for_each(|i| store.apply(i, key(i), record(i)).unwrap());

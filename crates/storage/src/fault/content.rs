@@ -40,7 +40,8 @@ impl Content {
 
     pub(super) fn set_len(&mut self, len: u64) {
         if len < self.len {
-            let (last, within) = (len / PAGE_BYTES as u64, to_index(len % PAGE_BYTES as u64));
+            let last = len / PAGE_BYTES as u64;
+            let within = to_index(len % PAGE_BYTES as u64);
             self.pages.retain(|page, _| *page < last || (*page == last && within > 0));
             if let Some(page) = self.pages.get_mut(&last) {
                 Arc::make_mut(page)[within..].fill(0);

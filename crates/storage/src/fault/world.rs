@@ -137,9 +137,12 @@ impl World {
         {
             let free_pages = capacity.saturating_sub(self.used_bytes()) / PAGE_BYTES as u64;
             let file = &self.inodes[&inode];
-            let is_taken = |page| match file.copies_on_write(self.allocation) {
-                true => file.dirty.contains(&page),
-                false => file.seen.pages.contains_key(&page),
+            let is_taken = |page| {
+                if file.copies_on_write(self.allocation) {
+                    file.dirty.contains(&page)
+                } else {
+                    file.seen.pages.contains_key(&page)
+                }
             };
             let room = Content::room(offset, fits, free_pages, is_taken);
             full = room < fits;

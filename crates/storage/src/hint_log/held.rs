@@ -186,7 +186,9 @@ impl Held {
         let at = table.find(place)?;
         let facts = &mut table.frames[at];
         facts.length |= DEAD;
-        let (offset, target, bytes) = (facts.offset, facts.target, facts.bytes());
+        let offset = facts.offset;
+        let target = facts.target;
+        let bytes = facts.bytes();
         self.live_bytes -= u64::from(bytes);
         table.dead += 1;
         if let Some(share) = table.shares.get_mut(&target) {

@@ -101,7 +101,8 @@ mod tests {
             steps in prop::collection::vec((any::<bool>(), 0..1500_u16), 0..3000),
             least in 0..1500_u16,
         ) {
-            let (mut pages, mut set) = (Pages::new(), BTreeSet::new());
+            let mut pages = Pages::new();
+            let mut set = BTreeSet::new();
             for (adds, value) in steps {
                 if adds {
                     prop_assert_eq!(pages.insert(value), set.insert(value));

@@ -269,9 +269,10 @@ impl Removal {
 /// be rewritten just as it becomes required, and that stale copy must not replace it. The caller merges
 /// sibling sets, so a set that is added replaces any hint that does not include it.
 pub(crate) fn supersedes(held: &Hint, added: &Hint) -> bool {
-    match held.record == added.record {
-        true => held.kind > added.kind,
-        false => held.record.includes(&added.record),
+    if held.record == added.record {
+        held.kind > added.kind
+    } else {
+        held.record.includes(&added.record)
     }
 }
 

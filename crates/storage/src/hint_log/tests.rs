@@ -146,7 +146,8 @@ fn a_hint_is_gone_at_once_if_the_log_is_too_busy_for_its_removal() {
     options.log.queue_bytes = 1;
     let fs = Arc::new(FaultFs::new());
     let (log, _) = HintLog::open(fs, DIR.as_ref(), &options, Box::new(|| {})).unwrap();
-    let (removed, other) = (hint(1, 5), hint(2, 5));
+    let removed = hint(1, 5);
+    let other = hint(2, 5);
     add(&log, &removed);
     log.add(1, &other).unwrap();
     while log.add(2, &other).is_ok() {}

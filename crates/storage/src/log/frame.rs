@@ -55,7 +55,9 @@ impl FrameHeader {
         let word = |at: usize| {
             u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
         };
-        let (kind_and_lag, seq_low, seq_high) = (word(4), word(8), word(12));
+        let kind_and_lag = word(4);
+        let seq_low = word(8);
+        let seq_high = word(12);
         Self {
             len: word(0),
             kind: kind_and_lag.to_le_bytes()[0],
@@ -88,7 +90,8 @@ pub(crate) fn are_frames(mut bytes: &[u8], seqs: std::ops::Range<u64>, epoch: u3
     for seq in seqs {
         let Some((head, rest)) = bytes.split_first_chunk() else { return false };
         let Some(header) = FrameHeader::decode(head, epoch) else { return false };
-        let (payload_bytes, all_bytes) = (u64::from(header.len), frame_bytes(header.len.into()));
+        let payload_bytes = u64::from(header.len);
+        let all_bytes = frame_bytes(header.len.into());
         let (Ok(payload_bytes), Ok(rest_bytes)) =
             (usize::try_from(payload_bytes), usize::try_from(all_bytes - HEADER_BYTES as u64))
         else {

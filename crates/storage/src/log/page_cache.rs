@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn without_support_a_read_is_attempted_unless_recent_ones_were_slow() {
-        let (cache, mut buf) = (PageCache::default(), [0; 2]);
+        let cache = PageCache::default();
+        let mut buf = [0; 2];
         assert_eq!(cache.read(&Opaque, &mut buf, 0, ReadMode::CachedOnly).unwrap(), 2);
         assert_eq!(buf, [7, 7]);
         record(&cache, 3, 2_000);

@@ -351,7 +351,8 @@ impl Shared {
     /// Wakes the writer for one turn, even if there is nothing to write.
     pub(crate) fn nudge(&self) {
         let mut queue = self.lock_queue();
-        (queue.nudged, queue.turn_expected) = (true, false);
+        queue.nudged = true;
+        queue.turn_expected = false;
         drop(queue);
         self.work.notify_one();
     }
@@ -384,7 +385,8 @@ impl Shared {
         queue.bytes.truncate(end);
         batch.bytes.clear();
         std::mem::swap(&mut queue.bytes, &mut batch.bytes);
-        (queue.end, queue.large_bytes) = (0, 0);
+        queue.end = 0;
+        queue.large_bytes = 0;
         batch.frames.clear();
         batch.frames.shrink_to(KEPT_FRAMES);
         std::mem::swap(&mut queue.frames, &mut batch.frames);
@@ -576,7 +578,8 @@ mod tests {
 
     #[test]
     fn large_buffers_are_kept_only_while_there_is_a_backlog() {
-        let (shared, mut batch) = (Shared::new(0, 8 << 20, 32 << 20), Batch::default());
+        let shared = Shared::new(0, 8 << 20, 32 << 20);
+        let mut batch = Batch::default();
         submit(&shared, 8 << 20);
         shared.take(&mut batch);
         submit(&shared, 8 << 20);

@@ -202,7 +202,8 @@ pub(crate) fn recover(
     let mut segments = Vec::new();
     let mut active = None;
     for at in 0..files.items.len() {
-        let (limit, is_last) = (files.limit(at), at + 1 == files.items.len());
+        let limit = files.limit(at);
+        let is_last = at + 1 == files.items.len();
         if let Item::Released(run) = &files.items[at] {
             reader.pass(run);
             continue;
@@ -387,7 +388,8 @@ impl Reader {
 
     /// Reports a truncated segment file whose valid frames end at `head`.
     fn cut(&mut self, segment: &Segment, head: u64) {
-        let (size, next) = (segment.window.size(), self.expected.unwrap_or(1));
+        let size = segment.window.size();
+        let next = self.expected.unwrap_or(1);
         let offset = head.min(size);
         self.damage(Damage {
             segment: segment.number,

@@ -125,7 +125,9 @@ impl Log {
         let mut guard = self.release.lock().unwrap_or_else(PoisonError::into_inner);
         let release = &mut *guard;
         // No other thread can remove a segment while the lock is held.
-        let (mut released, mut found, mut bytes) = (release.released.clone(), Vec::new(), 0);
+        let mut released = release.released.clone();
+        let mut found = Vec::new();
+        let mut bytes = 0;
         self.segments.with(|slots| {
             for slot in slots.iter().filter(|slot| numbers.contains(&slot.number)) {
                 released.add(slot.number, slot.first_seq, slot.end_seq);

@@ -67,7 +67,8 @@ impl Released {
 
     /// Sets the oldest needed segment, and drops the runs below it.
     pub(crate) fn set_oldest(&mut self, number: u64, first_seq: u64) {
-        (self.oldest, self.first_seq) = (number, first_seq);
+        self.oldest = number;
+        self.first_seq = first_seq;
         self.runs.retain(|run| *run.numbers.end() > number);
     }
 

@@ -198,7 +198,8 @@ impl Window {
     /// Returns the frame header at `offset`, if it is valid for this segment's epoch and its frame fits in the file.
     pub(crate) fn header(&mut self, offset: u64) -> Option<FrameHeader> {
         let epoch = self.epoch;
-        let (size, max_payload) = (self.size, self.max_payload);
+        let size = self.size;
+        let max_payload = self.max_payload;
         let bytes: &[u8; HEADER_BYTES] = self
             .bytes(offset, HEADER_BYTES as u64)?
             .try_into()

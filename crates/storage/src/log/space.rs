@@ -239,7 +239,8 @@ impl Space {
     /// writer.
     pub(crate) fn set_active(&self, file: Arc<dyn File>, head: u64, ready: u64, end: u64) {
         let mut state = self.lock();
-        (state.active, state.is_switching) = (Some(Ground { file, head, ready, end }), false);
+        state.active = Some(Ground { file, head, ready, end });
+        state.is_switching = false;
         state.bulk.iter_mut().for_each(|bulk| bulk.end = head);
         drop(state);
         self.changed.notify_all();
@@ -261,7 +262,8 @@ impl Space {
     /// Ends the active segment at `head`, so that the next frame starts a new one.
     pub(crate) fn end_active(&self, head: u64) {
         if let Some(active) = &mut self.lock().active {
-            (active.head, active.end) = (head, head);
+            active.head = head;
+            active.end = head;
         }
         self.changed.notify_all();
     }
@@ -281,7 +283,8 @@ impl Space {
                 state = self.wait_idle(state);
                 continue;
             }
-            let (file, from) = (active.file.clone(), active.ready);
+            let file = active.file.clone();
+            let from = active.ready;
             let len = self.options.chunk_bytes.max(end - from).min(active.end - from);
             self.run(state, &Job::Active(file, from, len))?;
             state = self.lock();
@@ -330,7 +333,8 @@ impl Space {
     /// Returns a file from [`Self::take_next`] that could not be used.
     pub(crate) fn return_next(&self, spare: Spare) {
         let mut state = self.lock();
-        (state.next, state.is_switching) = (Some(spare), false);
+        state.next = Some(spare);
+        state.is_switching = false;
     }
 
     /// Preallocates one chunk if too little space is ready ahead of the writer. Returns whether it did any work.
@@ -530,7 +534,8 @@ impl Space {
                 Job::Create => state.next = created,
             }
         }
-        (state.working, state.filling) = (false, None);
+        state.working = false;
+        state.filling = None;
         drop(state);
         self.changed.notify_all();
         outcome

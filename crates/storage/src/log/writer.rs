@@ -244,7 +244,8 @@ impl Writer {
     fn write(&mut self, batch: &mut Batch) -> Result<(), SpaceError> {
         let Batch { bytes, frames, .. } = batch;
         self.batches += u64::from(!bytes.is_empty());
-        let (mut offset, mut written) = (0, 0);
+        let mut offset = 0;
+        let mut written = 0;
         while offset < bytes.len() {
             let size = index(frames[written].bytes.into());
             let full = |active: &ActiveFile| size as u64 > active.end - active.head;

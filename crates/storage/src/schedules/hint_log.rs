@@ -16,7 +16,8 @@ const DIR: &str = "/hints";
 
 pub(super) fn scenario() {
     let options = HintLogOptions { log: log_options(1024), dead_bytes_at_least: 0 };
-    let (fs, completions) = (FaultFs::new(), Completions::new());
+    let fs = FaultFs::new();
+    let completions = Completions::new();
     let (hints, _) =
         HintLog::open(Arc::new(fs.clone()), DIR.as_ref(), &options, completions.on_progress())
             .unwrap();

@@ -97,8 +97,8 @@ impl Allowed {
         check(found.as_ref().is_ok_and(|found| self.0[key].contains(found)), || {
             let id =
                 |record: &Option<Record>| record.as_ref().map(|it| it.version.timestamp.bits());
-            let (found, allowed) =
-                (found.as_ref().map(id), Vec::from_iter(self.0[key].iter().map(id)));
+            let found = found.as_ref().map(id);
+            let allowed = Vec::from_iter(self.0[key].iter().map(id));
             format!("{observer} finds {found:?} for key {key}, but may find only {allowed:?}")
         });
     }

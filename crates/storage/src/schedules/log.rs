@@ -57,8 +57,9 @@ struct Model {
 
 impl Scene {
     fn open() -> Self {
-        let (fs, options, model) =
-            (FaultFs::new(), log_options(3072), Arc::<Mutex<Model>>::default());
+        let fs = FaultFs::new();
+        let options = log_options(3072);
+        let model = Arc::<Mutex<Model>>::default();
         let shared = model.clone();
         let on_progress = move |progress: Progress<'_>| {
             if let Ok(last_seq) = progress.outcome {

@@ -200,7 +200,8 @@ impl Core {
         let manifest = Manifest { meta, seq, taken_ms, files };
         manifest.write(fs, dir)?;
         copy_to.finish();
-        let (files, bytes) = (manifest.files.len() as u64, manifest.bytes());
+        let files = manifest.files.len() as u64;
+        let bytes = manifest.bytes();
         Ok(BackupInfo { path: dir.to_path_buf(), files, bytes, seq })
     }
 }

@@ -82,7 +82,8 @@ impl Store {
     /// [`ReadError::Io`].
     pub fn mark_before(&self, since: Timestamp) -> Result<LogMark, ReadError> {
         let end = self.end_mark()?;
-        let (mut first, mut batch) = (None, Vec::new());
+        let mut first = None;
+        let mut batch = Vec::new();
         for shard in 0..SHARDS {
             let mut after = None;
             loop {
@@ -194,11 +195,13 @@ impl Core {
         };
         // A reader that keeps up needs only a few frames.
         window.limit_reads((last_seq - seq + 1).saturating_mul(1024));
-        let (mut read_bytes, mut wants_more) = (0, true);
+        let mut read_bytes = 0;
+        let mut wants_more = true;
         while seq <= last_seq && wants_more && read_bytes < max_bytes {
             let header = window.header(offset).filter(|header| header.seq == seq);
             let Some(header) = header else {
-                (found.next, found.is_damaged) = (LogMark::after(last_seq), true);
+                found.next = LogMark::after(last_seq);
+                found.is_damaged = true;
                 break;
             };
             if seq > after.seq {
@@ -214,7 +217,8 @@ impl Core {
                 found.next = LogMark::of(&header, offset);
                 read_bytes += u64::from(header.frame_bytes());
             }
-            (seq, offset) = (seq + 1, offset + u64::from(header.frame_bytes()));
+            seq += 1;
+            offset += u64::from(header.frame_bytes());
         }
         // The file may have been recycled for another segment during the read.
         if found.is_damaged && !self.log.segments.has(segment.number) {

@@ -237,7 +237,8 @@ impl Waste {
         let live_bytes = account.usage.live_bytes();
         let mut waste = Self { dead_bytes: 0, live_bytes, empty: None, worst: None };
         for pair in segments.windows(2) {
-            let (SegmentInfo { number, used_bytes, .. }, next) = (pair[0], pair[1]);
+            let SegmentInfo { number, used_bytes, .. } = pair[0];
+            let next = pair[1];
             // Frames that are written but not yet indexed would wrongly look dead.
             if next.first_seq > account.applied_seq + 1 {
                 break;
@@ -299,7 +300,8 @@ fn move_frames(
     max_bytes: u64,
 ) -> Result<(Option<u64>, u64), CompactError> {
     // Buffer the records so that their index lookups can be prefetched together, which is worth the copy.
-    let (mut found, mut payloads) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut payloads = Vec::new();
     let Reclaim { expired_ms, expired_seq, .. } = *core.reclaim();
     let walked = core.log.walk(segment, offset, max_bytes, &mut |frame| {
         // Only records are copied here. The latest ceiling and notes are copied separately, and older ones are dead.

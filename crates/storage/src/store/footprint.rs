@@ -34,7 +34,8 @@ impl Store {
     #[must_use]
     pub fn footprint(&self) -> Footprint {
         let core = &self.core;
-        let (keys, expiring) = (core.shards.counts().entries, core.shards.expiring());
+        let keys = core.shards.counts().entries;
+        let expiring = core.shards.expiring();
         // A bucket gets a sketch when it has half as many keys as that has cells.
         let cells = ((BUCKETS * core.options.sketch_cells) as u64).min(2 * keys);
         // One value that expires gives its whole leaf an array of times.

@@ -128,7 +128,8 @@ impl Core {
     /// Returns an empty key listing index, and starts recording new keys.
     fn new_names(&self) -> Names {
         let _ = self.take_added();
-        let (keys, log_bytes) = (self.shards.counts().entries, self.log.stats().bytes);
+        let keys = self.shards.counts().entries;
+        let log_bytes = self.log.stats().bytes;
         let reads_log = keys >= MIN_KEYS_FOR_LOG_SCAN && log_bytes / keys <= MAX_LOG_BYTES_PER_KEY;
         Names::new(if reads_log { Scan::Log(LogMark::default()) } else { Scan::Index(0) })
     }
@@ -168,7 +169,8 @@ impl Core {
 
     /// Adds the names of new keys, and runs one step of the scan for existing ones.
     fn advance(&self, names: &mut Names) -> Result<(), ReadError> {
-        let (mut batch, mut last) = (Vec::new(), None);
+        let mut batch = Vec::new();
+        let mut last = None;
         loop {
             let Some(added) = self.take_added() else {
                 self.shards.capacities.note_full(StoreCapacity::NewKeyBytes);
@@ -200,7 +202,8 @@ impl Core {
     /// Adds the keys of the next part of the log, including those of obsolete records. Compaction moves records only to
     /// the end of the log, so the scan misses none.
     fn scan_log(&self, names: &mut Names, after: LogMark) -> Result<(), ReadError> {
-        let (mut is_intact, mut added) = (true, Ok(()));
+        let mut is_intact = true;
+        let mut added = Ok(());
         let found = self.follow_log(after, LOG_STEP_BYTES, |payload| {
             match decode_record_head(payload) {
                 Ok(head) => added = self.add_name(names, head.key),
@@ -246,8 +249,9 @@ impl Core {
         from: &[u8],
         limit: usize,
     ) -> Result<(Vec<StoredKey>, bool), ReadError> {
-        let (mut found, mut gone, mut has_more) =
-            (Vec::with_capacity(limit.min(USUAL_PAGE)), 0, false);
+        let mut found = Vec::with_capacity(limit.min(USUAL_PAGE));
+        let mut gone = 0;
+        let mut has_more = false;
         let mut sorted = names.from(from)?;
         while let Some(name) = sorted.next()?.filter(|name| name.starts_with(prefix)) {
             if found.len() == limit {
@@ -288,7 +292,9 @@ impl Core {
                 return Err(ReadError::Damaged);
             }
             let key = Key::new(head.key.to_vec()).map_err(|_| ReadError::Damaged)?;
-            let (version, name, expiry_ms) = (head.version, head.name, head.expiry_ms);
+            let version = head.version;
+            let name = head.name;
+            let expiry_ms = head.expiry_ms;
             Ok(StoredKey { key, version, name, expiry_ms, is_locked, format })
         })
     }

@@ -93,12 +93,14 @@ impl Core {
 }
 
 fn run(core: &Core, bell: &Bell) {
-    let (mut written, mut quiet_since) = (0, now());
+    let mut written = 0;
+    let mut quiet_since = now();
     let mut pause = Duration::ZERO;
     while bell.wait(pause) {
         let began = now();
         if core.written_bytes() != written {
-            (written, quiet_since) = (core.written_bytes(), began);
+            written = core.written_bytes();
+            quiet_since = began;
         }
         let quiet = began.duration_since(quiet_since) >= QUIET_AFTER;
         let is_scanning = core.tend_names(quiet);

@@ -38,9 +38,12 @@ impl NameTable {
     /// Sorts the names by the first eight bytes after their common prefix. Comparing integers is several times faster than
     /// comparing names, and usually leaves little to do.
     fn presort(&mut self) {
-        let common = self.iter().reduce(|common, name| match name.starts_with(common) {
-            true => common,
-            false => &common[..common.iter().zip(name).take_while(|(a, b)| a == b).count()],
+        let common = self.iter().reduce(|common, name| {
+            if name.starts_with(common) {
+                common
+            } else {
+                &common[..common.iter().zip(name).take_while(|(a, b)| a == b).count()]
+            }
         });
         let skipped = common.map_or(0, <[u8]>::len);
         self.spans.sort_by_cached_key(|span| {

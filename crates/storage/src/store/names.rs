@@ -221,7 +221,8 @@ impl Reader {
     fn start(file: &NameFile, from: &[u8]) -> io::Result<Self> {
         let mut reader = Self { file: file.clone(), next: 0, block: vec![0; BLOCK_BYTES], at: 0 };
         // Invariant: every block before `low` starts with a name that is at most `from`.
-        let (mut low, mut high) = (0, file.blocks);
+        let mut low = 0;
+        let mut high = file.blocks;
         while low < high {
             let middle = low + (high - low) / 2;
             reader.load(middle)?;
@@ -255,7 +256,8 @@ impl Reader {
     }
 
     fn load(&mut self, number: u64) -> io::Result<()> {
-        (self.next, self.at) = (number + 1, CHECKSUM_BYTES);
+        self.next = number + 1;
+        self.at = CHECKSUM_BYTES;
         let read = self.file.file.read_at(&mut self.block, number * BLOCK_BYTES as u64)?;
         let (sum, names) = self.block.split_at(CHECKSUM_BYTES);
         if read == BLOCK_BYTES && crc32fast::hash(names).to_le_bytes() == sum {

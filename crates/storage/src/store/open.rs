@@ -57,7 +57,8 @@ impl Core {
             replay_after: snapshot_seq,
             ..options.log.clone()
         };
-        let (settler, mut scratch) = (shards.clone(), Scratch::default());
+        let settler = shards.clone();
+        let mut scratch = Scratch::default();
         let replayed = Replayed::new();
         let (log, report) = Log::open_guarded(
             fs.clone(),
@@ -149,8 +150,8 @@ impl Loaded {
         let Self { secret, writers, parts, .. } = self;
         let shards = Shards::new(secret, writers, parts, options.cache_bytes, on_progress);
         for (key, version, place) in self.promises {
-            let (token, stamp) =
-                ((options.token_of)(key.as_bytes()), Stamp { version, content: 0 });
+            let token = (options.token_of)(key.as_bytes());
+            let stamp = Stamp { version, content: 0 };
             let entry = shards.entry(token, key.as_bytes(), &stamp, false);
             shards.recover_promise(entry.expect("the snapshot has few writers"), key, place);
         }
@@ -204,8 +205,10 @@ fn load_snapshot(
     }
     let secret = Secret(options.secret.unwrap_or_else(random));
     let parts = empty_parts(options);
-    let (ceiling, notes) = (None, None);
-    let (writers, promises) = (Writers::new(), Vec::new());
+    let ceiling = None;
+    let notes = None;
+    let writers = Writers::new();
+    let promises = Vec::new();
     Ok((Loaded { secret, writers, parts, ceiling, notes, promises }, next_number))
 }
 

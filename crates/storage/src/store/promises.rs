@@ -70,7 +70,8 @@ impl Store {
     /// Like [`intact_version`](Self::intact_version), with the key's promise and lock.
     #[doc(hidden)]
     pub fn key_status(&self, key: &Key) -> Result<KeyStatus, ReadError> {
-        let (shards, position) = (&self.core.shards, self.core.position(key.as_bytes()));
+        let shards = &self.core.shards;
+        let position = self.core.position(key.as_bytes());
         let part = shards.part(shard_of(position.token));
         match part.index.get(position) {
             Some(entry) if entry.is_damaged() => Err(ReadError::Damaged),

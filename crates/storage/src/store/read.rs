@@ -85,9 +85,12 @@ impl Core {
         {
             return Ok(Some(record));
         }
-        self.read_by(position, |entry| match entry.bytes() <= max_bytes {
-            true => Ok(self.read_entry(entry, Some(key), ReadMode::CachedOnly)?.1),
-            false => Err(ReadError::Io(ErrorKind::WouldBlock.into())),
+        self.read_by(position, |entry| {
+            if entry.bytes() <= max_bytes {
+                Ok(self.read_entry(entry, Some(key), ReadMode::CachedOnly)?.1)
+            } else {
+                Err(ReadError::Io(ErrorKind::WouldBlock.into()))
+            }
         })
     }
 
@@ -272,8 +275,8 @@ impl Core {
                 let entries = part.index.range(positions.clone());
                 for entry in entries.filter(|entry| !entry.is_damaged()) {
                     let token = entry.token();
-                    let (first, last) =
-                        (items.first().map(|item| item.0), items.last().map(|item| item.0));
+                    let first = items.first().map(|item| item.0);
+                    let last = items.last().map(|item| item.0);
                     if items.len() >= limit && first != Some(token) {
                         if last == Some(token) {
                             items.truncate(items.partition_point(|item| item.0 < token));
@@ -404,7 +407,8 @@ impl Core {
         key: Option<&Key>,
         mode: ReadMode,
     ) -> Result<(Key, Record), ReadError> {
-        let (place, bytes) = (entry.place(), len(entry.bytes()));
+        let place = entry.place();
+        let bytes = len(entry.bytes());
         if entry.bytes() > MOST_SHARED_BYTES {
             let mut buf = Vec::new();
             let (kind, payload) = self.log.read_with(mode, place, bytes, &mut buf)?;

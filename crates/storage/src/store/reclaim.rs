@@ -63,7 +63,8 @@ impl Store {
     #[doc(hidden)]
     pub fn spare_log_after(&self, seq: Option<u64>, under_pressure: Option<u64>) {
         let mut reclaim = self.core.reclaim();
-        (reclaim.spared_after, reclaim.always_spared_after) = (seq, under_pressure);
+        reclaim.spared_after = seq;
+        reclaim.always_spared_after = under_pressure;
     }
 
     /// Lets compaction remove the contents of the values stored so far that have expired by `at_ms`; 0 stops that.
@@ -72,9 +73,11 @@ impl Store {
         let seq = self.last_seq();
         let mut reclaim = self.core.reclaim();
         if at_ms < reclaim.counted_ms {
-            (reclaim.strippable, reclaim.counted_ms) = (BTreeMap::new(), 0);
+            reclaim.strippable = BTreeMap::new();
+            reclaim.counted_ms = 0;
         }
-        (reclaim.expired_ms, reclaim.expired_seq) = (at_ms, seq);
+        reclaim.expired_ms = at_ms;
+        reclaim.expired_seq = seq;
     }
 
     /// The time that was last passed to [`strip_expired`](Self::strip_expired).
@@ -105,7 +108,8 @@ impl Core {
         {
             let strippable = self.shards.strippable_bytes(expired_ms);
             let mut reclaim = self.reclaim();
-            (reclaim.strippable, reclaim.counted_ms) = (strippable, expired_ms);
+            reclaim.strippable = strippable;
+            reclaim.counted_ms = expired_ms;
         }
     }
 }

@@ -853,7 +853,8 @@ impl Shards {
         let Scratch { done, by_part } = scratch;
         by_part.resize_with(SHARDS, Vec::new);
         let mut account = self.account();
-        let (frames, error) = (progress.frames, progress.outcome.as_ref().err());
+        let frames = progress.frames;
+        let error = progress.outcome.as_ref().err();
         let is_large = frames.len() >= GROUPED_FROM;
         for (at, written) in frames.iter().enumerate() {
             if !is_large && at.is_multiple_of(prefetch::AT_ONCE) {

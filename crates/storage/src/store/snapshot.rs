@@ -233,14 +233,19 @@ pub(crate) fn read(
     }
     let secret = Secret(header[24..40].try_into().expect("sixteen bytes"));
     let writers = Writers::new();
-    let (mut ids, mut entries) = (Vec::new(), Vec::new());
-    let (mut chain, mut records) = (crc, 0);
-    let (mut notes, mut promises, mut expiries) = (None, Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut entries = Vec::new();
+    let mut chain = crc;
+    let mut records = 0;
+    let mut notes = None;
+    let mut promises = Vec::new();
+    let mut expiries = Vec::new();
     loop {
         let offset = reader.offset;
         let damaged = || BadSnapshot::Damaged { offset };
         let block = reader.take(BLOCK_HEADER_BYTES)?;
-        let (len_bytes, crc) = ([block[0], block[1], block[2], block[3]], u32_at(block, 4));
+        let len_bytes = [block[0], block[1], block[2], block[3]];
+        let crc = u32_at(block, 4);
         let len = usize::try_from(u32::from_le_bytes(len_bytes)).map_err(|_| damaged())?;
         if len == 0 || len > MAX_BLOCK_BYTES {
             return Err(damaged());
@@ -501,7 +506,9 @@ impl<'a> Fields<'a> {
 
     fn expiries(&mut self, expiries: &mut Vec<Expiry>) -> Option<()> {
         while !self.0.is_empty() {
-            let (at_ms, token, content) = (self.long()?, self.long()?, self.long()?);
+            let at_ms = self.long()?;
+            let token = self.long()?;
+            let content = self.long()?;
             expiries.push(Expiry { at_ms, token, content });
         }
         Some(())

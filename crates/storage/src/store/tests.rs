@@ -282,7 +282,8 @@ fn prefetching_takes_any_keys_and_waits_for_no_lock() {
 fn a_reopened_store_is_the_same() {
     let (fs, store) = store();
     (1..100).for_each(|timestamp| put(&store, timestamp % 13, timestamp));
-    let (before, digest) = (contents(&store), store.digest(0..=u64::MAX));
+    let before = contents(&store);
+    let digest = store.digest(0..=u64::MAX);
     drop(store);
     let (store, recovered) = open(&fs.crash(Crash::Nothing));
     assert_eq!((contents(&store), store.digest(0..=u64::MAX)), (before, digest));
@@ -363,7 +364,8 @@ fn keys_are_listed_in_pages_of_so_many_bytes_without_their_values() {
     (1..6).for_each(|number| put(&store, number, number));
     let all = store.scan(None, 9).unwrap().records;
     for (max_bytes, len) in [(0, 1), (1, 1), (u64::MAX, 2)] {
-        let (mut listed, mut after) = (Vec::new(), None);
+        let mut listed = Vec::new();
+        let mut after = None;
         loop {
             let (page, may_go_on) = store.scan_keys(after.as_ref(), 2, max_bytes).unwrap();
             assert!(page.records.len() == len || !may_go_on);

@@ -86,7 +86,8 @@ fn survive_power_failures(payloads: &[Vec<u8>]) {
 
 #[test]
 fn the_preallocation_thread_overwrites_no_frame() {
-    let (dir, payloads) = (tempfile::tempdir().unwrap(), large_and_small());
+    let dir = tempfile::tempdir().unwrap();
+    let payloads = large_and_small();
     let open = || open_in(Arc::new(RealFs), dir.path(), Drive::Threads);
     let (log, _) = open();
     let mut written: Vec<_> = thread::scope(|scope| {

@@ -160,7 +160,8 @@ fn zeroed_and_swapped_sectors_are_reported() {
     for path in segments(&fs) {
         let sectors = fs.contents(&path).unwrap().len() / 512;
         for_each(sectors * sectors, |pair| {
-            let (a, b) = (pair / sectors, pair % sectors);
+            let a = pair / sectors;
+            let b = pair % sectors;
             let fs = fs.fork();
             fs.tamper(&path, |bytes| {
                 if a == b {

@@ -166,7 +166,8 @@ fn whichever_operation_finds_no_room_the_log_takes_writes_again_and_keeps_what_i
             no_space(&fs, at, sticky);
             let first = fs.operations();
             let context = format!("{sync:?}, operation {at}, sticky {sticky}");
-            let (mut acked, mut refused_late) = (Vec::new(), 0);
+            let mut acked = Vec::new();
+            let mut refused_late = 0;
             for name in 1..=50 {
                 if name == 30 {
                     fs.set_fault(None);

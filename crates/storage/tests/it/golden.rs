@@ -152,7 +152,8 @@ fn same(dir: &Path, has_snapshot: bool) {
         for (key, record) in &expected {
             assert_eq!(store.get(key).unwrap().as_ref(), Some(record));
         }
-        let (added, newer) = (key(1000 + round), record(1000 + round));
+        let added = key(1000 + round);
+        let newer = record(1000 + round);
         store.apply(1, added.clone(), newer.clone()).unwrap();
         store.turn(Duration::ZERO);
         assert_eq!(store.get(&added).unwrap().as_ref(), Some(&newer));

@@ -62,7 +62,8 @@ fn hints_take_32_bytes_of_memory_each_at_most_before_and_after_a_restart() {
 
     // All are delivered, and the space is back.
     let target = hint(0).target;
-    let (mut after, mut delivered) = (None, 0);
+    let mut after = None;
+    let mut delivered = 0;
     loop {
         let found = log.next(target, after, 256, 1 << 20).unwrap();
         for hint in &found.hints {

@@ -183,7 +183,8 @@ fn adding_removing_and_tidying_from_many_threads_agree() {
                 }
             });
         }
-        let (mut seen, mut completions) = (0, Vec::new());
+        let mut seen = 0;
+        let mut completions = Vec::new();
         while (completions.len() as u64) < THREADS * EACH {
             let rung = done.1.wait_while(done.0.lock().unwrap(), |rung| *rung == seen).unwrap();
             seen = *rung;

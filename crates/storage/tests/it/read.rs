@@ -55,7 +55,8 @@ fn a_changed_frame_is_damaged_and_nothing_else_is() {
     let (fs, log, frames) = written(&small(), 60);
     let damaged = &frames[1];
     let path = &segments(&fs)[0];
-    let (start, end) = (damaged.place.offset, damaged.place.offset + u64::from(damaged.bytes));
+    let start = damaged.place.offset;
+    let end = damaged.place.offset + u64::from(damaged.bytes);
     let padding = (u64::from(damaged.bytes) - 24 - payload(2).len() as u64) * 8;
     for bit in start * 8..end * 8 - padding {
         let flip = |bytes: &mut Vec<u8>| {
@@ -111,13 +112,16 @@ fn what_was_given_up_is_gone_even_if_its_file_is_another_segment_now() {
 
 /// All frames of a segment, read in parts, and what was damaged.
 fn walked(log: &Log, segment: u64, max_bytes: u64) -> (Vec<WrittenFrame>, Vec<Damage>) {
-    let (mut frames, mut damages) = (Vec::new(), Vec::new());
+    let mut frames = Vec::new();
+    let mut damages = Vec::new();
     let mut from = Some(0);
     while let Some(offset) = from {
         let walked = log
             .walk(segment, offset, max_bytes, &mut |frame| {
                 assert_eq!(frame.payload, payload(frame.seq));
-                let (tag, place, bytes) = (0, frame.place, frame.bytes);
+                let tag = 0;
+                let place = frame.place;
+                let bytes = frame.bytes;
                 frames.push(WrittenFrame { tag, place, bytes });
             })
             .unwrap();
@@ -132,7 +136,8 @@ fn walked(log: &Log, segment: u64, max_bytes: u64) -> (Vec<WrittenFrame>, Vec<Da
 fn a_sealed_segment_is_walked_in_parts_of_any_size() {
     let (_fs, log, frames) = written(&small(), 150);
     for max_bytes in [0, 1, 300, 2000, u64::MAX] {
-        let (newest, sealed) = (log.segments().pop().unwrap(), log.segments().len() - 1);
+        let newest = log.segments().pop().unwrap();
+        let sealed = log.segments().len() - 1;
         let walks = log.segments().into_iter().take(sealed);
         let all: Vec<WrittenFrame> =
             walks.flat_map(|segment| walked(&log, segment.number, max_bytes).0).collect();
@@ -149,7 +154,8 @@ fn a_walk_steps_over_damage_and_tells_of_it() {
     let (fs, log, frames) = written(&small(), 150);
     let in_first = frames.iter().filter(|frame| frame.place.segment == 1).count();
     for (from, to) in [(0, 1), (3, 4), (3, 7), (in_first - 1, in_first), (0, in_first)] {
-        let (start, end) = (frames[from].place.offset, frames[to - 1].place.offset + 24);
+        let start = frames[from].place.offset;
+        let end = frames[to - 1].place.offset + 24;
         let damage = |bytes: &mut Vec<u8>| {
             let range = usize::try_from(start).unwrap()..usize::try_from(end).unwrap();
             bytes[range].iter_mut().for_each(|byte| *byte ^= 0x55);

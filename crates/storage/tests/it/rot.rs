@@ -58,7 +58,8 @@ const CEILING: Timestamp = Timestamp::from_bits(1 << 40);
 fn written() -> Written {
     let fs = FaultFs::new();
     let store = reopen(&fs).0;
-    let (mut records, mut ever) = (BTreeMap::new(), BTreeSet::new());
+    let mut records = BTreeMap::new();
+    let mut ever = BTreeSet::new();
     let put = |number: u64, timestamp: u64| {
         store.apply(0, key(number), record(timestamp)).unwrap();
         store.turn(Duration::ZERO);

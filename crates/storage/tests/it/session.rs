@@ -163,7 +163,8 @@ impl Session {
     }
 
     fn apply(&mut self, number: u64, record: Record) -> Option<()> {
-        let (key, version) = (key(number), record.version);
+        let key = key(number);
+        let version = record.version;
         self.ledger.written.insert((key.clone(), version.timestamp), record.clone());
         let id = self.ledger.ask(Asked::Write(key.clone(), version));
         self.store().apply(id, key, record).ok()
@@ -300,7 +301,8 @@ impl Session {
 /// Restores every backup that is whole, and holds it against the ledger.
 pub(crate) fn check_backups(fs: &FaultFs, options: &StoreOptions, ledger: &Ledger) {
     for (number, (promised, is_done)) in ledger.backups.iter().enumerate() {
-        let (from, to) = (backup_dir(number), Path::new("/restored").join(number.to_string()));
+        let from = backup_dir(number);
+        let to = Path::new("/restored").join(number.to_string());
         let taken_ms = match restore(fs, &from, fs, &to, None, 7, &mut |_, _| {}) {
             Ok(Restored { taken_ms, .. }) => taken_ms,
             Err(error) => {

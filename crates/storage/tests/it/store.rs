@@ -267,7 +267,8 @@ fn writers_readers_and_snapshots_agree_on_real_files() {
                 }
             });
         }
-        let (mut seen, mut done) = (0, Vec::new());
+        let mut seen = 0;
+        let mut done = Vec::new();
         while (done.len() as u64) < WRITERS * EACH {
             bell.wait(&mut seen);
             store.take_completions(&mut done);

@@ -189,7 +189,9 @@ pub(super) fn put_items(items: &[(u64, Stamp)], out: &mut Vec<u8>) {
         let Version { timestamp, writer } = version;
         let next = u16::try_from(writers.len()).expect("there are fewer than items");
         let number = *writers.entry(*writer).or_insert(next);
-        let (token, timestamp, content) = (*token, timestamp.bits(), *content);
+        let token = *token;
+        let timestamp = timestamp.bits();
+        let content = *content;
         put(&ItemForm { token, timestamp, content, writer: number }, out);
         if number == next {
             put(&WriterForm { incarnation: writer.incarnation, node: writer.node.as_ref() }, out);

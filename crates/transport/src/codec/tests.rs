@@ -53,7 +53,8 @@ fn about_incarnations() -> Vec<(PeerMessage, u8, String)> {
     let standing = Box::new(standing);
     let long = |number: u64| format!("{number:02x}00000000000000");
     let below = PeerResponse::Put(PutOutcome::Below(timestamp(9)));
-    let (meet, met) = ([1, 2, 3].map(long).concat(), [1, 2, 3].map(long).concat());
+    let meet = [1, 2, 3].map(long).concat();
+    let met = [1, 2, 3].map(long).concat();
     let lives = format!("{}{}6e32{}", long(1), long(2), long(5));
     vec![
         (request(PeerRequest::Status { wall_ms: 1, incarnation: 2, progress: 3 }), 0x20, meet),

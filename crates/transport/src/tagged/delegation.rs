@@ -36,7 +36,8 @@ pub(super) fn put_delegation(delegation: &Delegation, out: &mut Vec<u8>) {
 
 /// Also returns `None` for the items and commands of later releases.
 pub(super) fn read_delegation(input: &mut Cursor<'_>) -> Option<Delegation> {
-    let (id, token) = (input.u64()?, u32::from_le_bytes(input.array()?));
+    let id = input.u64()?;
+    let token = u32::from_le_bytes(input.array()?);
     let timeout = Duration::from_micros(u32::from_le_bytes(input.array()?).into());
     let age = Timestamp::from_bits(input.u64()?);
     let body = match input.array()? {
@@ -55,7 +56,8 @@ pub(super) fn put_proposal(proposal: &CommitProposal, out: &mut Vec<u8>) {
 }
 
 pub(super) fn read_proposal(input: &mut Cursor<'_>) -> Option<CommitProposal> {
-    let (id, holder) = (input.u64()?, LockHolder::decode(&mut input.rest)?);
+    let id = input.u64()?;
+    let holder = LockHolder::decode(&mut input.rest)?;
     Some(CommitProposal {
         id,
         holder,
@@ -155,7 +157,8 @@ fn read_operation(input: &mut Cursor<'_>) -> Option<MultiOperation> {
     let token = input.option(|input| input.array().map(u32::from_le_bytes))?;
     let commands = read_list(input, |input| Command::new(read_list(input, read_bytes)?).ok())?;
     let watches = read_list(input, |input| {
-        let (key, [code]) = (read_key(input)?, input.array()?);
+        let key = read_key(input)?;
+        let [code] = input.array()?;
         Some((key, read_watch(code, input)?))
     })?;
     MultiOperation::from_peer((database, rights), commands, watches, token, may_split != 0)

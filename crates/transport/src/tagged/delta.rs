@@ -42,7 +42,9 @@ pub(super) fn put_delta(put: &PutDelta, out: &mut Vec<u8>) {
 }
 
 pub(super) fn read_delta(input: &mut Cursor<'_>) -> Option<PutDelta> {
-    let (key, next, base) = (read_key(input)?, input.option(read_timestamp)?, read_version(input)?);
+    let key = read_key(input)?;
+    let next = input.option(read_timestamp)?;
+    let base = read_version(input)?;
     let stamp = Stamp { version: read_version(input)?, content: input.u64()? };
     let expires_ms = input.option(Cursor::u64)?;
     let count = input.length().filter(|count| *count <= MAX_PIECES)?;
@@ -92,8 +94,10 @@ mod tests {
 
     #[test]
     fn a_delta_and_its_response_have_fixed_bytes_and_are_rejected_when_cut() {
-        let (v, t) = ("1209000000000000000100000000000000016e", "0500000000000000");
-        let (format, body) = (WireFormat::Tagged, PeerResponse::BaseMissing);
+        let v = "1209000000000000000100000000000000016e";
+        let t = "0500000000000000";
+        let format = WireFormat::Tagged;
+        let body = PeerResponse::BaseMissing;
         for (message, expected) in [
             (
                 request(vec![Piece::Copy(2..5), Piece::Insert("a".into())]),

@@ -65,7 +65,8 @@ pub(super) fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
 pub(super) fn read_forward(input: &mut Cursor<'_>) -> Option<Forward> {
     let key = read_key(input)?;
     let timeout = Duration::from_micros(u32::from_le_bytes(input.array()?).into());
-    let (deadline_ms, condition) = (input.u64()?, read_condition(input)?);
+    let deadline_ms = input.u64()?;
+    let condition = read_condition(input)?;
     let expires_ms = read_expiry(input)?;
     let mut operation = KeyOperation::new(match input.array()? {
         [0] => KeyAction::Read,
@@ -83,12 +84,14 @@ pub(super) fn read_forward(input: &mut Cursor<'_>) -> Option<Forward> {
         [6] => steps::read_step(input)?.map_or(KeyAction::Unknown, |it| KeyAction::Step(it.into())),
         [7] => KeyAction::Update(Update::BoundedAdd(read_bounded_add(input)?)),
         [8] => {
-            let (offset, part) = (input.u64()?.try_into().ok()?, read_value(input)?);
+            let offset = input.u64()?.try_into().ok()?;
+            let part = read_value(input)?;
             KeyAction::Update(Update::Append(quorate_protocol::Append { offset, part }.into()))
         }
         _ => KeyAction::Unknown,
     });
-    (operation.condition, operation.expires_ms) = (condition, expires_ms);
+    operation.condition = condition;
+    operation.expires_ms = expires_ms;
     Some(Forward::new(key, operation, timeout, deadline_ms))
 }
 
@@ -125,9 +128,11 @@ pub(super) fn put_outcome(outcome: &OperationOutcome, out: &mut Vec<u8>) {
 }
 
 pub(super) fn read_outcome(input: &mut Cursor<'_>) -> Option<OperationOutcome> {
-    let ([code], needed) = (input.array()?, read_count(input)?);
+    let [code] = input.array()?;
+    let needed = read_count(input)?;
     if code == 0 {
-        let (n, count) = (read_count(input)?, read_count(input)?);
+        let n = read_count(input)?;
+        let count = read_count(input)?;
         let acks = (0..count).map(|_| NodeId::new(input.text()?).ok());
         let acks = acks.collect::<Option<_>>()?;
         return Some(OperationOutcome::Decided { result: read_result(input)?, acks, needed, n });
@@ -204,7 +209,8 @@ fn read_result(input: &mut Cursor<'_>) -> Option<OperationResult> {
     Some(match input.array()? {
         [0] => OperationResult::Read(input.option(read_record)?),
         [1] => {
-            let (version, expires_ms) = (read_version(input)?, read_expiry(input)?);
+            let version = read_version(input)?;
+            let expires_ms = read_expiry(input)?;
             OperationResult::Written { version, expires_ms, value: input.option(read_value)? }
         }
         [2] => OperationResult::ConditionFailed { current: input.option(read_version)? },

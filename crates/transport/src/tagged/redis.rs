@@ -36,7 +36,8 @@ pub(super) fn read_operation(input: &mut Cursor<'_>) -> Option<Option<Operation>
     let Ok(mut operation) = commands.and_then(|commands| Operation::new(key, commands)) else {
         return Some(None);
     };
-    (operation.forbids_writes, operation.watch) = (forbids_writes, watch);
+    operation.forbids_writes = forbids_writes;
+    operation.watch = watch;
     operation.set_token(input.option(|input| input.array().map(u32::from_le_bytes)).flatten());
     Some(Some(operation))
 }
@@ -135,7 +136,8 @@ mod tests {
         for watch in
             [Watch::Value(version), Watch::Absent { tombstone: Some(version), since_ms: 6 }]
         {
-            (operation.watch, operation.forbids_writes) = (Some(watch), true);
+            operation.watch = Some(watch);
+            operation.forbids_writes = true;
             round_trip(&operation, put_operation, |input| read_operation(input)?);
         }
     }

@@ -99,7 +99,8 @@ mod tests {
         let key = || Key::new("c").unwrap();
         let version: Version = "0000000000000009-n.1".parse().unwrap();
         let at = Timestamp::from_bits(5);
-        let (v, t) = ("1209000000000000000100000000000000016e", "0500000000000000");
+        let v = "1209000000000000000100000000000000016e";
+        let t = "0500000000000000";
         let known = Some(Stamp { version, content: 5 });
         let prepare = Prepare { key: key(), version, condition: None, known, gives_way: true };
         let id = OperationId { session: 5, number: 2 };

@@ -165,13 +165,15 @@ mod tests {
     fn the_messages_of_transactions_have_fixed_bytes_and_are_rejected_when_cut() {
         let key = || Key::new("c").unwrap();
         let version: Version = "0000000000000009-n.1".parse().unwrap();
-        let (at, record) = (Timestamp::from_bits(5), Record::tombstone(version));
+        let at = Timestamp::from_bits(5);
+        let record = Record::tombstone(version);
         let journal = JournalId { node: version.writer.node, number: 2 };
         let lock = Lock { version, holder: LockHolder { age: at, journal, attempt: 5 } };
         let writes =
             vec![LockedWrite { key: key(), lock: version, record: record.clone(), group: 0 }];
         let state = JournalState { closed: 5, committed: 5, greatest: at, writes };
-        let (v, t) = ("1209000000000000000100000000000000016e", "0500000000000000");
+        let v = "1209000000000000000100000000000000016e";
+        let t = "0500000000000000";
         let holder = format!("{t} {t} 0200 016e");
         let content = format!("46000000 {t} {t} {t} {v} 17000000 {} 010063 0000", &v[2..]);
 

@@ -16,10 +16,12 @@ fn version(timestamp: u64) -> Version {
 
 fn messages() -> Vec<PeerMessage> {
     let level = Level::new(3);
-    let (id, time_left) = (7, Duration::from_millis(800));
+    let id = 7;
+    let time_left = Duration::from_millis(800);
     let body = PeerRequest::RaiseLevel { level };
     let mut messages = vec![PeerMessage::Request { id, time_left, body }];
-    let (key, record) = (Key::new("cat").unwrap(), Record::live(version(5), "meow"));
+    let key = Key::new("cat").unwrap();
+    let record = Record::live(version(5), "meow");
     messages.extend(
         [
             PeerRequest::PromiseToSettle { key: key.clone(), version: version(9) },
@@ -100,13 +102,13 @@ fn the_bytes_are_frozen() {
 
 #[test]
 fn activity_follows_the_usage_that_earlier_releases_read() {
-    let mut activity = Activity::default();
-    (activity.keys, activity.p99_us, activity.release) = (5, 6, [7, 8, 9]);
+    let activity = Activity { keys: 5, p99_us: 6, release: [7, 8, 9], ..Activity::default() };
     let response = |activity| {
         let body = PeerResponse::Usage(Usage::new(1, 2).with_activity(activity));
         PeerMessage::Response { id: 7, fence: 0, format: WireFormat::Tagged, body }
     };
-    let (earlier, current) = (response(None), response(Some(activity)));
+    let earlier = response(None);
+    let current = response(Some(activity));
     assert!(encoded(&current).starts_with(&encoded(&earlier)));
     assert_eq!(decode(&encoded(&earlier)), Some(Ok(earlier)));
     assert_eq!(decode(&encoded(&current)), Some(Ok(current)));
@@ -118,7 +120,8 @@ fn the_id_of_a_disk_follows_any_usage() {
     for (activity, max) in [(None, None), (activity, None), (activity, Some(3))] {
         let [earlier, current] = [0, 9].map(|disk: u32| {
             let mut usage = Usage::new(1, 2).with_activity(activity);
-            (usage.max_key_memory_bytes, usage.disk_id) = (max, disk.try_into().ok());
+            usage.max_key_memory_bytes = max;
+            usage.disk_id = disk.try_into().ok();
             let body = PeerResponse::Usage(usage);
             PeerMessage::Response { id: 7, fence: 0, format: WireFormat::Tagged, body }
         });
@@ -129,13 +132,16 @@ fn the_id_of_a_disk_follows_any_usage() {
 
 #[test]
 fn the_messages_of_prefix_watches_have_fixed_bytes() {
-    let (at, cursor) = (Timestamp::from_bits, LogCursor { seq: 1, offset: 2, checksum: 3 });
+    let at = Timestamp::from_bits;
+    let cursor = LogCursor { seq: 1, offset: 2, checksum: 3 };
     let mut read = LogRead::new("c".into(), LogStart::After(cursor), at(5));
-    (read.incarnation, read.wait) = (4, Duration::from_millis(6));
+    read.incarnation = 4;
+    read.wait = Duration::from_millis(6);
     let body = PeerRequest::ReadLog(Box::new(read));
     let request = PeerMessage::Request { id: 7, time_left: Duration::ZERO, body };
     let mut page = LogPage::new(cursor);
-    (page.is_end, page.has_lost) = (true, true);
+    page.is_end = true;
+    page.has_lost = true;
     let response = |page| {
         let body = PeerResponse::Log(Box::new(LogChanges::new(page, 4, at(5), at(6))));
         PeerMessage::Response { id: 7, fence: 2, format: WireFormat::Tagged, body }
@@ -177,7 +183,8 @@ fn what_later_versions_add_is_unknown_or_skipped() {
 
 #[test]
 fn the_messages_of_writes_with_a_context_have_fixed_bytes() {
-    let (key, timeout) = (Key::new("c").unwrap(), Duration::from_millis(6));
+    let key = Key::new("c").unwrap();
+    let timeout = Duration::from_millis(6);
     let mut write = SiblingWrite::new(key, CausalContext::default(), Some("v".into()), timeout);
     write.media_type = MediaType::new("a/b");
     let body = PeerRequest::Issue(Box::new(write));

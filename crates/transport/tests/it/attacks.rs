@@ -86,7 +86,8 @@ async fn the_secret_of_another_cluster_is_refused_on_both_sides() {
 async fn a_stranger_is_not_told_the_fingerprint_of_the_cluster() {
     let listener = Listener::trusting(knows(A)).await;
     let other = Identity { fingerprint: 8, ..identity("n1") };
-    let (trust, options) = (knows(B), StreamOptions::default());
+    let trust = knows(B);
+    let options = StreamOptions::default();
     let reason = soon(dial(listener.addr, id("n2"), &other, &trust, options))
         .await
         .err()
@@ -207,7 +208,8 @@ async fn a_challenge_that_is_reflected_to_the_dialer_itself_is_refused() {
 /// Everything that n1 sends to n2 on a good connection: the handshake's head, the proof, frames.
 async fn recorded(listener: &mut Listener) -> (String, Vec<u8>) {
     let tap = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (addr, n2) = (tap.local_addr().unwrap(), listener.addr);
+    let addr = tap.local_addr().unwrap();
+    let n2 = listener.addr;
     let tapped = tokio::spawn(async move {
         let (mut n1, _) = tap.accept().await.unwrap();
         let mut head = Vec::new();
@@ -265,7 +267,8 @@ type Change = fn(Vec<u8>) -> Vec<u8>;
 async fn ends_after(change: Change) -> (usize, StreamEnd) {
     let mut listener = Listener::trusting(knows(A)).await;
     let tap = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (addr, n2) = (tap.local_addr().unwrap(), listener.addr);
+    let addr = tap.local_addr().unwrap();
+    let n2 = listener.addr;
     tokio::spawn(async move {
         let (mut n1, _) = tap.accept().await.unwrap();
         let mut head = Vec::new();
@@ -347,7 +350,8 @@ async fn a_stranger_that_says_nothing_is_given_up_on() {
     let (ended, mut end) = mpsc::unbounded_channel();
     let service = service_fn(move |mut request| {
         let (response, accepting) = acceptor.accept(&mut request);
-        let (ended, accepting) = (ended.clone(), accepting.unwrap());
+        let ended = ended.clone();
+        let accepting = accepting.unwrap();
         tokio::spawn(async move { ended.send(accepting.stream().await.err()).unwrap() });
         async move { Ok::<_, std::convert::Infallible>(response) }
     });

@@ -56,7 +56,8 @@ impl Listener {
         let task = tokio::spawn(async move {
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
-                let (acceptor, accepted) = (Arc::clone(&acceptor), accepted.clone());
+                let acceptor = Arc::clone(&acceptor);
+                let accepted = accepted.clone();
                 let own = own.clone();
                 let service = service_fn(move |mut request| {
                     let (response, accepting) = acceptor.accept_as(&mut request, own.as_ref());

@@ -83,12 +83,14 @@ async fn a_stream_closed_on_purpose_ends_with_a_farewell_and_a_cut_one_without()
     let dialled = async |addr| {
         soon(dial(addr, id("n2"), &n1, &knows(A), StreamOptions::default())).await.unwrap()
     };
-    let (closes, here) = (dialled(listener.addr).await, listener.stream().await);
+    let closes = dialled(listener.addr).await;
+    let here = listener.stream().await;
     closes.outbox().close();
     let (end, _) = soon(async { tokio::join!(here.serve(|_| {}), closes.serve(|_| {})) }).await;
     assert!(matches!(end, StreamEnd::ClosedByPeer), "{end}");
 
-    let (dies, here) = (dialled(listener.addr).await, listener.stream().await);
+    let dies = dialled(listener.addr).await;
+    let here = listener.stream().await;
     drop(dies);
     let end = soon(here.serve(|_| {})).await;
     assert!(matches!(end, StreamEnd::NoFarewell), "{end}");

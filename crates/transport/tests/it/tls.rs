@@ -44,7 +44,8 @@ impl Ca {
     fn files(&self, names: &[&str], adjust: impl FnOnce(&mut CertificateParams)) -> TlsFiles {
         let names: Vec<_> = names.iter().map(|&name| name.to_owned()).collect();
         let at = |file: &str| self.folder.path().join(format!("{}.{file}", names.join("+")));
-        let (cert, key) = (at("cert"), at("key"));
+        let cert = at("cert");
+        let key = at("key");
         let mut params = CertificateParams::new(names).unwrap();
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -83,8 +84,9 @@ impl Listener {
         tokio::spawn(async move {
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
-                let (tls, acceptor, accepted) =
-                    (tls.clone(), Arc::clone(&acceptor), accepted.clone());
+                let tls = tls.clone();
+                let acceptor = Arc::clone(&acceptor);
+                let accepted = accepted.clone();
                 tokio::spawn(async move {
                     let Ok((stream, shown)) = tls.accept(socket).await else { return };
                     let service = service_fn(move |mut request| {
@@ -146,7 +148,8 @@ async fn a_secret_is_asked_for_inside_as_well() {
 
 #[tokio::test]
 async fn the_certificate_of_another_authority_is_refused_by_both_ends() {
-    let (ca, other) = (Ca::new(), Ca::new());
+    let ca = Ca::new();
+    let other = Ca::new();
     let listener = Listener::of_n2(ca.of("n2"), None).await;
     let refusal = listener.refusal(other.of("n1"), None).await;
     assert!(refusal.contains("invalid peer certificate"), "{refusal}");

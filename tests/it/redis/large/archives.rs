@@ -19,12 +19,14 @@ fn base_of(cluster: &Cluster) -> PathBuf {
 
 #[test]
 fn each_second_is_restored_although_its_pages_have_been_deleted_and_a_base_imports_alone() {
-    let (source, target) = (cluster(1).brief_write_grace().start(), cluster(1).start());
+    let source = cluster(1).brief_write_grace().start();
+    let target = cluster(1).start();
     let mut redis = source.node("n1").redis();
     fill(&mut redis);
     let follower = Follower::start(&source);
     wait_for_archive(&source, 0);
-    let (original, first) = (contents(&mut redis), next_second());
+    let original = contents(&mut redis);
+    let first = next_second();
 
     // The later roots refer to pages of the base, and to new ones.
     add(&mut redis, "RPUSH list", 5_000..5_600);
@@ -33,7 +35,8 @@ fn each_second_is_restored_although_its_pages_have_been_deleted_and_a_base_impor
         "LTRIM list 700 -1; RENAME set swap; RENAME zset set; RENAME swap zset; RPUSH paged x",
         ":201",
     );
-    let (changed, second) = (contents(&mut redis), next_second());
+    let changed = contents(&mut redis);
+    let second = next_second();
     let before = metric(source.node("n1"), "quorate_collection_pages_deleted_total");
     redis.expect("DEL list hash set zset; DEL paged", ":1");
     let is_swept =
@@ -42,7 +45,8 @@ fn each_second_is_restored_although_its_pages_have_been_deleted_and_a_base_impor
     wait_for_archive(&source, next_second());
     follower.stop();
 
-    let (archive, mut restored) = (source.folder().join("archive"), target.node("n1").redis());
+    let archive = source.folder().join("archive");
+    let mut restored = target.node("n1").redis();
     quorate(&target, &format!("import {}", base_of(&source).display()), 0);
     assert_eq!(contents(&mut restored), original);
     for (at_s, expected) in [(second, changed), (first, original)] {
@@ -76,7 +80,8 @@ fn an_undo_restores_collections_alone_and_in_groups_and_keeps_later_changes() {
     add(&mut redis, "RPUSH busy", 0..1_200);
     add(&mut redis, "RPUSH same", 0..1_200);
     wait_for_archive(&source, 0);
-    let (original, from) = (contents(&mut redis), next_second());
+    let original = contents(&mut redis);
+    let from = next_second();
     redis.expect(
         "DEL list; LSET paged 0 x; LPOP busy; RPUSH same x; RPOP same; RENAME set moved",
         "+OK",
@@ -110,7 +115,8 @@ fn an_undo_restores_a_group_of_collections_that_are_too_large_only_together() {
     let keys = Vec::from_iter((0..12).map(|it| format!("list{it}")));
     keys.iter().for_each(|key| add(&mut redis, &format!("RPUSH {key}"), 0..750));
     wait_for_archive(&source, 0);
-    let (original, from) = (content(&mut redis, &keys[0]), next_second());
+    let original = content(&mut redis, &keys[0]);
+    let from = next_second();
     redis.expect(&format!("DEL {}", keys.join(" ")), ":12");
     let to = next_second();
     wait_for_archive(&source, to);
@@ -123,7 +129,8 @@ fn an_undo_restores_a_group_of_collections_that_are_too_large_only_together() {
 
 #[test]
 fn a_lost_page_fails_the_verification_of_an_archive_but_not_its_other_keys() {
-    let (mut source, target) = (cluster(1).brief_write_grace().start(), cluster(1).start());
+    let mut source = cluster(1).brief_write_grace().start();
+    let target = cluster(1).start();
     write_paged_list(&source, "queue");
     lose_leaf(&mut source);
     source.node("n1").redis().expect("SET other 1", "+OK");
@@ -140,8 +147,10 @@ fn a_lost_page_fails_the_verification_of_an_archive_but_not_its_other_keys() {
 
 #[test]
 fn a_page_that_the_latest_base_lacks_is_restored_from_an_earlier_one() {
-    let (mut source, target) = (cluster(1).brief_write_grace().start(), cluster(1).start());
-    let (archive, earlier) = (source.folder().join("archive"), source.folder().join("earlier"));
+    let mut source = cluster(1).brief_write_grace().start();
+    let target = cluster(1).start();
+    let archive = source.folder().join("archive");
+    let earlier = source.folder().join("earlier");
     let write_archive = |source: &Cluster| {
         let follower = Follower::start(source);
         wait_for_archive(source, next_second());

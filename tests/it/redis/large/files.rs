@@ -18,7 +18,8 @@ use crate::redis::metric;
 
 #[test]
 fn an_export_restores_every_type_and_an_import_keeps_its_usual_conditions() {
-    let (mut source, target) = (cluster(3).start(), cluster(1).start());
+    let mut source = cluster(3).start();
+    let target = cluster(1).start();
     fill(&mut source.node("n1").redis());
     let original = contents(&mut source.node("n1").redis());
     source.kill("n3");
@@ -78,17 +79,19 @@ fn an_export_omits_a_collection_under_a_key_that_is_reserved_for_imports() {
 
 #[test]
 fn collections_and_siblings_replace_each_other_and_max_value_bytes_limits_no_collection() {
-    let (source, target) =
-        (cluster(1).start(), cluster(1).field("max_value_bytes", 100_000).start());
+    let source = cluster(1).start();
+    let target = cluster(1).field("max_value_bytes", 100_000).start();
     let add_siblings = |cluster: &quorate_tests::Cluster, key: &str| {
         for value in ["a", "b"] {
-            let (addr, path) = (cluster.node("n1").addr(), format!("/kv/{key}?siblings=true"));
+            let addr = cluster.node("n1").addr();
+            let path = format!("/kv/{key}?siblings=true");
             request_with(addr, "PUT", &path, &["Quorate-Context: none"], value.as_bytes())
                 .unwrap()
                 .expect_status(204);
         }
     };
-    let (mut original, mut redis) = (source.node("n1").redis(), target.node("n1").redis());
+    let mut original = source.node("n1").redis();
+    let mut redis = target.node("n1").redis();
     add_siblings(&target, "list");
     add(&mut redis, "RPUSH cart", 0..200);
     add(&mut original, "RPUSH list", 0..1_200);
@@ -126,7 +129,8 @@ fn a_slow_export_with_a_read_only_token_saves_a_list_that_is_deleted_meanwhile()
     let mut command = Command::new(program());
     command.args(["export", "--quick", "--token", "reader"]).current_dir(source.folder());
     let mut export = command.stdout(Stdio::piped()).stderr(captured_output()).spawn().unwrap();
-    let (mut output, mut lines) = (BufReader::new(export.stdout.take().unwrap()), String::new());
+    let mut output = BufReader::new(export.stdout.take().unwrap());
+    let mut lines = String::new();
     output.read_line(&mut lines).unwrap();
     // A sweep deletes the pages of a later list. Without the hold, it would have deleted those of the first.
     let deleted = || metric(source.node("n1"), "quorate_collection_pages_deleted_total");
@@ -192,7 +196,8 @@ fn the_rest_of_a_collection_with_a_lost_page_is_saved_and_every_tool_names_its_k
 
 #[tokio::test]
 async fn a_backup_goes_through_an_embedded_node() {
-    let (source, target) = (cluster(1).brief_write_grace().start(), cluster(1).start());
+    let source = cluster(1).brief_write_grace().start();
+    let target = cluster(1).start();
     fill(&mut source.node("n1").redis());
     quorate(&source, "backup --all backup", 0);
     assert!(quorate(&source, "backup --verify backup", 0).stdout.contains("has 5 values"));

@@ -10,7 +10,8 @@ use super::{add, cluster, internal_keys, quorate};
 #[tokio::test]
 async fn a_large_collection_fails_only_the_requests_that_need_it_as_a_value() {
     let cluster = cluster(3).start();
-    let (node, mut redis) = (cluster.node("n1"), cluster.node("n2").redis());
+    let node = cluster.node("n1");
+    let mut redis = cluster.node("n2").redis();
     let client = Client::new([node.addr().to_string()], ClientOptions::default()).unwrap();
     let mut watch = client.watch(b"").await.unwrap();
     add(&mut redis, "RPUSH list", 0..1_200);
@@ -29,7 +30,8 @@ async fn a_large_collection_fails_only_the_requests_that_need_it_as_a_value() {
     }
 
     let response = node.get("list").expect_status(409);
-    let (problem, version) = (response.json(), response.header("quorate-version"));
+    let problem = response.json();
+    let version = response.header("quorate-version");
     assert_eq!(
         [&problem["reason"], &problem["content_type"], &problem["elements"], &problem["bytes"]],
         [
@@ -61,7 +63,8 @@ async fn a_large_collection_fails_only_the_requests_that_need_it_as_a_value() {
     let problem = node.request("POST", "/transaction", &gets).expect_status(409).json();
     assert_eq!((&problem["reason"], &problem["item"]), (&json!("large_collection"), &json!(1)));
 
-    let (none, options) = (CausalContext::default(), PutOptions::default());
+    let none = CausalContext::default();
+    let options = PutOptions::default();
     for key in [&b"list"[..], b"paged"] {
         let error = client.put_with_context(key, &none, "sibling", &options).await.unwrap_err();
         assert!(error.is_large_collection() && !error.is_too_many_siblings(), "{error}");
@@ -103,7 +106,8 @@ fn a_transaction_moves_only_a_whole_collection_from_a_staging_key() {
 #[test]
 fn pages_count_toward_the_size_of_their_key_and_not_as_keys() {
     let cluster = cluster(1).start();
-    let (node, mut redis) = (cluster.node("n1"), cluster.node("n1").redis());
+    let node = cluster.node("n1");
+    let mut redis = cluster.node("n1").redis();
     add(&mut redis, "RPUSH list", 0..3_000);
     redis.expect("SET cat meow; DBSIZE", ":2");
     assert!(redis.run("INFO keyspace").to_string().contains("db0:keys=2,"));

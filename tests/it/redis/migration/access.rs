@@ -22,7 +22,8 @@ pub(super) fn documented_rules() -> String {
 fn the_clusters_token_is_not_sent_and_no_error_shows_a_password() {
     const PASSWORD: &str = "se/c#r?e@t";
     let Some((redis, cluster)) = pair("") else { return };
-    let (addr, import) = (redis.addr, format!("import {}", redis.url()));
+    let addr = redis.addr;
+    let import = format!("import {}", redis.url());
     let profile = [("QUORATE_TOKEN", "token"), ("REDISCLI_AUTH", "token")];
     quorate_with(&cluster, &import, &profile, 0);
     let mut admin = redis.connect();
@@ -55,7 +56,8 @@ fn the_clusters_token_is_not_sent_and_no_error_shows_a_password() {
 #[test]
 fn a_forbidden_key_is_named_and_a_forbidden_command_is_reported_once() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (import, mut admin) = (format!("import redis://app:pw@{}", redis.addr), redis.connect());
+    let import = format!("import redis://app:pw@{}", redis.addr);
+    let mut admin = redis.connect();
     admin.expect(
         "MSET shop:1 1 shop:2 2 billing 3; ACL SETUSER app on >pw ~shop:* +@all -@dangerous",
         "+OK",
@@ -73,8 +75,8 @@ fn a_self_signed_certificate_is_accepted_if_it_is_trusted_and_names_no_other_hos
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     for (name, hosts) in [("named", vec!["127.0.0.1".to_owned()]), ("plain", Vec::new())] {
-        let (mut params, key) =
-            (CertificateParams::new(hosts).unwrap(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::new(hosts).unwrap();
+        let key = KeyPair::generate().unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         fs::write(path(name), params.self_signed(&key).unwrap().pem()).unwrap();
         fs::write(path(&format!("{name}.key")), key.serialize_pem()).unwrap();
@@ -86,7 +88,8 @@ fn a_self_signed_certificate_is_accepted_if_it_is_trusted_and_names_no_other_hos
         ("named", "localhost", "named", 1),
         ("plain", "localhost", "plain", 0),
     ] {
-        let (port, own) = (free_ports(1)[0], path(own));
+        let port = free_ports(1)[0];
+        let own = path(own);
         let options = format!(
             "--tls-port {port} --tls-auth-clients no --tls-cert-file {own} --tls-key-file {own}.key"
         );
@@ -109,7 +112,9 @@ fn a_certificate_without_extensions_is_accepted_only_if_it_is_trusted() {
     if !output.unwrap().status.success() {
         return skip("openssl is not installed");
     }
-    let (port, own, key) = (free_ports(1)[0], path("own"), path("key"));
+    let port = free_ports(1)[0];
+    let own = path("own");
+    let key = path("key");
     let options = format!(
         "--tls-port {port} --tls-auth-clients no --tls-cert-file {own} --tls-key-file {key}"
     );

@@ -6,7 +6,8 @@ use crate::{import::import, siblings::transfer::line};
 #[test]
 fn an_export_writes_only_the_database_of_the_url() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (export, mut target) = (format!("export {}", redis.url()), redis.connect());
+    let export = format!("export {}", redis.url());
+    let mut target = redis.connect();
     cluster.node("n1").redis().expect("SET a 1; SELECT 1; SET settings ours EX 999", "+OK");
     target.expect("SELECT 1; SET settings theirs", "+OK");
     assert_has(
@@ -22,8 +23,8 @@ fn an_export_writes_only_the_database_of_the_url() {
 #[test]
 fn an_export_stops_before_the_server_evicts_and_reports_a_full_server_once() {
     let Some((redis, cluster)) = pair("--maxmemory-policy allkeys-lru") else { return };
-    let (export, mut client) =
-        (format!("export --quick {}", redis.url()), cluster.node("n1").redis());
+    let export = format!("export --quick {}", redis.url());
+    let mut client = cluster.node("n1").redis();
     for key in 0..40 {
         client.call(&["SET", &key.to_string(), &"x".repeat(50_000)]);
     }
@@ -38,7 +39,8 @@ fn an_export_stops_before_the_server_evicts_and_reports_a_full_server_once() {
 #[test]
 fn an_export_of_a_large_collection_evicts_nothing_wherever_the_memory_ends() {
     let Some((redis, cluster)) = pair("--maxmemory-policy allkeys-lru") else { return };
-    let (mut source, mut target) = (cluster.node("n1").redis(), redis.connect());
+    let mut source = cluster.node("n1").redis();
+    let mut target = redis.connect();
     for batch in 0..14 {
         let members: Vec<_> = (0..10_000).map(|it| format!("{batch}:{it:05}")).collect();
         let add = ["SADD", "set"].into_iter().chain(members.iter().map(String::as_str));

@@ -81,7 +81,8 @@ pub(super) fn arrives(cluster: &Cluster, database: u8, line: &str, expected: &st
 #[test]
 fn every_kind_of_change_arrives_with_the_documented_permissions() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (mut app, url) = (redis.connect(), format!("redis://migration:pw@{}", redis.addr));
+    let mut app = redis.connect();
+    let url = format!("redis://migration:pw@{}", redis.addr);
     let is_old = app.run("PEXPIRETIME key").code() == "ERR";
     let rules =
         if is_old { documented_rules().replace(" +pexpiretime", "") } else { documented_rules() };
@@ -106,8 +107,9 @@ fn every_kind_of_change_arrives_with_the_documented_permissions() {
 #[test]
 fn the_keys_of_clients_and_of_other_servers_are_left_alone() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (other, mut app, mut client) =
-        (Redis::start("").unwrap(), redis.connect(), cluster.node("n1").redis());
+    let other = Redis::start("").unwrap();
+    let mut app = redis.connect();
+    let mut client = cluster.node("n1").redis();
     other.connect().expect("SET foreign 1", "+OK");
     quorate(&cluster, &format!("import {}", other.url()), 0);
     client.expect("MSET before mine own mine", "+OK");
@@ -128,7 +130,8 @@ fn the_keys_of_clients_and_of_other_servers_are_left_alone() {
 #[test]
 fn a_lost_connection_is_recovered_and_a_stop_without_one_fails() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (relay, mut app) = (Relay::start(), redis.connect());
+    let relay = Relay::start();
+    let mut app = redis.connect();
     relay.forward_to(redis.addr);
     app.expect("MSET deleted 1 changed 1", "+OK");
     let first = Follower::start(&cluster, &format!("redis://{}", relay.addr()));
@@ -147,10 +150,12 @@ fn a_lost_connection_is_recovered_and_a_stop_without_one_fails() {
 #[test]
 fn killing_the_command_or_a_node_during_writes_leaves_no_difference() {
     let Some(redis) = Redis::start("") else { return };
-    let (mut cluster, is_done) = (cluster_of(3).start(), AtomicBool::new(false));
+    let mut cluster = cluster_of(3).start();
+    let is_done = AtomicBool::new(false);
     redis.repeat(100, "redis.call('SET', i, 0)");
     let write = || {
-        let (mut app, began) = (redis.connect(), quorate_tests::now());
+        let mut app = redis.connect();
+        let began = quorate_tests::now();
         for turn in
             (0..).take_while(|_| !is_done.load(Relaxed) && quorate_tests::now() - began < PATIENCE)
         {
@@ -177,7 +182,8 @@ fn killing_the_command_or_a_node_during_writes_leaves_no_difference() {
 #[test]
 fn a_key_is_deleted_only_by_a_follower_of_the_database_that_it_came_from() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (mut app, mut client) = (redis.connect(), cluster.node("n1").redis());
+    let mut app = redis.connect();
+    let mut client = cluster.node("n1").redis();
     app.expect("SET zero 1; SELECT 1; SET one 1; SELECT 2; MSET two 1 logout 1", "+OK");
     quorate(&cluster, &format!("import {}/1 --db 0", redis.url()), 0);
     assert_has(&Follower::start(&cluster, &format!("{}/0", redis.url())).stop(0), &["or database"]);
@@ -193,7 +199,8 @@ fn a_key_is_deleted_only_by_a_follower_of_the_database_that_it_came_from() {
 #[test]
 fn a_follower_fails_if_the_cluster_has_lost_its_keys_or_their_markers() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (mut app, mut client) = (redis.connect(), cluster.node("n1").redis());
+    let mut app = redis.connect();
+    let mut client = cluster.node("n1").redis();
     app.expect("MSET a 1 b 1", "+OK");
     let follower = Follower::start(&cluster, &redis.url());
     client.expect("FLUSHALL", "+OK");
@@ -223,7 +230,8 @@ fn keys_in_a_database_that_is_not_covered_are_reported() {
 #[test]
 fn behind_a_load_balancer_changes_come_from_the_server_that_is_read() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (other, relay) = (Redis::start("").unwrap(), Relay::start());
+    let other = Redis::start("").unwrap();
+    let relay = Relay::start();
     relay.rotate_among(vec![redis.addr, other.addr]);
     let follower = Follower::start(&cluster, &format!("redis://{}", relay.addr()));
     let is_read = |it: &&Redis| it.info("cmdstat_scan").is_some();
@@ -252,7 +260,8 @@ fn a_follower_has_not_caught_up_while_a_script_holds_changes_back() {
 #[test]
 fn a_primary_that_becomes_a_replica_is_noticed_without_info() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (primary, mut app) = (Redis::start("").unwrap(), redis.connect());
+    let primary = Redis::start("").unwrap();
+    let mut app = redis.connect();
     app.expect("ACL SETUSER limited on >pw ~* &* +@all -@dangerous", "+OK");
     let follower = Follower::start(&cluster, &format!("redis://limited:pw@{}", redis.addr));
     app.expect(&format!("REPLICAOF 127.0.0.1 {}", primary.addr.port()), "+OK");

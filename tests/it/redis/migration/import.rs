@@ -10,7 +10,8 @@ use crate::redis::cluster_of;
 #[test]
 fn each_key_is_counted_once_and_only_changed_ones_are_written_again() {
     let Some((redis, cluster)) = pair("--databases 20") else { return };
-    let (import, node) = (format!("import {}", redis.url()), cluster.node("n1"));
+    let import = format!("import {}", redis.url());
+    let node = cluster.node("n1");
     redis.connect().expect(
         "SET same 1 EX 999; HSET changed f 1; SELECT 3; SETRANGE log 9000000 x; SELECT 17; SET far 1",
         "+OK",
@@ -38,7 +39,8 @@ fn each_key_is_counted_once_and_only_changed_ones_are_written_again() {
 #[test]
 fn the_changes_of_clients_are_kept_and_named_but_a_flush_starts_over() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (import, mut client) = (format!("import {}", redis.url()), cluster.node("n1").redis());
+    let import = format!("import {}", redis.url());
+    let mut client = cluster.node("n1").redis();
     redis.connect().expect("MSET a 1 b 1 c 1", "+OK");
     quorate(&cluster, &import, 0);
     client.expect("SET a mine; DEL b", ":1");
@@ -76,7 +78,8 @@ fn the_ledger_of_earlier_imports_still_tells_their_values_from_those_of_clients(
 #[test]
 fn a_comparison_lists_each_difference_and_writes_nothing() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (verify, node) = (format!("import --verify {}", redis.url()), cluster.node("n1"));
+    let verify = format!("import --verify {}", redis.url());
+    let node = cluster.node("n1");
     redis
         .connect()
         .expect("MSET value 1 ttl 1 missing 1; SELECT 2; SADD same b a; EXPIRE same 999", ":1");
@@ -129,7 +132,8 @@ fn an_import_of_one_prefix_after_a_flush_does_not_block_the_other_keys() {
 #[test]
 fn a_value_without_a_marker_is_kept_if_it_is_newer_than_the_first_import() {
     let Some((redis, cluster)) = pair("") else { return };
-    let (import, mut client) = (format!("import {}", redis.url()), cluster.node("n1").redis());
+    let import = format!("import {}", redis.url());
+    let mut client = cluster.node("n1").redis();
     redis.connect().expect("MSET other 1 session 1", "+OK");
     quorate(&cluster, &import, 0);
     quorate(&cluster, &import, 0);

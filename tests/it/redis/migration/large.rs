@@ -26,7 +26,8 @@ use crate::redis::{
 #[test]
 fn large_collections_move_in_and_out_with_the_documented_permissions() {
     let Some((source, target)) = Redis::start("").zip(Redis::start("")) else { return };
-    let (cluster, mut app) = (cluster_of(1).field("timeout_ms", 5_000).start(), source.connect());
+    let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
+    let mut app = source.connect();
     let mut rules = documented_rules();
     if app.run("PEXPIRETIME key").code() == "ERR" {
         rules = rules.replace(" +pexpiretime", "");
@@ -63,7 +64,8 @@ fn large_collections_move_in_and_out_with_the_documented_permissions() {
 #[test]
 fn a_follower_copies_a_large_list_again_when_it_changes() {
     let Some(source) = Redis::start("") else { return };
-    let (cluster, mut app) = (cluster_of(1).field("timeout_ms", 5_000).start(), source.connect());
+    let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
+    let mut app = source.connect();
     add(&mut app, "RPUSH jobs", 0..6_000);
     let follower = Follower::start(&cluster, &source.url());
     app.expect("LTRIM jobs 3000 -1; RPUSH jobs last", ":3001");
@@ -123,7 +125,8 @@ fn gate(target: SocketAddr, name: &'static str) -> (SocketAddr, Receiver<()>, Se
 #[test]
 fn a_rotating_list_of_mostly_equal_elements_is_copied_at_one_point_in_time() {
     let Some(source) = Redis::start("") else { return };
-    let (cluster, mut app) = (cluster_of(1).field("timeout_ms", 5_000).start(), source.connect());
+    let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
+    let mut app = source.connect();
     let push = format!("RPUSH ring mark{}", format!(" {}", "x".repeat(1_000)).repeat(99));
     (0..60).for_each(|_| _ = app.run(&push));
     let writer = thread::spawn(move || while app.run("RPOPLPUSH ring ring").code().is_empty() {});
@@ -160,7 +163,8 @@ fn a_collection_that_changes_while_it_is_read_in_parts_is_left_out() {
 #[test]
 fn streams_move_in_and_out_with_their_groups() {
     let Some((source, target)) = Redis::start("").zip(Redis::start("")) else { return };
-    let (cluster, mut app) = (cluster_of(1).field("timeout_ms", 5_000).start(), source.connect());
+    let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
+    let mut app = source.connect();
     if app.run("PEXPIRETIME key").code() == "ERR" {
         return; // the test's streams need Redis 7
     }
@@ -205,7 +209,8 @@ fn a_large_hash_with_binary_fields_is_imported() {
 #[test]
 fn following_ends_with_the_latest_positions_of_consumer_groups() {
     let Some(source) = Redis::start("") else { return };
-    let (cluster, mut app) = (cluster_of(1).field("timeout_ms", 5_000).start(), source.connect());
+    let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
+    let mut app = source.connect();
     // The final comparison has only a sample of these.
     let mut for_each_stream = |calls: &str| {
         let script = format!("for key = 1, 1100 do {calls} end return 1");

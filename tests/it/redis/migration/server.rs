@@ -37,7 +37,8 @@ pub(super) struct Redis {
 impl Redis {
     /// Starts a server with options that are separated by spaces; `None` if none is installed.
     pub(super) fn start(options: &str) -> Option<Self> {
-        let (port, directory) = (free_ports(1)[0], tempfile::tempdir().unwrap());
+        let port = free_ports(1)[0];
+        let directory = tempfile::tempdir().unwrap();
         let mut command =
             Command::new(env::var_os("QUORATE_MIGRATION_SERVER").unwrap_or("redis-server".into()));
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""]);

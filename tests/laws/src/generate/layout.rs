@@ -85,7 +85,8 @@ fn layout(input: &mut Unstructured<'_>) -> Result<Layout> {
     nodes.dedup_by_key(|node| node.place.id);
     let vnodes = input.int_in_range(1..=MAX_VNODES)?;
     let n = input.int_in_range(1..=nodes.len())?;
-    let (r, w) = (input.int_in_range(1..=n)?, input.int_in_range(1..=n)?);
+    let r = input.int_in_range(1..=n)?;
+    let w = input.int_in_range(1..=n)?;
     Layout::new(nodes, vnodes, n, r, w).map_err(|_| Error::IncorrectFormat)
 }
 

@@ -81,7 +81,8 @@ impl Groups {
     }
 
     pub(super) fn run_client(&self, stop: &AtomicBool, mut random: Random) {
-        let (mut node, mut session) = (random.index(self.addrs.len()), None);
+        let mut node = random.index(self.addrs.len());
+        let mut session = None;
         while !stop.load(Ordering::Relaxed) {
             let number = self.next.fetch_add(1, Ordering::Relaxed);
             let group = number / REQUESTS_PER_GROUP + random.below(self.hot_groups);
@@ -92,7 +93,8 @@ impl Groups {
                 thread::sleep(random.span(PAUSE));
             }
             if !has_replies || random.chance(0.01) {
-                (node, session) = (random.index(self.addrs.len()), None);
+                node = random.index(self.addrs.len());
+                session = None;
             }
         }
     }
@@ -145,8 +147,10 @@ impl Groups {
         group: u64,
         (form, drawn): (Form, Vec<Command>),
     ) -> bool {
-        let (name, start_us) = (name(group), self.now_us());
-        let (mut commands, mut watched) = (drawn.clone(), None);
+        let name = name(group);
+        let start_us = self.now_us();
+        let mut commands = drawn.clone();
+        let mut watched = None;
         let session = open.take().map_or_else(|| Session::open(self.addrs[node]), Ok);
         let outcome = session.and_then(|mut session| {
             for _ in 0..WATCH_ATTEMPTS {

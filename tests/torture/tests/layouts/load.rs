@@ -28,7 +28,8 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) fn start(cluster: &Cluster) -> Self {
-        let (stop, requests) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let requests = Arc::new(AtomicUsize::new(0));
         let mut load = Self { stop, requests, outages: BTreeMap::new(), clients: Vec::new() };
         for id in FOUNDERS {
             let options =
@@ -36,7 +37,8 @@ impl Load {
             let client = Client::fixed([cluster.node(id).addr()], options).expect("an address");
             let outages = Arc::new(AtomicU64::new(0));
             load.outages.insert(id, Arc::clone(&outages));
-            let (stop, requests) = (Arc::clone(&load.stop), Arc::clone(&load.requests));
+            let stop = Arc::clone(&load.stop);
+            let requests = Arc::clone(&load.requests);
             let client = thread::spawn(move || {
                 let runtime = tokio::runtime::Builder::new_current_thread();
                 let runtime = { runtime }.enable_all().build().expect("a runtime");
@@ -96,7 +98,8 @@ async fn count_up(
         if stop.load(Ordering::Relaxed) {
             break;
         }
-        let (key, before) = (count % KEYS_OF_A_CLIENT, outages.load(Ordering::SeqCst));
+        let key = count % KEYS_OF_A_CLIENT;
+        let before = outages.load(Ordering::SeqCst);
         let path = format!("{name}/{key}");
         let excuse = |what: String| {
             let is_excused = before % 2 == 1 || outages.load(Ordering::SeqCst) != before;

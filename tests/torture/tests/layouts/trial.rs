@@ -61,7 +61,8 @@ impl Trial {
         );
         let loaded = run(&bench.split(' ').collect::<Vec<_>>());
         assert_eq!(loaded.code, Some(0), "{}", loaded.stderr);
-        let (load, hot_keys) = (Load::start(&cluster), HotKeys::start(cluster.nodes()));
+        let load = Load::start(&cluster);
+        let hot_keys = HotKeys::start(cluster.nodes());
         let mut trial = Self { load, hot_keys, cluster, deleted: 0 };
         trial.delete_some("n1");
         trial
@@ -86,7 +87,8 @@ impl Trial {
     /// Performs a layout change, and asserts that it results in `members`. Each node in `kills` is killed at its step
     /// and then restarted.
     pub(crate) fn change(&mut self, change: &str, kills: &[(Step, &str)], members: &str) {
-        let (before, start) = (self.epoch("n1"), now());
+        let before = self.epoch("n1");
+        let start = now();
         eventually(&format!("n1 proposes {change}"), PATIENCE, || self.ask("n1", before, change));
         for &(step, victim) in kills {
             let observer = if victim == "n2" { "n1" } else { "n2" };

@@ -147,7 +147,9 @@ fn tls_options(id: NodeId, config: &ClusterConfig) -> Result<ClientOptions, Caus
     };
     let read =
         |path: &Path| std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()));
-    let (ca, cert, key) = (read(&files.ca)?, read(&files.cert)?, read(&files.key)?);
+    let ca = read(&files.ca)?;
+    let cert = read(&files.cert)?;
+    let key = read(&files.key)?;
     let mut tls = quorate_client::ClientTls::with_certificate(&ca, &cert, &key)?;
     for node in config.nodes.iter().filter(|node| node.id != id) {
         for addr in [&node.addr, node.dialled(), node.operated_at()] {

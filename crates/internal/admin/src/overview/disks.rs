@@ -15,7 +15,8 @@ impl View<'_> {
 
     /// The fault of this node's disk, with its remedy.
     pub(crate) fn disk_warning(&self) -> Option<Warning> {
-        let (own, fault) = (self.node.writer().node, self.disk_fault()?);
+        let own = self.node.writer().node;
+        let fault = self.disk_fault()?;
         let kind =
             if fault == DiskFault::Hung { WarningKind::DiskHung } else { WarningKind::DiskFailed };
         let text = match fault {
@@ -74,11 +75,15 @@ impl View<'_> {
 
     /// The reachable nodes whose disks have a fault.
     pub(crate) fn faulty_disks(&self) -> Vec<NodeId> {
-        let (own, has_own_fault) = (self.node.writer().node, self.disk_fault().is_some());
+        let own = self.node.writer().node;
+        let has_own_fault = self.disk_fault().is_some();
         let samples = self.observed.samples();
-        let has_fault = |id: &NodeId| match *id == own {
-            true => has_own_fault,
-            false => samples.setups.get(id).is_some_and(super::SetupReport::has_disk_fault),
+        let has_fault = |id: &NodeId| {
+            if *id == own {
+                has_own_fault
+            } else {
+                samples.setups.get(id).is_some_and(super::SetupReport::has_disk_fault)
+            }
         };
         let mut nodes: Vec<_> = self.reachable().filter(has_fault).collect();
         nodes.sort_unstable();
@@ -87,7 +92,8 @@ impl View<'_> {
 
     /// The reachable nodes on the disk of `node`, including that one.
     pub(super) fn on_disk_of(&self, node: NodeId) -> Vec<NodeId> {
-        let (own, own_disk) = (self.node.writer().node, self.data_dir.disk_id());
+        let own = self.node.writer().node;
+        let own_disk = self.data_dir.disk_id();
         let samples = self.observed.samples();
         let disk_of = |id| if id == own { own_disk } else { samples.setups.get(&id)?.disk_id };
         let disk = disk_of(node);

@@ -118,7 +118,8 @@ impl Figures {
         let disks = disks(snapshot.nodes.iter().filter_map(|(id, _)| Some((*id, current(id)?))));
 
         // A node that owns a fraction of the ring stores about that fraction of the keys.
-        let (mut keys, mut owned) = (0.0, 0.0);
+        let mut keys = 0.0;
+        let mut owned = 0.0;
         for (id, _) in snapshot.nodes.iter().filter(|(_, is_complete)| *is_complete) {
             let ownership = ring.map_or(0.0, |ring| ring.ownership(id));
             if let Some(activity) = current(id).and_then(|usage| usage.activity)
@@ -166,8 +167,12 @@ mod tests {
     /// Three nodes, of which n2 runs an earlier release and n3 has sent its last report at `start`.
     fn snapshot(start: Instant, now: Instant) -> Snapshot {
         let ids = ["n1", "n2", "n3"].map(|id| NodeId::new(id).unwrap());
-        let mut activity = Activity::default();
-        (activity.requests, activity.interval_ms, activity.release) = (10, 2_000, [1, 2, 3]);
+        let activity = Activity {
+            requests: 10,
+            interval_ms: 2_000,
+            release: [1, 2, 3],
+            ..Activity::default()
+        };
         let usages = [Some(activity), None, Some(activity)];
         let usages = usages.map(|activity| Usage::new(100, 7).with_activity(activity));
         Snapshot {
@@ -181,7 +186,8 @@ mod tests {
 
     #[test]
     fn an_old_report_is_shown_with_its_age_and_left_out_of_the_totals() {
-        let (mut figures, start) = (Figures::default(), quorate_runtime::now().instant);
+        let mut figures = Figures::default();
+        let start = quorate_runtime::now().instant;
         figures.update(&snapshot(start, start), start);
         assert_eq!(figures.page()["totals"]["requests_per_s"], 10.0);
         assert!(figures.is_fresh(start) && !figures.is_fresh(start + MAX_AGE));
@@ -197,7 +203,8 @@ mod tests {
 
     #[test]
     fn a_node_of_an_earlier_release_has_only_its_disk_usage() {
-        let (mut figures, now) = (Figures::default(), quorate_runtime::now().instant);
+        let mut figures = Figures::default();
+        let now = quorate_runtime::now().instant;
         figures.update(&snapshot(now, now), now);
         let node = &figures.page()["nodes"][1];
         assert_eq!((&node["disk_free_bytes"], &node["keys"]), (&json!(100), &Value::Null));

@@ -37,8 +37,10 @@ pub(crate) struct History {
 impl History {
     /// Records a sample. Call this every [`SAMPLE_EVERY`].
     pub(crate) fn sample(&mut self, times: &RequestTimes, wall_ms: u64) {
-        let (answered, failed) = (times.with(Outcome::Answered), times.with(Outcome::Failed));
-        let (new, new_failed) = (answered.since(&self.answered), failed.since(&self.failed));
+        let answered = times.with(Outcome::Answered);
+        let failed = times.with(Outcome::Failed);
+        let new = answered.since(&self.answered);
+        let new_failed = failed.since(&self.failed);
         let number = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
         let quantile = |per_mille| {
             let time = new.quantile(per_mille).unwrap_or_default();
@@ -51,7 +53,9 @@ impl History {
             p99_us: quantile(990),
         };
         push(&mut self.samples, sample, MAX_SAMPLES);
-        (self.answered, self.failed, self.last_ms) = (answered, failed, wall_ms);
+        self.answered = answered;
+        self.failed = failed;
+        self.last_ms = wall_ms;
     }
 
     /// Records an event, which the charts show as a vertical line.
@@ -79,7 +83,10 @@ impl History {
             ..Activity::default()
         };
         if let Some(&Sample { requests, failed, p50_us, p99_us }) = self.samples.back() {
-            (it.requests, it.failed, it.p50_us, it.p99_us) = (requests, failed, p50_us, p99_us);
+            it.requests = requests;
+            it.failed = failed;
+            it.p50_us = p50_us;
+            it.p99_us = p99_us;
         }
         it
     }
@@ -119,7 +126,8 @@ mod tests {
 
     #[test]
     fn a_sample_has_what_came_since_the_last_one() {
-        let (times, mut history) = (RequestTimes::default(), History::default());
+        let times = RequestTimes::default();
+        let mut history = History::default();
         for _ in 0..10 {
             times.of(Operation::Put, Outcome::Answered).add(Duration::from_millis(1));
         }
@@ -135,7 +143,8 @@ mod tests {
 
     #[test]
     fn its_size_is_bounded() {
-        let (times, mut history) = (RequestTimes::default(), History::default());
+        let times = RequestTimes::default();
+        let mut history = History::default();
         for i in 0..1_000 {
             history.sample(&times, i);
             history.mark(i, NodeId::new("n2").unwrap(), "down");

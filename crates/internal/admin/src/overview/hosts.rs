@@ -90,7 +90,8 @@ fn host(addr: &Address) -> String {
 /// The hosts with several replicas of a key whose other replicas are no majority. `hosts` is in the order of the ring's nodes.
 fn essential_hosts<'a>(ring: &Ring<NodeId>, hosts: &'a [String]) -> BTreeSet<&'a str> {
     let spare = ring.owners() - Quorum::majority(ring.owners());
-    let (mut essential, mut replicas) = (BTreeSet::new(), BTreeMap::<&str, usize>::new());
+    let mut essential = BTreeSet::new();
+    let mut replicas = BTreeMap::<&str, usize>::new();
     for (_, owners) in ring.arcs() {
         replicas.clear();
         owners.places().for_each(|place| *replicas.entry(&hosts[place]).or_default() += 1);
@@ -112,7 +113,8 @@ mod tests {
     }
 
     fn warning_with(nodes: &str, owners: usize, sloppy_w: Option<usize>) -> String {
-        let (mut addrs, mut places) = (BTreeMap::new(), Vec::new());
+        let mut addrs = BTreeMap::new();
+        let mut places = Vec::new();
         for (number, word) in (1..).zip(nodes.split(' ')) {
             let node = RingNode::new(NodeId::new(&format!("n{number}")).unwrap());
             let (host, zone) = word.split_once('=').unwrap_or((word, ""));

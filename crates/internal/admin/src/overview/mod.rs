@@ -91,7 +91,8 @@ impl Observed {
     /// Adds this node's request statistics to the body of `/admin/overview`.
     pub(crate) fn add_history(&self, page: &mut Value) {
         let samples = self.samples();
-        (page["latest"], page["history"]) = (samples.history.latest(), samples.history.page());
+        page["latest"] = samples.history.latest();
+        page["history"] = samples.history.page();
     }
 
     /// Adds the memory of each node to the body of `/admin/overview`, which lists this node first.
@@ -140,15 +141,18 @@ impl View<'_> {
     fn summary_of(&self, condition: &Condition) -> Summary {
         let zones = self.zones(condition);
         let zone_loss = zones::describe_loss(&zones);
-        let (warnings, groups) = (self.warnings(), self.groups());
+        let warnings = self.warnings();
+        let groups = self.groups();
         let mut summary = Summary { warnings, zones, zone_loss, groups, ..condition.summary() };
         self.add_archives(&mut summary);
         if let Some(outage) = self.space_outage().filter(|_| summary.outage.is_none()) {
-            (summary.level, summary.text) = (Severity::Failing, outage.to_owned());
-            (summary.health, summary.outage) =
-                (Some(summary.text.clone().into()), Some(summary.text.clone()));
+            summary.level = Severity::Failing;
+            summary.text = outage.to_owned();
+            summary.health = Some(summary.text.clone().into());
+            summary.outage = Some(summary.text.clone());
         }
-        let (id, status) = (self.node.writer().node, self.node.layout());
+        let id = self.node.writer().node;
+        let status = self.node.layout();
         let note = if status.as_ref().is_some_and(|status| !status.is_member) {
             format!(" This node, {id}, is not a member.")
         } else if summary.level == Severity::Ok && self.ready(ReadyFor::Requests).is_err() {
@@ -190,8 +194,8 @@ impl View<'_> {
             let ids = nodes.iter().map(|(id, _)| *id);
             ids.filter(|id| membership(*id, epoch.as_deref()) == wanted).collect()
         };
-        let (joining, leaving) =
-            (with_membership(Membership::Joining), with_membership(Membership::Leaving));
+        let joining = with_membership(Membership::Joining);
+        let leaving = with_membership(Membership::Leaving);
         // New owners differ from the others until they have received their data, which is not a fault.
         let compared = self.compared().filter(|_| !epoch.is_some_and(|it| it.is_changing()));
         Condition { nodes, faulty_disks, joining, leaving, unreadable, unwritable, hints, compared }
@@ -371,19 +375,19 @@ pub(crate) fn turn(token: u64) -> f64 {
 }
 
 /// Returns the fraction of the ring in which fewer than `needed` owners satisfy the predicate
-/// `such`.
+/// `counts`.
 pub(crate) fn share_with_fewer(
     ring: &Ring<NodeId>,
     needed: usize,
-    such: impl Fn(&NodeId) -> bool,
+    counts: impl Fn(&NodeId) -> bool,
 ) -> f64 {
-    let others = ring.nodes().iter().filter(|node| !such(&node.id)).count();
+    let others = ring.nodes().iter().filter(|node| !counts(&node.id)).count();
     // Even if all nodes that fail the test own the same range, it still has enough other owners.
     if others + needed <= ring.owners() {
         return 0.0;
     }
     let lacking = ring.arcs().filter_map(|(tokens, owners)| {
-        let has_fewer = owners.filter(|owner| such(owner)).count() < needed;
+        let has_fewer = owners.filter(|owner| counts(owner)).count() < needed;
         has_fewer.then(|| turn(tokens.end() - tokens.start()))
     });
     lacking.sum::<f64>().min(1.0)

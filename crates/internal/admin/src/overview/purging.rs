@@ -113,7 +113,8 @@ impl View<'_> {
     }
 
     pub(super) fn reason_for_no_rounds(&self) -> Option<(NodeId, String)> {
-        let (own, missing) = (self.node.writer().node, self.node.horizon().held_back_by);
+        let own = self.node.writer().node;
+        let missing = self.node.horizon().held_back_by;
         if self.node.is_changing_layout() {
             return Some((own, "until the layout change ends".to_owned()));
         }
@@ -128,14 +129,16 @@ impl View<'_> {
     }
 
     fn obstacle_of_rounds(&self, stalled_for: Duration) -> Option<PurgeObstacle> {
-        let (own, is_short) = (self.node.writer().node, self.node.is_space_short());
+        let own = self.node.writer().node;
+        let is_short = self.node.is_space_short();
         let is_overdue = |time| time > if is_short { MAX_STALL } else { MAX_ROUND };
         Some(match self.node.purge_delay(self.now) {
             Some(PurgeDelay::Hints { target, age }) => {
-                let held = match held_hints::is_node(target) {
-                    true => format!("hints to {target}"),
-                    false => "pending writes".to_owned(),
-                };
+                let held = if held_hints::is_node(target) {
+format!("hints to {target}")
+} else {
+"pending writes".to_owned()
+};
                 let cause =
                     format!("because {own} has not delivered its {held}. See /debug/hints on {own}");
                 stopped(own, &cause, is_overdue(age))
@@ -177,7 +180,8 @@ mod tests {
 
     #[test]
     fn rounds_are_not_blamed_for_the_time_in_which_a_node_was_down() {
-        let (mut pause, start) = (LastPause::default(), quorate_runtime::now().instant);
+        let mut pause = LastPause::default();
+        let start = quorate_runtime::now().instant;
         let samples = [(5, false), (300, true), (301, false), (500, false)];
         let stalls = samples.map(|(seconds, is_paused)| {
             let stalled_for = Duration::from_secs(seconds);
@@ -189,12 +193,13 @@ mod tests {
 
     #[test]
     fn the_time_left_follows_from_the_growth_since_purging_stopped() {
-        let (mut growth, start) = (Growth::default(), quorate_runtime::now().instant);
+        let mut growth = Growth::default();
+        let start = quorate_runtime::now().instant;
         let mut sample = |seconds, bytes: Option<u64>| {
-            let usage = bytes.map(|bytes| {
-                let mut usage = Usage::default();
-                (usage.key_memory_bytes, usage.max_key_memory_bytes) = (bytes, Some(1_000));
-                usage
+            let usage = bytes.map(|bytes| Usage {
+                key_memory_bytes: bytes,
+                max_key_memory_bytes: Some(1_000),
+                ..Usage::default()
             });
             growth.sample(usage.as_ref(), start + Duration::from_secs(seconds));
             growth.time_left.map(|it| it.as_secs())

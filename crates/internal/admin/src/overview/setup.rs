@@ -66,8 +66,8 @@ impl SetupReport {
 
 impl View<'_> {
     pub(crate) fn setup_report(&self, memory: MemoryUse) -> SetupReport {
-        let (own, reload) =
-            (self.node.writer().node, self.environment.clients.access.last_reload());
+        let own = self.node.writer().node;
+        let reload = self.environment.clients.access.last_reload();
         let ignored = reload.ignored.join(", ");
         let failed = || {
             format!(
@@ -121,11 +121,9 @@ impl View<'_> {
     }
 
     pub(super) fn setup_warnings(&self) -> Vec<Warning> {
-        let (own, own_report, past) = (
-            self.node.writer().node,
-            self.setup_report(MemoryUse::default()),
-            self.observed.samples(),
-        );
+        let own = self.node.writer().node;
+        let own_report = self.setup_report(MemoryUse::default());
+        let samples = self.observed.samples();
         let mut reports: BTreeMap<_, _> =
             self.reachable().filter_map(|it| Some((it, samples.setups.get(&it)?))).collect();
         reports.insert(own, &own_report);
@@ -173,7 +171,8 @@ impl View<'_> {
     }
 
     fn few_copies(&self) -> Option<String> {
-        let (copies, wanted) = (self.sizes().n, self.node.ring().nodes().len().min(3));
+        let copies = self.sizes().n;
+        let wanted = self.node.ring().nodes().len().min(3);
         (copies < wanted && !self.node.is_changing_layout()).then(|| {
             let first = if wanted < 3 { "Add a third node, and run" } else { "Run" };
             format!("With N={copies}, keys have too few copies to tolerate a failed node. {first} `quorate layout change --n 3`.")

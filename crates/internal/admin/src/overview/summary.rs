@@ -297,7 +297,8 @@ mod tests {
         lacking.unwritable = 0.306;
         let text = "Too few replicas: keys on 31 % of the ring cannot be written. Start n2 or n3.";
         says(&lacking, Severity::Failing, text);
-        (lacking.unwritable, lacking.unreadable) = (1.0, 1.0);
+        lacking.unwritable = 1.0;
+        lacking.unreadable = 1.0;
         let text = "Too few replicas: no key can be read or written. Start n2 or n3.";
         says(&lacking, Severity::Failing, text);
     }

@@ -96,8 +96,10 @@ mod tests {
             access.clients = Some(tokens.to_vec());
             digests(&access)
         };
-        let (a, b) = (|| ClientToken::new("a"), || ClientToken::new("b"));
-        let (own, mut differences) = (of(&[a(), b()]), TokenDifferences::default());
+        let a = || ClientToken::new("a");
+        let b = || ClientToken::new("b");
+        let own = of(&[a(), b()]);
+        let mut differences = TokenDifferences::default();
         let mut now = tokio::time::Instant::now().into_std();
         for (other, is_failure) in [
             (of(&[a()]), Some(false)),

@@ -172,9 +172,10 @@ impl View<'_> {
 
     fn timeout_warning(&self) -> Option<Warning> {
         let (distance, peer) = self.reachable().map(|it| (self.node.distance(it), it)).max()?;
-        let (own, needed) = (self.node.writer().node, distance * ROUND_TRIPS_PER_TIMEOUT);
-        let (distance_ms, needed_ms) =
-            (distance.as_millis(), needed.as_millis().next_multiple_of(500));
+        let own = self.node.writer().node;
+        let needed = distance * ROUND_TRIPS_PER_TIMEOUT;
+        let distance_ms = distance.as_millis();
+        let needed_ms = needed.as_millis().next_multiple_of(500);
         let text = format!(
             "A round trip from {own} to {peer} takes {distance_ms} ms, so updates may time out. Raise timeout_ms to {needed_ms}."
         );

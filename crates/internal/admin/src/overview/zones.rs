@@ -48,7 +48,8 @@ fn essential_zones(
     is_up: impl Fn(NodeId) -> bool,
 ) -> BTreeSet<&str> {
     let are_up: Vec<bool> = ring.nodes().iter().map(|node| is_up(node.id)).collect();
-    let (mut essential, mut zones) = (BTreeSet::new(), Vec::new());
+    let mut essential = BTreeSet::new();
+    let mut zones = Vec::new();
     for (_, owners) in ring.arcs() {
         zones.clear();
         zones.extend(

@@ -118,7 +118,8 @@ fn differences_are_found_by_sketches_and_move_in_both_directions() {
 
 #[test]
 fn records_with_the_same_timestamp_move_in_both_directions() {
-    let (here, there) = (symbol(1, 5), Symbol { fingerprint: 2, ..symbol(1, 5) });
+    let here = symbol(1, 5);
+    let there = Symbol { fingerprint: 2, ..symbol(1, 5) };
     let found = Difference { local: vec![here], remote: vec![there] };
     let transfers: Vec<Transfer> = transfers(&found).collect();
     assert_eq!(transfers, [Transfer { token: here.token, pull: 1, push: 2 }]);
@@ -141,7 +142,8 @@ fn an_exchange_that_could_not_move_a_record_is_partial() {
 
 #[test]
 fn a_difference_behind_a_collision_is_found_under_the_next_salt() {
-    let (local, remote) = ([symbol(1, 5)], [symbol(1, 5), symbol(7, 1)]);
+    let local = [symbol(1, 5)];
+    let remote = [symbol(1, 5), symbol(7, 1)];
     let mut exchange = SketchExchange::start(Ranges::new([ALL]), 0, 5);
     let salt_1 = salt(&mut exchange);
     let hidden = Overview { whole: digest(&remote), ..overview(&local, salt_1) };

@@ -25,7 +25,8 @@ fn ranges() -> impl Strategy<Value = Ranges> {
 fn replicas() -> impl Strategy<Value = (Replica, Replica)> {
     let record = (token(), 0..4_u8, prop::option::of(0..9_u64), prop::option::of(0..9_u64));
     prop::collection::vec(record, 0..150).prop_map(|records| {
-        let (mut local, mut remote) = (Replica::default(), Replica::default());
+        let mut local = Replica::default();
+        let mut remote = Replica::default();
         for (token, key, here, there) in records {
             for (replica, version) in [(&mut local, here), (&mut remote, there)] {
                 if let Some(version) = version {

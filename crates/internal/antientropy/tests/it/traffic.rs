@@ -61,7 +61,8 @@ fn after_an_unreadable_record_the_next_exchange_continues_behind_it() {
 
 #[test]
 fn an_empty_replica_is_rebuilt_with_few_digests_and_lists_each_record_once() {
-    let (mut local, mut remote) = (Replica::default(), full(10_000));
+    let mut local = Replica::default();
+    let mut remote = full(10_000);
     let limits = Limits { leaf_records: 512, max_records: usize::MAX };
     let (summary, traffic) =
         run((&mut local, &mut remote), &Ranges::new([0..=u64::MAX]), limits, 0, None);

@@ -77,7 +77,8 @@ fn version_of(plan: &Plan) -> u64 {
 
 /// The result that a linearizable register gives a read, or a random result if `is_random`.
 fn read(random: &mut Random, plans: &[Plan], at: &Plan, is_random: bool) -> OpOutcome {
-    let (strict, from) = (!at.request.sloppy, Vec::new());
+    let strict = !at.request.sloppy;
+    let from = Vec::new();
     let past = plans.iter().filter(|it| it.moment < at.moment && it.moment.is_some());
     let writes = || plans.iter().filter(|it| it.request.call != Call::Get);
     let seen = if is_random {
@@ -209,7 +210,8 @@ fn regular_agrees_with_comparing_every_pair_for_all_quorum_sizes() {
             matches!(*it.fault, ViolationKind::Overridden | ViolationKind::MissedPut)
         });
         let reads_of = |found: Vec<&Violation>| found.iter().map(|it| it.ops[0]).collect();
-        let (missing, foreign): (Vec<_>, Vec<_>) = (reads_of(missed), reads_of(foreign));
+        let missing: Vec<_> = reads_of(missed);
+        let foreign: Vec<_> = reads_of(foreign);
         let ids = history.ops().map(|(id, _)| id).filter(|id| !foreign.contains(id));
         let expected: Vec<_> = ids.filter(|&id| misses(history, id)).collect();
         assert_eq!(missing, expected, "{found:#?}\n{}", history.table_of_key(&key("a")));

@@ -67,7 +67,8 @@ pub(crate) fn version(number: u64) -> Version {
 impl Example {
     pub(crate) fn parse(text: &str) -> Self {
         let mut n = 3;
-        let (mut settled_us, mut bound_us) = (None, 0);
+        let mut settled_us = None;
+        let mut bound_us = 0;
         let lines: Vec<_> =
             text.split(';').map(str::trim).filter(|line| !line.is_empty()).collect();
         for line in &lines {
@@ -78,7 +79,8 @@ impl Example {
                 _ => {}
             }
         }
-        let (history, last) = (History::new(n), BTreeMap::new());
+        let history = History::new(n);
+        let last = BTreeMap::new();
         let mut example = Self { history, last, settled_us, bound_us, unclaimed: BTreeSet::new() };
         for line in lines {
             example.add(line);

@@ -15,7 +15,9 @@ fn monotonic_faults(text: &str) -> Vec<String> {
             panic!("unknown event: {line}");
         };
         let (id, incarnation) = replica.split_once('.').expect(line);
-        let (id, incarnation, name) = (node(id), incarnation.parse().unwrap(), key(name));
+        let id = node(id);
+        let incarnation = incarnation.parse().unwrap();
+        let name = key(name);
         match held.parse() {
             Ok(held) => faults.extend(monotonic.holds(id, incarnation, &name, version(held)).err()),
             Err(_) => monotonic.dropped(id, incarnation, &name),

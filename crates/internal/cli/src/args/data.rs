@@ -271,7 +271,8 @@ pub(super) fn consistency(text: &str) -> Result<Quorums, String> {
     let levels = [Consistency::Eventual, Consistency::Quorum, Consistency::Atomic];
     let mut quorums = Quorums::default();
     quorums.consistency = levels.into_iter().find(|level| level.to_string() == text);
-    (quorums.local, quorums.plain) = (text == "local", text == "plain");
+    quorums.local = text == "local";
+    quorums.plain = text == "plain";
     (quorums != Quorums::default())
         .then_some(quorums)
         .ok_or_else(|| "expected eventual, quorum or atomic, or local or plain".to_owned())

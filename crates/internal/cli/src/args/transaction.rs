@@ -51,10 +51,9 @@ struct Words<'a> {
 
 impl TransactionArgs {
     pub(crate) fn items(&self) -> Result<Vec<TransactionItem>, Usage> {
-        let (mut words, mut items) = (
-            Words { rest: self.words.iter().peekable(), args: self, has_read_stdin: false },
-            Vec::new(),
-        );
+        let mut words =
+            Words { rest: self.words.iter().peekable(), args: self, has_read_stdin: false };
+        let mut items = Vec::new();
         while words.rest.peek().is_some() {
             let item = words.item();
             items.push(item.map_err(|reason| Usage(format!("item {}: {reason}", items.len())))?);
@@ -91,8 +90,10 @@ impl<'a> Words<'a> {
     }
 
     fn add(&mut self) -> Result<TransactionItem, String> {
-        let (key, by) = (self.key()?, self.number("NUMBER")?);
-        let (mut bounds, mut expires) = (Bounds::default(), Expires::Never);
+        let key = self.key()?;
+        let by = self.number("NUMBER")?;
+        let mut bounds = Bounds::default();
+        let mut expires = Expires::Never;
         loop {
             if let Some(ttl) = self.ttl()? {
                 expires = Expires::After(ttl);

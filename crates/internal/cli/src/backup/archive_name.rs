@@ -23,7 +23,8 @@ pub(super) fn of(location: &Path) -> String {
 
 /// Finds the archive that an operator means by a name or a location.
 pub(super) fn find<'a>(given: &Path, names: &[&'a str]) -> Result<&'a str, Usage> {
-    let (own, on_any_host) = (of(given), normalized(given) + "@");
+    let own = of(given);
+    let on_any_host = normalized(given) + "@";
     let exact = names.iter().find(|it| given.as_os_str() == **it || own == **it);
     // A directory is retired from another host once its own is lost. The same URL in another store is another archive.
     let mut similar = names.iter().filter(|it| !is_url(given) && it.starts_with(&on_any_host));

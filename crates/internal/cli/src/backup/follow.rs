@@ -41,7 +41,8 @@ pub(super) fn run(args: &BackupArgs, recipients: Recipients) -> Result<ExitCode>
         Destination { store, keep: args.keep, recipients, is_recovering: recovery_check(args) };
     let renewal = Renewal::new(&args.operator, &args.token);
     let nodes = Nodes::for_followers(&args.operator, &args.token)?;
-    let (logs, mut log) = (ClusterLogs::new(&args.operator, &args.token, &nodes), Log::default());
+    let logs = ClusterLogs::new(&args.operator, &args.token, &nodes);
+    let mut log = Log::default();
     block_on(async {
         let stop = async { drop(interrupted().await) };
         tracing::info!("archiving the cluster's changes in {}", args.name.display());
@@ -64,7 +65,8 @@ pub(super) fn run(args: &BackupArgs, recipients: Recipients) -> Result<ExitCode>
 
 /// Each check loads the credentials again, because they can be renewed.
 fn recovery_check(args: &BackupArgs) -> RecoveryCheck {
-    let (operator, token) = (args.operator.clone(), args.token.clone());
+    let operator = args.operator.clone();
+    let token = args.token.clone();
     let has_warned = AtomicBool::new(false);
     Arc::new(move || {
         let check = async {
@@ -114,7 +116,8 @@ impl Log {
                     tracing::warn!(
                         "the archive does not advance, and the follower keeps trying: {reason}"
                     );
-                    (self.is_advancing, self.warned_at) = (false, Some(Instant::now()));
+                    self.is_advancing = false;
+                    self.warned_at = Some(Instant::now());
                 }
             }
             FollowEvent::Warning(text) => {

@@ -168,7 +168,8 @@ impl Source for ClusterLogs<'_> {
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported, SourceError> {
         // The configured addresses may all be those of former members, or even of another cluster.
-        let (mut operator, relay) = (self.operator.clone(), self.route(None).await?);
+        let mut operator = self.operator.clone();
+        let relay = self.route(None).await?;
         operator.node.node = Some(vec![relay.addr.clone()]);
         let id = format!("{cluster:016x}");
         let export = async {

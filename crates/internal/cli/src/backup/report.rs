@@ -56,7 +56,8 @@ impl Reporter {
         match *event {
             FollowEvent::Restorable(second) => (report.complete_s, self.has_gap) = (second, false),
             FollowEvent::Bases { is_missing, is_failing } => {
-                (self.has_gap, self.is_failing) = (self.has_gap || is_missing, is_failing);
+                self.has_gap = self.has_gap || is_missing;
+                self.is_failing = is_failing;
             }
             FollowEvent::Stalled(_) | FollowEvent::Warning(_)
                 if self.started.elapsed() >= FIRST_SECOND_PATIENCE =>
@@ -85,7 +86,8 @@ pub(super) async fn keep_reporting(
     mut reports: watch::Receiver<FollowerReport>,
 ) {
     let name = archive_name::of(location);
-    let (mut has_warned, mut repeat_after) = (false, None);
+    let mut has_warned = false;
+    let mut repeat_after = None;
     loop {
         let changed = match repeat_after {
             Some(pause) => timeout(pause, reports.changed()).await.unwrap_or(Ok(())),
@@ -94,7 +96,8 @@ pub(super) async fn keep_reporting(
         if changed.is_err() {
             return;
         }
-        let (report, routes) = (*reports.borrow_and_update(), logs.routes());
+        let report = *reports.borrow_and_update();
+        let routes = logs.routes();
         let sent = routes.iter().map(|it| report_archive(&it.client, &it.addr, &name, report));
         let outcomes = join_all(sent).await;
         let pause = if outcomes.is_empty() { RETRY_AFTER } else { REPEAT_EVERY };

@@ -25,9 +25,10 @@ pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
     let path = &*args.name;
     // Some stores show a prefix as an empty object.
     let is_object = || matches!(InputFile::open(path), Ok(InputFile::Object { bytes: 1.., .. }));
-    match if is_url(path) { !is_object() } else { path.is_dir() } {
-        true => verify_directory(args),
-        false => verify_backup(path, &Identities::load(&args.identity)?),
+    if if is_url(path) { !is_object() } else { path.is_dir() } {
+        verify_directory(args)
+    } else {
+        verify_backup(path, &Identities::load(&args.identity)?)
     }
 }
 
@@ -39,7 +40,8 @@ fn verify_directory(args: &BackupArgs) -> Result<ExitCode> {
     if backups.is_empty() {
         return verify_archive(OpenArchive::open(path, &args.identity)?, path);
     }
-    let (identities, mut failed) = (Identities::load(&args.identity)?, 0);
+    let identities = Identities::load(&args.identity)?;
+    let mut failed = 0;
     for error in backups.iter().filter_map(|it| verify_backup(it, &identities).err()) {
         note(&format!("{error:#}\n"));
         failed += 1;
@@ -62,7 +64,9 @@ fn verify_archive(mut open: OpenArchive, path: &Path) -> Result<ExitCode> {
         "{shown} is damaged; `quorate history` lists the times that it can still restore"
     );
     let rehearsed = rehearse_ends(&mut open.archive, &mut read_progress());
-    let (rehearsed, spans, now) = (open.explain(rehearsed)?, open.archive.spans(), times::now());
+    let rehearsed = open.explain(rehearsed)?;
+    let spans = open.archive.spans();
+    let now = times::now();
     ensure!(
         !spans.is_empty(),
         "{shown} cannot restore any time, because its follower has not completed a base; a new follower logs \"the archive is complete up to\" when it has"
@@ -98,7 +102,8 @@ fn verify_backup(path: &Path, identities: &Identities) -> Result<ExitCode> {
         note(&format!("warning: {name} is not encrypted\n"));
     }
     let input = decrypted(input, identities).with_context(cannot_read)?;
-    let (mut entries, mut values) = (Entries::new(input, &name)?, 0_u64);
+    let mut entries = Entries::new(input, &name)?;
+    let mut values = 0_u64;
     let mut partial = Vec::new();
     while let Some(entry) = entries.read()? {
         values += 1;

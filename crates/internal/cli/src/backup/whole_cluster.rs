@@ -117,13 +117,15 @@ fn write(
 }
 
 fn write_lines(args: &BackupArgs, output: &mut BackupDestination) -> Result<BackedUp> {
-    let (is_named, scratch, beside) = (output.is_named, env::temp_dir(), output.directory.clone());
+    let is_named = output.is_named;
+    let scratch = env::temp_dir();
+    let beside = output.directory.clone();
     let plan =
         BackupPlan { is_quick: args.quick, scratch: &scratch, other_scratch: beside.as_deref() };
     let writer = BackupWriter::begin(output)?;
     let nodes = Nodes::for_followers(&args.operator, &args.token)?;
-    let (logs, mut progress) =
-        (ClusterLogs::new(&args.operator, &args.token, &nodes), Progress::new());
+    let logs = ClusterLogs::new(&args.operator, &args.token, &nodes);
+    let mut progress = Progress::new();
     let mut show = |done: Exported| {
         progress.show(|| format!("{} values, {} MB", done.values, done.bytes / 1_000_000))
     };

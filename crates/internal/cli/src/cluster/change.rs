@@ -29,7 +29,8 @@ fn cluster(data_dir: &Path, operator: &OperatorArgs) -> Result<(Nodes, ClusterCo
     if operator.node.config.is_none() && path.exists() {
         operator.node.config = Some(path);
     }
-    let (mut nodes, config) = (Nodes::for_operators(&operator)?, known_config(&operator.node)?);
+    let mut nodes = Nodes::for_operators(&operator)?;
+    let config = known_config(&operator.node)?;
     if operator.node.node.is_none() {
         // Use only current members: a joining node may have reused the address of a removed one.
         let members = Members::read(data_dir)?.of(&config);

@@ -128,7 +128,8 @@ impl Layout {
 
 fn overrides(args: &ClusterArgs) -> Overrides {
     let trust = args.trust.clone();
-    let (cluster_secret, insecure) = (trust.secret.cluster_secret, trust.insecure);
+    let cluster_secret = trust.secret.cluster_secret;
+    let insecure = trust.insecure;
     Overrides { cluster_secret, insecure, ..Overrides::default() }
 }
 
@@ -171,7 +172,9 @@ mod tests {
     fn args(data_dir: &Path, nodes: Option<u16>, base_port: Option<u16>) -> ClusterArgs {
         let secret = SecretArgs { cluster_secret: None };
         let trust = TrustArgs { secret, insecure: false };
-        let (config, show_logs, data_dir) = (None, false, data_dir.to_owned());
+        let config = None;
+        let show_logs = false;
+        let data_dir = data_dir.to_owned();
         ClusterArgs {
             command: None,
             nodes,
@@ -212,7 +215,8 @@ mod tests {
         let groups: Vec<_> = config.nodes.iter_mut().filter_map(|it| it.group.take()).collect();
         assert_eq!(groups, ["g1", "g1", "g1", "g2", "g2", "g2"]);
 
-        let (node, cluster) = (config.nodes[0].id, fingerprint(&config).unwrap());
+        let node = config.nodes[0].id;
+        let cluster = fingerprint(&config).unwrap();
         Meta::open(&RealFs, &folder.path().join("n1"), Meta { node, cluster, incarnation: 1 })
             .unwrap();
         assert_eq!(fingerprint(&written(folder.path(), 6, 8001).config), Ok(cluster));

@@ -54,7 +54,8 @@ impl Members {
         let id = |id: &Value| NodeId::new(id.as_str().unwrap_or_default()).ok();
         let joined =
             list("joined").filter_map(|it| Some((id(&it["id"])?, it["addr"].as_str()?.into())));
-        let (joined, left) = (joined.collect(), list("left").filter_map(|it| id(&it)).collect());
+        let joined = joined.collect();
+        let left = list("left").filter_map(|it| id(&it)).collect();
         Ok(Self { path, joined, left })
     }
 

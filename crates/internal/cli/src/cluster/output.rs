@@ -197,9 +197,12 @@ fn prefixes<'a>(ids: impl Iterator<Item = &'a str> + Clone, coloured: bool) -> V
     let width = ids.clone().map(str::len).max().unwrap_or(0);
     let colours = COLOURS.iter().cycle();
     ids.zip(colours)
-        .map(|(id, colour)| match coloured {
-            true => format!("\x1b[{colour}m{id:width$} |\x1b[0m "),
-            false => format!("{id:width$} | "),
+        .map(|(id, colour)| {
+            if coloured {
+                format!("\x1b[{colour}m{id:width$} |\x1b[0m ")
+            } else {
+                format!("{id:width$} | ")
+            }
         })
         .collect()
 }

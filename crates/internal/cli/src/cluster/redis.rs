@@ -37,7 +37,8 @@ impl RedisAddrs<'_> {
         let mut listeners = Vec::new();
         for member in members {
             let Some(addr) = self.of(member)? else { continue };
-            let (id, port) = (member.id, addr.port());
+            let id = member.id;
+            let port = addr.port();
             let other = if port < 60_000 { port + 1000 } else { 20_001 };
             let remedy = format!("choose other ports with --redis={other}");
             ensure!(
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn the_introduction_uses_the_option_or_else_the_configuration() {
-        let (config, members) = (config(), [member("a"), member("n2")]);
+        let config = config();
+        let members = [member("a"), member("n2")];
         let lines = |first_port| RedisAddrs { config: &config, first_port }.introduction(&members);
         assert_eq!(
             lines(Some(6379)),

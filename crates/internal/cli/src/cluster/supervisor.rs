@@ -80,7 +80,8 @@ impl<'a> Supervisor<'a> {
         if self.nodes.iter().any(|node| node.id == id && node.has_left) {
             return;
         }
-        let (config, data_dir) = (self.layout.path.display(), self.data_dir_of(id));
+        let config = self.layout.path.display();
+        let data_dir = self.data_dir_of(id);
         let serve = format!("serve --id {id} --config {config} --data-dir {}", data_dir.display());
         let member = self.member(id).ok();
         let redis =
@@ -164,7 +165,8 @@ impl<'a> Supervisor<'a> {
 
     /// Starts a node unless it is running. The returned future waits until the node is ready or has exited.
     fn restart(&mut self, id: NodeId) -> Result<impl Future<Output = Result<String>> + use<>> {
-        let (member, members) = (self.member(id)?, self.members()?);
+        let member = self.member(id)?;
+        let members = self.members()?;
         let at = self.nodes.iter().position(|node| node.id == id);
         let at = at.with_context(|| format!("{id} is still being added"))?;
         let was_running = self.is_running(id);
@@ -173,7 +175,8 @@ impl<'a> Supervisor<'a> {
             self.nodes[at] = self.spawn(&member, &members, output)?;
             self.screen.say(&format!("{id} is starting"));
         }
-        let (exit, output) = (self.nodes[at].exit(), self.nodes[at].output.clone());
+        let exit = self.nodes[at].exit();
+        let output = self.nodes[at].output.clone();
         let is_degraded = members.iter().any(|other| !self.is_running(other.id));
         let limit = if is_degraded { READY_WITHIN_IF_DEGRADED } else { READY_WITHIN };
         let client = ready::client(&self.layout.config, &members)?;

@@ -118,9 +118,11 @@ fn show_versions(
     window_ms: &Range<u64>,
     args: &HistoryArgs,
 ) -> Result<()> {
-    let (mut count, mut outcome) = (0_u64, Ok(true));
+    let mut count = 0_u64;
+    let mut outcome = Ok(true);
     // The progress line would get in between the versions.
-    let (mut progress, shows_progress) = (read_progress(), !io::stdout().is_terminal());
+    let mut progress = read_progress();
+    let shows_progress = !io::stdout().is_terminal();
     let mut progress = move |done| _ = shows_progress.then(|| progress(done));
     let times_s = window_ms.start / 1_000..=window_ms.end.saturating_sub(1) / 1_000;
     each_version(&mut archive.archive, selection, &times_s, &mut progress, |version| {
@@ -133,7 +135,8 @@ fn show_versions(
         } else {
             version_text(key, version, selection)
         };
-        (count, outcome) = (count + 1, write(text.as_bytes()));
+        count += 1;
+        outcome = write(text.as_bytes());
         matches!(outcome, Ok(true))
     })?;
     drop(progress);
@@ -176,12 +179,14 @@ fn version_json(key: &[u8], version: &KeyVersion) -> String {
     };
     if let Some(((_, size), fields)) = version.paged_collection().zip(line.as_object_mut()) {
         fields.retain(|name, _| !name.starts_with("value"));
-        (line["elements"], line["bytes"]) = (size.elements.into(), size.bytes.into());
+        line["elements"] = size.elements.into();
+        line["bytes"] = size.bytes.into();
     }
     let (field, key) = escape::key_field(key);
     line[field] = key.into();
     line["version"] = version.version.to_string().into();
     version.commit.into_iter().for_each(|id| line["transaction"] = id.to_string().into());
-    (line["time"], line["unix_ms"]) = (times::show_ms(version.at_ms).into(), version.at_ms.into());
+    line["time"] = times::show_ms(version.at_ms).into();
+    line["unix_ms"] = version.at_ms.into();
     escape::json(&format!("{line}\n"))
 }

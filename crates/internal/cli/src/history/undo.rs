@@ -63,9 +63,12 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
         }
         // Once its tombstone is purged, only the archive shows that an absent key was deleted after the window.
         archive.wait_for(started_s)?;
-        let new_lease = || match args.dry_run {
-            true => Ok(Lease::default()),
-            false => nodes.separate_client().map(Lease::new),
+        let new_lease = || {
+            if args.dry_run {
+                Ok(Lease::default())
+            } else {
+                nodes.separate_client().map(Lease::new)
+            }
         };
         // Keeps the follower from pruning. It is released for the prompt, which must not block backups.
         let mut reading = new_lease()?;
@@ -114,7 +117,8 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
         }
         let task = task_name("undo", std::slice::from_ref(&args.dir), args.db, &args.prefix);
         let mut lease = new_lease()?.with_task(&task);
-        let (client, mut totals) = (Arc::new(nodes.client), Totals::default());
+        let client = Arc::new(nodes.client);
+        let mut totals = Totals::default();
         let stepped =
             run_steps(&mut undo, &mut archive, &client, &mut lease, mode, args, &mut totals).await;
         // Also after a failure, because another run would find these keys already undone.
@@ -166,7 +170,8 @@ async fn run_steps(
     args: &UndoArgs,
     totals: &mut Totals,
 ) -> Result<()> {
-    let (mut done, mut progress) = (0, Progress::new());
+    let mut done = 0;
+    let mut progress = Progress::new();
     while done < undo.keys {
         if let Some(at_s) = undo.catch_up_at_s() {
             let caught_up = catch_up(undo, archive, client, args, at_s).await;
@@ -209,9 +214,10 @@ async fn catch_up(
 }
 
 fn warn_of_missing_changes(undo: &Undo) {
-    let consequence = match undo.keeps_later_deletes() {
-        true => "deleted keys may not be restorable",
-        false => "keys that were deleted since then may be restored",
+    let consequence = if undo.keeps_later_deletes() {
+        "deleted keys may not be restorable"
+    } else {
+        "keys that were deleted since then may be restored"
     };
     note(&format!(
         "warning: the archive lacks changes after {}, so {consequence}; check that \
@@ -222,7 +228,8 @@ fn warn_of_missing_changes(undo: &Undo) {
 
 /// The conditions of an undo name versions, which only the archive's own cluster has.
 fn check_cluster(view: ClusterView, expected: u64) -> Result<()> {
-    let (actual, expected) = (view.cluster_id.unwrap_or_default(), format!("{expected:016x}"));
+    let actual = view.cluster_id.unwrap_or_default();
+    let expected = format!("{expected:016x}");
     ensure!(
         actual == expected,
         "these changes belong to the cluster {expected}, and this one is {actual}; to copy an earlier state into another \

@@ -28,11 +28,10 @@ pub(super) fn check(args: &InitArgs) -> Result<(), Usage> {
     let Some(url) = &args.archive else { return Ok(()) };
     check_location(Path::new(url)).map_err(|error| Usage(format!("--archive: {error}")))?;
     // The file has no way to quote these.
-    match is_url(Path::new(url)) && !url.contains(|it: char| it == '\'' || it.is_control()) {
-        true => Ok(()),
-        false => Err(Usage(
-            "--archive must be s3://BUCKET/PREFIX, without ' or control characters".into(),
-        )),
+    if is_url(Path::new(url)) && !url.contains(|it: char| it == '\'' || it.is_control()) {
+        Ok(())
+    } else {
+        Err(Usage("--archive must be s3://BUCKET/PREFIX, without ' or control characters".into()))
     }
 }
 

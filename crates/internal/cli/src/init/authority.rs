@@ -40,7 +40,8 @@ impl<'a> Authority<'a> {
 
     /// Fails unless the authority can issue certificates now.
     pub(super) fn load(directory: &'a Directory) -> Result<Self> {
-        let (key_path, path) = (directory.0.join("ca/ca.key"), directory.0.join("ca/ca.crt"));
+        let key_path = directory.0.join("ca/ca.key");
+        let path = directory.0.join("ca/ca.crt");
         let read_key = || Ok(KeyPair::try_from(&pem::private_key(&fs::read(&key_path)?)?)?);
         let key: Result<KeyPair> = read_key();
         let key = key.with_context(|| format!("cannot read {}", key_path.display()))?;
@@ -53,8 +54,8 @@ impl<'a> Authority<'a> {
             .max_by_key(Certificate::expiry)
             .with_context(|| format!("{} is not the key of {shown}", key_path.display()))?;
 
-        let (start, end) =
-            (certificate.fields().validity().not_before.to_datetime(), certificate.expiry());
+        let start = certificate.fields().validity().not_before.to_datetime();
+        let end = certificate.expiry();
         ensure!(
             start <= now()?,
             "the CA {shown} is not valid before {}; check the clock of this machine",
@@ -153,9 +154,10 @@ fn name_constraints(hosts: &Hosts) -> NameConstraints {
     let permitted_subtrees: Vec<_> = names.into_iter().map(subtree).collect();
     // A type of name that is not listed at all is unrestricted.
     let excluded_subtrees =
-        match permitted_subtrees.iter().any(|it| matches!(it, GeneralSubtree::IpAddress(_))) {
-            true => Vec::new(),
-            false => vec![network([0_u8; 4].into(), 0), network([0_u8; 16].into(), 0)],
+        if permitted_subtrees.iter().any(|it| matches!(it, GeneralSubtree::IpAddress(_))) {
+            Vec::new()
+        } else {
+            vec![network([0_u8; 4].into(), 0), network([0_u8; 16].into(), 0)]
         };
     NameConstraints { permitted_subtrees, excluded_subtrees }
 }
@@ -171,6 +173,7 @@ fn params(subject: &str, names: Vec<String>, expiry: OffsetDateTime) -> Result<C
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name.push(DnType::CommonName, subject);
     // The clocks of the hosts may be behind this one.
-    (params.not_before, params.not_after) = (now()? - Duration::DAY, expiry);
+    params.not_before = now()? - Duration::DAY;
+    params.not_after = expiry;
     Ok(params)
 }

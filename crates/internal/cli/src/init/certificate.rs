@@ -70,14 +70,17 @@ pub(super) fn now() -> Result<OffsetDateTime> {
 /// proxy. Returns warnings about certificates that expire soon.
 pub(super) fn verify(files: &TlsFiles, node: &Node, hosts: &Hosts) -> Result<Vec<String>> {
     Tls::load(files.clone(), node.id.parse()?)?;
-    let (chain, trusted) = (Certificate::read_all(&files.cert)?, Certificate::read_all(&files.ca)?);
+    let chain = Certificate::read_all(&files.cert)?;
+    let trusted = Certificate::read_all(&files.ca)?;
     for host in [&node.host].into_iter().chain(hosts.proxies.names()) {
         ensure!(chain[0].names(host)?, "the certificate of {} is not valid for {host}", node.id);
     }
 
-    let (mut warnings, soon) = (Vec::new(), now()? + WARN_AHEAD);
+    let mut warnings = Vec::new();
+    let soon = now()? + WARN_AHEAD;
     if chain[0].expiry() < soon {
-        let (id, date) = (&node.id, chain[0].expiry().date());
+        let id = &node.id;
+        let date = chain[0].expiry().date();
         warnings.push(format!("the certificate of {id} expires on {date}"));
     }
     // Nodes ignore the validity period of a CA, but OpenSSL and browsers do not.

@@ -24,7 +24,8 @@ pub(super) fn correct_all(directory: &Directory, hosts: &Hosts) -> Result<()> {
 }
 
 fn corrected(text: &str, mut warn: impl FnMut(String)) -> Result<String> {
-    let (mut output, mut lines) = (String::new(), text.split_inclusive('\n').zip(1..));
+    let mut output = String::new();
+    let mut lines = text.split_inclusive('\n').zip(1..);
     while let Some((line, number)) = lines.next() {
         if line.trim().is_empty() || line.trim_start().starts_with(['#', ';']) {
             output += line;

@@ -30,9 +30,10 @@ pub(super) fn config(proxy: &str, hosts: &Hosts, cluster: &ClusterConfig) -> Str
             let servers = services.iter().map(|(id, node)| (id, node.addr(port)));
             servers.map(|(id, addr)| format!("    server {id}{suffix} {addr}{options}\n")).collect()
         };
-        let servers = match cluster.has_trusted_proxies() {
-            true => lines("", &sending) + FALLBACK + &lines(":plain", " backup"),
-            false => lines("", ""),
+        let servers = if cluster.has_trusted_proxies() {
+            lines("", &sending) + FALLBACK + &lines(":plain", " backup")
+        } else {
+            lines("", "")
         };
         text = text
             .replace(&format!("{{{name}_bind}}"), &addr(ip.map_or("", |_| proxy), own_port))

@@ -72,9 +72,10 @@ pub(super) struct Host<'a> {
 impl<'a> Host<'a> {
     /// The instance name and the first node of each of its services.
     pub(super) fn services(&self) -> Vec<(&'a str, &'a Node)> {
-        match self.is_one_process {
-            true => vec![(self.directory, self.nodes[0])],
-            false => self.nodes.iter().map(|&node| (node.id.as_str(), node)).collect(),
+        if self.is_one_process {
+            vec![(self.directory, self.nodes[0])]
+        } else {
+            self.nodes.iter().map(|&node| (node.id.as_str(), node)).collect()
         }
     }
 }
@@ -316,13 +317,16 @@ impl Hosts {
 
     fn push(&mut self, node: Node) -> Result<()> {
         let node = Node { host: parse_host(&node.host)?, ..node };
-        let (host, directory, offset) = (&node.host, node.directory(), node.port(0));
+        let host = &node.host;
+        let directory = node.directory();
+        let offset = node.port(0);
         for id in [directory, &node.id] {
             let is_valid = NodeId::new(id).is_ok_and(Tls::can_name) && !RESERVED_IDS.contains(&id);
             ensure!(is_valid, Usage(format!("{id:?} cannot be the id of a node; use one like n1")));
         }
         for other in &self.nodes {
-            let (id, is_beside) = (&other.id, other.host == *host);
+            let id = &other.id;
+            let is_beside = other.host == *host;
             ensure!(
                 !id.eq_ignore_ascii_case(&node.id)
                     && (is_beside || !other.directory().eq_ignore_ascii_case(directory)),
@@ -336,7 +340,8 @@ impl Hosts {
                 ))
             );
         }
-        let (port, redis_port) = (self.port, self.redis_port);
+        let port = self.port;
+        let redis_port = self.redis_port;
         ensure!(
             offset == 0
                 || (offset < port.abs_diff(redis_port)

@@ -74,15 +74,15 @@ impl<'a> Replacement<'a> {
         if let Some(former) = self.reversed(&hosts, config) {
             return self.undo(&hosts, former, config, args);
         }
-        let (had_nodes, had_backups) = (hosts.names().contains(old), hosts.backup_host() == old);
-        let mut steps = match old == new {
-            true => {
-                ensure!(args.zone.is_empty(), Usage("--zone needs a new address".into()));
-                let bucket_step = archive::update(directory, args)?;
-                directory.distribute(&hosts)?;
-                bucket_step + &self.reinstall(&hosts)
-            }
-            false => self.change_address(&mut hosts, config, args)?,
+        let had_nodes = hosts.names().contains(old);
+        let had_backups = hosts.backup_host() == old;
+        let mut steps = if old == new {
+            ensure!(args.zone.is_empty(), Usage("--zone needs a new address".into()));
+            let bucket_step = archive::update(directory, args)?;
+            directory.distribute(&hosts)?;
+            bucket_step + &self.reinstall(&hosts)
+        } else {
+            self.change_address(&mut hosts, config, args)?
         };
         if had_backups {
             steps += &self.move_backups()?;
@@ -106,8 +106,8 @@ impl<'a> Replacement<'a> {
         let split = |hosts: &Hosts, host: &str| -> (Vec<Node>, Vec<Node>) {
             hosts.nodes.iter().cloned().partition(|it| it.host == host)
         };
-        let ((added, others), (removed, former_others)) =
-            (split(hosts, &self.old), split(&former, &self.new));
+        let (added, others) = split(hosts, &self.old);
+        let (removed, former_others) = split(&former, &self.new);
         let has_joined = added.iter().any(|it| it.entry_in(config).is_some());
         let is_reverse = !added.is_empty() && !removed.is_empty() && others == former_others;
         (is_reverse && !has_joined && !self.named.contains('=')).then_some(former)
@@ -155,7 +155,8 @@ impl<'a> Replacement<'a> {
 
     /// The steps for a new machine at the old address. Its nodes keep their ids, as after the loss of their disks.
     fn reinstall(&self, hosts: &Hosts) -> String {
-        let (path, mut steps) = (&self.directory.0, String::new());
+        let path = &self.directory.0;
+        let mut steps = String::new();
         let nodes: Vec<_> = hosts.nodes.iter().filter(|it| it.host == self.new).cloned().collect();
         if !nodes.is_empty() {
             let addrs: Vec<_> =
@@ -178,11 +179,13 @@ impl<'a> Replacement<'a> {
         args: &InitArgs,
     ) -> Result<String> {
         let Self { directory, old, new, .. } = self;
-        let (path, old_options, old_proxies) =
-            (&directory.0, options_file(hosts, old), hosts.proxies.clone());
-        let [removed, added] = match hosts.names().contains(old) {
-            true => hosts.replace_nodes(old, self.named, path, config)?,
-            false => Default::default(),
+        let path = &directory.0;
+        let old_options = options_file(hosts, old);
+        let old_proxies = hosts.proxies.clone();
+        let [removed, added] = if hosts.names().contains(old) {
+            hosts.replace_nodes(old, self.named, path, config)?
+        } else {
+            Default::default()
         };
         hosts.set_proxies(self.moved_proxies(hosts))?;
         hosts.check_joins(config)?;
@@ -255,7 +258,8 @@ impl<'a> Replacement<'a> {
 
     /// The options of `layout change` that take out the old nodes, and give their weights to the new ones.
     fn layout_options(&self, removed: &[Node], added: &[Node], config: &ClusterConfig) -> String {
-        let (mut ids, mut weights) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut weights = Vec::new();
         for (old, new) in removed.iter().zip(added) {
             if old.entry_in(config).is_none() {
                 warn(&format!(
@@ -291,8 +295,8 @@ impl<'a> Replacement<'a> {
 
     fn move_backups(&self) -> Result<String> {
         let Self { directory, old, new, .. } = self;
-        let (options, mut steps) =
-            (archive::for_hosts(directory)?.unwrap_or_default(), String::new());
+        let options = archive::for_hosts(directory)?.unwrap_or_default();
+        let mut steps = String::new();
         if self.is_running {
             steps += &format!(
                 "Stop the backups on the old host, and save any files in its /var/backups/quorate:\n  \

@@ -20,8 +20,8 @@ pub(super) fn write(
     settings: &Map<String, Value>,
 ) -> Result<()> {
     let name = host.directory;
-    let (unit_file, process_file) =
-        (format!("{name}/quorate@{name}.service"), format!("{name}/process"));
+    let unit_file = format!("{name}/quorate@{name}.service");
+    let process_file = format!("{name}/process");
     if !host.is_one_process {
         for node in &host.nodes {
             let update = |old: Option<&str>| node_options::updated(old, node, hosts, settings);

@@ -48,7 +48,8 @@ pub(super) fn suspension(config: &ClusterConfig) -> String {
 /// Says how the hosts of the `new` nodes run them, if they have several.
 pub(super) fn services(hosts: &Hosts, new: &[Node]) -> String {
     let line = |Host { name, directory, nodes, is_one_process }| {
-        let (count, added) = (nodes.len(), new.iter().filter(|it| it.host == name).count());
+        let count = nodes.len();
+        let added = new.iter().filter(|it| it.host == name).count();
         let how = match (is_one_process, added == count) {
             (true, true) => format!("in the service quorate@{directory}"),
             (true, false) => {
@@ -75,9 +76,10 @@ pub(super) fn open_ports(hosts: &Hosts, nodes: &[Node]) -> String {
         last => format!("{first} to {last}"),
     };
     let [http, redis] = hosts.proxy_ports();
-    let proxies = match [http, redis] == [hosts.port, hosts.redis_port] {
-        true => String::new(),
-        false => format!(", and {http} and {redis} for the proxies"),
+    let proxies = if [http, redis] == [hosts.port, hosts.redis_port] {
+        String::new()
+    } else {
+        format!(", and {http} and {redis} for the proxies")
     };
     format!("Open the ports {} and {}{proxies}. ", range(hosts.port), range(hosts.redis_port))
 }
@@ -85,7 +87,8 @@ pub(super) fn open_ports(hosts: &Hosts, nodes: &[Node]) -> String {
 /// Installs the files on the hosts of `nodes`.
 pub(super) fn install(path: &Path, hosts: &Hosts, nodes: &[Node]) -> String {
     let line = |Host { name, directory, .. }| {
-        let (path, target) = (quoted(&path.join(directory)), bracketed(name));
+        let path = quoted(&path.join(directory));
+        let target = bracketed(name);
         format!("  scp -r {path} root@{target}: && ssh root@{name} {directory}/install\n")
     };
     let affected =
@@ -103,7 +106,8 @@ pub(super) fn join(
     options: &str,
 ) -> String {
     let directory = quoted(path);
-    let (file, new_file) = (format!("{directory}/nodes.json"), format!("{directory}/new.json"));
+    let file = format!("{directory}/nodes.json");
+    let new_file = format!("{directory}/new.json");
     let ids: Vec<_> = new.iter().map(|node| node.id.as_str()).collect();
     let zone_change = |node: &Node| {
         let zone = zones.of(node)?;
@@ -172,8 +176,8 @@ pub(super) fn restart(hosts: &Hosts) -> String {
 
 pub(super) fn proxy(directory: &Path, hosts: &Hosts) -> String {
     let line = |host: &String| {
-        let (path, target) =
-            (quoted(&directory.join(hosts.proxies.directory(host))), bracketed(host));
+        let path = quoted(&directory.join(hosts.proxies.directory(host)));
+        let target = bracketed(host);
         format!(
             "  scp {path}/* root@{target}:/etc/haproxy/ && ssh root@{host} systemctl reload-or-restart haproxy\n"
         )
@@ -202,11 +206,12 @@ pub(super) fn name_proxies(Hosts { proxies, .. }: &Hosts) -> String {
 pub(super) fn backups(host: &str, options: &str) -> String {
     const GUIDE: &str = "\"The recommended setup\" in docs/operations/backup-and-restore.md";
     let enable = |unit: &str| format!("  ssh root@{host} systemctl enable --now quorate-{unit}\n");
-    let verify = match archive::is_encrypted(options) {
-        true => format!(
+    let verify = if archive::is_encrypted(options) {
+        format!(
             "To check the archive weekly, give quorate-verify.timer the private key; see {GUIDE}.\n"
-        ),
-        false => enable("verify.timer"),
+        )
+    } else {
+        enable("verify.timer")
     };
     let start = match archive::bucket(options) {
         Some(_) => "On one host".to_owned(),
@@ -244,8 +249,9 @@ pub(super) fn quoted(path: &Path) -> String {
 }
 
 pub(super) fn word(text: &str) -> String {
-    match text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-=,".contains(it)) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    if text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-=,".contains(it)) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }

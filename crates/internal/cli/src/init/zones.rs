@@ -20,15 +20,14 @@ pub(super) struct Zones(BTreeMap<String, String>);
 impl Zones {
     /// Parses `--zone`: `HOST=ZONE` for any hosts, or one `ZONE` for each of the hosts that the command has `named`.
     pub(super) fn parse(words: &[String], named: &[String], hosts: &Hosts) -> Result<Self> {
-        let pairs: Vec<(&str, &str)> = match words.iter().all(|it| it.contains('=')) {
-            true => words.iter().filter_map(|it| it.split_once('=')).collect(),
-            false => {
-                ensure!(
-                    words.len() == named.len() && !words.iter().any(|it| it.contains('=')),
-                    Usage("--zone needs one zone for each host, or HOST=ZONE pairs".into())
-                );
-                named.iter().zip(words).map(|(host, zone)| (&**host, &**zone)).collect()
-            }
+        let pairs: Vec<(&str, &str)> = if words.iter().all(|it| it.contains('=')) {
+            words.iter().filter_map(|it| it.split_once('=')).collect()
+        } else {
+            ensure!(
+                words.len() == named.len() && !words.iter().any(|it| it.contains('=')),
+                Usage("--zone needs one zone for each host, or HOST=ZONE pairs".into())
+            );
+            named.iter().zip(words).map(|(host, zone)| (&**host, &**zone)).collect()
         };
         let mut zones = BTreeMap::new();
         for (name, zone) in pairs {

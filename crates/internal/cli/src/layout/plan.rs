@@ -9,8 +9,8 @@ use crate::ok_to_stop::essential_zones;
 
 /// Formats a plan for the operator: the old and new layouts, any risks, and the data that will move.
 pub(super) fn describe(present: &LayoutView, plan: &LayoutPlan) -> String {
-    let (from, to) =
-        (shown(&present.nodes, &present.quorum), shown(&plan.after_nodes, &plan.quorum));
+    let from = shown(&present.nodes, &present.quorum);
+    let to = shown(&plan.after_nodes, &plan.quorum);
     let mut text = format!("from: {from}\nto:   {to}\n");
     let Quorum { n, r, w } = plan.quorum;
     if r + w <= n {

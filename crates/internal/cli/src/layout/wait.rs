@@ -35,7 +35,9 @@ pub(super) fn run(args: &WaitArgs) -> Result<ExitCode> {
 /// Prints progress until no change is in progress. Returns `false` on timeout.
 pub(super) async fn until_settled(finder: &mut Finder<'_>, timeout: Duration) -> Result<bool> {
     let retry = Retry::start(timeout, POLL_EVERY);
-    let (mut printed, mut again_at, mut is_failing) = (String::new(), Instant::now(), false);
+    let mut printed = String::new();
+    let mut again_at = Instant::now();
+    let mut is_failing = false;
     loop {
         let outcome = latest(finder).await;
         let was_failing = std::mem::replace(&mut is_failing, outcome.is_err());

@@ -59,9 +59,12 @@ impl ConfigFile {
         if let Some(config) = piped.get(path) {
             return Ok(Self { path: path.to_owned(), config: config.clone() });
         }
-        let of_joined = |error| match has_addresses {
-            true => ClusterConfig::load_for_client_with_addresses(path).or(Err(error)),
-            false => Err(error),
+        let of_joined = |error| {
+            if has_addresses {
+                ClusterConfig::load_for_client_with_addresses(path).or(Err(error))
+            } else {
+                Err(error)
+            }
         };
         let config = ClusterConfig::load_for_client(path).or_else(of_joined)?;
         if path.metadata().is_ok_and(|it| !it.is_file()) {

@@ -14,7 +14,8 @@ pub(crate) async fn unless_dead<T>(
     addrs: &mut [impl AsRef<str>],
     request: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
-    let (start, listed) = (Instant::now(), addrs.iter().map(|it| it.as_ref().to_owned()).collect());
+    let start = Instant::now();
+    let listed = addrs.iter().map(|it| it.as_ref().to_owned()).collect();
     let accepted = async {
         sleep(CHECK_AFTER).await;
         first_to_accept(listed).await

@@ -93,7 +93,8 @@ impl Nodes {
         &self,
         target: &Target,
     ) -> impl Future<Output = Result<Contact, ClientError>> + use<> {
-        let (client, Target { id, addr }) = (self.client_for(target), target.clone());
+        let client = self.client_for(target);
+        let Target { id, addr } = target.clone();
         async move {
             let client = client?;
             let json = client.status(&addr).await?;
@@ -184,7 +185,8 @@ impl<'a> Finder<'a> {
 
     fn choose_cluster(&mut self, id: &str, is_certain: bool) {
         if self.cluster_id.as_deref() != Some(id) {
-            (self.cluster_id, self.saved_epoch) = (Some(id.to_owned()), None);
+            self.cluster_id = Some(id.to_owned());
+            self.saved_epoch = None;
         }
         self.is_cluster_certain = is_certain;
     }
@@ -195,7 +197,8 @@ impl<'a> Finder<'a> {
     }
 
     async fn search(&mut self, follows_peers: bool) -> Result<Contact> {
-        let (mut fallback, mut failures) = (None::<Contact>, Vec::new());
+        let mut fallback = None::<Contact>;
+        let mut failures = Vec::new();
         let mut tried = 0;
         while let Some(target) = self.targets.get(tried).cloned() {
             tried += 1;

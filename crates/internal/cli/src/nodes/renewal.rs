@@ -63,8 +63,8 @@ impl<'a> Renewal<'a> {
     }
 
     fn renew(&self, nodes: &Nodes) -> Result<()> {
-        let (old, new) =
-            (nodes.options(), Nodes::for_followers(self.operator, self.token)?.options());
+        let old = nodes.options();
+        let new = Nodes::for_followers(self.operator, self.token)?.options();
         // Commands skip the files that they cannot read.
         let tokens = [(&old.token, &new.token), (&old.operator_token, &new.operator_token)];
         ensure!(

@@ -51,7 +51,8 @@ struct Announcement {
 /// Repeats the check until it passes, until `patience` has run out, or until waiting cannot help.
 pub(super) async fn wait(args: &OkToStopArgs, patience: Duration) -> Result<Verdict> {
     let mut hook = Hook { id: own_id(args)?, since_ms: None, others: BTreeMap::new() };
-    let (retry, mut futile_since) = (Retry::start(patience, CHECK_EVERY), None);
+    let retry = Retry::start(patience, CHECK_EVERY);
+    let mut futile_since = None;
     loop {
         let outcome = hook.check(&args.operator).await;
         let (is_final, is_futile) = match &outcome {

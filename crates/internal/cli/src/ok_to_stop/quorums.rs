@@ -104,8 +104,8 @@ impl Layouts {
             let mut by_owners = BTreeMap::<usize, u128>::new();
             for (tokens, owners) in ranges(ring) {
                 let local = || owners.iter().filter(|it| it.zone.as_deref() == Some(zone));
-                let (count, writers) =
-                    (local().count(), local().filter(|it| voters.can_write(&it.id)));
+                let count = local().count();
+                let writers = local().filter(|it| voters.can_write(&it.id));
                 if count > 0 && writers.count() < Quorum::majority(count) {
                     *by_owners.entry(count).or_default() += tokens;
                 }
@@ -113,9 +113,10 @@ impl Layouts {
             for (owners, tokens) in by_owners {
                 let requests = format!("local requests in zone {zone}");
                 let text = describe(&requests, tokens, Quorum::majority(owners), owners) + suffix;
-                match owners >= TOLERANT_FROM_OWNERS {
-                    true => found.avoidable.push(text),
-                    false => found.inherent.push(text),
+                if owners >= TOLERANT_FROM_OWNERS {
+                    found.avoidable.push(text)
+                } else {
+                    found.inherent.push(text)
                 }
             }
         }
@@ -125,7 +126,9 @@ impl Layouts {
 
 impl Layout {
     fn shortfalls(&self, voters: &Voters<'_>) -> Vec<String> {
-        let (n, r, w) = (self.quorum.n(), self.quorum.r(), self.quorum.w());
+        let n = self.quorum.n();
+        let r = self.quorum.r();
+        let w = self.quorum.w();
         let majority = Quorum::majority(n);
         let all_writers = self.ring.nodes().iter().filter(|it| voters.can_write(&it.id)).count();
         // With failure domains, an owner may have no fallback although other nodes are up.

@@ -59,7 +59,8 @@ impl Survey {
         for (id, entry) in
             others.into_iter().filter(|(id, it)| stopping.includes(id, &it.status.addr))
         {
-            let (addr, layout) = (entry.status.addr.clone(), layout_of(nodes, entry).await?);
+            let addr = entry.status.addr.clone();
+            let layout = layout_of(nodes, entry).await?;
             outsiders.insert(id.clone(), Outsider { addr, layout });
         }
         let members = members.into_iter().map(|(id, entry)| async move {

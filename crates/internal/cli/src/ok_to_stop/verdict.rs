@@ -130,7 +130,9 @@ fn check_coordinators(
     voters: &Voters<'_>,
     notes: &mut Vec<String>,
 ) -> Vec<String> {
-    let (mut shortfalls, mut causes, mut checked) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut shortfalls = Vec::new();
+    let mut causes = Vec::new();
+    let mut checked = BTreeSet::new();
     for &id in &voters.readers {
         let member = &survey.members[id];
         if member.status.is_none() && member.cluster.is_none() {

@@ -136,10 +136,8 @@ fn disagree(responses: &Responses) -> bool {
 /// Builds the entry of each node. Returns `None` if no node has responded.
 fn merge(responses: &Responses, first_id: &str) -> Option<Entries> {
     let (latest_id, Pages { status: latest, .. }) = latest(responses)?;
-    let is_member = |id: &str| match id == latest_id {
-        true => latest.member,
-        false => latest.peers.contains_key(id),
-    };
+    let is_member =
+        |id: &str| if id == latest_id { latest.member } else { latest.peers.contains_key(id) };
     let observers = responding(responses).filter(|(id, _)| is_member(id) || *id == latest_id);
     let knows_all_hints =
         observers.clone().all(|(_, it)| it.hints.is_some() || it.status.hints == 0);
@@ -152,7 +150,8 @@ fn merge(responses: &Responses, first_id: &str) -> Option<Entries> {
                 // Take `hints` and `lag` from the same response, so that they add up.
                 let hints = hints.as_ref().map_or(status.hints, |hints| hints.count);
                 let status = NodeStatus { member: is_member(id), hints, ..status.clone() };
-                let (response, target) = (Some(json.clone()), Some(target.clone()));
+                let response = Some(json.clone());
+                let target = Some(target.clone());
                 Entry { status, target, response, ..Entry::default() }
             }
             Err(error) if is_member(id) => {

@@ -118,9 +118,10 @@ impl<'a> Report<'a> {
         }
         let serves =
             |it: &Member<'_>| it.page.status.state == Readiness::Ready || it.state == State::Up;
-        match self.members.iter().any(serves) {
-            true => self.atomic_outage(),
-            false => Some("No node is ready.".to_owned()),
+        if self.members.iter().any(serves) {
+            self.atomic_outage()
+        } else {
+            Some("No node is ready.".to_owned())
         }
     }
 
@@ -211,9 +212,10 @@ fn rejection<'a>(entries: &'a Entries, id: &str) -> Option<&'a str> {
 
 /// Judges a member by its own status, or by its peers' `views` of it where they know better.
 fn state(page: &Entry, views: &[&PeerView], last_seen: &PeerView) -> State {
-    let is_rebuilding = match page.responds() {
-        true => page.status.standing.state == Voting::Recovering,
-        false => last_seen.recovering,
+    let is_rebuilding = if page.responds() {
+        page.status.standing.state == Voting::Recovering
+    } else {
+        last_seen.recovering
     };
     if page.is_down {
         State::Down

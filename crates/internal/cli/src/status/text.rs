@@ -40,8 +40,8 @@ fn archive(report: &Report<'_>) -> String {
         _ => summary.archives.iter().map(|(name, it)| (format!(" {name}"), *it)).collect(),
     };
     let lines = archives.into_iter().filter_map(|(name, archive)| {
-        let (time, age) =
-            (times::show(archive?.complete_s), span(archive?.behind_s.saturating_mul(1_000)));
+        let time = times::show(archive?.complete_s);
+        let age = span(archive?.behind_s.saturating_mul(1_000));
         Some(format!("The archive{name} is complete up to {time} ({age} ago).\n"))
     });
     lines.collect()
@@ -74,7 +74,8 @@ fn zones(report: &Report<'_>) -> String {
 /// Formats one line per replica group, with its nodes and its share of the keys.
 fn groups(report: &Report<'_>) -> String {
     let lines = report.best.summary.groups.iter().map(|group| {
-        let (nodes, percent) = (group.nodes.join(", "), group.share * 100.0);
+        let nodes = group.nodes.join(", ");
+        let percent = group.share * 100.0;
         let line = format!("group {}: {nodes} ({percent:.1} % of the keys)", group.name);
         line.replace(char::is_control, "\u{fffd}") + "\n"
     });
@@ -260,7 +261,8 @@ fn notes(report: &Report<'_>) -> Vec<String> {
         notes.extend(condition(member, epoch));
         let unreachable = report.unreachable_from(member);
         if let Some(first) = unreachable.first() {
-            let (id, peer) = (member.id, &member.page.status.peers[*first]);
+            let id = member.id;
+            let peer = &member.page.status.peers[*first];
             let why = peer.last_error.as_deref().or(peer.reason.as_deref()).unwrap_or("unknown");
             notes.push(format!("{id} cannot reach {}: {why}", listed(&unreachable, "or")));
         }

@@ -56,7 +56,8 @@ pub(super) fn parse(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp,
         fields.add(std::mem::take(&mut remark).strip_suffix(')')?)?;
     }
     let time = time_of_day(&[fields.clock?, fields.meridiem.unwrap_or_default()].concat())?;
-    let (month, day) = (fields.month?, fields.day?);
+    let month = fields.month?;
+    let day = fields.day?;
     // journald omits the year. Its clock or its zone may be ahead of this machine's.
     let tomorrow = now.date().tomorrow().ok()?;
     let is_last_year = (month, day) > (tomorrow.month(), tomorrow.day());
@@ -91,11 +92,10 @@ pub(super) fn check_remark(
             None => (has_numeric_offset || with_age.is_some()) && !zone.contains(char::is_numeric),
         }
     };
-    match remark.is_empty() || remark.strip_suffix(')').is_some_and(agrees) {
-        true => Ok(timestamp),
-        false => {
-            Err("has a second offset or zone in parentheses; write only one, such as +0100".into())
-        }
+    if remark.is_empty() || remark.strip_suffix(')').is_some_and(agrees) {
+        Ok(timestamp)
+    } else {
+        Err("has a second offset or zone in parentheses; write only one, such as +0100".into())
     }
 }
 
@@ -209,15 +209,14 @@ pub(super) fn named_offset(word: &str) -> Option<Offset> {
 
 /// Parses `+01`, `+0100` or `+01:00`.
 fn offset(word: &str) -> Option<Offset> {
-    let (sign, digits) = (
-        if word.starts_with('-') { -1 } else { 1 },
-        word.strip_prefix(['+', '-'])?.replacen(':', "", 1),
-    );
+    let sign = if word.starts_with('-') { -1 } else { 1 };
+    let digits = word.strip_prefix(['+', '-'])?.replacen(':', "", 1);
     if !matches!(digits.len(), 2 | 4) || !digits.bytes().all(|it| it.is_ascii_digit()) {
         return None;
     }
     let number: i32 = format!("{digits:0<4}").parse().ok()?;
-    let (hours, minutes) = (number / 100, number % 100);
+    let hours = number / 100;
+    let minutes = number % 100;
     let offset = Offset::from_seconds(sign * (hours * 3_600 + minutes * 60)).ok();
     offset.filter(|_| hours <= MAX_OFFSET_HOURS && minutes < 60)
 }

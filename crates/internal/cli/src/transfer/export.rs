@@ -46,7 +46,8 @@ pub(crate) fn export(args: &ExportArgs) -> Result<ExitCode> {
         _ => {}
     }
     let mut output = Output::replacing(&args.output)?;
-    let (prefix, is_file) = (args.prefix.as_bytes(), output.is_file());
+    let prefix = args.prefix.as_bytes();
+    let is_file = output.is_file();
     // A FIFO with such a name can lead to a process that encrypts.
     if is_file && is_named_as_encrypted(&args.output) {
         let problem = format!("{} would not be encrypted, despite its name", args.output.display());
@@ -207,9 +208,12 @@ pub(crate) async fn interrupted() -> io::Result<()> {
     let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
     let kinds = kinds.into_iter().filter(|kind| ignored & bit(*kind) == 0);
     let mut signals = kinds.map(signal).collect::<io::Result<Vec<_>>>()?;
-    poll_fn(|cx| match signals.iter_mut().any(|signal| signal.poll_recv(cx).is_ready()) {
-        true => Poll::Ready(Ok(())),
-        false => Poll::Pending,
+    poll_fn(|cx| {
+        if signals.iter_mut().any(|signal| signal.poll_recv(cx).is_ready()) {
+            Poll::Ready(Ok(()))
+        } else {
+            Poll::Pending
+        }
     })
     .await
 }

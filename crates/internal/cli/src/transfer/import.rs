@@ -55,7 +55,8 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     {
         bail!("{} {}", path.display(), directory_advice(path));
     }
-    let (mut files, mut urls) = (Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut urls = Vec::new();
     for source in &args.sources {
         match super::redis_url(source)?.filter(|_| !args.from_reference) {
             Some(url) => urls.push(url),
@@ -91,9 +92,11 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     } else if args.verify {
         return redis::verify(nodes, remotes.remove(0));
     }
-    let mut options = ImportOptions::default();
-    (options.overwrite, options.dry_run) = (args.overwrite, args.dry_run);
-    options.prefix = args.prefix.as_bytes().to_vec().into();
+    let options = ImportOptions {
+        overwrite: args.overwrite,
+        dry_run: args.dry_run,
+        prefix: args.prefix.as_bytes().to_vec().into(),
+    };
     let has_only_servers = files.is_empty() && !args.sources.is_empty();
     let mut must_be_empty = Vec::new();
     if !(args.overwrite || args.merge || args.dry_run) {
@@ -122,10 +125,8 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         let lease =
             lease.within(namespace.clone()).with_task(&task).with_source(once::source(args));
         let client = Arc::new(nodes.client);
-        let (database, once) = (
-            args.db.map(|it| it.0),
-            args.once.as_ref().map(|name| once::marker(&namespace, name, args)),
-        );
+        let database = args.db.map(|it| it.0);
+        let once = args.once.as_ref().map(|name| once::marker(&namespace, name, args));
         let accepts_edited = args.accept.accepts(Doubt::EditedBackup);
         let plan = ImportPlan {
             options,
@@ -149,7 +150,8 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
             outcome = run.begin_writes().await.map_err(Into::into);
         }
         let mut done = run.import.done();
-        (done.expired, done.left) = (done.expired + expired, done.left + expired);
+        done.expired += expired;
+        done.left += expired;
         let tally = Tally {
             outcome,
             done,
@@ -346,7 +348,8 @@ impl Sources<'_> {
     ) -> Result<()> {
         self.run.import.set_restore();
         self.start().await?;
-        let (replaces, mut progress) = (self.args.overwrite, read_progress());
+        let replaces = self.args.overwrite;
+        let mut progress = read_progress();
         let hold = (!self.args.dry_run).then(|| FileHold::take(&archive.archive));
         let loaded = Restore::load(
             &mut archive.archive,
@@ -414,17 +417,16 @@ impl Sources<'_> {
     }
 
     async fn add_file(&mut self, path: &Path) -> Result<()> {
-        let (input, name) = match is_stdin(path) {
-            true => (
+        let (input, name) = if is_stdin(path) {
+            (
                 InputFile::of(File::from(io::stdin().as_fd().try_clone_to_owned()?))?,
                 "stdin".to_owned(),
-            ),
-            false => {
-                let name = path.display().to_string();
-                let checked = self.run.check_integrity(verify_checksum(path)?, &name);
-                checked.map_err(explain_doubt)?;
-                (InputFile::open(path)?, name)
-            }
+            )
+        } else {
+            let name = path.display().to_string();
+            let checked = self.run.check_integrity(verify_checksum(path)?, &name);
+            checked.map_err(explain_doubt)?;
+            (InputFile::open(path)?, name)
         };
         // A pipe can be read only once, and may come from a process that decrypts.
         if has_age_suffix(path) && !matches!(input, InputFile::Pipe(_)) {
@@ -483,9 +485,10 @@ fn is_stdin(path: &Path) -> bool {
 /// Scripts may match the start of the first line.
 fn summary(done: &Imported, is_dry_run: bool) -> String {
     let Imported { written, left, created, replaced, kept, expired, duplicates, .. } = done;
-    let mut text = match is_dry_run {
-        true => format!("dry run: would import {written} entries, and leave out {left}\n"),
-        false => format!("imported {written} entries; {left} were left out\n"),
+    let mut text = if is_dry_run {
+        format!("dry run: would import {written} entries, and leave out {left}\n")
+    } else {
+        format!("imported {written} entries; {left} were left out\n")
     };
     _ = write!(
         text,

@@ -115,8 +115,8 @@ impl Cluster {
         prefix: &[u8],
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported> {
-        let (mut export, nodes) =
-            (Export::new(&self.client, prefix, sink), self.members.nodes.len());
+        let mut export = Export::new(&self.client, prefix, sink);
+        let nodes = self.members.nodes.len();
         let spare = spare_for_listings(nodes, &self.members.quorum);
         let done = export.read_base(nodes, spare, async |it| self.read_keys(it).await).await?;
         // The other keys must still get a base.
@@ -130,8 +130,10 @@ impl Cluster {
         &self,
         export: &mut Export<'_, impl FnMut(&[u8], Exported) -> io::Result<()>>,
     ) -> Result<Exported> {
-        let (Self { client, members, peers, .. }, mut problems) = (self, self.problems.clone());
-        let (nodes, spare) = (members.nodes.len(), members.quorum.w - 1);
+        let Self { client, members, peers, .. } = self;
+        let mut problems = self.problems.clone();
+        let nodes = members.nodes.len();
+        let spare = members.quorum.w - 1;
         if let Some(spare) = spare.checked_sub(nodes - peers.len()).filter(|_| !peers.is_empty()) {
             let done = match export.read_nodes(peers, spare).await {
                 Err(TransferError::Incomplete { silent, .. }) => {
@@ -147,9 +149,10 @@ impl Cluster {
             tracing::warn!("the export continues with key listings ({})", problems.join("; "));
         }
         let spare = spare_for_listings(nodes, &members.quorum);
-        let context = match problems.is_empty() {
-            true => INCOMPLETE.to_owned(),
-            false => format!("{INCOMPLETE} ({})", problems.join("; ")),
+        let context = if problems.is_empty() {
+            INCOMPLETE.to_owned()
+        } else {
+            format!("{INCOMPLETE} ({})", problems.join("; "))
         };
         export.read_listings(nodes, spare).await.context(context)
     }
@@ -287,7 +290,8 @@ async fn probe(
         let client = Arc::clone(client);
         probes.spawn(async move { (probe_node(&client, &addr, &id).await.err(), addr) });
     }
-    let (mut peers, mut errors) = (Vec::new(), Vec::new());
+    let mut peers = Vec::new();
+    let mut errors = Vec::new();
     for (error, addr) in probes.join_all().await {
         match error {
             None => peers.push(addr),
@@ -314,11 +318,10 @@ const fn is_denied(error: &ClientError) -> bool {
 
 /// Explains a failed request for `/cluster`. That endpoint requires a client token: the cluster secret is not enough.
 fn members_error(addr: &str, error: ClientError) -> anyhow::Error {
-    let context = match is_denied(&error) {
-        true => format!(
-            "{addr} requires a client token; pass a valid one with --token or QUORATE_TOKEN"
-        ),
-        false => format!("cannot get the list of nodes from {addr}"),
+    let context = if is_denied(&error) {
+        format!("{addr} requires a client token; pass a valid one with --token or QUORATE_TOKEN")
+    } else {
+        format!("cannot get the list of nodes from {addr}")
     };
     anyhow!(error).context(context)
 }

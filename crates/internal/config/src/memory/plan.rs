@@ -137,7 +137,8 @@ impl MemoryPlan {
         let all_peers_bytes = part(16, peers.min(2) * RECORD_BYTES, peers.saturating_mul(32 * MIB));
         let peer_bytes = (all_peers_bytes / peers.max(1)).max(RECORD_BYTES);
         // A node has a copy of the subscriptions of each peer.
-        let (nodes, full) = (1 + peers, NodeMemory::FULL);
+        let nodes = 1 + peers;
+        let full = NodeMemory::FULL;
         let subscription_bytes =
             (rest / 256 * nodes.clamp(8, 32) / nodes).min(full.subscription_bytes);
         let limits = Limits::default();

@@ -14,7 +14,9 @@ impl Catalog {
     /// retention deletes only whole packs, and never those of another cluster.
     #[must_use]
     pub fn due_packs(&self, is_packed: impl Fn(u64) -> bool) -> Vec<Vec<u64>> {
-        let (mut due, mut group, mut cluster) = (Vec::new(), Vec::new(), None);
+        let mut due = Vec::new();
+        let mut group = Vec::new();
+        let mut cluster = None;
         for file in self.files.values().take(self.files.len().saturating_sub(UNPACKED_FILES)) {
             let is_packed = is_packed(file.number);
             if cluster.replace(file.cluster) != Some(file.cluster) || is_packed {

@@ -12,8 +12,10 @@ fn batch(number: u64) -> Batch {
     let nodes = vec![("n1".parse().unwrap(), MemberRole::Active)];
     let mut chain =
         Chain::new(&Members { cluster: 7, epoch: 0, copies: 1, nodes, domains: [].into() });
-    (chain.complete, chain.newest) = (at(10 * number - 5), at(10 * number));
-    let (lowest, highest) = (Some(at(10 * number - 10)), chain.newest);
+    chain.complete = at(10 * number - 5);
+    chain.newest = at(10 * number);
+    let lowest = Some(at(10 * number - 10));
+    let highest = chain.newest;
     Batch {
         chain,
         is_first: false,
@@ -149,7 +151,8 @@ fn a_base_of_another_archive_is_not_combined_with_these_changes() {
 #[test]
 fn retention_counts_only_the_bases_of_this_cluster_that_can_restore_a_second() {
     let mut catalog = catalog(&[2, 4, 6, 9], Some(1), |number, batch| {
-        (batch.is_first, batch.chain.cluster) = (number == 4, if number < 4 { 7 } else { 8 });
+        batch.is_first = number == 4;
+        batch.chain.cluster = if number < 4 { 7 } else { 8 };
     });
     assert_eq!(catalog.take_retired(), Some((4..6, 4..6)));
     assert_eq!(spans(&catalog), [(20, 25), (60, 85)]);
@@ -167,7 +170,9 @@ fn times_that_the_clocks_have_reached_too_early_cannot_be_restored_until_they_co
 fn a_time_that_two_clusters_have_is_rejected() {
     let catalog = catalog(&[2, 6], None, |number, batch| {
         if number >= 6 {
-            (batch.is_first, batch.chain.cluster, batch.chain.ahead_s) = (number == 6, 8, 30);
+            batch.is_first = number == 6;
+            batch.chain.cluster = 8;
+            batch.chain.ahead_s = 30;
         }
     });
     assert_eq!(catalog.plan(&[40]), Err(NotRestorable::SeveralClusters));
@@ -195,7 +200,8 @@ fn a_chain_continues_across_a_jump_unless_the_file_before_it_is_lost() {
 
 #[test]
 fn a_copy_restores_the_files_from_before_and_after_a_rollback_without_mixing_them() {
-    let (mut copy, mut rolled_back) = (catalog(&[2], None, |_, _| {}), Catalog::default());
+    let mut copy = catalog(&[2], None, |_, _| {});
+    let mut rolled_back = Catalog::default();
     for number in 1..=4 {
         let base = BaseBounds { since: at(11).next(), end: at(19) };
         add(&mut rolled_back, number, number, (number == 2).then_some(base));
@@ -216,7 +222,8 @@ fn old_files_are_packed_in_full_groups_of_one_cluster() {
     let mut catalog = Catalog::default();
     for number in 1..=600 {
         let mut batch = batch(number);
-        (batch.is_first, batch.chain.cluster) = (number == 11, if number < 11 { 7 } else { 8 });
+        batch.is_first = number == 11;
+        batch.chain.cluster = if number < 11 { 7 } else { 8 };
         catalog.add(catalog.header_for(number, &batch, None));
     }
     let ends = |is_packed: fn(u64) -> bool| -> Vec<_> {

@@ -82,7 +82,8 @@ impl Collector {
 
     pub(super) fn take(&mut self, chain: Chain, is_first: bool, base: Option<BaseBounds>) -> Batch {
         let Self { records, lowest, highest, highest_commit, hashes, .. } = std::mem::take(self);
-        let (count, highest) = (hashes.len() as u64, highest.max(highest_commit));
+        let count = hashes.len() as u64;
+        let highest = highest.max(highest_commit);
         self.previous_hashes = hashes;
         Batch { chain, is_first, records: records.into(), count, lowest, highest, base }
     }

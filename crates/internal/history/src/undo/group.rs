@@ -48,8 +48,8 @@ impl GroupMember {
     /// Compares a key that has the values `current` with its change.
     #[must_use]
     pub fn new(change: &KeyChange, current: &[Sibling], now_ms: u64) -> Self {
-        let (reversal, version) =
-            (change.reversal(current, now_ms), current.first().map(|it| it.version));
+        let reversal = change.reversal(current, now_ms);
+        let version = current.first().map(|it| it.version);
         let is_unchanged = reversal == UndoOutcome::Unchanged;
         let conflict = match change.conflict(current, now_ms) {
             // A transaction cannot use a key that was last written with a context.
@@ -238,7 +238,8 @@ mod tests {
 
     #[test]
     fn a_group_is_left_if_it_exceeds_the_selection_or_a_transaction() {
-        let (one, other) = ([member("a", ["100", "70"], None)], key("other"));
+        let one = [member("a", ["100", "70"], None)];
+        let other = key("other");
         assert_eq!(outcomes(&one, Some(&other)), [Blocked(other.clone(), NotSelected)]);
 
         let too_large = GroupVerdict::Conflict(GroupTooLarge);

@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn only_a_clients_tombstone_after_the_window_counts() {
-        let (end, later) = (version(5), version(6));
+        let end = version(5);
+        let later = version(6);
         let deletes = LaterDeletes::new(end.timestamp);
         let tombstones = [version(4), end, later.to_expired(), Version::buried(later.timestamp)];
         assert_eq!(tombstones.map(|it| deletes.contains(it)), [false, true, false, false]);

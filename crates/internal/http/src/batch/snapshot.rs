@@ -60,7 +60,8 @@ impl Batch<'_> {
             Err(separate) => return separate,
         };
         let mut memory = self.value_memory();
-        let (mut results, mut absent) = (Vec::with_capacity(reads.len()), Vec::new());
+        let mut results = Vec::with_capacity(reads.len());
+        let mut absent = Vec::new();
         for ((value, read), observed) in values.into_iter().zip(reads).zip(observed) {
             let quorate_node::ItemResult::Found { version, value, expires_ms, media_type } = value
             else {
@@ -150,7 +151,8 @@ impl Batch<'_> {
         let mut command =
             TransactionCommand::new(reads.iter().filter_map(key_of).map(item).collect());
         command.options.trace = reads[0].options().and_then(|it| it.trace);
-        (command.options.timeout, command.options.elapsed) = (timeout, self.came.elapsed());
+        command.options.timeout = timeout;
+        command.options.elapsed = self.came.elapsed();
         let command = Command::Transaction(command).into();
         match self.service.node().execute(self.principal, command).await {
             Ok(Reply::Committed(values)) => Ok(values),

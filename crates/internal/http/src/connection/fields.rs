@@ -82,8 +82,10 @@ mod tests {
         let (mut near, mut far) = duplex(at_a_time);
         let fields = b"A: 1\r\nB: 2\r\n";
         let writing = async move {
-            let (head, body) = (b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n", b"meow");
-            let (mut pending_output, mut sent) = (PendingOutput::default(), 0);
+            let head = b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n";
+            let body = b"meow";
+            let mut pending_output = PendingOutput::default();
+            let mut sent = 0;
             while sent < head.len() + body.len() {
                 let (head, body) = match sent.checked_sub(head.len()) {
                     Some(sent) => (&[][..], &body[sent..]),

@@ -76,7 +76,8 @@ impl IdleQueue {
         if self.queue.len() > 2 * self.shared.max_connections.max(self.shared.open.load(Relaxed)) {
             self.queue.retain(|_, activity| activity.idle_since.load(Relaxed) != CLOSED);
         }
-        let (shared, now) = (Arc::clone(&self.shared), self.shared.next_moment());
+        let shared = Arc::clone(&self.shared);
+        let now = self.shared.next_moment();
         shared.open.fetch_add(1, Relaxed);
         let idle_since = AtomicU64::new(now);
         let activity = Arc::new(Activity {
@@ -296,7 +297,8 @@ mod tests {
     #[test]
     fn a_busy_and_a_closed_connection_are_not_evicted() {
         let mut idle = IdleQueue::new(2);
-        let (busy, closed) = (idle.register(), idle.register());
+        let busy = idle.register();
+        let closed = idle.register();
         busy.0.set_busy();
         drop(closed);
         assert!(!idle.evict());
@@ -318,7 +320,8 @@ mod tests {
     #[test]
     fn a_request_beyond_the_limit_gets_no_slot_and_its_connection_can_be_evicted() {
         let mut idle = IdleQueue::new(1);
-        let (first, second) = (idle.register(), idle.register());
+        let first = idle.register();
+        let second = idle.register();
         assert!(first.0.set_busy() && !second.0.set_busy());
         idle.evict_surplus(0);
         assert!(is_evicted(&second) && !is_evicted(&first));
@@ -328,8 +331,8 @@ mod tests {
 
     #[test]
     fn idle_connections_of_a_light_token_stay_only_within_the_reserve() {
-        let (mut idle, token) =
-            (IdleQueue::new(16), Holder::new(1, quorate_node::internal::Lane::Ordinary));
+        let mut idle = IdleQueue::new(16);
+        let token = Holder::new(1, quorate_node::internal::Lane::Ordinary);
         let connections: Vec<_> = (0..18).map(|_| idle.register()).collect();
         connections[..2].iter().for_each(|it| it.0.identify(|| Some(token)));
         assert!(connections[2..].iter().all(|it| it.0.set_busy()));

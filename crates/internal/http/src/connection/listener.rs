@@ -33,13 +33,15 @@ pub async fn serve_node(
     let ConnectionSources { main, peers, operators, in_process, is_exclusive } = sources.into();
     let scope = Scope::Main { has_peers: peers.is_none(), has_operators: operators.is_none() };
     let service = Arc::new(Service::new(node));
-    let (service, shutdown) = (&service, shutdown.shared());
+    let service = &service;
+    let shutdown = shutdown.shared();
     let serve_on = |socket: Option<TcpListener>, scope| {
         let shutdown = shutdown.clone();
         async move {
             let Some(socket) = socket else { return };
             let access = service.node().clients().map(|it| it.access.clone());
-            let (settings, threads) = (service.settings().listener(), service.threads().cloned());
+            let settings = service.settings().listener();
+            let threads = service.threads().cloned();
             Listener::new(Http::new(service, scope), settings, access, threads)
                 .serve(socket, is_exclusive, shutdown)
                 .await;
@@ -71,7 +73,8 @@ impl Http {
     }
 
     fn connection(&mut self, stopped: watch::Receiver<()>, placement: Placement) -> Connection {
-        let (service, registered) = (Arc::clone(&self.service), self.idle.register());
+        let service = Arc::clone(&self.service);
+        let registered = self.idle.register();
         Connection {
             service,
             scope: self.scope,
@@ -88,7 +91,8 @@ impl Http {
         mut pipes: mpsc::UnboundedReceiver<DuplexStream>,
         mut shutdown: impl Future<Output = ()> + Unpin,
     ) {
-        let (mut connections, stop) = (JoinSet::new(), watch::Sender::default());
+        let mut connections = JoinSet::new();
+        let stop = watch::Sender::default();
         loop {
             tokio::select! {
                 biased;

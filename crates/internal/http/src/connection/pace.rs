@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn a_client_that_asks_again_at_once_waits_longer_each_time() {
-        let (pace, mut now) = (Pace::new(PAUSES), Instant::now());
+        let pace = Pace::new(PAUSES);
+        let mut now = Instant::now();
         assert_eq!(pace.due(now), None);
         for pause in [100, 200, 400, 400] {
             pace.refuse(now, 0.5);
@@ -101,7 +102,8 @@ mod tests {
 
     #[test]
     fn a_client_that_waits_is_never_delayed() {
-        let (pace, mut now) = (Pace::new(PAUSES), Instant::now());
+        let pace = Pace::new(PAUSES);
+        let mut now = Instant::now();
         pace.refuse(now, 0.5);
         assert!(pace.due(now).is_some());
         for _ in 0..5 {
@@ -113,7 +115,8 @@ mod tests {
 
     #[test]
     fn a_served_request_ends_the_pauses() {
-        let (pace, now) = (Pace::new(PAUSES), Instant::now());
+        let pace = Pace::new(PAUSES);
+        let now = Instant::now();
         pace.refuse(now, 0.5);
         pace.due(now);
         pace.refuse(now, 0.5);

@@ -111,7 +111,9 @@ async fn serve_requests(
     let (socket, connection_state) =
         CheckedStream::new(socket, read_limits, Arc::clone(&registered.0));
     let socket = WriteTimeout::new(socket, write_timeout);
-    let (service, connection_state, activity) = (&*service, &*connection_state, &*registered.0);
+    let service = &*service;
+    let connection_state = &*connection_state;
+    let activity = &*registered.0;
     let listener_stopped = &stopped.clone();
     let handler = service_fn(move |mut request: Request<Incoming>| {
         if let Some(shown) = &shown {
@@ -126,7 +128,8 @@ async fn serve_requests(
             .threads()
             .filter(|_| is_for_any_node(parts.uri.path()))
             .and_then(|_| placement.service().filter(|it| !ptr::eq(*it, service)));
-        let (addressed, service) = (service, moved_to.unwrap_or(service));
+        let addressed = service;
+        let service = moved_to.unwrap_or(service);
         let hosts = addressed.hosts();
         let usual = match ambiguity {
             None if has_slot => {
@@ -146,7 +149,8 @@ async fn serve_requests(
                 // Boxed to keep the future small for fast-path requests.
                 Err(mut request) => {
                     if moved_to.is_some() {
-                        let (stopped, placement) = (listener_stopped.clone(), placement.clone());
+                        let stopped = listener_stopped.clone();
+                        let placement = placement.clone();
                         request.extensions_mut().insert(Drain { stopped, placement });
                     }
                     let answer = async {

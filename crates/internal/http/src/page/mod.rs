@@ -75,9 +75,10 @@ pub(super) fn file(name: &str) -> Result<Answer, Problem> {
     let Some((_, text)) = FILES.iter().find(|(known, _)| *known == name) else {
         return Err(Problem::new(StatusCode::NOT_FOUND, "no such path"));
     };
-    let media_type = match name.ends_with(".css") {
-        true => "text/css; charset=utf-8",
-        false => "text/javascript; charset=utf-8",
+    let media_type = if name.ends_with(".css") {
+        "text/css; charset=utf-8"
+    } else {
+        "text/javascript; charset=utf-8"
     };
     Ok(answer::with_body(StatusCode::OK, Some(media_type), text.as_bytes().into()))
 }

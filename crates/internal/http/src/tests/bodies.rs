@@ -166,7 +166,8 @@ async fn a_stalled_body_ends_when_it_holds_most_of_the_memory() {
     let server = start_with(|settings| {
         settings.limits.max_body_bytes_in_flight = 10;
         let hour = Duration::from_secs(3_600);
-        (settings.limits.body_grace, settings.limits.body_timeout) = (hour, hour);
+        settings.limits.body_grace = hour;
+        settings.limits.body_timeout = hour;
     })
     .await;
     let mut stalled = server.connect().await;

@@ -121,7 +121,8 @@ async fn a_read_is_conditional_on_the_version_that_a_client_knows() {
     let server = start().await;
     let record = Record::live(version(2), "meow");
     server.node.says(read(get_receipt(Some(record))));
-    let (same, other) = ("\"0000000000000002-n1.5f\"", "\"0000000000000001-n1.5f\"");
+    let same = "\"0000000000000002-n1.5f\"";
+    let other = "\"0000000000000001-n1.5f\"";
     let mut wire = server.connect().await;
     for (header, known, status) in [
         ("If-None-Match", same, 304),

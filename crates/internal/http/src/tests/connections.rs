@@ -155,8 +155,11 @@ async fn slow_clients_beyond_the_limit_are_cut_off_for_a_probe() {
             settings.max_connections = 1;
             let HttpLimits { max_refusals, linger, head_timeout, body_grace, body_timeout, .. } =
                 &mut settings.limits;
-            (*max_refusals, *linger, *head_timeout) = (2, hour, hour);
-            (*body_grace, *body_timeout) = (hour, hour);
+            *max_refusals = 2;
+            *linger = hour;
+            *head_timeout = hour;
+            *body_grace = hour;
+            *body_timeout = hour;
         })
         .await;
         let mut busy = waiting(&server).await;
@@ -175,7 +178,8 @@ async fn slow_clients_beyond_the_limit_are_cut_off_for_a_probe() {
 #[tokio::test]
 async fn an_operator_beyond_the_limit_is_not_cut_off_until_its_response() {
     let server = start_with(|settings| {
-        (settings.max_connections, settings.limits.max_refusals) = (1, 4);
+        settings.max_connections = 1;
+        settings.limits.max_refusals = 4;
         settings.limits.linger = Duration::ZERO;
     })
     .await;

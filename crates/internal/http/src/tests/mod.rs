@@ -59,8 +59,10 @@ async fn start_with(adjust: impl FnOnce(&mut HttpSettings)) -> Server {
 fn start_on(listeners: Listeners, settings: HttpSettings) -> Server {
     let port = |listener: &TcpListener| listener.local_addr().unwrap().port();
     let main = port(&listeners.main);
-    let (peers, operators) = (listeners.peers.as_ref(), listeners.operators.as_ref());
-    let (peer_port, operator_port) = (peers.map_or(main, port), operators.map_or(main, port));
+    let peers = listeners.peers.as_ref();
+    let operators = listeners.operators.as_ref();
+    let peer_port = peers.map_or(main, port);
+    let operator_port = operators.map_or(main, port);
     let node = Arc::new(Fake::new(settings));
     let (stop, stopping) = oneshot::channel();
     let serving = serve_node(listeners, Arc::clone(&node) as _, async {

@@ -170,8 +170,8 @@ async fn a_token_that_is_revoked_while_the_body_arrives_is_rejected() {
     let server = start().await;
     let accept_only = |token: &str| {
         let mut access = Access::default();
-        (access.clients, access.operators) =
-            (Some(vec![ClientToken::new(token)]), vec![token.into()]);
+        access.clients = Some(vec![ClientToken::new(token)]);
+        access.operators = vec![token.into()];
         *server.node.access.lock().unwrap() = Arc::new(access);
     };
     let body = r#"{"items": [{"op": "get", "key": "cat"}]}"#;
@@ -199,7 +199,8 @@ async fn a_token_that_keeps_all_connections_busy_does_not_lock_another_out() {
         settings.max_connections = 16;
     })
     .await;
-    let (line, as_light) = ("DELETE /kv/a", "Authorization: Bearer light\r\n");
+    let line = "DELETE /kv/a";
+    let as_light = "Authorization: Bearer light\r\n";
     let mut busy = Vec::new();
     server.node.says_nothing();
     for count in 1..=16 {

@@ -49,7 +49,8 @@ impl Epochs {
         let promised = self.state.vote.promised.map_or(0, |ballot| ballot.round);
         self.state.round = self.state.round.max(promised) + 1;
         self.changes += 1; // the same ballot must never be used again
-        let (node, incarnation) = (self.own.node, self.own.incarnation);
+        let node = self.own.node;
+        let incarnation = self.own.incarnation;
         let ballot = Ballot { round: self.state.round, node, incarnation };
         self.attempt = Some(Attempt {
             aim,
@@ -71,7 +72,8 @@ impl Epochs {
         if now < attempt.ballot_since + patience {
             return;
         }
-        let (aim, began) = (attempt.aim.clone(), attempt.began);
+        let aim = attempt.aim.clone();
+        let began = attempt.began;
         self.attempt = None;
         // Giving up is safe: if the proposal may have been decided, the voters finish the vote.
         let is_over = matches!(aim, Aim::Layout(_)) && now >= began + MAX_ATTEMPT;
@@ -141,9 +143,10 @@ impl Epochs {
         planted!(EpochWithoutFloor, floor = Timestamp::ZERO);
         document.floor = document.floor.max(floor);
         for node in document.members() {
-            let known = match node == self.own.node {
-                true => self.own.incarnation,
-                false => self.state.known.get(&node).copied().unwrap_or(0),
+            let known = if node == self.own.node {
+                self.own.incarnation
+            } else {
+                self.state.known.get(&node).copied().unwrap_or(0)
             };
             let incarnation = document.incarnations.entry(node).or_default();
             *incarnation = known.max(*incarnation);

@@ -106,8 +106,8 @@ fn list(nodes: &[NodeId]) -> String {
 
 /// Checks that every acknowledged write survives on at least one owner that is not lost.
 fn check_lost(next: &Epoch) -> Result<(), ChangeError> {
-    let (lost, limit) =
-        (Placement::new(next).most_lost(), next.before.r().min(next.before.w()) - 1);
+    let lost = Placement::new(next).most_lost();
+    let limit = next.before.r().min(next.before.w()) - 1;
     if lost > limit { Err(ChangeError::TooManyLost { lost, limit }) } else { Ok(()) }
 }
 

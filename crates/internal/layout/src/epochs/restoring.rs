@@ -82,7 +82,8 @@ impl Epochs {
     /// This node's restore, until an epoch has been decided after it. Epoch 0 needs none of this,
     /// because no vote has led to it.
     fn open_restore(&self) -> Option<&Restore> {
-        let (epoch, id) = (&self.state.epoch, self.own.node);
+        let epoch = &self.state.epoch;
+        let id = self.own.node;
         let is_open = epoch.number > 0 && self.is_member();
         self.restores.own.as_ref().filter(|restore| is_open && restore.follows(id, epoch))
     }
@@ -105,7 +106,8 @@ impl Epochs {
         if !self.needs_comparison() {
             return;
         }
-        let (own, node) = (&self.state.epoch, &self.own.node);
+        let own = &self.state.epoch;
+        let node = &self.own.node;
         if theirs.number != own.number {
             let (earlier, later) =
                 if own.number < theirs.number { (own, theirs) } else { (theirs, own) };

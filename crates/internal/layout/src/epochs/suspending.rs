@@ -80,7 +80,8 @@ impl Epochs {
         is_up: impl Fn(NodeId) -> bool,
         now: Instant,
     ) {
-        let (epoch, node) = (&self.state.epoch, self.own.node);
+        let epoch = &self.state.epoch;
+        let node = self.own.node;
         let is_sealed = |node: &NodeId| epoch.suspension(*node) == Some(Suspension::Sealed);
         if !is_sealed(&node) || epoch.is_changing() || !self.can_propose() {
             return;

@@ -90,7 +90,8 @@ impl<'a> Plan<'a> {
 
     /// Adds unassigned nodes, and spare members of other groups, to a group until it is complete.
     fn completed(mut self, name: &str) -> Option<Self> {
-        let (mut members, is_chosen) = (self.groups.remove(name)?, self.is_chosen(name));
+        let mut members = self.groups.remove(name)?;
+        let is_chosen = self.is_chosen(name);
         while members.len() < self.rules.n || !(is_chosen || self.rules.is_complete(&members)) {
             let candidates = self.unassigned.iter().copied().chain(self.spare_members());
             let node = candidates.min_by_key(|it| count_in_zone(&members, it))?;
@@ -117,7 +118,8 @@ impl<'a> Plan<'a> {
     /// Forms groups of N unassigned nodes, as long as those are from enough zones.
     fn form_from_unassigned(&mut self) {
         loop {
-            let (mut members, mut rest) = (Vec::new(), self.unassigned.clone());
+            let mut members = Vec::new();
+            let mut rest = self.unassigned.clone();
             while members.len() < self.rules.n {
                 let rank = |it| (count_in_zone(&members, it), Reverse(count_in_zone(&rest, it)));
                 let Some(best) = (0..rest.len()).min_by_key(|index| rank(rest[*index])) else {

@@ -13,7 +13,8 @@ use crate::world::{id, layout};
 /// The node n0 of three, which knows its vote.
 #[expect(clippy::disallowed_methods, reason = "any instant will do as the origin of a test")]
 fn voter(epoch: Epoch) -> (Epochs, Instant) {
-    let (now, number) = (Instant::now(), epoch.number);
+    let now = Instant::now();
+    let number = epoch.number;
     let own = Writer { node: id(0), incarnation: 1 };
     let mut state = EpochState::new(epoch);
     state.votes_in = 1;
@@ -92,7 +93,8 @@ fn a_voter_that_lost_its_disk_takes_its_vote_over_from_enough_others() {
     assert_eq!(ask(&mut epochs), EpochAnswer::Noted);
     let mut vote = Vote::default();
     for (from, accepted) in [(1, None), (2, Some((ballot(5), Arc::clone(&decided))))] {
-        (vote.promised, vote.accepted) = (Some(ballot(5)), accepted);
+        vote.promised = Some(ballot(5));
+        vote.accepted = accepted;
         let letter = Letter::new(1, 1, Default::default(), EpochAnswer::Votes(vote.clone(), true));
         assert_eq!(
             ask(&mut epochs),

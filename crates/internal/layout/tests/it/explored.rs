@@ -22,11 +22,13 @@ fn explore(seed: u64) -> (Option<String>, u64, usize) {
 #[test]
 fn each_epoch_has_one_document_and_every_change_ends() {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(150);
-    let (mut epochs, mut lost_disks) = (0, 0);
+    let mut epochs = 0;
+    let mut lost_disks = 0;
     for seed in 0..seeds {
         let (fault, decided, lost) = explore(seed);
         assert_eq!(fault, None, "seed {seed}");
-        (epochs, lost_disks) = (epochs + decided, lost_disks + lost);
+        epochs += decided;
+        lost_disks += lost;
     }
     assert!(epochs > seeds && lost_disks > 20, "{epochs} epochs, {lost_disks} lost disks");
 }

@@ -18,7 +18,8 @@ fn state() -> EpochState {
     state.known.insert(id(1), 9);
     let mut vote = Vote::default();
     let ballot = quorate_layout::Ballot { round: 4, node: id(0), incarnation: 3 };
-    (vote.promised, vote.accepted) = (Some(ballot), Some((ballot, Arc::new(change))));
+    vote.promised = Some(ballot);
+    vote.accepted = Some((ballot, Arc::new(change)));
     state.vote = vote;
     state
 }

@@ -69,7 +69,8 @@ fn a_new_cluster_on_three_hosts_groups_the_nodes_with_the_same_number() {
 
 #[test]
 fn groups_are_adopted_and_dropped_only_on_request() {
-    let (ring, grouped) = ("n1 n2 n3 n4 n5 n6", "n1 n2 n3 | n4 n5 n6");
+    let ring = "n1 n2 n3 n4 n5 n6";
+    let grouped = "n1 n2 n3 | n4 n5 n6";
     assert_change("n1 n2 n3", ring);
     assert_plan(ring, &ON, grouped);
     assert_plan(grouped, &Grouping::Off, ring);
@@ -79,7 +80,8 @@ fn groups_are_adopted_and_dropped_only_on_request() {
 
 #[test]
 fn a_new_node_takes_the_place_of_one_that_leaves_and_no_other_data_moves() {
-    let (before, after) = ("a1 b1 c1 | a2 b2 c2", "a1 b3 c1 | a3 b2 c2");
+    let before = "a1 b1 c1 | a2 b2 c2";
+    let after = "a1 b3 c1 | a3 b2 c2";
     assert_change(before, after);
     assert_change(before, "a1 b1 c1 | a2 b2 d1");
     let mut epoch = Epoch::founding(layout(before, 3));
@@ -127,7 +129,8 @@ fn another_n_forms_new_groups_with_equal_parts_of_each_region() {
 
 #[test]
 fn chosen_groups_override_the_plan() {
-    let (before, weak) = ("a1 b1 c1 | a2 b2 c2", "a1 a2 c1 | b1 b2 c2");
+    let before = "a1 b1 c1 | a2 b2 c2";
+    let weak = "a1 a2 c1 | b1 b2 c2";
     assert_plan(before, &chosen(&[("a1", "g2")]), "a2 b1 c1 | a1 b2 c2");
     assert_plan(before, &chosen(&[("a2", "g1"), ("b1", "g2")]), weak);
     assert_change(weak, weak);

@@ -58,7 +58,8 @@ fn a_node_lacks_what_it_was_never_given() {
     assert!(lacks_data(node(3, 8), &change, true, &ended), "it has lost its disk since");
     assert!(!lacks_data(node(0, 7), &change, false, &ended), "it had everything before");
     let founding = Epoch::founding(layout(0..3, 3));
-    let (known, next) = (Placement::new(&founding), Placement::new(&change));
+    let known = Placement::new(&founding);
+    let next = Placement::new(&change);
     assert_eq!(gained(id(3), &known, &next), next.received_by(id(3)));
     assert!(gained(id(0), &known, &next).is_empty());
 }

@@ -34,7 +34,8 @@ struct RestoredNode {
 impl RestoredNode {
     #[expect(clippy::disallowed_methods, reason = "any instant will do as the origin of a test")]
     fn new(node: usize, epoch: &Epoch) -> Self {
-        let (own, now) = (Writer { node: id(node), incarnation: RESTORED }, Instant::now());
+        let own = Writer { node: id(node), incarnation: RESTORED };
+        let now = Instant::now();
         let state = EpochState::new(epoch.clone()).restored(own.node, own.node);
         let mut epochs = Epochs::new(own, None, state, now);
         epochs.set_restore(restore_of(node, epoch));

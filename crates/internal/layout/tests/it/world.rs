@@ -88,18 +88,23 @@ impl World {
         let founding = Epoch::founding(layout(0..first, 3));
         let now = Instant::now();
         let machine = |node| {
-            let state = match node < first {
-                true => EpochState::new(founding.clone()),
-                false => EpochState::joining(founding.clone()),
+            let state = if node < first {
+                EpochState::new(founding.clone())
+            } else {
+                EpochState::joining(founding.clone())
             };
             let writer = Writer { node: id(node), incarnation: 1 };
             let epochs = Some(Epochs::new(writer, None, state.clone(), now));
-            let (disk, calls) = (Some(state), BTreeMap::new());
+            let disk = Some(state);
+            let calls = BTreeMap::new();
             Machine { incarnation: 1, disk, saving: None, epochs, calls, is_hurt: false }
         };
         let decided = BTreeMap::from([(0, Arc::new(founding.clone()))]);
-        let (machines, messages) = ((0..NODES).map(machine).collect(), Vec::new());
-        let (calls, lost_disks, fault) = (0, 0, None);
+        let machines = (0..NODES).map(machine).collect();
+        let messages = Vec::new();
+        let calls = 0;
+        let lost_disks = 0;
+        let fault = None;
         let is_contested = seed % 2 == 1;
         Self { is_contested, random, machines, messages, now, calls, decided, lost_disks, fault }
     }
@@ -156,7 +161,8 @@ impl World {
 
     /// A node hears of the latest epoch that another one knows, as with any message between nodes.
     fn hear(&mut self, node: usize, from: usize) {
-        let (epoch, now) = (self.epochs(from).epoch().number, self.now);
+        let epoch = self.epochs(from).epoch().number;
+        let now = self.now;
         self.machines[node].epochs.as_mut().expect("all run").heard_of(id(from), epoch, now);
         self.carry_out(node);
     }
@@ -183,7 +189,8 @@ impl World {
     }
 
     fn restart(&mut self, node: usize) {
-        let (now, machine) = (self.now, &mut self.machines[node]);
+        let now = self.now;
+        let machine = &mut self.machines[node];
         let state = machine.disk.clone().expect("a lost disk has been replaced");
         let writer = Writer { node: id(node), incarnation: machine.incarnation };
         machine.saving = None;
@@ -197,14 +204,16 @@ impl World {
         let latest = self.latest();
         let before = self.decided.get(&latest.number.saturating_sub(1)).unwrap_or(latest);
         (0..NODES).all(|node| {
-            let (id, state) = (id(node), self.epochs(node).state());
+            let id = id(node);
+            let state = self.epochs(node).state();
             let machine = &self.machines[node];
             let knows = !latest.is_voter(id) || state.votes_in == machine.incarnation;
             let is_up_to_date = state.epoch.number == latest.number;
             let counts = knows && !state.is_recovering && !machine.is_hurt;
-            match latest.is_member(id) {
-                true => is_up_to_date && counts,
-                false => is_up_to_date || !before.is_member(id),
+            if latest.is_member(id) {
+                is_up_to_date && counts
+            } else {
+                is_up_to_date || !before.is_member(id)
             }
         })
     }

@@ -144,7 +144,8 @@ impl Connection {
         if self.is_pinned() || *self.is_dismissed.borrow() {
             return;
         }
-        let (addressed, is_spread) = (self.addressed(), self.is_spread.load(Relaxed));
+        let addressed = self.addressed();
+        let is_spread = self.is_spread.load(Relaxed);
         let assigned = self.is_assigned.load(Relaxed).then(|| self.thread());
         let chosen = loads.assign(Position { addressed, assigned, is_spread });
         let node = chosen.unwrap_or(addressed);

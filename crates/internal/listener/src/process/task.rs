@@ -113,7 +113,9 @@ mod tests {
     #[tokio::test]
     async fn the_waker_of_the_first_task_still_works_after_several_moves() {
         let task = MovableTask::new(0, 3);
-        let (moved, mut first_waker, mut threads) = (Arc::clone(&task), None, Vec::new());
+        let moved = Arc::clone(&task);
+        let mut first_waker = None;
+        let mut threads = Vec::new();
         let future = poll_fn(move |cx| {
             let first_waker = first_waker.get_or_insert_with(|| cx.waker().clone());
             threads.push(moved.polled_on());
@@ -135,7 +137,8 @@ mod tests {
     #[test]
     fn dropping_any_task_drops_the_future_and_ends_the_others() {
         for dropped in 0..2 {
-            let ((sender, receiver), task) = (oneshot::channel::<()>(), MovableTask::new(0, 2));
+            let (sender, receiver) = oneshot::channel::<()>();
+            let task = MovableTask::new(0, 2);
             let mut tasks =
                 vec![task.start(receiver.map(drop).boxed()).boxed(), task.task_for(1).boxed()];
             drop(tasks.remove(dropped));

@@ -111,7 +111,8 @@ impl Threads {
 
     /// Whether another node of the process can serve the clients of this one.
     pub fn has_ready_neighbor(&self) -> bool {
-        let (own, offers) = (self.member.index(), self.offers.lock());
+        let own = self.member.index();
+        let offers = self.offers.lock();
         offers.keys().any(|&(service, node)| {
             service == self.service && node != own && self.member.is_ready(node)
         })

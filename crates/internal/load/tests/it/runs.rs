@@ -30,7 +30,8 @@ async fn report(plan: &Plan) -> LoadReport {
 async fn every_operation_is_counted_once() {
     let server = Server::start(Fault::None).await;
     let report = report(&plan(&server, Mix::A)).await;
-    let (get, put) = (&report.operations["get"], &report.operations["put"]);
+    let get = &report.operations["get"];
+    let put = &report.operations["put"];
     assert_eq!(report.total.done, get.done + put.done);
     assert_eq!(report.total.done, (server.requests() - 50) as u64, "50 requests loaded the keys");
     assert_eq!((report.total.failed, report.total.absent), (0, 0));

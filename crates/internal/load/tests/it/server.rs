@@ -51,7 +51,8 @@ impl Server {
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
                 shared.lock().unwrap().connections += 1;
-                let (recorded, turn) = (Arc::clone(&shared), Arc::clone(&one_at_a_time));
+                let recorded = Arc::clone(&shared);
+                let turn = Arc::clone(&one_at_a_time);
                 let service = service_fn(move |request| {
                     answer(Arc::clone(&recorded), Arc::clone(&turn), fault, request)
                 });

@@ -47,7 +47,8 @@ impl Encoder<'_> {
 
     /// The largest key if all keys are positive integers, and otherwise 0.
     fn array_length(&self, table: &Table) -> Result<i64, JsonError> {
-        let (mut length, mut count) = (0, 0);
+        let mut length = 0;
+        let mut count = 0;
         for pair in table.pairs::<Value, Value>() {
             self.budget.check()?;
             match as_number(&pair?.0) {

@@ -68,10 +68,12 @@ impl Encoder<'_> {
 
     /// A table is an array if its keys are exactly 1 to n. That includes the empty table.
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        let (mut count, mut max_index) = (0_usize, 0.0_f64);
+        let mut count = 0_usize;
+        let mut max_index = 0.0_f64;
         table.for_each(|key: Value, _: Value| {
             let index = as_number(&key).filter(|key| *key >= 1.0 && key.fract() == 0.0);
-            (count, max_index) = (count + 1, max_index.max(index.unwrap_or(f64::INFINITY)));
+            count += 1;
+            max_index = max_index.max(index.unwrap_or(f64::INFINITY));
             self.budget.check()
         })?;
         let is_array = max_index == count as f64;

@@ -136,7 +136,8 @@ impl<'a> Format<'a> {
             if i32::try_from(longer).is_err() {
                 return Err(CallError::Invalid("integral size overflow".into()));
             }
-            (number, self.rest) = (Some(longer), rest);
+            number = Some(longer);
+            self.rest = rest;
         }
         Ok(number)
     }

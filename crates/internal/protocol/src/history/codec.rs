@@ -215,8 +215,10 @@ fn put_cursor(HistoryCursor { incarnation, mark }: HistoryCursor, out: &mut Vec<
 }
 
 fn cursor(input: &mut Bytes) -> Option<HistoryCursor> {
-    let (incarnation, seq) = (input.try_get_u64_le().ok()?, input.try_get_u64_le().ok()?);
-    let (offset, checksum) = (input.try_get_u32_le().ok()?, input.try_get_u32_le().ok()?);
+    let incarnation = input.try_get_u64_le().ok()?;
+    let seq = input.try_get_u64_le().ok()?;
+    let offset = input.try_get_u32_le().ok()?;
+    let checksum = input.try_get_u32_le().ok()?;
     Some(HistoryCursor { incarnation, mark: LogCursor { seq, offset, checksum } })
 }
 
@@ -297,10 +299,13 @@ mod tests {
     fn failure_domains_are_appended_to_a_status() {
         let encoded = |domains| {
             let members = Members { cluster: 5, epoch: 5, copies: 2, nodes: Vec::new(), domains };
-            let (floor, newest, oldest_hints) = (Timestamp::ZERO, Timestamp::ZERO, Vec::new());
+            let floor = Timestamp::ZERO;
+            let newest = Timestamp::ZERO;
+            let oldest_hints = Vec::new();
             let status =
                 LogStatus { members, floor, oldest_lock: None, oldest_hints, newest, ahead_ms: 0 };
-            let (response, mut bytes) = (HistoryResponse::Status(status), Vec::new());
+            let response = HistoryResponse::Status(status);
+            let mut bytes = Vec::new();
             response.encode(&mut bytes);
             assert_eq!(HistoryResponse::decode(bytes.clone().into()), Some(response));
             bytes

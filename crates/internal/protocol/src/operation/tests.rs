@@ -40,7 +40,8 @@ fn an_add_that_does_not_apply_changes_nothing() {
 fn an_update_keeps_the_media_type_and_replaces_the_client_visible_version() {
     let media_type = MediaType::new("text/plain");
     let mut attributes = Attributes::default();
-    (attributes.name, attributes.media_type) = (Some(version(1)), media_type.clone());
+    attributes.name = Some(version(1));
+    attributes.media_type = media_type.clone();
     let stored = Record { expires_ms: Some(100), ..Record::live(version(2), "4") };
     let stored = stored.with_attributes(&attributes);
     for (change, expires_ms, value) in
@@ -81,7 +82,8 @@ fn a_bounded_add_may_reach_its_bounds_and_changes_nothing_beyond_them() {
         (None, 1, written(None, Some("1"))),
     ] {
         let before = value.map(|it| Record::live(version(1), it));
-        let (mut record, add) = (before.clone(), BoundedAdd::new(by, Some(0), Some(9)));
+        let mut record = before.clone();
+        let add = BoundedAdd::new(by, Some(0), Some(9));
         assert_eq!(update(add.into(), None).apply(&mut record, version(9)), expected);
         assert_eq!(record == before, matches!(expected, NotUpdated(_)));
     }

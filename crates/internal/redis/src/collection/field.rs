@@ -24,9 +24,11 @@ impl<'a> EncodedField<'a> {
         else {
             return None;
         };
-        let (count, mut value) = (u32::from_le_bytes(*count), None);
+        let count = u32::from_le_bytes(*count);
+        let mut value = None;
         for _ in 0..count {
-            let (field, bytes) = (read_string(&mut rest)?, read_string(&mut rest)?);
+            let field = read_string(&mut rest)?;
+            let bytes = read_string(&mut rest)?;
             let end = hash.len() - rest.len();
             // Names often share their start.
             if field.last() == name.last()

@@ -153,7 +153,8 @@ impl Flat for Stream {
     }
 
     fn read_elements(input: &mut &[u8], _: usize) -> Option<Self> {
-        let (header, mut elements) = (read_string(input)?, Vec::new());
+        let header = read_string(input)?;
+        let mut elements = Vec::new();
         while !input.is_empty() {
             elements.push(Element { key: read_string(input)?, value: read_string(input)? });
         }

@@ -32,7 +32,8 @@ const ALL_IDS: std::ops::RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MA
 
 /// Appends the type of Redis 7.0, and the stream.
 pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
-    let (mut blocks, mut bytes) = (Vec::<Vec<Entry<'_>>>::new(), 0);
+    let mut blocks = Vec::<Vec<Entry<'_>>>::new();
+    let mut bytes = 0;
     for entry in stream.range(0..stream.len()) {
         bytes += entry.fields.len();
         match blocks.last_mut().filter(|it| it.len() < BLOCK_ENTRIES && bytes <= BLOCK_BYTES) {
@@ -61,10 +62,12 @@ pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
 
 /// The block has no common fields. Each id is stored as the differences of its parts from those of the first.
 fn listpack(block: &[Entry<'_>]) -> Vec<u8> {
-    let (mut out, [base_ms, base_sequence]) = (ListpackWriter::default(), block[0].id.parts());
+    let mut out = ListpackWriter::default();
+    let [base_ms, base_sequence] = block[0].id.parts();
     [block.len() as u64, 0, 0, 0].into_iter().for_each(|it| out.integer(it));
     for entry in block {
-        let ([ms, sequence], count) = (entry.id.parts(), entry.strings().count() as u64);
+        let [ms, sequence] = entry.id.parts();
+        let count = entry.strings().count() as u64;
         let head = [0, ms.wrapping_sub(base_ms), sequence.wrapping_sub(base_sequence), count / 2];
         head.into_iter().for_each(|it| out.integer(it));
         entry.strings().for_each(|it| out.string(it));
@@ -105,7 +108,8 @@ pub(super) fn read(input: &mut Reader, kind: u8, form: Form) -> Result<Stream, C
         packed::listpack(Reader::new(input.string()?), &mut strings)?;
         read_block(base, &strings, &mut stream, form)?;
     }
-    let (len, last_id) = (input.number()?, read_id(input)?);
+    let len = input.number()?;
+    let last_id = read_id(input)?;
     if len != stream.len() as u64 || last_id < stream.header().last_id {
         return Err(MALFORMED);
     }
@@ -113,7 +117,8 @@ pub(super) fn read(input: &mut Reader, kind: u8, form: Form) -> Result<Stream, C
     header.last_id = last_id;
     if kind != kind::STREAM {
         read_id(input)?; // that of the first entry
-        (header.max_deleted_id, header.entries_added) = (read_id(input)?, input.number()?);
+        header.max_deleted_id = read_id(input)?;
+        header.entries_added = input.number()?;
     }
     for _ in 0..input.number()? {
         read_group(input, kind, &mut stream)?;
@@ -133,7 +138,9 @@ fn read_block(
     let common = take(rest, common_count)?;
     take(rest, 1)?;
     while !rest.is_empty() {
-        let (flags, ms, sequence) = (take_integer(rest)?, take_integer(rest)?, take_integer(rest)?);
+        let flags = take_integer(rest)?;
+        let ms = take_integer(rest)?;
+        let sequence = take_integer(rest)?;
         let [base_ms, base_sequence] = base.parts();
         let id = StreamId::new(
             base_ms.wrapping_add_signed(ms),
@@ -160,7 +167,8 @@ fn read_block(
 }
 
 fn read_group(input: &mut Reader, kind: u8, stream: &mut Stream) -> Result<(), CommandError> {
-    let (group, last_id) = (input.string()?, read_id(input)?);
+    let group = input.string()?;
+    let last_id = read_id(input)?;
     let entries_read = match kind {
         kind::STREAM => stream.header().entries_added_until(last_id),
         _ => Some(input.number()?).filter(|it| *it != UNKNOWN),
@@ -173,11 +181,13 @@ fn read_group(input: &mut Reader, kind: u8, stream: &mut Stream) -> Result<(), C
     }
     let mut unowned = BTreeMap::new();
     for _ in 0..input.number()? {
-        let (id, delivered_ms) = (StreamId::from_bytes(input.array()?), input.array()?);
+        let id = StreamId::from_bytes(input.array()?);
+        let delivered_ms = input.array()?;
         unowned.insert(id, (u64::from_le_bytes(delivered_ms), input.number()?));
     }
     for _ in 0..input.number()? {
-        let (consumer, seen_ms) = (&input.string()?, u64::from_le_bytes(input.array()?));
+        let consumer = &input.string()?;
+        let seen_ms = u64::from_le_bytes(input.array()?);
         if consumer.len() > MAX_STREAM_NAME_BYTES {
             return Err(NAMES_TOO_LONG);
         }

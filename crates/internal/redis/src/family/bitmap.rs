@@ -123,7 +123,8 @@ pub(crate) fn bitpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Comm
     let number = |index, default| {
         args.get(index).map_or(Ok(default), |text: &Bytes| integer::argument(text))
     };
-    let (first, unit) = (number(1, 0)?, unit(args.get(3))?);
+    let first = number(1, 0)?;
+    let unit = unit(args.get(3))?;
     let range = bits(first, number(2, -1)?, unit, &string);
     let mut matches = masks(range.clone())
         .map(|(at, mask)| (at, mask & if wanted == 1 { string[at] } else { !string[at] }));
@@ -136,7 +137,8 @@ pub(crate) fn bitpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Comm
 }
 
 pub(crate) fn bitfield(state: &mut KeyState, mut args: &[Bytes]) -> Result<Reply, CommandError> {
-    let (mut accesses, mut overflow) = (Vec::new(), Overflow::Wrap);
+    let mut accesses = Vec::new();
+    let mut overflow = Overflow::Wrap;
     while let Some((name, rest)) = args.split_first() {
         args = match (&keyword(name)[..], rest) {
             (b"get", [kind, at, rest @ ..]) => {

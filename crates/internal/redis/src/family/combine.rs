@@ -60,11 +60,10 @@ pub(crate) fn sets(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Co
         }
         operator => combine(keys, operator, inputs, f64::max)?.into_iter().map(|it| it.1).collect(),
     };
-    match stores {
-        true => keys
-            .key(&command.args()[1])
-            .overwrite(&Set::from_iter(members.iter().map(|it| &it[..]))),
-        false => Ok(Reply::Set(members.into_iter().map(Reply::Bulk).collect())),
+    if stores {
+        keys.key(&command.args()[1]).overwrite(&Set::from_iter(members.iter().map(|it| &it[..])))
+    } else {
+        Ok(Reply::Set(members.into_iter().map(Reply::Bulk).collect()))
     }
 }
 
@@ -72,23 +71,27 @@ pub(crate) fn sintercard(keys: &mut dyn KeySet, command: &Command) -> Result<Rep
     let count = integer::at_least(1, &command.args()[1], NO_KEYS)?;
     let (names, options) = (command.args()[2..].split_at_checked(count))
         .ok_or(error::fixed("ERR Number of keys can't be greater than number of args"))?;
-    let (limit, inputs) = (limit(options)?, inputs(keys, names, set_len)?);
+    let limit = limit(options)?;
+    let inputs = inputs(keys, names, set_len)?;
     Ok(Reply::count(intersection_len(keys, inputs)?.min(limit)))
 }
 
 pub(crate) fn zintercard(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let (names, options) = counted(command, &command.args()[1..])?;
-    let (inputs, limit) = (inputs(keys, names, any_len)?, limit(options)?);
+    let inputs = inputs(keys, names, any_len)?;
+    let limit = limit(options)?;
     Ok(Reply::count(intersection_len(keys, inputs)?.min(limit)))
 }
 
 /// `ZUNION`, `ZINTER`, `ZDIFF` and their `STORE` forms.
 pub(crate) fn sorted_sets(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
-    let (stores, operator) = (command.spec().is_write(), Operator::of(command));
+    let stores = command.spec().is_write();
+    let operator = Operator::of(command);
     let (names, mut options) = counted(command, &command.args()[1 + usize::from(stores)..])?;
     let mut inputs = inputs(keys, names, any_len)?;
     let sum: Aggregate = |a, b| or_zero(a + b);
-    let (mut aggregate, mut with_scores) = (sum, false);
+    let mut aggregate = sum;
+    let mut with_scores = false;
     while let Some(option) = options.split_off_first() {
         match &keyword(option)[..] {
             b"weights" if operator != Operator::Difference => {
@@ -119,9 +122,10 @@ pub(crate) fn sorted_sets(keys: &mut dyn KeySet, command: &Command) -> Result<Re
     };
     elements.sort_unstable_by(|a, b| a.partial_cmp(b).expect("each score is a number"));
     let elements = elements.iter().map(|(score, member)| (*score, &member[..]));
-    match stores {
-        true => keys.key(&command.args()[1]).overwrite(&elements.collect::<SortedSet>()),
-        false => zset::listed(keys.max_reply_bytes(), elements, with_scores),
+    if stores {
+        keys.key(&command.args()[1]).overwrite(&elements.collect::<SortedSet>())
+    } else {
+        zset::listed(keys.max_reply_bytes(), elements, with_scores)
     }
 }
 
@@ -141,9 +145,10 @@ fn check_union<C: Collection>(
     if let Some(form) = form.filter(|it| len * C::OVERHEAD_BYTES > it.max_bytes()) {
         return Err(form.too_large());
     }
-    match len * MEMBER_BYTES > keys.room_bytes() {
-        true => Err(CommandError::SizeLimit(error::RESULT_TOO_LARGE)),
-        false => Ok(()),
+    if len * MEMBER_BYTES > keys.room_bytes() {
+        Err(CommandError::SizeLimit(error::RESULT_TOO_LARGE))
+    } else {
+        Ok(())
     }
 }
 
@@ -204,15 +209,18 @@ fn weighted(keys: &mut dyn KeySet, input: &Input<'_>) -> Result<Vec<(f64, Bytes)
     /// A flat collection is bounded by its form, and a larger one by the memory.
     fn fitting<C: Collection>(all: &C, room_bytes: usize) -> Result<&C, CommandError> {
         let bytes = all.flat_bytes();
-        match bytes <= MAX_COLLECTION_BYTES || bytes + all.len() * MEMBER_BYTES <= room_bytes {
-            true => Ok(all),
-            false => Err(CommandError::SizeLimit(error::RESULT_TOO_LARGE)),
+        if bytes <= MAX_COLLECTION_BYTES || bytes + all.len() * MEMBER_BYTES <= room_bytes {
+            Ok(all)
+        } else {
+            Err(CommandError::SizeLimit(error::RESULT_TOO_LARGE))
         }
     }
-    let (room_bytes, state) = (keys.room_bytes(), keys.key(input.name));
-    let (scores, members): (Vec<_>, Vec<_>) = match is_plain_set(state) {
-        true => fitting(state.load::<Set>()?, room_bytes)?.iter().map(|it| (1.0, it)).unzip(),
-        false => fitting(state.load::<SortedSet>()?, room_bytes)?.iter().unzip(),
+    let room_bytes = keys.room_bytes();
+    let state = keys.key(input.name);
+    let (scores, members): (Vec<_>, Vec<_>) = if is_plain_set(state) {
+        fitting(state.load::<Set>()?, room_bytes)?.iter().map(|it| (1.0, it)).unzip()
+    } else {
+        fitting(state.load::<SortedSet>()?, room_bytes)?.iter().unzip()
     };
     let members = elements::copy_within(usize::MAX, members).expect("there is no limit");
     Ok(scores.into_iter().map(|score| or_zero(score * input.weight)).zip(members).collect())

@@ -89,9 +89,10 @@ impl KeyState {
     /// About the most that the value takes once it is decoded.
     pub(crate) fn decoded_bytes(&self) -> usize {
         let Some(value) = &self.value else { return 0 };
-        let stored_count = match value.is_root() {
-            true => value.bytes.len() / ELEMENT_BYTES,
-            false => (element_count(value) as usize).min(MAX_COLLECTION_BYTES),
+        let stored_count = if value.is_root() {
+            value.bytes.len() / ELEMENT_BYTES
+        } else {
+            (element_count(value) as usize).min(MAX_COLLECTION_BYTES)
         };
         match stored_count + self.reserved_elements {
             0 if self.decoded.is_some() || value.bytes.starts_with(b"HYLL") => REGISTERS,
@@ -113,7 +114,8 @@ impl KeyState {
         self.value.get_or_insert_with(|| {
             Value::new(Bytes::new(), decoded.value_type().media_type(), None)
         });
-        (self.is_changed, self.has_stale_bytes) = (true, true);
+        self.is_changed = true;
+        self.has_stale_bytes = true;
     }
 
     /// Commits the loaded collection if `count` elements have changed, and replies with that number.
@@ -155,9 +157,10 @@ impl KeyState {
         if largest > MAX_ELEMENT_BYTES.min(self.max_value_bytes) {
             self.check_large_element(command, largest)?;
         }
-        match self.decoded.as_ref().is_some_and(|it| it.root_bytes() > self.limits.root_bytes()) {
-            true => Err(CommandError::SizeLimit(ROOT_EXCEEDS_SETTING)),
-            false => Ok(()),
+        if self.decoded.as_ref().is_some_and(|it| it.root_bytes() > self.limits.root_bytes()) {
+            Err(CommandError::SizeLimit(ROOT_EXCEEDS_SETTING))
+        } else {
+            Ok(())
         }
     }
 
@@ -186,7 +189,9 @@ impl KeyState {
                 value.bytes = decoded.to_bytes(form)?;
             }
         }
-        (self.has_stale_bytes, self.reserved_bytes, self.reserved_elements) = (false, 0, 0);
+        self.has_stale_bytes = false;
+        self.reserved_bytes = 0;
+        self.reserved_elements = 0;
         Ok(())
     }
 

@@ -48,7 +48,8 @@ pub(super) fn copy_within<'a>(
     max_bytes: usize,
     strings: impl IntoIterator<Item = &'a [u8]>,
 ) -> Option<impl ExactSizeIterator<Item = Bytes>> {
-    let (strings, mut bytes) = (strings.into_iter(), 0);
+    let strings = strings.into_iter();
+    let mut bytes = 0;
     let mut all = Vec::with_capacity(strings.size_hint().0.min(max_bytes / ELEMENT_BYTES));
     for string in strings {
         all.push(string);
@@ -68,7 +69,8 @@ pub(super) fn copy_once<'a>(
     max_bytes: usize,
     strings: impl IntoIterator<Item = &'a [u8]>,
 ) -> Result<impl Iterator<Item = Bytes>, CommandError> {
-    let (mut distinct, mut positions) = (Vec::new(), BTreeMap::new());
+    let mut distinct = Vec::new();
+    let mut positions = BTreeMap::new();
     let position = |string: &'a [u8]| {
         *positions.entry((string.as_ptr(), string.len())).or_insert_with(|| {
             distinct.push(string);

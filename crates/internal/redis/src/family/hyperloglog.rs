@@ -172,7 +172,8 @@ impl Registers {
             self.ranks.iter().for_each(|rank| histogram[usize::from(*rank)] += 1);
             histogram
         });
-        let (counts, m) = (histogram.map(f64::from), REGISTERS as f64);
+        let counts = histogram.map(f64::from);
+        let m = REGISTERS as f64;
         let z = counts[1..=RANK_BITS]
             .iter()
             .rfold(m * tau(1.0 - counts[RANK_BITS + 1] / m), |z, count| (z + count) / 2.0);
@@ -192,8 +193,8 @@ fn tau(x: f64) -> f64 {
 
 /// Appleby's MurmurHash64A, with Redis's seed.
 fn murmur64a(bytes: &[u8]) -> u64 {
-    let (multiply, mix) =
-        (|it: u64| it.wrapping_mul(0xc6a4_a793_5bd1_e995), |it: u64| it ^ it >> 47);
+    let multiply = |it: u64| it.wrapping_mul(0xc6a4_a793_5bd1_e995);
+    let mix = |it: u64| it ^ it >> 47;
     let (words, rest) = bytes.as_chunks();
     let words = words.iter().map(|word| multiply(mix(multiply(u64::from_le_bytes(*word)))));
     let rest = rest.iter().rev().map(|byte| u64::from(*byte)).reduce(|word, byte| word << 8 | byte);

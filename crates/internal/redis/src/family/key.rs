@@ -107,7 +107,9 @@ pub(crate) fn dump(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandEr
 }
 
 pub(crate) fn restore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
-    let (mut replaces, mut format, mut options) = (false, TimeFormat::Px, args[2..].iter());
+    let mut replaces = false;
+    let mut format = TimeFormat::Px;
+    let mut options = args[2..].iter();
     while let Some(option) = options.next() {
         match &keyword(option)[..] {
             b"replace" => replaces = true,

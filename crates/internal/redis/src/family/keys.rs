@@ -53,7 +53,8 @@ impl KeySet for KeyState {
 
 /// Executes any command that has a handler.
 pub(crate) fn execute(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
-    let (spec, mut names) = (command.spec(), command.keys());
+    let spec = command.spec();
+    let mut names = command.keys();
     match spec.keys_handler {
         Some(handler) => handler(keys, command),
         None if !command.is_divisible() => {

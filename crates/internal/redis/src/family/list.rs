@@ -60,7 +60,8 @@ pub(crate) fn ltrim(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Comma
 }
 
 pub(crate) fn lrem(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
-    let (count, target) = (integer::argument(&args[0])?, &args[1]);
+    let count = integer::argument(&args[0])?;
+    let target = &args[1];
     let from = if count < 0 { End::Back } else { End::Front };
     let removed = state.load::<List>()?.remove(target, from, or_all(integer::magnitude(count)));
     Ok(state.commit_count(removed))
@@ -102,7 +103,9 @@ pub(crate) fn lpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Comman
     const ZERO_RANK: Reply = error::fixed(
         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
     );
-    let (mut rank, mut count, mut max_len) = (1, None, 0);
+    let mut rank = 1;
+    let mut count = None;
+    let mut max_len = 0;
     for option in args[1..].chunks(2) {
         match (&keyword(&option[0])[..], option.get(1)) {
             (b"rank", Some(text)) => {
@@ -139,7 +142,8 @@ fn load_range<'a>(
     state: &'a mut KeyState,
     args: &[Bytes],
 ) -> Result<(&'a mut List, Range<usize>), CommandError> {
-    let (first, last) = (integer::argument(&args[0])?, integer::argument(&args[1])?);
+    let first = integer::argument(&args[0])?;
+    let last = integer::argument(&args[1])?;
     let list = state.load::<List>()?;
     let range = integer::positions(first, last, list.len());
     Ok((list, range))

@@ -49,7 +49,8 @@ pub(crate) fn key_in_database(command: &Command) -> Option<(Database, &Bytes)> {
 
 /// `RENAME` and `RENAMENX`.
 pub(crate) fn rename(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
-    let (from, to) = (&command.args()[1], &command.args()[2]);
+    let from = &command.args()[1];
+    let to = &command.args()[2];
     let replaces = command.spec().name() == "rename";
     let value = keys.key(from).encoded().cloned().ok_or(error::fixed("ERR no such key"))?;
     let has_moved = from != to && put(keys.key(to), value, replaces)?;
@@ -60,7 +61,8 @@ pub(crate) fn rename(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, 
 }
 
 pub(crate) fn copy(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
-    let (from, to) = (&command.args()[1], &command.args()[2]);
+    let from = &command.args()[1];
+    let to = &command.args()[2];
     let CopyOptions { database, replaces } = CopyOptions::parse(&command.args()[3..])?;
     if from == to && (database.is_none() || database == keys.database()) {
         return Err(SAME_OBJECT.into());
@@ -78,7 +80,8 @@ pub(crate) fn copy(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Co
 }
 
 pub(crate) fn move_key(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
-    let (name, database) = (&command.args()[1], Database::parse(&command.args()[2])?);
+    let name = &command.args()[1];
+    let database = Database::parse(&command.args()[2])?;
     if Some(database) == keys.database() {
         return Err(SAME_OBJECT.into());
     }
@@ -115,7 +118,8 @@ pub(crate) fn smove(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, C
 
 /// `LMOVE` and `RPOPLPUSH`.
 pub(crate) fn lmove(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
-    let (from, to) = (&command.args()[1], &command.args()[2]);
+    let from = &command.args()[1];
+    let to = &command.args()[2];
     let (from_right, to_right) = match &command.args()[3..] {
         [one, other] => (either(one, ["left", "right"])?, either(other, ["left", "right"])?),
         _ => (true, false),

@@ -53,7 +53,8 @@ pub(super) fn distinct(
     // A Fisher-Yates shuffle that stores only the positions that have moved.
     let mut moved = BTreeMap::new();
     let choose_one = |last: usize| {
-        let (at, replacement) = (state.random_below(last + 1), moved.remove(&last).unwrap_or(last));
+        let at = state.random_below(last + 1);
+        let replacement = moved.remove(&last).unwrap_or(last);
         if at == last { replacement } else { moved.insert(at, replacement).unwrap_or(at) }
     };
     Ok((0..len).rev().take(count).map(choose_one).collect())

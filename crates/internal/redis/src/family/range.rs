@@ -88,7 +88,8 @@ impl<'a> Range<'a> {
     fn ranks(&self, set: &SortedSet, from: End) -> Option<ops::Range<usize>> {
         match self {
             Self::Rank { first, last } => {
-                let (ranks, len) = (integer::positions(*first, *last, set.len()), set.len());
+                let ranks = integer::positions(*first, *last, set.len());
+                let len = set.len();
                 Some(if from == End::Back { len - ranks.end..len - ranks.start } else { ranks })
             }
             Self::Score((min, max)) => Some(set.ranks_by_score(*min, *max)),
@@ -144,7 +145,9 @@ impl<'a> Query<'a> {
     pub(super) fn parse(args: &'a [Bytes], implied: Option<Order>) -> Result<Self, Reply> {
         let Order { mut by, mut is_reversed } =
             implied.unwrap_or(Order { by: By::Rank, is_reversed: false });
-        let (mut with_scores, mut offset, mut count) = (false, 0, -1);
+        let mut with_scores = false;
+        let mut offset = 0;
+        let mut count = -1;
         let mut options = &args[2..];
         while let Some(option) = options.split_off_first() {
             match &keyword(option)[..] {

@@ -95,7 +95,8 @@ impl Options {
         let max_reply_bytes = state.limits.reply_bytes();
         let whole_bytes = threshold.map_or(MAX_COLLECTION_BYTES, |it| it.whole_scan_bytes);
         let collection = state.load::<C>()?;
-        let (mut pattern, mut count) = (None, DEFAULT_COUNT);
+        let mut pattern = None;
+        let mut count = DEFAULT_COUNT;
         // Redis does not check the options if the key is absent.
         for option in args[1..].chunks(2).filter(|_| !collection.is_empty()) {
             match (&keyword(&option[0])[..], option.get(1)) {

@@ -83,9 +83,10 @@ impl ScriptKeys for OneKey<'_> {
         if command.needs_transaction() || command.keys().any(|key| Some(key) != self.name) {
             return Err(CommandError::OtherKey(UNDECLARED_KEY));
         }
-        match command.spec().is_write() && self.forbids_writes {
-            true => Err(error::no_permission(command.spec().name()).into()),
-            false => Ok(()),
+        if command.spec().is_write() && self.forbids_writes {
+            Err(error::no_permission(command.spec().name()).into())
+        } else {
+            Ok(())
         }
     }
 
@@ -139,10 +140,12 @@ pub(crate) fn eval(
 ) -> Result<Reply, CommandError> {
     let Some(engine) = environment.scripts else { return Err(error::NO_SCRIPTING.into()) };
     let (keys, args) = command.args()[3..].split_at(command.keys().count());
-    let (seed, max_heap_bytes) = (state.begin_script(), environment.max_heap_bytes);
+    let seed = state.begin_script();
+    let max_heap_bytes = environment.max_heap_bytes;
     let script = Script { body: &command.args()[1], keys, args, seed, max_heap_bytes, time_factor };
     let mut has_other_key = false;
-    let (mut messages, mut message_bytes) = (Vec::new(), 0);
+    let mut messages = Vec::new();
+    let mut message_bytes = 0;
     let mut calls_without_pages = 0;
     let mut call = |args: Vec<Bytes>| {
         calls_without_pages +=

@@ -46,8 +46,8 @@ pub(crate) fn spop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Comman
     let max_bytes = state.limits.reply_bytes();
     let count = integer::pop_count(args)?;
     let len = state.load::<Set>()?.len();
-    let (positions, set) =
-        (random::distinct(state, count.unwrap_or(1), len)?, state.load::<Set>()?);
+    let positions = random::distinct(state, count.unwrap_or(1), len)?;
+    let set = state.load::<Set>()?;
     let mut popped: Vec<_> =
         elements::copy(max_bytes, positions.into_iter().filter_map(|it| set.at(it)))?.collect();
     let removed = popped.iter().filter(|member| set.remove(member)).count();

@@ -33,7 +33,9 @@ pub(crate) fn xlen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandEr
 }
 
 pub(crate) fn xadd(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
-    let (mut trim, mut may_create, mut rest) = (Trim::default(), true, args);
+    let mut trim = Trim::default();
+    let mut may_create = true;
+    let mut rest = args;
     let mut wanted = None;
     while wanted.is_none() && !rest.is_empty() {
         if trim.parse_option(&mut rest)? {
@@ -51,7 +53,8 @@ pub(crate) fn xadd(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Comman
     if existing(state)?.is_none() && !may_create {
         return Ok(Reply::Null);
     }
-    let (fields, now_ms) = (Entry::encode_fields(rest), state.now_ms);
+    let fields = Entry::encode_fields(rest);
+    let now_ms = state.now_ms;
     state.form().check_element(ValueType::Stream, fields.len())?;
     let stream = state.load::<Stream>()?;
     let id = wanted.after(stream.header().last_id, now_ms)?;
@@ -89,7 +92,9 @@ pub(crate) fn xrevrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, C
 
 pub(crate) fn xsetid(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     let smaller = |what| error::formatted(format!("ERR The {what}")).into();
-    let (last_id, mut added, mut deleted_id) = (id::strict(&args[0])?, None, StreamId::MIN);
+    let last_id = id::strict(&args[0])?;
+    let mut added = None;
+    let mut deleted_id = StreamId::MIN;
     for option in args[1..].chunks(2) {
         match (&keyword(&option[0])[..], option.get(1)) {
             (b"entriesadded", Some(text)) => {
@@ -114,7 +119,8 @@ pub(crate) fn xsetid(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Comm
             "entries_added specified in XSETID is smaller than the target stream length",
         ));
     }
-    (header.last_id, header.entries_added) = (last_id, added.unwrap_or(header.entries_added));
+    header.last_id = last_id;
+    header.entries_added = added.unwrap_or(header.entries_added);
     if deleted_id != StreamId::MIN {
         header.max_deleted_id = deleted_id;
     }
@@ -129,7 +135,8 @@ fn range(
     from: End,
 ) -> Result<Reply, CommandError> {
     let max_bytes = state.limits.reply_bytes();
-    let (ids, mut count) = (id::start(start)?..=id::end(end)?, usize::MAX);
+    let ids = id::start(start)?..=id::end(end)?;
+    let mut count = usize::MAX;
     for option in options.chunks(2) {
         match (&keyword(&option[0])[..], option.get(1)) {
             (b"count", Some(text)) => count = integer::magnitude(integer::argument(text)?.max(0)),

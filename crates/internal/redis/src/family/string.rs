@@ -129,7 +129,8 @@ pub(crate) fn strlen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Command
 }
 
 pub(crate) fn getrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
-    let (first, last) = (integer::argument(&args[0])?, integer::argument(&args[1])?);
+    let first = integer::argument(&args[0])?;
+    let last = integer::argument(&args[1])?;
     let string = load(state)?.unwrap_or_default();
     // Unlike in `LRANGE`, an end before the start of the string selects the first byte.
     let is_clamped = first <= last || first >= 0;

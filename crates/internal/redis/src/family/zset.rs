@@ -120,9 +120,12 @@ pub(crate) fn zrevrangebyscore(
 
 pub(crate) fn zscan(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {
     // Only in this command, Redis prints whole numbers up to 2^62 without an exponent.
-    let format = |score: f64| match score.fract() == 0.0 && score.abs() <= (1_u64 << 62) as f64 {
-        true => format!("{score:.0}"),
-        false => float::format_double(score),
+    let format = |score: f64| {
+        if score.fract() == 0.0 && score.abs() <= (1_u64 << 62) as f64 {
+            format!("{score:.0}")
+        } else {
+            float::format_double(score)
+        }
     };
     let (set, options) = scan::Options::parse::<SortedSet>(state, args)?;
     let step = options.step.take(|| set.iter(), |cursor, count| set.scan(cursor, count));
@@ -216,9 +219,10 @@ pub(super) fn listed<'a>(
     members: impl Iterator<Item = (f64, &'a [u8])>,
     with_scores: bool,
 ) -> Result<Reply, CommandError> {
-    match with_scores {
-        true => elements::scored(max_bytes, members).map(Reply::Pairs),
-        false => elements::array(max_bytes, members.map(|(_, member)| member)),
+    if with_scores {
+        elements::scored(max_bytes, members).map(Reply::Pairs)
+    } else {
+        elements::array(max_bytes, members.map(|(_, member)| member))
     }
 }
 
@@ -229,7 +233,9 @@ fn add(
 ) -> Result<Reply, CommandError> {
     let pairs = options.parse(args)?;
     let set = state.load::<SortedSet>()?;
-    let (mut added, mut changed, mut last_score) = (0, 0, None);
+    let mut added = 0;
+    let mut changed = 0;
+    let mut last_score = None;
     for (given, member) in pairs {
         let old = set.score(member);
         // Only `INCR` can fail here, and it has one pair.

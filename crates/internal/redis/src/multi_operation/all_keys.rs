@@ -160,7 +160,8 @@ impl ScriptKeys for AllKeys<'_> {
     }
 
     fn check(&mut self, command: &Command) -> Result<(), CommandError> {
-        let (rights, spec) = (&self.operation.scope.rights, command.spec());
+        let rights = &self.operation.scope.rights;
+        let spec = command.spec();
         if !command.keys().all(|name| name.starts_with(&rights.prefix)) {
             return Err(error::KEY_NOT_ALLOWED.into());
         }
@@ -201,7 +202,8 @@ impl ScriptKeys for AllKeys<'_> {
 
     /// Without a listing, the run continues with the keys that it knows, to find further prefixes.
     fn matching_keys(&mut self, pattern: &Glob) -> Result<Reply, CommandError> {
-        let (operation, prefix) = (self.operation, pattern.literal_prefix());
+        let operation = self.operation;
+        let prefix = pattern.literal_prefix();
         if !prefix.starts_with(&operation.scope.rights.prefix) {
             return Err(error::KEY_NOT_ALLOWED.into());
         }
@@ -214,8 +216,8 @@ impl ScriptKeys for AllKeys<'_> {
             used.filter_map(Database::of_stored).filter(|it| it.0 == operation.scope.database);
         let listed = listing.iter().flat_map(|it| &it.names).map(|it| &it[..]);
         let names = listed.chain(used.map(|(_, name)| name)).filter(|it| pattern.matches(it));
-        let (exists, mut existing) =
-            (CommandSpec::find(b"exists").expect("it is in the table"), Vec::new());
+        let exists = CommandSpec::find(b"exists").expect("it is in the table");
+        let mut existing = Vec::new();
         for name in BTreeSet::from_iter(names.map(Bytes::copy_from_slice)) {
             self.check(&Command::with_args(exists, [name.clone()]))?;
             existing.extend(self.key(&name).exists().then_some(name));

@@ -140,7 +140,8 @@ impl Blocked {
         self.is_blocked |= !self.has_unread_keys();
         let keys = mem::take(&mut self.keys);
         self.phase = Phase::InLine(keys.iter().map(|it| it.demand.clone()).collect());
-        (self.has_joined, self.lacks_room) = (true, false);
+        self.has_joined = true;
+        self.lacks_room = false;
         let time_left = self.deadline.map(|it| it.saturating_duration_since(now));
         Step::Caller(WaitStep::Join(Wait {
             since: self.since,
@@ -197,7 +198,8 @@ impl Blocked {
             }
         );
         self.keys.iter_mut().for_each(|it| it.demand.note_empty());
-        (self.has_seen_nothing, self.retry) = (true, Retry::default());
+        self.has_seen_nothing = true;
+        self.retry = Retry::default();
     }
 
     /// A read or an attempt has had no effect.
@@ -312,7 +314,8 @@ impl<T> Pipeline<T> {
                 }
                 Some(Step::Caller(WaitStep::Close)) => {
                     self.slots.clear();
-                    (self.first, self.bytes) = (self.first + 1, 0);
+                    self.first += 1;
+                    self.bytes = 0;
                     return Some(WaitStep::Close);
                 }
                 Some(Step::Caller(step)) => break Some(step),

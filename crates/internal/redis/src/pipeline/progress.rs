@@ -62,8 +62,8 @@ impl Progress {
         let may_publish = plan.publishes() || operation.has_script();
         let command_bytes = plan.keyless_bytes() + operation.memory_bytes();
         let mut progress = Self::with_form(Form::Plan(plan), 1, command_bytes);
-        (progress.remaining_writes, progress.may_publish) =
-            (usize::from(!operation.is_read_only()), may_publish);
+        progress.remaining_writes = usize::from(!operation.is_read_only());
+        progress.may_publish = may_publish;
         if discards_replies {
             progress.discard_replies();
         }
@@ -161,7 +161,8 @@ impl Progress {
     }
 
     fn drop_replies(&mut self) {
-        (self.replies, self.reply_memory_bytes) = (None, 0);
+        self.replies = None;
+        self.reply_memory_bytes = 0;
     }
 
     /// Records the end of an operation; `None` if it was not started.

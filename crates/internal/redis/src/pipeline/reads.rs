@@ -120,7 +120,9 @@ impl<T> Pipeline<T> {
         protocol: Protocol,
         label: T,
     ) {
-        let (slot, spec, count) = (self.next_slot(), command.spec(), command.args().len() - 1);
+        let slot = self.next_slot();
+        let spec = command.spec();
+        let count = command.args().len() - 1;
         let mut progress =
             Progress::of_read(kind, count, command.size_bytes() + count * size_of::<Ready>());
         if self.discards_replies {
@@ -132,7 +134,8 @@ impl<T> Pipeline<T> {
         let names = &command.args()[1..];
         let is_held = !self.transactions.is_idle() && self.must_hold(names.iter().map(stored));
         for (index, name) in names.iter().enumerate() {
-            let (key, source) = (stored(name), Source { slot, index, kind, spec });
+            let key = stored(name);
+            let source = Source { slot, index, kind, spec };
             if is_held {
                 self.transactions.hold(key, source.part(name.clone()));
             } else if let Some(lane) = self.lanes.open(key, || source.part(name.clone())) {

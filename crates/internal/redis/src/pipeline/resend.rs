@@ -110,9 +110,10 @@ impl<T> Pipeline<T> {
 
     #[inline]
     fn delivery_with(&self, has_more_input: bool) -> Option<Delivery> {
-        Some(match self.is_next_reply_retryable()? && self.start.is_some() {
-            true => self.delivery_of_error(has_more_input),
-            false => Delivery::Unchanged,
+        Some(if self.is_next_reply_retryable()? && self.start.is_some() {
+            self.delivery_of_error(has_more_input)
+        } else {
+            Delivery::Unchanged
         })
     }
 

@@ -73,9 +73,10 @@ impl Retries {
         if !self.is_enabled || !is_temporary(error) {
             return None;
         }
-        let pause = match self.gave_up.is_some_and(|at| now < at + Deadline::default().total()) {
-            true => None,
-            false => self.failing.entry(slot).or_default().after(error, self.deadline, now),
+        let pause = if self.gave_up.is_some_and(|at| now < at + Deadline::default().total()) {
+            None
+        } else {
+            self.failing.entry(slot).or_default().after(error, self.deadline, now)
         };
         self.gave_up = pause.is_none().then_some(now);
         Some(now + pause?)

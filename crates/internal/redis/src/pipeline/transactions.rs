@@ -177,8 +177,10 @@ impl<T> Pipeline<T> {
         {
             return None;
         }
-        let (mut parts, mut from) = (Vec::<Waiting>::new(), self.first);
-        let (mut bytes, mut keys) = (0, 0);
+        let mut parts = Vec::<Waiting>::new();
+        let mut from = self.first;
+        let mut bytes = 0;
+        let mut keys = 0;
         while let Some(next) = self.transactions.waiting.front()
             && self.first_incomplete(from) == next.slot
         {
@@ -193,9 +195,10 @@ impl<T> Pipeline<T> {
             }
             let next = self.transactions.waiting.pop_front()?;
             from = next.slot + 1;
-            match self.progress(next.slot).needs(!next.operation.is_read_only()) {
-                true => parts.push(next),
-                false => self.end_transaction(next, None),
+            if self.progress(next.slot).needs(!next.operation.is_read_only()) {
+                parts.push(next)
+            } else {
+                self.end_transaction(next, None)
             }
         }
         let operation = match &parts[..] {
@@ -358,8 +361,8 @@ impl<T> Pipeline<T> {
             unreachable!("a transaction is running");
         };
         let mut plan = progress.plan().split(&operation);
-        let (operations, stages) =
-            (std::mem::take(&mut plan.operations), std::mem::take(&mut plan.stages));
+        let operations = std::mem::take(&mut plan.operations);
+        let stages = std::mem::take(&mut plan.stages);
         let role = progress.role;
         *progress = Progress::new(plan, &operations, self.discards_replies);
         progress.role = role;

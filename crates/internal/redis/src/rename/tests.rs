@@ -152,7 +152,8 @@ fn explore(store: &Store, clients: &[Client], check: &dyn Fn(&Store, &[Client]))
         }
         check(&store, &clients);
         for index in (0..clients.len()).filter(|index| clients[*index].reply().is_none()) {
-            let (mut store, mut clients) = (store.clone(), clients.clone());
+            let mut store = store.clone();
+            let mut clients = clients.clone();
             clients[index].step(&mut store);
             open.push((store, clients));
         }
@@ -163,7 +164,8 @@ fn explore(store: &Store, clients: &[Client], check: &dyn Fn(&Store, &[Client]))
 fn is_serializable(start: &Contents, commands: &[(&Client, &Reply)], end: &Contents) -> bool {
     commands.is_empty() && start == end
         || (0..commands.len()).any(|first| {
-            let (mut contents, mut rest) = (start.clone(), commands.to_vec());
+            let mut contents = start.clone();
+            let mut rest = commands.to_vec();
             let (client, reply) = rest.remove(first);
             (*reply == CONTENDED || client.run_atomically(&mut contents) == *reply)
                 && is_serializable(&contents, &rest, end)
@@ -246,9 +248,12 @@ fn a_rejected_step_leaves_both_keys_as_they_were() {
     // In the last case, the first two tries to restore the destination fail too.
     for failing in [0..1, 1..2, 2..3, 3..4, 3..6] {
         let mut store = Store::with(&["a", "b"]);
-        let reply = store.run(|store, index, action| match failing.contains(&index) {
-            true => RenameEvent::Failed(error.clone()),
-            false => store.execute(action),
+        let reply = store.run(|store, index, action| {
+            if failing.contains(&index) {
+                RenameEvent::Failed(error.clone())
+            } else {
+                store.execute(action)
+            }
         });
         assert_eq!((&reply, store.contents()), (&error, Store::with(&["a", "b"]).contents()));
     }
@@ -262,7 +267,8 @@ fn a_rejected_step_leaves_both_keys_as_they_were() {
 #[test]
 fn a_write_that_takes_effect_after_its_timeout_loses_nothing() {
     for failing in [2, 3] {
-        let (mut store, mut late) = (Store::with(&["a", "b"]), None);
+        let mut store = Store::with(&["a", "b"]);
+        let mut late = None;
         let reply = store.run(|store, index, action| {
             if index < failing {
                 return store.execute(action);
@@ -301,7 +307,8 @@ fn siblings_are_replaced_but_not_moved() {
 #[test]
 fn a_copy_in_doubt_is_undone_whenever_it_takes_effect() {
     for is_late in [false, true] {
-        let (mut store, mut copy) = (Store::with(&["a", "b"]), None);
+        let mut store = Store::with(&["a", "b"]);
+        let mut copy = None;
         let reply = store.run(|store, index, action| {
             if index != 2 {
                 return store.execute(action);

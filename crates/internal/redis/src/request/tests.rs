@@ -5,7 +5,8 @@ const AUTHENTICATED: RequestLimits = RequestLimits::AUTHENTICATED;
 /// Parses `input` in one piece and byte by byte, and returns the common result.
 fn parse(limits: RequestLimits, input: &[u8]) -> Result<Vec<Vec<Bytes>>, ProtocolError> {
     let [whole, bytewise] = [input.len(), 1].map(|piece_bytes| {
-        let (mut parser, mut requests) = (RequestParser::new(limits), Vec::new());
+        let mut parser = RequestParser::new(limits);
+        let mut requests = Vec::new();
         for mut piece in input.chunks(piece_bytes) {
             while let Some(request) = parser.parse(&mut piece)? {
                 requests.push(request);
@@ -65,7 +66,8 @@ fn limits_are_tighter_until_the_connection_is_authenticated() {
     assert_eq!(parse(limits, b"a b c d e f g h i j k\n"), Err(ProtocolError::UnauthenticatedCount));
     assert_eq!(parse(limits, b"*1\r\n$16385\r\n"), Err(ProtocolError::UnauthenticatedLength));
 
-    let (mut parser, mut input) = (RequestParser::new(limits), &b"AUTH token\r\n*11\r\n"[..]);
+    let mut parser = RequestParser::new(limits);
+    let mut input = &b"AUTH token\r\n*11\r\n"[..];
     assert!(parser.parse(&mut input).unwrap().is_some());
     parser.set_limits(AUTHENTICATED);
     assert_eq!(parser.parse(&mut input), Ok(None));

@@ -100,7 +100,8 @@ pub(super) fn client(args: &[Bytes], own_id: i64, host: &impl Host) -> Result<Ad
         (b"kill", options)
             if (2..=12).contains(&options.len()) && options.len().is_multiple_of(2) =>
         {
-            let (mut filters, mut skips_own) = (Vec::new(), true);
+            let mut filters = Vec::new();
+            let mut skips_own = true;
             for [option, value] in options.as_chunks().0 {
                 match (&keyword(option)[..], &keyword(value)[..]) {
                     (b"skipme", answer @ (b"yes" | b"no")) => skips_own = answer == b"yes",

@@ -10,9 +10,10 @@ impl Session {
         (command.may_block() && self.transaction.is_none()).then(|| {
             self.check(command, host)?;
             let blocking = Blocking::new(command.clone(), self.database)?;
-            match command.needs_transaction() && host.transaction_rights().is_none() {
-                true => Err(command.not_atomic()),
-                false => Ok(blocking),
+            if command.needs_transaction() && host.transaction_rights().is_none() {
+                Err(command.not_atomic())
+            } else {
+                Ok(blocking)
             }
         })
     }

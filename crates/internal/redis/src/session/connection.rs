@@ -76,7 +76,9 @@ impl Session {
                 return Err(error::fixed("ERR Protocol version is not an integer or out of range"));
             }
         };
-        let (mut options, mut password, mut name) = (args.get(1..).unwrap_or_default(), None, None);
+        let mut options = args.get(1..).unwrap_or_default();
+        let mut password = None;
+        let mut name = None;
         while let Some((option, rest)) = options.split_first() {
             match (&keyword(option)[..], rest) {
                 (b"auth", [_, given, rest @ ..]) => (password, options) = (Some(given), rest),

@@ -54,14 +54,16 @@ impl KeyspaceCommand {
         database: Database,
         host: &impl Host,
     ) -> Result<Self, Reply> {
-        let (name, args) = (command.spec().name(), &command.args()[1..]);
+        let name = command.spec().name();
+        let args = &command.args()[1..];
         let parsed = match name {
             "scan" => Self::Scan(database, Scan::parse(args)?),
             "keys" => Self::Keys(database, Glob::new(&args[0])?),
             "dbsize" => Self::Count(database),
             "randomkey" => return Err(NO_RANDOM_KEY),
             "rename" => {
-                let (from, to) = (database.stored_key(&args[0])?, database.stored_key(&args[1])?);
+                let from = database.stored_key(&args[0])?;
+                let to = database.stored_key(&args[1])?;
                 return Ok(Self::Rename { from, to });
             }
             _ if args.len() > 1 || !args.iter().all(|it| is_flush_mode(it)) => {
@@ -88,7 +90,9 @@ impl Scan {
     fn parse(args: &[Bytes]) -> Result<Self, Reply> {
         let cursor = str::from_utf8(&args[0]).ok().and_then(|text| text.parse().ok());
         let cursor = cursor.ok_or(error::fixed("ERR invalid cursor"))?;
-        let (mut pattern, mut count, mut type_name) = (&b"*"[..], 10, None);
+        let mut pattern = &b"*"[..];
+        let mut count = 10;
+        let mut type_name = None;
         for option in args[1..].chunks(2) {
             match (&keyword(&option[0])[..], option.get(1)) {
                 (b"match", Some(text)) => pattern = text,

@@ -18,7 +18,8 @@ impl Session {
     }
 
     pub(super) fn check_while_subscribed(&self, command: &Command) -> Result<(), Reply> {
-        let (spec, name) = (command.spec(), command.spec().name());
+        let spec = command.spec();
+        let name = command.spec().name();
         if !self.expects_only_pushes()
             || spec.changes_subscriptions()
             || matches!(name, "ping" | "quit" | "reset")
@@ -32,14 +33,13 @@ impl Session {
 
     /// Returns the [`Deferred`] work of a command, or queues it in the open transaction.
     pub(super) fn pubsub(&mut self, command: Command, host: &impl Host) -> Reply {
-        let parsed = match host.has_pubsub() {
-            true => {
-                PubSubCommand::parse(&command).and_then(|it| it.check(host).map(|()| deferred(it)))
-            }
-            false => Err(error::formatted(format!(
+        let parsed = if host.has_pubsub() {
+            PubSubCommand::parse(&command).and_then(|it| it.check(host).map(|()| deferred(it)))
+        } else {
+            Err(error::formatted(format!(
                 "ERR unsupported command '{}': this server does not support pub/sub",
                 command.spec().name()
-            ))),
+            )))
         };
         match (&mut self.transaction, parsed) {
             (None, Ok(reply) | Err(reply)) => reply,

@@ -84,7 +84,8 @@ impl Session {
         command: &Command,
         host: &impl Host,
     ) -> Result<Action, Reply> {
-        let (database, watches) = (self.database, &mut self.watches);
+        let database = self.database;
+        let watches = &mut self.watches;
         let limits = host.transaction_limits();
         for name in command.keys() {
             if watches.is_too_large {
@@ -100,7 +101,8 @@ impl Session {
                     || watches.name_bytes > limits.watched_bytes();
             }
         }
-        let (is_too_large, Watches { keys, settled, .. }) = (watches.is_too_large, watches);
+        let is_too_large = watches.is_too_large;
+        let Watches { keys, settled, .. } = watches;
         let has_transactions = keys.len() > 1 && host.transaction_rights().is_some();
         if has_transactions && is_too_large {
             *settled = keys.len();
@@ -146,7 +148,8 @@ impl Session {
 
     /// Returns `None` unless `EXEC` would now run a transaction of the store.
     pub(super) fn scope_of_exec(&self, host: &impl Host) -> Option<Scope> {
-        let (transaction, watched) = (self.transaction.as_ref()?, &self.watches.keys);
+        let transaction = self.transaction.as_ref()?;
+        let watched = &self.watches.keys;
         let spans_keys = transaction.spans_keys(watched.iter().map(|it| &it.name))
             || watched.iter().any(|it| it.database != self.database);
         let is_split =
@@ -157,9 +160,10 @@ impl Session {
     /// Plans a command with keys or a script, outside `MULTI`.
     pub(super) fn run_command(&self, command: Command, host: &impl Host) -> Result<Action, Reply> {
         let is_divisible = command.is_divisible();
-        let spans_keys = match is_divisible {
-            true => command.has_different_keys() && !host.splits_transactions(),
-            false => command.needs_transaction(),
+        let spans_keys = if is_divisible {
+            command.has_different_keys() && !host.splits_transactions()
+        } else {
+            command.needs_transaction()
         };
         match spans_keys.then(|| self.scope(host)).flatten() {
             Some(scope) => {

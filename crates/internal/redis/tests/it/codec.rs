@@ -10,7 +10,8 @@ type Parsed = (Vec<Vec<Bytes>>, Option<ProtocolError>);
 
 /// Parses `input` in pieces whose lengths repeat.
 fn parse(limits: RequestLimits, mut input: &[u8], piece_lens: &[usize]) -> Parsed {
-    let (mut parser, mut requests) = (RequestParser::new(limits), Vec::new());
+    let mut parser = RequestParser::new(limits);
+    let mut requests = Vec::new();
     for len in piece_lens.iter().cycle() {
         let mut piece = input.split_off(..input.len().min(*len)).unwrap();
         while !piece.is_empty() {
@@ -79,7 +80,9 @@ proptest! {
         piece_lens in vec(1..6_usize, 1..5),
     ) {
         let mut limits = RequestLimits::AUTHENTICATED;
-        (limits.max_args, limits.max_arg_bytes, limits.max_inline_bytes) = (3, 8, 12);
+        limits.max_args = 3;
+        limits.max_arg_bytes = 8;
+        limits.max_inline_bytes = 12;
         let input = tokens.concat().into_bytes();
         prop_assert_eq!(parse(limits, &input, &piece_lens), parse(limits, &input, &[usize::MAX]));
     }

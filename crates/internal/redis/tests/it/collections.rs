@@ -46,7 +46,8 @@ fn assert_damaged(type_name: &str, bytes: &[u8]) {
 #[test]
 fn the_encoding_matches_the_golden_bytes() {
     for (name, write, golden, read) in GOLDEN {
-        let (mut written, mut stored) = (Store::default(), holding(name, golden));
+        let mut written = Store::default();
+        let mut stored = holding(name, golden);
         written.run(write);
         assert_eq!(written.values, stored.values);
         assert!(!stored.run(read).starts_with('-'));
@@ -66,7 +67,9 @@ fn truncated_extended_empty_and_newer_values_are_rejected() {
 
 #[test]
 fn duplicates_a_wrong_order_and_invalid_scores_are_rejected() {
-    let (two, a, b) = (&b"\x01\x02\0\0\0"[..], &b"\x01\0\0\0a"[..], &b"\x01\0\0\0b"[..]);
+    let two = &b"\x01\x02\0\0\0"[..];
+    let a = &b"\x01\0\0\0a"[..];
+    let b = &b"\x01\0\0\0b"[..];
     assert_damaged("hash", &[two, a, a, a, b].concat());
     assert_damaged("set", &[two, a, a].concat());
     assert_damaged("set", &[two, b, a].concat());
@@ -128,7 +131,8 @@ fn a_small_reply_does_not_keep_a_large_value_in_memory() {
 
 #[test]
 fn a_transaction_keeps_the_writes_before_and_after_one_that_does_not_fit() {
-    let (mut store, large) = (Store::default(), "x".repeat(600 << 10));
+    let mut store = Store::default();
+    let large = "x".repeat(600 << 10);
     for line in [
         "MULTI",
         "RPUSH k a",

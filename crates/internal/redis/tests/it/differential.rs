@@ -61,7 +61,8 @@ fn normalize(requests: &[Request], mut replies: Vec<Frame>) -> Vec<Frame> {
         }
         *previous = Some(reply.clone());
     }
-    let (mut queued, mut previous) = (Vec::new(), None);
+    let mut queued = Vec::new();
+    let mut previous = None;
     for (request, reply) in requests.iter().zip(&mut replies) {
         normalize_one(request, reply, &mut previous);
         if reply.text == "QUEUED" {
@@ -103,7 +104,8 @@ impl Pair<'_> {
     fn step(&mut self, step: &[Request]) -> Result<(), Mismatch> {
         let is_transaction = step.len() > 1;
         let step = random::with_listings(step);
-        let (mut requests, last) = (step.clone(), step.len() - 1);
+        let mut requests = step.clone();
+        let last = step.len() - 1;
         requests.extend(KEYS.map(|key| request("PEXPIRETIME", key, [])));
         let before = [request("WATCH LEX", KEYS[0], KEYS.map(Bytes::from)), words("TIME")];
         let after = ["TIME", "MULTI", "EXEC"].map(words);
@@ -112,7 +114,8 @@ impl Pair<'_> {
         let [start_ms, end_ms] = [&replies[1], end].map(|time| {
             (time.items[0].integer() * 1000 + time.items[1].integer() / 1000).unsigned_abs()
         });
-        let (replies, redis_has_written) = (&replies[before.len()..], exec.text != "0");
+        let replies = &replies[before.len()..];
+        let redis_has_written = exec.text != "0";
 
         let mut expected = normalize(&requests, replies.to_vec());
         for expiry in expected[step.len()..].iter_mut().filter(|it| it.integer() > MAX_EXPIRY_MS) {
@@ -121,10 +124,13 @@ impl Pair<'_> {
         let mut description = String::new();
         for now_ms in start_ms..=end_ms {
             let mut store = self.store.clone();
-            (store.now_ms, store.seed, store.writes) = (now_ms, now_ms, 0);
+            store.now_ms = now_ms;
+            store.seed = now_ms;
+            store.writes = 0;
             let execute = |it: &Request| Frame::of(&store.execute(it.clone()), self.protocol);
             let own: Vec<_> = requests.iter().map(execute).collect();
-            let (actual, has_written) = (normalize(&requests, own.clone()), store.writes > 0);
+            let actual = normalize(&requests, own.clone());
+            let has_written = store.writes > 0;
             let is_equal = actual == expected || scans_hash_in_steps(&step, &store);
             // The `EXEC` or `DISCARD` of a transaction has ended the watch.
             if is_equal && (is_transaction || has_written == redis_has_written) {

@@ -42,7 +42,8 @@ fn an_expiry_time_is_clamped_to_48_bits() {
 
 #[test]
 fn editing_a_string_keeps_its_media_type_and_replacing_it_does_not() {
-    let (mut store, media_type) = (Store::default(), MediaType::new("text/plain"));
+    let mut store = Store::default();
+    let media_type = MediaType::new("text/plain");
     store.values.insert("k".into(), Value::new("1".into(), media_type.clone(), None));
     for line in ["INCR k", "APPEND k 0", "SETRANGE k 0 3", "INCRBYFLOAT k 0.5", "PEXPIRE k 9"] {
         store.run(line);

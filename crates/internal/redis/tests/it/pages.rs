@@ -83,7 +83,8 @@ impl Pages {
 /// A store with the list `l`, the set `s`, the hash `h` and the sorted set `z`, each with 3,000 elements of 500 bytes.
 fn large() -> Store {
     let mut store = Store::default();
-    (store.pages, store.has_transactions) = (Some(Pages::usual()), true);
+    store.pages = Some(Pages::usual());
+    store.has_transactions = true;
     for first in (0..3_000).step_by(500) {
         let numbers = || first..first + 500;
         let scored = numbers().flat_map(|it| [it.to_string().into(), element(it)]);
@@ -103,7 +104,9 @@ fn element(number: usize) -> Bytes {
 /// Scans to the end. Returns the number of steps, and that of the elements, which must be distinct.
 fn scan(store: &mut Store, command: &str, count: usize) -> (usize, usize) {
     let strings_per_element = if command.starts_with("SSCAN") { 1 } else { 2 };
-    let (mut cursor, mut names, mut steps) = (Bytes::from("0"), BTreeSet::new(), 0);
+    let mut cursor = Bytes::from("0");
+    let mut names = BTreeSet::new();
+    let mut steps = 0;
     while steps == 0 || cursor != "0" {
         let request = [words(command), vec![cursor], words(&format!("COUNT {count}"))].concat();
         let Reply::Array(reply) = store.execute(request) else { panic!("{command}") };
@@ -111,7 +114,8 @@ fn scan(store: &mut Store, command: &str, count: usize) -> (usize, usize) {
         for name in strings.iter().step_by(strings_per_element) {
             assert!(names.insert(format!("{name:?}")), "{command} repeats {name:?}");
         }
-        (cursor, steps) = (next.clone(), steps + 1);
+        cursor = next.clone();
+        steps += 1;
     }
     (steps, names.len())
 }
@@ -175,7 +179,8 @@ fn a_copy_has_the_elements_and_a_rename_keeps_the_tree() {
         ("h", "HGETALL {}"),
         ("z", "ZRANGE {} 0 -1 WITHSCORES"),
     ] {
-        let (original, dump) = (tree(&store, key), store.execute(words(&format!("DUMP {key}"))));
+        let original = tree(&store, key);
+        let dump = store.execute(words(&format!("DUMP {key}")));
         let Reply::Bulk(dump) = dump else { panic!("{dump:?}") };
         let expected = store.execute(words(&read.replace("{}", key)));
         store.execute([words("RESTORE restored 0"), vec![dump], words("REPLACE")].concat());
@@ -201,7 +206,8 @@ fn an_element_above_its_limit_is_rejected() {
 #[test]
 fn an_operation_without_pages_fails_on_a_root_and_can_still_delete_it() {
     let mut store = large();
-    (store.pages, store.has_transactions) = (None, false);
+    store.pages = None;
+    store.has_transactions = false;
     assert!(store.run("LLEN l").contains("stored in pages"));
     assert_eq!(store.execute(words("DEL l")), Reply::Integer(1));
 }
@@ -209,7 +215,8 @@ fn an_operation_without_pages_fails_on_a_root_and_can_still_delete_it() {
 /// A store with an entry of 300 KB for each of these keys, whose streams have the group `g`.
 fn with_large_entries(keys: &[String]) -> Store {
     let mut store = Store::default();
-    (store.pages, store.has_transactions) = (Some(Pages::usual()), true);
+    store.pages = Some(Pages::usual());
+    store.has_transactions = true;
     for (id, key) in (1..).zip(keys) {
         let add = words(&format!("XADD {key} {id} f"));
         store.execute([add, vec![vec![0; 300_000].into()]].concat());

@@ -110,7 +110,8 @@ fn a_command_with_many_keys_is_bounded_in_concurrency_and_in_its_reply() {
     let keys: Vec<_> = (0..1000).map(|number| format!("k{number}")).collect();
     let mut pipeline = pipeline(&[&format!("MGET {}", keys.join(" "))]);
     let value = Reply::Array(vec![Reply::Bulk(vec![0; 1 << 20].into())]);
-    let (mut batches, mut count) = (started(&mut pipeline), 0);
+    let mut batches = started(&mut pipeline);
+    let mut count = 0;
     assert_eq!(batches.len(), 64);
     while let Some(batch) = batches.pop().or_else(|| pipeline.next_batch()) {
         crate::complete(&mut pipeline, batch, Completion::Applied(vec![value.clone()]));
@@ -170,7 +171,8 @@ fn in_an_ordered_pipeline_only_commands_on_the_same_key_need_not_wait() {
         ("DEL a b", "GET b", true),
     ] {
         assert!(!pipeline(&[first]).must_wait(&command(second)));
-        let (mut ordered, plan) = (Pipeline::new(true), Plan::new(command(first)).unwrap());
+        let mut ordered = Pipeline::new(true);
+        let plan = Plan::new(command(first)).unwrap();
         ordered.push_plan(Database::default(), plan, Protocol::Resp3, ());
         assert_eq!(ordered.must_wait(&command(second)), must_wait, "{first}; {second}");
         run_all(&mut ordered, &Reply::OK);
@@ -242,7 +244,8 @@ fn the_commands_of_a_transaction_that_have_no_key_count_toward_its_limits() {
 #[test]
 fn replies_that_wait_for_other_reads_do_not_keep_their_values_in_memory() {
     for lines in [&["MGET a b"][..], &["GET a", "GET b"]] {
-        let (mut pipeline, value) = (pipeline(lines), bytes::Bytes::from(vec![7; 100_000]));
+        let mut pipeline = pipeline(lines);
+        let value = bytes::Bytes::from(vec![7; 100_000]);
         let mut batches = started(&mut pipeline);
         let found = || Completion::Applied(vec![Reply::Bulk(value.clone())]);
         crate::complete(&mut pipeline, batches.pop().unwrap(), found());
@@ -265,7 +268,8 @@ fn a_rejection_for_memory_before_further_writes_is_neither_resent_nor_indetermin
 fn a_reply_that_waits_for_another_read_is_counted_apart_from_the_requests() {
     for lines in [&["MGET a b"][..], &["GET a", "GET b"]] {
         let mut pipeline = pipeline(lines);
-        let (request_bytes, second) = (pipeline.request_bytes(), started(&mut pipeline).remove(1));
+        let request_bytes = pipeline.request_bytes();
+        let second = started(&mut pipeline).remove(1);
         assert_eq!(request_bytes, pipeline.size_bytes());
         crate::complete(
             &mut pipeline,

@@ -64,7 +64,9 @@ fn replies(pipeline: &mut Pipeline<()>) -> Vec<Reply> {
 
 /// Each step adds a command, and then perhaps ends one of the running operations.
 fn run(steps: &[(&str, usize)], database: Database, has_plain_reads: bool) -> Vec<Reply> {
-    let (mut pipeline, mut store, mut running) = (Pipeline::default(), BTreeMap::new(), Vec::new());
+    let mut pipeline = Pipeline::default();
+    let mut store = BTreeMap::new();
+    let mut running = Vec::new();
     for &(line, choice) in steps {
         push(&mut pipeline, database, line, has_plain_reads);
         if choice > 0 {
@@ -124,7 +126,8 @@ fn reads_of_one_key_share_an_operation() {
 
 #[test]
 fn a_failed_read_fails_its_command_and_the_remaining_keys_are_not_read() {
-    let (mut pipeline, error) = (Pipeline::default(), Reply::error("TRYAGAIN", "overloaded"));
+    let mut pipeline = Pipeline::default();
+    let error = Reply::error("TRYAGAIN", "overloaded");
     let keys: Vec<String> = (0..200).map(|number| number.to_string()).collect();
     push(&mut pipeline, Database::default(), &format!("MGET {}", keys.join(" ")), true);
     let running = started(&mut pipeline);

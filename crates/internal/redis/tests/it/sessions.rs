@@ -54,7 +54,8 @@ impl Host for Tokens {
 
 /// Handles requests that are separated by semicolons, and returns the last action.
 fn last_action(lines: &str) -> Action {
-    let (mut session, mut tokens) = (Session::new(1), Tokens::default());
+    let mut session = Session::new(1);
+    let mut tokens = Tokens::default();
     let actions = lines.split("; ").map(|line| {
         let action = session.handle(Command::new(words(line)), &mut tokens);
         if let Action::Watch(_) = action {
@@ -120,7 +121,8 @@ fn each_token_allows_only_its_commands_and_keys() {
 
 #[test]
 fn exec_fails_if_the_token_has_lost_a_right_since_the_commands_were_queued() {
-    let (mut session, mut tokens) = (Session::new(1), Tokens(Some("all".into())));
+    let mut session = Session::new(1);
+    let mut tokens = Tokens(Some("all".into()));
     for line in ["MULTI", "SET a 1"] {
         session.handle(Command::new(words(line)), &mut tokens);
     }

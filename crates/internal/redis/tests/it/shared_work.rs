@@ -83,7 +83,8 @@ fn a_script_that_is_undone_keeps_the_random_choices_and_the_large_writes_before_
     let large = format!("EVAL SADD k {}", "x".repeat(300_000));
     for middle in ["SADD k y", &large] {
         let lines = ["SADD k a b c d e f g h", "EVAL SADD k i", middle, "SPOP k 3"];
-        let (mut expected, mut value) = (None, None);
+        let mut expected = None;
+        let mut value = None;
         apply(&operation(lines), &mut expected, 1 << 20);
         apply(&operation(lines.into_iter().chain(["EVAL DEL k; KEYS *"])), &mut value, 1 << 20);
         assert!(value.is_some() && value == expected);
@@ -103,7 +104,8 @@ proptest! {
         max_value_bytes in select(&[30, 1 << 20][..]),
     ) {
         let lines = lines.iter().map(|(line, number)| line.replace('#', &number.to_string()));
-        let (mut together, mut alone) = (None, None);
+        let mut together = None;
+        let mut alone = None;
         let replies = apply(&operation(lines.clone()), &mut together, max_value_bytes);
         let one_by_one = lines.flat_map(|line| apply(&operation([line]), &mut alone, max_value_bytes));
         prop_assert_eq!(replies, one_by_one.collect::<Vec<_>>());

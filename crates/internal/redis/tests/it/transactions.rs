@@ -100,7 +100,9 @@ fn command(line: &str) -> Command {
 impl Server {
     /// Sends requests that are separated by `; `, and completes what has started in the order of `picks`.
     fn run_in_order(&mut self, lines: &str, mut picks: impl Iterator<Item = usize>) -> Vec<String> {
-        let (mut session, mut started, mut replies) = (Session::new(1), Vec::new(), Vec::new());
+        let mut session = Session::new(1);
+        let mut started = Vec::new();
+        let mut replies = Vec::new();
         let mut input = lines.split("; ").map(command).peekable();
         while input.peek().is_some() || !self.pipeline.is_empty() {
             while let Some(command) = input.next_if(|it| {
@@ -191,8 +193,8 @@ impl Server {
                 let mut outcome =
                     batch.operation.apply(&|key| self.values.get(key).cloned(), &environment);
                 if batch.operation.keys().iter().any(|(key, _)| self.with_siblings.contains(key)) {
-                    (outcome.replies, outcome.cause) =
-                        (Err(MultiOperation::SIBLINGS), Cause::NoTransaction);
+                    outcome.replies = Err(MultiOperation::SIBLINGS);
+                    outcome.cause = Cause::NoTransaction;
                 }
                 let completion = outcome.replies.map_or_else(Completion::Aborted, |replies| {
                     outcome.keys.into_iter().for_each(|(key, change)| self.store(key, change));
@@ -373,7 +375,8 @@ fn a_command_that_fails_at_a_size_limit_aborts_its_transaction() {
 
 #[test]
 fn each_size_limit_aborts_a_transaction_also_from_a_script() {
-    let (long, half) = ("x".repeat(5_000), "x".repeat(600_000));
+    let long = "x".repeat(5_000);
+    let half = "x".repeat(600_000);
     let repeated = format!("SUNION{}", "_s".repeat(2_000));
     for (command, expected) in [
         ("SETRANGE a 100000000 x".to_owned(), "string exceeds"),

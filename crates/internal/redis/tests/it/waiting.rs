@@ -25,7 +25,8 @@ struct Connection {
 impl Connection {
     #[expect(clippy::disallowed_methods, reason = "any instant will do as the origin of a test")]
     fn new(has_retries: bool) -> Self {
-        let (session, pipeline) = (Session::new(1), Pipeline::default().with_retries(has_retries));
+        let session = Session::new(1);
+        let pipeline = Pipeline::default().with_retries(has_retries);
         Self { session, tokens: Tokens(Some("all".into())), pipeline, now: Instant::now() }
     }
 
@@ -136,7 +137,8 @@ fn no_attempt_starts_after_a_close_or_a_revocation() {
 #[test]
 fn a_waiter_that_gets_nothing_or_is_rejected_keeps_its_place_until_its_timeout() {
     let mut connection = Connection::new(false);
-    let (start, wait) = (connection.now, connection.blocks("BLPOP q 1"));
+    let start = connection.now;
+    let wait = connection.blocks("BLPOP q 1");
     let attempt = connection.release(wait).unwrap();
     connection.end(attempt, Completion::Applied(vec![Reply::NullArray]));
     let wait = connection.joins();
@@ -184,7 +186,8 @@ fn a_command_without_room_in_the_lines_makes_an_attempt_at_its_timeout() {
 
 #[test]
 fn an_unknown_outcome_is_reported_and_never_retried() {
-    let (mut connection, unknown) = (Connection::new(true), Completion::Unknown("late".into()));
+    let mut connection = Connection::new(true);
+    let unknown = Completion::Unknown("late".into());
     let wait = connection.blocks("BLPOP q 0");
     let attempt = connection.release(wait).unwrap();
     connection.end(attempt, unknown.clone());
@@ -302,7 +305,8 @@ fn the_deadline_counts_from_the_start_of_a_command_and_bounds_its_retries() {
 #[test]
 fn an_unavailable_node_abandons_a_pipeline_only_if_none_of_it_may_have_taken_effect() {
     let applied = Completion::Applied(vec![Reply::Integer(1)]);
-    let (rejected, unknown) = (Completion::Rejected(TRY_AGAIN), Completion::Unknown("late".into()));
+    let rejected = Completion::Rejected(TRY_AGAIN);
+    let unknown = Completion::Unknown("late".into());
     for (other, completion, is_abandoned) in [
         ("INCR b", &rejected, true),
         ("STRLEN b", &applied, true),

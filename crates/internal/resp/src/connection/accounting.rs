@@ -64,7 +64,8 @@ struct Upload {
 impl Meter {
     /// Returns whether the reservation has grown.
     fn report(&mut self, bytes: usize) -> bool {
-        let (earlier, bytes) = (self.reported_bytes, rounded(bytes));
+        let earlier = self.reported_bytes;
+        let bytes = rounded(bytes);
         if bytes != earlier {
             self.set(bytes);
         }
@@ -319,9 +320,10 @@ impl Connection<'_> {
 
     /// Whether the last read ends a stall. A client cannot keep its replies or an upload in memory by sending a few bytes.
     pub(super) fn is_read_progress(&mut self) -> bool {
-        match self.is_uploading() {
-            true => self.input.take_received(MIN_PROGRESS_BYTES),
-            false => self.may_start() || (self.input.is_streaming() && !self.input.is_rejecting()),
+        if self.is_uploading() {
+            self.input.take_received(MIN_PROGRESS_BYTES)
+        } else {
+            self.may_start() || (self.input.is_streaming() && !self.input.is_rejecting())
         }
     }
 

@@ -92,7 +92,8 @@ impl<'a> Operations<'a> {
     /// Completes when [`Connection::complete_operations`] has work.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Some(Poll::Ready(listed)) = self.listing.as_mut().map(|it| it.poll_unpin(cx)) {
-            (self.listing, self.listed) = (None, Some(listed));
+            self.listing = None;
+            self.listed = Some(listed);
             return Poll::Ready(());
         }
         if !self.converting.is_empty()
@@ -137,7 +138,8 @@ impl<'a> Operations<'a> {
         began: Instant,
         update: impl Future<Output = Completion> + Send + 'a,
     ) {
-        let (kind, rejection) = (Operation::Update, Cause::Other);
+        let kind = Operation::Update;
+        let rejection = Cause::Other;
         let executed = Executed { batch, kind, began, value_bytes: 0, rejection, guard: None };
         self.converting.push(update.map(|it| (executed, it)).boxed());
     }
@@ -288,7 +290,8 @@ impl Connection<'_> {
         };
         let outcome = value.as_ref().map_or_else(outcome_of_rejection, |_| Outcome::Answered);
         let bytes = if let Ok(Some(Value { bytes, .. })) = &value { bytes.len() } else { 0 };
-        let (command_number, command) = (read.spec().index(), read.spec().name());
+        let command_number = read.spec().index();
+        let command = read.spec().name();
         let key = Some(read.key());
         self.client.record(&Request { command_number, command, key, count: 1, bytes, took });
         self.end_attempt(Attempt::Read(read, value), (Operation::Get, outcome), took, now);
@@ -319,7 +322,8 @@ impl Connection<'_> {
     /// Completes an operation that a worker has applied to the result of a read. It has had no effect, so replies that do not fit are
     /// dropped. It then runs again as an update, which waits for their memory.
     fn complete_converted(&mut self, executed: Executed, completion: Completion, now: Instant) {
-        let (store, commands) = (&self.service.store, executed.batch.operation.commands());
+        let store = &self.service.store;
+        let commands = executed.batch.operation.commands();
         let lacks_room = matches!(&completion, Completion::Applied(replies)
             if self.is_replying && !store.has_room_for(commands, replies, executed.value_bytes));
         if !lacks_room {
@@ -375,7 +379,8 @@ impl Connection<'_> {
         took: Duration,
         now: Instant,
     ) {
-        let (operation, keys) = (&batch.operation, batch.operation.keys());
+        let operation = &batch.operation;
+        let keys = batch.operation.keys();
         let kind = if operation.is_read_only() { Operation::Get } else { Operation::Update };
         let outcome = outcome_of_transaction(&ending);
         let named = keys.iter().find(|(_, it)| it.expects_write).or(keys.first());
@@ -395,9 +400,10 @@ impl Connection<'_> {
         if outcome == Outcome::Failed {
             self.note_failed_attempt(&attempt, now);
         }
-        match self.pipeline.end_attempt(attempt, now.into_std()) {
-            true => self.service.store.times.of(kind, outcome).add(took),
-            false => _ = self.service.status.retries.inc(),
+        if self.pipeline.end_attempt(attempt, now.into_std()) {
+            self.service.store.times.of(kind, outcome).add(took)
+        } else {
+            self.service.status.retries.inc();
         }
     }
 
@@ -405,7 +411,9 @@ impl Connection<'_> {
     fn record(&self, commands: &[RedisCommand], key: Option<&Key>, bytes: usize, took: Duration) {
         let script = commands.iter().find(|it| it.spec().family() == Family::Script);
         if let Some(spec) = script.or(commands.first()).map(RedisCommand::spec) {
-            let (command_number, command, count) = (spec.index(), spec.name(), commands.len());
+            let command_number = spec.index();
+            let command = spec.name();
+            let count = commands.len();
             self.client.record(&Request { command_number, command, key, count, bytes, took });
         }
     }

@@ -32,7 +32,8 @@ impl<'a> Connection<'a> {
             None => return Some(command),
             Some(Ok(blocking)) => {
                 self.client.entry.note_command(command.spec(), call.began);
-                let (protocol, now) = (self.session.protocol(), call.began.into_std());
+                let protocol = self.session.protocol();
+                let now = call.began.into_std();
                 let call = Call { has_operations: true, ..call };
                 self.pipeline.push_blocking(blocking, protocol, call, now);
             }
@@ -116,7 +117,8 @@ impl<'a> Connection<'a> {
         let (allows, mut stopped) = oneshot::channel();
         self.waiting.allows_retries = self.pipeline.has_retries().then_some(allows);
         let mut retry = Retry::since(self.start_of()(&call));
-        let (store, retries) = (&self.service.store, &self.service.status.retries);
+        let store = &self.service.store;
+        let retries = &self.service.status.retries;
         async move {
             loop {
                 let error = match attempt().await {

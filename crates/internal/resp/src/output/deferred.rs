@@ -80,7 +80,8 @@ impl Deferred {
                 Reply::Bulk(string) if bytes > CHUNK_BYTES => {
                     chunk.extend(format!("${}\r\n", string.len()).as_bytes());
                     self.size_bytes += string.len();
-                    (self.string, self.is_line_open) = (Some(string), true);
+                    self.string = Some(string);
+                    self.is_line_open = true;
                 }
                 Reply::Array(items) if bytes > CHUNK_BYTES => {
                     chunk.extend(format!("*{}\r\n", items.len()).as_bytes());
@@ -103,7 +104,8 @@ mod tests {
         let [small, large] = [10_000, 1 << 20].map(|len| Bytes::from(vec![b'x'; len]));
         let repeated = Reply::Array(vec![Reply::Bulk(small); 750]);
         let replies = [Reply::Array(vec![repeated, Reply::Null]), Reply::Bulk(large.clone())];
-        let (mut expected, mut sent) = (Vec::new(), Vec::new());
+        let mut expected = Vec::new();
+        let mut sent = Vec::new();
         replies.iter().for_each(|it| it.encode(Protocol::Resp3, &mut expected));
         let [first, second] = replies;
         let mut deferred = Deferred::new(first, Protocol::Resp3);

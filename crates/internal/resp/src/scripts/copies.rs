@@ -74,7 +74,8 @@ impl Copies {
         let needs_check = now >= copy.checked_at + CHECK_EVERY;
         let run = Run { body: copy.body.clone(), needs_check, is_confirmed: copy.is_confirmed };
         if needs_check {
-            (copy.checked_at, copy.is_confirmed) = (now, false);
+            copy.checked_at = now;
+            copy.is_confirmed = false;
         }
         Some(run)
     }
@@ -82,7 +83,8 @@ impl Copies {
     /// Records the result of a check, if the copy is still there.
     pub(super) fn confirm(&mut self, digest: &str, stored: Stored) {
         if let Some(copy) = self.scripts.get_mut(digest) {
-            (copy.stored, copy.is_confirmed) = (stored, stored != Stored::No);
+            copy.stored = stored;
+            copy.is_confirmed = stored != Stored::No;
         }
     }
 
@@ -99,7 +101,8 @@ impl Copies {
             }
         }
         self.bytes += OVERHEAD_BYTES + body.len();
-        let (body, is_confirmed) = (Bytes::copy_from_slice(body), stored != Stored::No);
+        let body = Bytes::copy_from_slice(body);
+        let is_confirmed = stored != Stored::No;
         self.scripts
             .insert(digest.to_owned(), LocalCopy { body, stored, checked_at: now, is_confirmed });
     }
@@ -122,7 +125,8 @@ mod tests {
 
     #[test]
     fn the_size_is_bounded_and_a_script_in_use_stays() {
-        let (mut copies, body) = (Copies::new(16 << 20), vec![0; 1 << 20]);
+        let mut copies = Copies::new(16 << 20);
+        let body = vec![0; 1 << 20];
         let start = quorate_runtime::now().instant;
         copies.insert("in use", &body, Stored::No, start);
         for second in 0..100 {
@@ -134,7 +138,8 @@ mod tests {
 
     #[test]
     fn one_run_per_second_checks_a_copy_and_knows_whether_the_last_check_has_succeeded() {
-        let (mut copies, start) = (Copies::new(16 << 20), quorate_runtime::now().instant);
+        let mut copies = Copies::new(16 << 20);
+        let start = quorate_runtime::now().instant;
         copies.insert("a", b"text", Stored::Permanently, start);
         let run = |copies: &mut Copies, seconds| {
             let run = copies.start_run("a", start + Duration::from_secs(seconds)).unwrap();

@@ -68,8 +68,8 @@ impl Table {
     /// Reads a script from the first owner that responds.
     pub(super) async fn read_any_replica(&self, digest: &str) -> Option<(Bytes, Stored)> {
         let mut read = ReadCommand::new(table_key(TABLE, digest));
-        (read.options.consistency, read.options.sloppy) =
-            (Some(Consistency::Eventual), Some(false));
+        read.options.consistency = Some(Consistency::Eventual);
+        read.options.sloppy = Some(false);
         match self.store.handle.execute(&Principal::client(), Command::Read(read)).await {
             Ok(NodeReply::Read(read)) => script_in(&read.receipt.found?, digest),
             _ => None,
@@ -95,15 +95,13 @@ impl Table {
             }
             self.with_quota(quota, |it| it.release(&old));
         }
-        let (write, stored) = match caller.keeps(source) {
-            true => (
-                WriteCommand::new(table_key(TABLE, digest), Some(body.clone())),
-                Stored::Permanently,
-            ),
-            false => (
+        let (write, stored) = if caller.keeps(source) {
+            (WriteCommand::new(table_key(TABLE, digest), Some(body.clone())), Stored::Permanently)
+        } else {
+            (
                 expiring_write(digest, body, Condition::Absent),
                 Stored::UntilMs(self.unix_ms() + TTL_MS),
-            ),
+            )
         };
         self.store.write(write).await.map(|_| stored)
     }
@@ -130,6 +128,7 @@ fn script_in(record: &Record, digest: &str) -> Option<(Bytes, Stored)> {
 /// The condition keeps the write from giving an expiry to a script that another client has just loaded.
 fn expiring_write(digest: &str, body: &Bytes, condition: Condition<Version>) -> WriteCommand {
     let mut write = WriteCommand::new(table_key(TABLE, digest), Some(body.clone()));
-    (write.expiry, write.condition) = (Some(Expiry::AfterMs(TTL_MS)), Some(condition));
+    write.expiry = Some(Expiry::AfterMs(TTL_MS));
+    write.condition = Some(condition);
     write
 }

@@ -115,9 +115,10 @@ impl Absences {
             companion.lose_disk(node, world);
         }
         let mut cuts = Vec::new();
-        match self.random.chance(0.6) {
-            true => world.end(node, Loss::Process),
-            false => cuts.extend((0..world.nodes()).filter(|it| *it != node).map(|it| (node, it))),
+        if self.random.chance(0.6) {
+            world.end(node, Loss::Process)
+        } else {
+            cuts.extend((0..world.nodes()).filter(|it| *it != node).map(|it| (node, it)))
         }
         let until_us = world.now_us() + self.random.within(500_000..=4_000_000);
         Absence::begin(Stage::Away { companion }, until_us, cuts, world)

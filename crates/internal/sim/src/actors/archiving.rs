@@ -113,7 +113,9 @@ impl Archiving {
 
     /// Follows again after [`stop`](Actor::stop), without faults.
     pub(crate) fn resume(&mut self, world: &mut World) {
-        (self.is_stopped, self.paused_until_us, self.max_lag) = (false, 0, None);
+        self.is_stopped = false;
+        self.paused_until_us = 0;
+        self.max_lag = None;
         self.unreachable_until_us.clear();
         self.restart(world);
     }
@@ -125,7 +127,8 @@ impl Archiving {
 
     /// Starts an export, for [`check_last_state`](Self::check_last_state).
     pub(crate) fn begin_last_export(&mut self, world: &mut World) {
-        (self.follower, self.wake_us) = (None, None);
+        self.follower = None;
+        self.wake_us = None;
         self.export = Some((0, Export::start(world, &mut self.random)));
         self.continue_export(world);
     }
@@ -235,7 +238,8 @@ impl Archiving {
     }
 
     fn save(&mut self, batch: &Batch, world: &mut World) {
-        let (since, complete) = (batch.chain.since, batch.chain.complete);
+        let since = batch.chain.since;
+        let complete = batch.chain.complete;
         world.remark(|| {
             format!(
                 "the follower saves {} records: since {since:?}, complete {complete:?}, base {:?}",
@@ -303,7 +307,9 @@ impl Actor for Archiving {
     }
 
     fn stop(&mut self) {
-        (self.is_stopped, self.next_fault_us, self.outage_us) = (true, None, None);
+        self.is_stopped = true;
+        self.next_fault_us = None;
+        self.outage_us = None;
         // Results are no longer delivered promptly.
         self.export = None;
         self.requests.clear();

@@ -152,7 +152,8 @@ pub(crate) fn lagging_member(world: &World) -> Option<String> {
 
 /// Describes why the cluster has not converged yet after the last fault; `None` if it has.
 pub(crate) fn unsettled(world: &World) -> Option<String> {
-    let (epoch, members) = (world.latest()?, world.members());
+    let epoch = world.latest()?;
+    let members = world.members();
     let number = epoch.number;
     if epoch.is_changing() {
         let progress = |node: &usize| {

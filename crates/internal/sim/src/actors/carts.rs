@@ -186,9 +186,11 @@ impl Carts {
         if has_condition || random.chance(self.mix.plain / 2.0) {
             options.consistency = Some(Consistency::Atomic);
         } else if is_weak && (is_write || random.chance(0.3)) {
-            (options.consistency, options.sloppy) = (None, Some(true));
+            options.consistency = None;
+            options.sloppy = Some(true);
             let one = random.chance(0.4).then_some(Replicas::Count(1));
-            (options.r, options.w) = (one, one);
+            options.r = one;
+            options.w = one;
         }
         command
     }
@@ -246,7 +248,8 @@ impl Carts {
                     let reads = reads.filter(|read| read.context == *context);
                     reads.flat_map(|read| &read.values).map(|it| it.value.clone()).collect()
                 });
-                let (value, ending) = (write.value.clone(), Ending::Unknown);
+                let value = write.value.clone();
+                let ending = Ending::Unknown;
                 let writes = &mut self.histories.entry(write.key.clone()).or_default().writes;
                 writes.push(Write { value, saw, expires_ms: None, start_us, ending });
                 Request::Write { key: write.key.clone(), index: writes.len() - 1 }
@@ -254,8 +257,8 @@ impl Carts {
             _ => Request::List,
         };
         let options = *command.options().expect("it is a client's command");
-        let (timeout, is_strict) =
-            (options.timeout.unwrap_or(TIMEOUT), options.consistency.is_some());
+        let timeout = options.timeout.unwrap_or(TIMEOUT);
+        let is_strict = options.consistency.is_some();
         let id = world.submit_with_deadline(node, command, Deadline::after(timeout));
         self.open.insert(id, Open { client, start_us, is_strict, request });
     }
@@ -307,15 +310,18 @@ fn ending(
 }
 
 fn strict() -> RequestOptions {
-    let mut options = RequestOptions::default();
-    (options.consistency, options.timeout) = (Some(Consistency::Quorum), Some(TIMEOUT));
-    options
+    RequestOptions {
+        consistency: Some(Consistency::Quorum),
+        timeout: Some(TIMEOUT),
+        ..RequestOptions::default()
+    }
 }
 
 /// A read of all values of a key, from a strict majority.
 pub(crate) fn read(key: Key) -> ReadCommand {
     let mut read = ReadCommand::new(key);
-    (read.siblings, read.options) = (true, strict());
+    read.siblings = true;
+    read.options = strict();
     read
 }
 

@@ -84,8 +84,10 @@ impl Actor for Collections {
         }
         self.due.pop_first();
         self.left -= 1;
-        let (number, node) = (self.pick_group(), *self.random.pick(&world.members()));
-        let (group, random) = (&mut self.groups[number], &mut self.random);
+        let number = self.pick_group();
+        let node = *self.random.pick(&world.members());
+        let group = &mut self.groups[number];
+        let random = &mut self.random;
         if self.holder.is_idle()
             && !self.scenario.loses_unsynced_writes(self.settings)
             && random.chance(0.03)
@@ -194,7 +196,8 @@ impl Collections {
     }
 
     fn submit(&mut self, node: usize, group: usize, index: usize, world: &mut World) {
-        let (Group { ops, keys, .. }, timeout) = (&self.groups[group], self.scenario.timeout);
+        let Group { ops, keys, .. } = &self.groups[group];
+        let timeout = self.scenario.timeout;
         assert!(ops.len() <= MAX_OPS, "a group leaves room for its last operations");
         let (command, call) = requests::command(&ops[index], keys, timeout, &mut self.random);
         let timeouts =
@@ -216,14 +219,11 @@ impl Collections {
         let group = &mut self.groups[group];
         let told = told.unwrap_or_else(|(fault, reply)| {
             let is_lost = fault == ReplyFault::LostPage;
-            match is_lost && world.may_have_lost_pages(group.has_moves) {
-                true => world
-                    .coverage()
-                    .count("state: request fails for a page that a disaster has lost"),
-                false => {
-                    let checker = if is_lost { "pages" } else { "answers" };
-                    world.breaks(format!("[{checker}] {} ends in {reply}", group.ops[index]));
-                }
+            if is_lost && world.may_have_lost_pages(group.has_moves) {
+                world.coverage().count("state: request fails for a page that a disaster has lost")
+            } else {
+                let checker = if is_lost { "pages" } else { "answers" };
+                world.breaks(format!("[{checker}] {} ends in {reply}", group.ops[index]));
             }
             Told::Rejected
         });

@@ -107,7 +107,8 @@ impl Actor for Connections {
             connection.send(request.id, &request.lines());
             self.requests.push(request);
         }
-        (self.clients[client].connection, self.clients[client].due_us) = (Some(connection), None);
+        self.clients[client].connection = Some(connection);
+        self.clients[client].due_us = None;
         self.advance(client, world);
     }
 
@@ -178,7 +179,8 @@ impl Connections {
     }
 
     fn draw(&mut self) -> Call {
-        let (first, random) = (self.random.index(LOGS), &mut self.random);
+        let first = self.random.index(LOGS);
+        let random = &mut self.random;
         let logs = |count: usize| (first..first + count).map(|it| it % LOGS).collect();
         let siblings = random.chance(0.5).then(|| self.with_siblings.last().copied()).flatten();
         let call = match random.index(12) {
@@ -205,8 +207,8 @@ impl Connections {
             Key::new(siblings_name(number)).expect("a short key"),
             Some("sibling".into()),
         );
-        (write.context, write.options.timeout) =
-            (Some(CausalContext::default()), Some(self.timeout));
+        write.context = Some(CausalContext::default());
+        write.options.timeout = Some(self.timeout);
         let deadline = Deadline::after(self.timeout);
         self.sibling_writes
             .push((world.submit_with_deadline(node, Command::Write(write), deadline), number));

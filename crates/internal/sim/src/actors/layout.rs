@@ -130,7 +130,8 @@ impl LayoutOperator {
     }
 
     fn draw_layout(&mut self, status: &LayoutStatus, world: &World) -> Option<Layout> {
-        let (before, random) = (&status.epoch.before, &mut self.random);
+        let before = &status.epoch.before;
+        let random = &mut self.random;
         let turnover = *random.pick(&[0.0, 0.25, 0.25, 0.6]);
         let mut nodes: Vec<_> = before.nodes().iter().map(|it| it.clone().in_group(None)).collect();
         nodes.retain(|_| !random.chance(turnover));
@@ -148,10 +149,13 @@ impl LayoutOperator {
         if before.spreads_zones() {
             return in_two_zones(nodes, before, random);
         }
-        let (mut n, mut r, mut w) = (before.n(), before.r(), before.w());
+        let mut n = before.n();
+        let mut r = before.r();
+        let mut w = before.w();
         if random.chance(if self.mix == ElasticMix::Sizes { 0.7 } else { 0.05 }) {
             n = 3 + random.index(3);
-            (r, w) = (Quorum::majority(n), Quorum::majority(n));
+            r = Quorum::majority(n);
+            w = Quorum::majority(n);
             if random.chance(0.4) {
                 w += random.index(n - w + 1);
                 r = n + 1 - w;

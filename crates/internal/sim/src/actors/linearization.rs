@@ -51,12 +51,14 @@ pub(super) fn search<O: Operation>(ops: &[O], clocks: &ClockHistory, max_steps: 
     assert!(ops.len() <= MAX_OPS, "the history is too long");
     let with =
         |roles: [Role; 2]| Vec::from_iter(ops.iter().filter(|op| roles.contains(&op.role())));
-    let (known, unknown) =
-        (with([Role::Read, Role::Write]), with([Role::Unknown, Role::Repeatable]));
+    let known = with([Role::Read, Role::Write]);
+    let unknown = with([Role::Unknown, Role::Repeatable]);
     // The sets of unknown operations with which each set of known ones and each state were reached.
     let mut seen: HashMap<(OpSet, O::State), Vec<OpSet>> = HashMap::new();
     // Orders with fewer unknown operations are tried first.
-    let (mut open, mut later, mut furthest) = (vec![(0, O::State::default(), 0)], Vec::new(), 0);
+    let mut open = vec![(0, O::State::default(), 0)];
+    let mut later = Vec::new();
+    let mut furthest = 0;
     for _ in 0..max_steps {
         if open.is_empty() {
             std::mem::swap(&mut open, &mut later);
@@ -108,7 +110,8 @@ pub(super) fn expired_keys(
     now_us: u64,
     clocks: &ClockHistory,
 ) -> impl Iterator<Item = u32> {
-    let (mut may_expire, mut must_expire) = (0_u32, 0);
+    let mut may_expire = 0_u32;
+    let mut must_expire = 0;
     for (key, span) in expiries_ms.map(|(key, ms)| (key, clocks.span_of(ms))) {
         may_expire |= u32::from(span.from_us <= now_us) << key;
         must_expire |= u32::from(span.to_us < start_us) << key;

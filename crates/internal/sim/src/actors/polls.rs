@@ -124,7 +124,8 @@ impl Polls {
         // The poll's last read may have to wait until another poll's read of the same key has finished.
         let deadline = Deadline::after(timeout).with_wait(wait + timeout);
         let request = world.submit_with_deadline(node, Command::Poll(poll), deadline);
-        let (start_us, end_us) = (world.now_us(), u64::MAX);
+        let start_us = world.now_us();
+        let end_us = u64::MAX;
         self.open.insert(request, Poll { request, client, key, known, wait, start_us, end_us });
         request
     }
@@ -249,7 +250,9 @@ mod tests {
     use crate::actors::swaps::Swaps;
 
     fn changed_us(state: State, writes: &[KeyWrite]) -> Option<u64> {
-        let (key, known, wait) = (Swaps::key(0), Seen { state, at_us: 10 }, Duration::ZERO);
+        let key = Swaps::key(0);
+        let known = Seen { state, at_us: 10 };
+        let wait = Duration::ZERO;
         let poll = Poll { request: 1, client: 0, key, known, wait, start_us: 11, end_us: 1_000 };
         poll.changed_us(writes, 100)
     }

@@ -54,14 +54,16 @@ impl Actor for PubSubClients {
 
     fn act(&mut self, world: &mut World) {
         self.next_us = Some(world.now_us() + self.random.within(1..=20_000));
-        let (node, channel) = (self.random.index(world.nodes()), self.random.below(CHANNELS));
+        let node = self.random.index(world.nodes());
+        let channel = self.random.below(CHANNELS);
         let epoch = world.node(node).map_or(0, quorate_node::Node::epoch);
         let Some(process) =
             world.member_process(node, epoch).filter(|_| world.paused_for(node).is_zero())
         else {
             return;
         };
-        let (index, name) = (self.calls.len(), Bytes::from(channel.to_string()));
+        let index = self.calls.len();
+        let name = Bytes::from(channel.to_string());
         let command = match self.random.below(40) {
             0 | 1 => PubSubCommand::Subscribe(TopicKind::Channel, vec![name]),
             2 => PubSubCommand::Subscribe(TopicKind::Pattern, vec![name]),
@@ -77,7 +79,8 @@ impl Actor for PubSubClients {
                 })
             }
         };
-        let (is_subscription, began) = (command.changes_subscriptions(), world.now());
+        let is_subscription = command.changes_subscriptions();
+        let began = world.now();
         self.calls.push(Call {
             is_subscription,
             channel,
@@ -107,7 +110,8 @@ impl Actor for PubSubClients {
 impl PubSubClients {
     pub(crate) fn new(seed: u64, settings: Settings, world: &mut World) -> Self {
         world.subscribers.is_in_use = settings.has_pubsub;
-        let (random, next_us) = (Random::stream(seed, "pubsub"), settings.has_pubsub.then_some(0));
+        let random = Random::stream(seed, "pubsub");
+        let next_us = settings.has_pubsub.then_some(0);
         Self { random, next_us, calls: Vec::new(), open: BTreeMap::new() }
     }
 
@@ -173,7 +177,8 @@ impl PubSubClients {
     }
 
     fn violation(&self, id: u64, subscriber: &Call, world: &World) -> Option<String> {
-        let (mut received, mut latest) = (BTreeSet::new(), BTreeMap::new());
+        let mut received = BTreeSet::new();
+        let mut latest = BTreeMap::new();
         for delivery in world.subscribers.deliveries.get(&id)? {
             let index = match delivery {
                 Delivery::Message { message, .. } => {

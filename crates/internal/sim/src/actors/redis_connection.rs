@@ -238,7 +238,8 @@ impl Connection {
             match step {
                 WaitStep::Join(wait) => {
                     let request = world.submit_wait(self.sender(), self.node, wait);
-                    (self.wait, self.is_in_line) = (Some(request), true);
+                    self.wait = Some(request);
+                    self.is_in_line = true;
                 }
                 WaitStep::Leave => self.leave_lines(world),
                 WaitStep::Close => self.input.clear(),
@@ -276,8 +277,11 @@ impl Connection {
     }
 
     fn start_operations(&mut self, world: &mut World) {
-        let mut options = RequestOptions::default();
-        (options.consistency, options.timeout) = (Some(Consistency::Atomic), Some(self.timeout));
+        let options = RequestOptions {
+            consistency: Some(Consistency::Atomic),
+            timeout: Some(self.timeout),
+            ..RequestOptions::default()
+        };
         if let Some(batch) = self.pipeline.next_transaction() {
             let transaction = RedisTransaction { operation: batch.operation.clone(), options };
             self.start(

@@ -164,8 +164,8 @@ impl Swaps {
             list.limit = *random.pick(&[1, 2, 1_000]);
             list.options.consistency = Some(Consistency::Quorum);
             list.options.timeout = Some(scenario.timeout);
-            let (command, deadline) =
-                (Command::List(list.clone()), Deadline::after(scenario.timeout));
+            let command = Command::List(list.clone());
+            let deadline = Deadline::after(scenario.timeout);
             let request = world.submit_with_deadline(node, command, deadline);
             self.listing.insert(request, (client, list, world.now_us()));
             return;
@@ -176,14 +176,13 @@ impl Swaps {
         if !is_conditional && random.chance(0.7) {
             return self.submit_read((client, node), key, world);
         }
-        let (value, mut write) = match random.chance(scenario.deletes / 2.0) {
-            true => (ABSENT, WriteCommand::new(key, None)),
-            false => {
-                let (value, bytes) = values.make(&key, 8 + random.index(60));
-                let mut write = WriteCommand::new(key, Some(bytes));
-                write.expiry = Expiries::draw(scenario, random, world, node);
-                (value, write)
-            }
+        let (value, mut write) = if random.chance(scenario.deletes / 2.0) {
+            (ABSENT, WriteCommand::new(key, None))
+        } else {
+            let (value, bytes) = values.make(&key, 8 + random.index(60));
+            let mut write = WriteCommand::new(key, Some(bytes));
+            write.expiry = Expiries::draw(scenario, random, world, node);
+            (value, write)
         };
         write.condition = is_conditional.then(|| self.condition(&write.key));
         self.submit_write((client, node), value, write, world);
@@ -202,7 +201,8 @@ impl Swaps {
         key: Key,
         world: &mut World,
     ) {
-        let (mut read, timeout) = (ReadCommand::new(key.clone()), self.scenario.timeout);
+        let mut read = ReadCommand::new(key.clone());
+        let timeout = self.scenario.timeout;
         read.options = options::atomic(false, timeout, &mut self.random);
         let request =
             world.submit_with_deadline(node, Command::Read(read), Deadline::after(timeout));
@@ -235,7 +235,8 @@ impl Swaps {
             Some(_) => Call::Swap { expects: ABSENT, value },
             None => Call::Write { value },
         };
-        let (key, timeout) = (write.key.clone(), self.scenario.timeout);
+        let key = write.key.clone();
+        let timeout = self.scenario.timeout;
         if write.condition.is_some() {
             world.coverage().count(Fault::Condition.name());
         }
@@ -256,7 +257,8 @@ impl Swaps {
         (key, call): (Key, Call),
         world: &World,
     ) {
-        let (coordinator, start_us) = (name(node).to_string(), world.now_us());
+        let coordinator = name(node).to_string();
+        let start_us = world.now_us();
         let ops = self.ops.entry(key.clone()).or_default();
         ops.push(Op { coordinator, start_us, end_us: u64::MAX, call, outcome: Told::Unknown });
         self.waiting.insert(request, (client, key, ops.len() - 1));
@@ -394,8 +396,10 @@ impl Swaps {
                     broken.push(format!("[ends] key {key}: {value} is read after its expiry"));
                 }
                 let call = Call::Swap { expects: value, value: ABSENT };
-                let (coordinator, outcome) = ("its expiry".to_owned(), Told::Unknown);
-                let (start_us, end_us) = (span.from_us, u64::MAX);
+                let coordinator = "its expiry".to_owned();
+                let outcome = Told::Unknown;
+                let start_us = span.from_us;
+                let end_us = u64::MAX;
                 ops.push(Op { coordinator, start_us, end_us, call, outcome });
             }
             coverage.count(SEARCHES);
@@ -508,7 +512,8 @@ impl<'a> Search<'a> {
     fn run(mut self, max_steps: u32) -> Verdict {
         let start =
             State { next: 0, ahead: BTreeSet::new(), value: ABSENT, is_after_unknown: false };
-        let (mut open, mut furthest) = (vec![(start, BTreeSet::new())], 0);
+        let mut open = vec![(start, BTreeSet::new())];
+        let mut furthest = 0;
         while let Some((state, used)) = open.pop() {
             if state.next == self.known.len() {
                 return Verdict::Linearizable;

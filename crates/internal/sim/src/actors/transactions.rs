@@ -91,7 +91,8 @@ impl Actor for Transactions {
     fn act(&mut self, world: &mut World) {
         let Some((_, client)) = self.due.pop_first() else { return };
         self.left -= 1;
-        let (group, node) = (self.pick_group(), self.random.index(world.nodes()));
+        let group = self.pick_group();
+        let node = self.random.index(world.nodes());
         let is_single = self.random.chance(self.groups[group].singles);
         let items =
             self.groups[group].draw(is_single, node, &self.scenario, world, &mut self.random);
@@ -235,7 +236,9 @@ impl Transactions {
         ] {
             world.coverage().add(fault.name(), is_used.into());
         }
-        let (start_us, end_us, told) = (world.now_us(), u64::MAX, Told::Unknown);
+        let start_us = world.now_us();
+        let end_us = u64::MAX;
+        let told = Told::Unknown;
         group.ops.push(Op { node: name(node), start_us, end_us, is_single, mode, items, told });
     }
 
@@ -304,7 +307,8 @@ impl Group {
         random: &mut Random,
     ) -> Vec<Item> {
         let count = if is_single { 1 } else { 2 + random.index(3) };
-        let (only_reads, first) = (random.chance(self.reads), random.index(self.size));
+        let only_reads = random.chance(self.reads);
+        let first = random.index(self.size);
         let mut items: Vec<Item> = Vec::new();
         for place in 0..count {
             let key = if random.chance(0.8) {
@@ -422,7 +426,8 @@ fn single_request(
         _ => return Command::Read(ReadCommand::new(key)),
     };
     let mut write = WriteCommand::new(key, value);
-    (write.condition, write.expiry) = (condition, expiry);
+    write.condition = condition;
+    write.expiry = expiry;
     Command::Write(write)
 }
 

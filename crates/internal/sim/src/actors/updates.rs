@@ -140,7 +140,9 @@ impl Updates {
             .filter(|(_, is_used)| *is_used)
             .for_each(|(it, _)| world.coverage().count(it.name()));
         self.redis.extend(redis.map(|redis| (request, redis)));
-        let (start_us, end_us, told) = (world.now_us(), u64::MAX, Told::Unknown { version: None });
+        let start_us = world.now_us();
+        let end_us = u64::MAX;
+        let told = Told::Unknown { version: None };
         ops.push(Op { coordinator: name(node), start_us, end_us, call, condition, told });
     }
 
@@ -201,11 +203,13 @@ fn command(
 ) -> Command {
     let write = |value, expires_ms: Option<u64>| {
         let mut write = WriteCommand::new(key.clone(), value);
-        (write.expiry, write.condition) = (expires_ms.map(Expiry::AtMs), condition.clone());
+        write.expiry = expires_ms.map(Expiry::AtMs);
+        write.condition = condition.clone();
         Command::Write(write)
     };
     let update = |mut update: UpdateCommand, expires_ms: Option<u64>| {
-        (update.expiry, update.condition) = (expires_ms.map(Expiry::AtMs), condition.clone());
+        update.expiry = expires_ms.map(Expiry::AtMs);
+        update.condition = condition.clone();
         Command::Update(update)
     };
     let mut command = match call {
@@ -236,7 +240,8 @@ fn told(reply: &Result<Reply, NoReply>, call: Call) -> Option<Told> {
     Some(match (reply, call) {
         (Ok(Reply::Read(read)), Call::Read) => Told::Read(match &read.receipt.found {
             Some(record) if !record.is_tombstone() => {
-                let (version, expires_ms) = (Some(record.version), record.expires_ms);
+                let version = Some(record.version);
+                let expires_ms = record.expires_ms;
                 Some(Value { number: number(record.value.as_ref()?)?, version, expires_ms })
             }
             _ => None,

@@ -94,7 +94,8 @@ impl Actor for Watchers {
             Ok(Reply::Changes(_)) if self.is_active && watcher.random.chance(0.02) => {}
             Ok(Reply::Changes(batch)) => {
                 if watcher.command.after.is_none() {
-                    (watcher.before, watcher.told) = (world.newest_versions(), BTreeMap::new());
+                    watcher.before = world.newest_versions();
+                    watcher.told = BTreeMap::new();
                     watcher.last.clear();
                 }
                 batch.changes.iter().for_each(|change| watcher.note(change, world));
@@ -120,7 +121,8 @@ impl Actor for Watchers {
             }
             _ => {}
         }
-        (watcher.node, watcher.command.stream) = (watcher.random.index(world.nodes()), None);
+        watcher.node = watcher.random.index(world.nodes());
+        watcher.command.stream = None;
         watcher.next_us = Some(world.now_us() + pause_us);
         true
     }
@@ -137,7 +139,8 @@ impl Watchers {
             let mut random = Random::stream(seed, &format!("watcher {number}"));
             let mut command = WatchCommand::new(prefix.into());
             command.options.timeout = Some(TIMEOUT);
-            let (node, next_us) = (random.index(world.nodes()), Some(random.below(1_000_000)));
+            let node = random.index(world.nodes());
+            let next_us = Some(random.below(1_000_000));
             let (before, told, last) = Default::default();
             Watcher {
                 random,
@@ -227,7 +230,8 @@ impl Watcher {
         if self.command.stream.is_none() {
             self.epoch = world.node(self.node).map_or(0, quorate_node::Node::epoch);
         }
-        let (command, deadline) = (Command::Watch(self.command.clone()), Deadline::after(TIMEOUT));
+        let command = Command::Watch(self.command.clone());
+        let deadline = Deadline::after(TIMEOUT);
         let wait = KEEP_ALIVE - TIMEOUT;
         self.request =
             Some(world.submit_with_deadline(self.node, command, deadline.with_wait(wait)));

@@ -99,7 +99,8 @@ impl Actor for Workers {
 
 impl Workers {
     pub(crate) fn new(scenario: &Scenario, settings: Settings, world: &World) -> Self {
-        let (mut random, start_us) = (Random::stream(scenario.seed, "workers"), world.now_us());
+        let mut random = Random::stream(scenario.seed, "workers");
+        let start_us = world.now_us();
         // With few workers, no other one hides a waiter that has missed its element.
         let count = if settings.has_workers { PRODUCERS + *random.pick(&[1, 2, 4, 8]) } else { 0 };
         Self {
@@ -187,7 +188,8 @@ impl Workers {
 
     fn draw_pop(&mut self) -> Call {
         let random = &mut self.random;
-        let (first, count) = (random.index(SORTED), 1 + random.index(SORTED));
+        let first = random.index(SORTED);
+        let count = 1 + random.index(SORTED);
         let lists = |count| (first..first + count).map(|it| it % SORTED).collect();
         let (name, queues) = match random.index(8) {
             0 => ("BZPOPMIN", vec![SORTED]),
@@ -226,7 +228,8 @@ impl Workers {
             None if mem::take(&mut connection.has_lost_operation) => End::Crash,
             None => End::Closed,
         };
-        (request.attempt_us, request.end_us) = (connection.last_start_us, world.now_us());
+        request.attempt_us = connection.last_start_us;
+        request.end_us = world.now_us();
         let mean = Duration::from_millis(*self.random.pick(&[1, 1, 20, 200]));
         client.due_us = world.now_us() + 1 + micros(self.random.span(mean));
         if index < PRODUCERS && client.due_us % CYCLE_US > self.burst_us {

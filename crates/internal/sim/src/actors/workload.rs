@@ -240,7 +240,8 @@ impl Workload {
 
     /// Sends reads of several keys, which may repeat, as one batch.
     fn submit_batch(&mut self, world: &mut World) {
-        let (node, quorum) = (self.random.index(world.nodes()), self.draw_quorum());
+        let node = self.random.index(world.nodes());
+        let quorum = self.draw_quorum();
         let keys: Vec<Key> = (0..2 + self.random.index(5))
             .map(|_| Swaps::key(self.random.below(self.scenario.keys)))
             .collect();
@@ -256,7 +257,8 @@ impl Workload {
     fn poll(&mut self, client: usize, world: &mut World) {
         let node = self.random.index(world.nodes());
         let mut read = ReadCommand::new(Swaps::key(client as u64 % self.scenario.keys));
-        let (key, quorum) = (read.key.clone(), self.draw_quorum());
+        let key = read.key.clone();
+        let quorum = self.draw_quorum();
         read.options = self.options(quorum);
         let read = (read, self.scenario.timeout);
         let id = self.polls.submit((client, node), read, world, &mut self.random);
@@ -364,7 +366,8 @@ impl Workload {
     fn draw_request(&mut self, world: &World) -> (Request, Option<Attempt>) {
         let quorum = self.draw_quorum();
         let options = self.options(quorum);
-        let (random, scenario) = (&mut self.random, &self.scenario);
+        let random = &mut self.random;
+        let scenario = &self.scenario;
         let node = random.index(world.nodes());
         let key =
             Swaps::key(if random.chance(scenario.hot) { 0 } else { random.below(scenario.keys) });
@@ -398,17 +401,22 @@ impl Workload {
     }
 
     fn draw_quorum(&mut self) -> Quorum {
-        let (random, scenario) = (&mut self.random, &self.scenario);
-        let (n, mut r, mut w) = (scenario.owners, scenario.quorum.r(), scenario.quorum.w());
+        let random = &mut self.random;
+        let scenario = &self.scenario;
+        let n = scenario.owners;
+        let mut r = scenario.quorum.r();
+        let mut w = scenario.quorum.w();
         if random.chance(scenario.odd_quorums) {
-            (r, w) = (random.index(n) + 1, random.index(n) + 1);
+            r = random.index(n) + 1;
+            w = random.index(n) + 1;
         }
         let sloppy = random.chance(scenario.sloppy);
         Quorum::new(n, r, w, sloppy).expect("between 1 and n")
     }
 
     fn options(&mut self, quorum: Quorum) -> RequestOptions {
-        let (random, scenario) = (&mut self.random, &self.scenario);
+        let random = &mut self.random;
+        let scenario = &self.scenario;
         let mut options = if scenario.atomic || scenario.has_conditions() {
             options::atomic(false, scenario.timeout, random)
         } else {
@@ -454,7 +462,8 @@ impl Workload {
                 acks: written.receipt.acks.clone(),
             },
             Ok(Reply::Read(read)) => {
-                let (strict, from) = (!read.receipt.sloppy, read.receipt.from.clone());
+                let strict = !read.receipt.sloppy;
+                let from = read.receipt.from.clone();
                 match &read.receipt.found {
                     Some(record @ Record { value: Some(_), version, .. }) => {
                         let id = self.value_of(&op.request.key, record).unwrap_or(UNKNOWN);
@@ -488,7 +497,8 @@ impl Workload {
                     }
                     _ => (u64::MAX, None),
                 };
-                let (start_us, is_lasting) = (op.invoke_us, !op.is_delete());
+                let start_us = op.invoke_us;
+                let is_lasting = !op.is_delete();
                 Some(KeyWrite { start_us, acked_us, version, is_lasting })
             });
             writes.chain(self.swaps.writes_of(key)).collect()

@@ -31,7 +31,8 @@ impl Nemesis {
         let by_us =
             crate::scenario::truncated(MINUTE_US * YEAR_MINUTES.powf(self.clocks.fraction()));
         let by_us = if self.clocks.chance(0.7) { by_us } else { -by_us };
-        let (wait, at_once) = (self.clocks.between(ms(500), ms(15_000)), self.clocks.chance(0.5));
+        let wait = self.clocks.between(ms(500), ms(15_000));
+        let at_once = self.clocks.chance(0.5);
         for &node in nodes {
             // Shifting a clock that is already far off would leave it 10 s off permanently, which is too inaccurate for
             // the TTL checks.

@@ -45,7 +45,8 @@ impl Nemesis {
         let pace = self.random.between(ms(20), ms(800));
         let times = |count: usize| pace * u32::try_from(count).expect("a few nodes");
         for (place, (&node, &freed)) in chosen.iter().zip(&places).enumerate() {
-            let (from, to) = (times(place), times(chosen.len() + freed));
+            let from = times(place);
+            let to = times(chosen.len() + freed);
             self.plan_in(from, Plan::Clog { node, span: to - from }, world);
         }
     }

@@ -53,8 +53,8 @@ impl Nemesis {
         if world.is_running(node) || self.broken_down.contains(&node) {
             return;
         }
-        let (in_recovery, back) =
-            (self.of(Fault::CrashInRecovery), self.of(Fault::BackOverRestart));
+        let in_recovery = self.of(Fault::CrashInRecovery);
+        let back = self.of(Fault::BackOverRestart);
         if self.clocks.chance(back) {
             let back_us = -self.either_way(8_000_000).abs();
             world.step_clock(node, back_us);
@@ -71,13 +71,15 @@ impl Nemesis {
         }
         let error_at_start = self.random.chance(self.of(Fault::StartError));
         let started = if !self.lax && self.random.chance(in_recovery) {
-            let (operations, crash) = (self.random.below(60), self.crash());
+            let operations = self.random.below(60);
+            let crash = self.crash();
             world.start_with_power_failing(node, operations, crash).map(|failed| !failed)
         } else {
             if error_at_start {
                 let files = world.files(node);
                 let at = files.operations() + self.random.below(60);
-                let (kind, seed) = (FaultKind::Io, self.random.number());
+                let kind = FaultKind::Io;
+                let seed = self.random.number();
                 let sticky = self.random.chance(0.3);
                 files.set_fault(Some(fault::Fault { at, kind, sticky, seed }));
                 world.coverage().count(Fault::StartError.name());
@@ -106,10 +108,7 @@ impl Nemesis {
     pub(super) fn keep_house(&mut self, node: usize, world: &mut World) {
         if world.is_poisoned(node) {
             world.coverage().count("state: log failed");
-            let loss = match self.random.chance(0.7) {
-                true => Loss::Process,
-                false => self.power_loss(),
-            };
+            let loss = if self.random.chance(0.7) { Loss::Process } else { self.power_loss() };
             self.down(node, loss, world);
         } else {
             let snapshot = self.random.chance(0.02);

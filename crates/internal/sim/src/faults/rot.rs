@@ -31,7 +31,8 @@ pub(crate) fn damage(
     };
     let (path, last) = pick_file(files, Path::new(dir), suffix, random)?;
     // Sector faults spare the last frame: if it vanished completely, recovery could not detect that it ever existed.
-    let (used, sectors) = (last.end, last.start / sector_bytes());
+    let used = last.end;
+    let sectors = last.start / sector_bytes();
     let at = match fault {
         Fault::BitRot | Fault::HintRot => {
             let at = random.index(used);

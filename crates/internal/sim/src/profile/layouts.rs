@@ -285,8 +285,10 @@ impl ElasticMix {
             ..NodeOptions::default()
         };
         scenario.files.sync = SyncPolicy::Always;
-        (scenario.owners, scenario.quorum) = (3, majorities(3));
-        (scenario.hot, scenario.deletes) = (0.3, 0.2);
+        scenario.owners = 3;
+        scenario.quorum = majorities(3);
+        scenario.hot = 0.3;
+        scenario.deletes = 0.2;
         // Each client sends two requests per second, unless they are slow.
         scenario.clients = self.atomic_requests_per_s().div_ceil(2) as usize;
         scenario.think = Duration::from_millis(500);

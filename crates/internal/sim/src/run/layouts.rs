@@ -92,12 +92,14 @@ impl Run {
     /// Sends an atomic read, or a conditional write, for each key that such requests use. Returns whether all succeed. They are
     /// sent one at a time, because a node with small limits may admit one request and have no room to queue another.
     fn are_served(&mut self, is_write: bool, random: &mut Random) -> bool {
-        let (failed, until) = (self.actors.workload.told.failed, self.world.now() + MAX_SETTLING);
+        let failed = self.actors.workload.told.failed;
+        let until = self.world.now() + MAX_SETTLING;
         for key in (0..self.scenario.keys).map(Swaps::key) {
             let node = *random.pick(&self.world.members());
-            match is_write {
-                true => self.actors.workload.write_atomically(node, key, true, &mut self.world),
-                false => self.actors.workload.read_atomically(node, key, &mut self.world),
+            if is_write {
+                self.actors.workload.write_atomically(node, key, true, &mut self.world)
+            } else {
+                self.actors.workload.read_atomically(node, key, &mut self.world)
             }
             while !self.actors.are_answered() && self.world.now() < until {
                 self.run_for(CHECK_EVERY);

@@ -66,9 +66,10 @@ impl Run {
         }
         self.run_for(PAUSE);
         self.world.coverage().count("state: owners of a collection lost");
-        let remedy = match lost.len() < self.world.members().len() {
-            true => *random.pick(&[Remedy::Rebuild, Remedy::Remove]),
-            false => Remedy::Rebuild,
+        let remedy = if lost.len() < self.world.members().len() {
+            *random.pick(&[Remedy::Rebuild, Remedy::Remove])
+        } else {
+            Remedy::Rebuild
         };
         self.recover_from_loss(lost, stale, remedy);
         for key in old_names.iter().chain(&new_names) {

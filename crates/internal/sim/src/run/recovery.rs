@@ -116,7 +116,8 @@ impl Run {
 
     /// Checks that anti-entropy moves no records between equal replicas, in any of several rounds.
     fn check_quiet(&mut self, round: Duration) {
-        let (mut versions, mut rewritten) = (self.records(), 0);
+        let mut versions = self.records();
+        let mut rewritten = 0;
         let mut moved_before = None;
         for _ in 0..=QUIET_ROUNDS {
             self.world.run_for(round);
@@ -137,7 +138,8 @@ impl Run {
         let purged = versions.values().filter(|record| may_be_purged(record));
         let purged: usize = purged.map(|record| if record.is_tombstone() { 1 } else { 3 }).sum();
         // Each owner may offer it to each one that has purged it earlier, in an exchange that either of them starts.
-        let (nodes, owners) = (self.world.nodes(), self.scenario.quorum.n());
+        let nodes = self.world.nodes();
+        let owners = self.scenario.quorum.n();
         let offers = nodes.max(owners * (owners - 1));
         if moved > ((in_vain + 2 * rewritten) * nodes + purged * offers) as u64 {
             let what = format!("anti-entropy moves {moved} records between equal replicas");
@@ -166,7 +168,8 @@ impl Run {
     /// Whether a lost disk explains every owner that lacks the newest record of a key.
     fn differs_only_by_lost_disks(&self) -> bool {
         // A write may reach a replica, or become a hint, as late as twice its timeout.
-        let (dumps, write_us) = (self.dumps(), 2 * micros(self.scenario.timeout));
+        let dumps = self.dumps();
+        let write_us = 2 * micros(self.scenario.timeout);
         self.diverged(&dumps).iter().all(|Violation { key, .. }| {
             let held = |owner: &NodeId| dumps[owner].get(key).map(|record| record.version);
             let owners = self.owners(key);
@@ -193,9 +196,10 @@ impl Run {
     fn forget(&mut self) {
         let until = self.world.now() + FORGOTTEN_WITHIN;
         // A value that was written while most clocks were a year ahead expires in a year.
-        let due_ms = match self.scenario.corrects_clocks() {
-            true => self.world.true_ms() + LONGEST_TTL_MS + self.scenario.node.max_clock_skew_ms,
-            false => u64::MAX,
+        let due_ms = if self.scenario.corrects_clocks() {
+            self.world.true_ms() + LONGEST_TTL_MS + self.scenario.node.max_clock_skew_ms
+        } else {
+            u64::MAX
         };
         while self.world.now() < until && self.world.broken().is_empty() {
             let nodes = 0..self.world.nodes();
@@ -242,7 +246,8 @@ impl Run {
         let hints: Vec<String> = (0..self.world.nodes())
             .flat_map(|holder| held(holder).map(move |hint| (holder, hint)))
             .map(|(holder, hint)| {
-                let (key, record) = (describe_key(&hint.key), describe_record(&hint.record));
+                let key = describe_key(&hint.key);
+                let record = describe_record(&hint.record);
                 format!("{} holds a hint for {}: {key} {record}", name(holder), hint.target)
             })
             .collect();

@@ -23,7 +23,8 @@ pub(super) fn write_kept_keys(world: &mut World) {
     for number in 0..KEPT_KEYS {
         let key = Key::new(format!("{KEPT_PREFIX}{number}")).expect("a short key");
         let mut write = WriteCommand::new(key.clone(), Some("kept".into()));
-        (write.options.w, write.options.sloppy) = (Some(Replicas::All), Some(false));
+        write.options.w = Some(Replicas::All);
+        write.options.sloppy = Some(false);
         let request = world.submit(0, Command::Write(write));
         world.run_until_answered();
         if let Some(Ok(Reply::Written(written))) = world.take_result(request).map(|it| it.reply) {
@@ -55,7 +56,8 @@ impl Run {
     /// Starts the machines in a random order. One member is late, and the others must wait for it. `epochs` has the epoch of
     /// each machine's backup.
     fn start_restored_nodes(&mut self, epochs: &[u64]) {
-        let (mut random, world) = (Random::stream(self.scenario.seed, "restore"), &self.world);
+        let mut random = Random::stream(self.scenario.seed, "restore");
+        let world = &self.world;
         // The others cannot wait for a node that joined after all of their backups. They would continue the older epoch and
         // abandon the one that added it (`docs/design/archives.md`).
         let is_awaited = |late: &usize| {

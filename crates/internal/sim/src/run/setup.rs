@@ -100,9 +100,10 @@ fn found_with_spare_machines(scenario: &Scenario, settings: Settings, world: &mu
     // One node less than two groups need, so that the first group often splits.
     let fewest = if settings.has_groups { 2 * owners - 1 } else { owners };
     let founders = (fewest + random.index(3)).min(scenario.nodes);
-    match settings.has_local_quorums {
-        true => world.found_in_zones(founders, owners, 2, Duration::from_millis(15)),
-        false => world.change_layouts(founders, owners),
+    if settings.has_local_quorums {
+        world.found_in_zones(founders, owners, 2, Duration::from_millis(15))
+    } else {
+        world.change_layouts(founders, owners)
     }
     world.set_join_option(random.below(3) == 0);
     world.start_all(founders..scenario.nodes);

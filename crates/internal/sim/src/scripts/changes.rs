@@ -104,7 +104,8 @@ pub(crate) fn new_owner_has_the_hints(cluster: &mut Scripted) {
     }
 
     cluster.begin(4, 0);
-    let (before, after) = (cluster.world.ring().clone(), cluster.with_double_weight(3).ring());
+    let before = cluster.world.ring().clone();
+    let after = cluster.with_double_weight(3).ring();
     let passes_on = |key: &Key| {
         let token = quorate_ring::token(key.as_bytes());
         !before.owns(&name(3), token) && !after.owns(&name(0), token)

@@ -153,8 +153,8 @@ pub(super) fn check_kept(cluster: &mut Scripted, key: &Key, acked_ms: u64) {
 
 pub(super) fn write(key: &Key, bytes: usize, is_sloppy: bool) -> Command {
     let mut write = WriteCommand::new(key.clone(), Some(vec![b'1'; bytes].into()));
-    (write.options.sloppy, write.options.timeout) =
-        (Some(is_sloppy), Some(Duration::from_secs(20)));
+    write.options.sloppy = Some(is_sloppy);
+    write.options.timeout = Some(Duration::from_secs(20));
     Command::Write(write)
 }
 

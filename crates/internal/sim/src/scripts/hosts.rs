@@ -73,7 +73,8 @@ pub(crate) fn fallbacks_stand_in_on_their_hosts(cluster: &mut Scripted) {
 }
 
 fn begin(cluster: &mut Scripted, has_groups: bool) {
-    (cluster.world.has_hosts, cluster.world.founds_with_groups) = (true, has_groups);
+    cluster.world.has_hosts = true;
+    cluster.world.founds_with_groups = has_groups;
     cluster.begin(6, 0);
 }
 

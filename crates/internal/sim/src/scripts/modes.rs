@@ -353,7 +353,8 @@ fn begin(cluster: &mut Scripted, nodes: usize) {
 }
 
 fn hold(cluster: &mut Scripted, filter: fn(usize, usize, &PeerRequest) -> bool) {
-    (cluster.holds_back().base, cluster.holds_back().tagged) = (filter, filter);
+    cluster.holds_back().base = filter;
+    cluster.holds_back().tagged = filter;
 }
 
 /// Stores the `old` value, and cuts off the first of three nodes.

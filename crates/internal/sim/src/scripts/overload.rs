@@ -23,7 +23,8 @@ pub(crate) fn one_token_floods_a_node(cluster: &mut Scripted) {
     });
     cluster.begin(3, 0);
     let key = |name: String| Key::new(name).expect("a short key");
-    let (mut flood, mut light) = (Vec::new(), None);
+    let mut flood = Vec::new();
+    let mut light = None;
     for round in 0..60 {
         for peer in [1, 2] {
             cluster.world.clog(0, peer, Duration::from_millis(ROUND_TRIP_MS / 2));

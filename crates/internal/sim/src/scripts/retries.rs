@@ -59,7 +59,8 @@ pub(crate) fn coordinator_hangs(cluster: &mut Scripted) {
             cluster.wait_ms(3_400);
         }
         cluster.execute(preferred, Call::Add.command(&key));
-        let (began, others) = (cluster.world.now(), (0..NODES).filter(|it| *it != preferred));
+        let began = cluster.world.now();
+        let others = (0..NODES).filter(|it| *it != preferred);
         let requests: Vec<_> =
             others.map(|it| cluster.world.submit(it, Call::Add.command(&key))).collect();
         cluster.world.run_for(random.between(Duration::ZERO, 8 * MS));
@@ -111,7 +112,8 @@ pub(crate) fn one_of_two_copies_has_no_effect(cluster: &mut Scripted) {
     cluster.holds_back().responses = |from, to| (from, to) == (1, 2);
     cluster.world.run_for(200 * MS);
     cluster.world.holds_back = None;
-    let (reply, end) = (cluster.reply_to(request), value(cluster, &key));
+    let reply = cluster.reply_to(request);
+    let end = value(cluster, &key);
     if end != Some(100) || !matches!(reply, Some(Reply::Updated(_))) {
         cluster
             .world
@@ -140,7 +142,8 @@ pub(crate) fn stored_copy_fails_late(cluster: &mut Scripted) {
     cluster.holds_back().responses = |_, to| to == 0;
     cluster.world.run_for(copy_ends + 20 * MS - cluster.world.now());
     cluster.world.holds_back = None;
-    let (reply, end) = (cluster.reply_to(request), value(cluster, &key));
+    let reply = cluster.reply_to(request);
+    let end = value(cluster, &key);
     if end != Some(100) {
         cluster
             .world
@@ -283,7 +286,8 @@ mod tests {
         old: &Bytes,
         then: fn(&mut Scripted),
     ) -> Key {
-        let (key, other) = (begin_with_known_owners(cluster), 1);
+        let key = begin_with_known_owners(cluster);
+        let other = 1;
         cluster.execute(0, redis("GETSET", key.clone(), Some(old.clone())));
         cluster.world.run_for(20 * MS);
         cluster.holds_back().responses = |from, _| from == 0;

@@ -99,8 +99,8 @@ pub(crate) fn each_owner_hangs(cluster: &mut Scripted) {
     for owner in 0..3 {
         cluster.world.pause(owner, Duration::from_secs(2));
         let mut write = WriteCommand::new(key.clone(), Some("milk".into()));
-        (write.context, write.options.timeout) =
-            (Some(CausalContext::default()), Some(Duration::from_secs(1)));
+        write.context = Some(CausalContext::default());
+        write.options.timeout = Some(Duration::from_secs(1));
         let reply = cluster.execute(OUTSIDER, Command::Write(write));
         cluster.wait_ms(5_000);
         let values = cluster.world.record(owner, &key).map(|it| SiblingSet::from(&it).len());

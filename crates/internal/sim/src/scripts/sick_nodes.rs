@@ -41,7 +41,9 @@ fn run_clients(
     command: fn(usize) -> Command,
     fault: impl FnOnce(&mut World),
 ) -> usize {
-    let (start, mut fault, mut count) = (world.now(), Some(fault), nodes.len());
+    let start = world.now();
+    let mut fault = Some(fault);
+    let mut count = nodes.len();
     let fault_at = start + 2 * SECOND;
     let mut open: Vec<_> =
         nodes.iter().map(|&node| (node, world.submit(node, command(node)))).collect();
@@ -52,7 +54,8 @@ fn run_clients(
         }
         open.retain_mut(|(node, request)| {
             let Some(result) = world.take_result(*request) else { return true };
-            let (reply, at) = (result.reply, world.now() - start);
+            let reply = result.reply;
+            let at = world.now() - start;
             let is_success =
                 matches!(reply, Ok(Reply::Committed(_) | Reply::Written(_) | Reply::Updated(_)));
             assert!(is_success, "node {node}, after {at:?}: {reply:?}");
@@ -120,7 +123,8 @@ fn reader_locks_all_keys(round_trip_ms: u64, pause: Duration) -> bool {
         assert!(world.now() < deadline, "the writer does not lock its keys");
         world.step();
     }
-    let (request, mut has_locked) = (world.submit(0, command(24, &ItemAction::Get)), false);
+    let request = world.submit(0, command(24, &ItemAction::Get));
+    let mut has_locked = false;
     loop {
         world.step();
         has_locked |= is_locked(&world, &keys[23]);

@@ -9,7 +9,8 @@ use super::Scripted;
 pub(crate) fn only_the_earlier_subscriber_has_a_gap(cluster: &mut Scripted) {
     let subscribe = || PubSubCommand::Subscribe(TopicKind::Channel, vec!["news".into()]);
     let publish = || {
-        let (channel, payload) = ("news".into(), "text".into());
+        let channel = "news".into();
+        let payload = "text".into();
         PubSubCommand::Publish(Message { is_sharded: false, channel, payload })
     };
     let send = |cluster: &mut Scripted, node, subscriber, command| {

@@ -44,7 +44,8 @@ pub(crate) fn fence_fails_a_write(cluster: &mut Scripted) {
     cluster.holds_back().base = |_, _, request| matches!(request, PeerRequest::Put { .. });
     cluster.world.keep_log();
     let mut write = WriteCommand::new(key, Some("value".into()));
-    (write.options.w, write.options.sloppy) = (Some(Replicas::All), Some(true));
+    write.options.w = Some(Replicas::All);
+    write.options.sloppy = Some(true);
     write.options.timeout = Some(Duration::from_secs(20));
     let request = cluster.world.submit(0, Command::Write(write));
     cluster.wait_ms(5);

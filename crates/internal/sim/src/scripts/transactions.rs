@@ -167,7 +167,8 @@ pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
 
     cluster.begin(3, 0);
     let keys: Vec<_> = (0..30).map(|it| Key::new(format!("k{it}")).expect("a short key")).collect();
-    let (quiet, busy) = (&keys[0], &keys[1..]);
+    let quiet = &keys[0];
+    let busy = &keys[1..];
     let write_to = |key: &Key| Command::Write(WriteCommand::new(key.clone(), Some("1".into())));
     cluster.execute(0, atomic(Command::Write(WriteCommand::new(quiet.clone(), None))));
     busy.iter().for_each(|key| drop(cluster.execute(0, atomic(write_to(key)))));
@@ -364,8 +365,8 @@ pub(crate) fn journal_is_lost_for_a_while(cluster: &mut Scripted) {
         .wait_until("the lock is reported", |it| stuck(it).contains(&(keys.late.clone(), name(0))));
     assert_eq!(list_late_keys(cluster, &keys), (0, 1));
     for &owner in &owners {
-        let (began, read) =
-            (cluster.world.now(), Command::Read(ReadCommand::new(keys.late.clone())));
+        let began = cluster.world.now();
+        let read = Command::Read(ReadCommand::new(keys.late.clone()));
         assert_eq!(
             cluster.execute(owner, atomic(read)),
             Some(quorate_node::Rejection::StuckLock.into())
@@ -511,8 +512,10 @@ pub(super) fn begin(cluster: &mut Scripted) -> Keys {
         };
         keys.into_iter().find(|it| fits(world.owners_of(it))).expect("some key has these owners")
     };
-    let (late, late_neighbor) = (key("late", 2), key("neighbor", 2));
-    let (early, other) = (key("early", 1), key("other", 1));
+    let late = key("late", 2);
+    let late_neighbor = key("neighbor", 2);
+    let early = key("early", 1);
+    let other = key("other", 1);
     Keys { bystanders, late, late_neighbor, early, other }
 }
 
@@ -582,7 +585,8 @@ fn records(world: &World, key: &Key) -> impl Iterator<Item = Option<Record>> {
 }
 
 pub(super) fn hold(cluster: &mut Scripted, filter: fn(usize, usize, &PeerRequest) -> bool) {
-    (cluster.holds_back().base, cluster.holds_back().tagged) = (filter, filter);
+    cluster.holds_back().base = filter;
+    cluster.holds_back().tagged = filter;
 }
 
 pub(super) fn is_for(request: &PeerRequest, prefix: &[u8]) -> bool {

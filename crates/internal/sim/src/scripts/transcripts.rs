@@ -57,9 +57,10 @@ fn check(mut world: World) {
     world.run_until_answered();
     let step = |line: &String| {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let name = match line.contains("ForwardWithTicket") {
-            true => "forward",
-            false => NAMES.iter().find(|(text, _)| line.contains(text))?.1,
+        let name = if line.contains("ForwardWithTicket") {
+            "forward"
+        } else {
+            NAMES.iter().find(|(text, _)| line.contains(text))?.1
         };
         let (from, to) = match words[1..4] {
             [from, "→", to] | [to, "←", from] => (from, to),

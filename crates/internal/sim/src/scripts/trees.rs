@@ -67,7 +67,8 @@ pub(crate) fn flush_is_replaced(cluster: &mut Scripted) {
     apply(cluster, 0, update(&key, "RPUSH", &elements(100..101)));
     cluster.wait_ms(50);
     let open_flush = |world: &World| root_value(&world.record(1, &key)?)?.root()?.open_flush();
-    let (first, changed) = (open_flush(&cluster.world), elements(101..102));
+    let first = open_flush(&cluster.world);
+    let changed = elements(101..102);
     apply(cluster, 0, update(&key, "LSET", &format!("-1 {changed}")));
     cluster.wait_until("the seal is replaced", |world| open_flush(world) != first);
     hold(cluster, |from, _, it| from != 0 && is_write_of_page(it));
@@ -330,7 +331,8 @@ fn configure_trees(cluster: &mut Scripted, survey_interval: Duration, sync: Sync
         cluster.world.reconfigure(machine, files, NodeOptions::default());
     }
     let config = &mut cluster.world.config;
-    (config.limits.page_cache_bytes, config.requests.collection_record_bytes) = (0, 0);
+    config.limits.page_cache_bytes = 0;
+    config.requests.collection_record_bytes = 0;
     config.requests.trees = TreeSettings {
         sizes: Sizes::TINY,
         record_elements: 0,

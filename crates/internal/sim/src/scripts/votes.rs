@@ -24,7 +24,9 @@ pub(crate) fn voter_forgets_a_decision(cluster: &mut Scripted) {
 /// One of five voters accepts a proposal and then loses its disk, before the vote that would complete a majority
 /// arrives.
 pub(crate) fn voter_forgets_an_open_vote(cluster: &mut Scripted) {
-    let (forgetful, late, proposer) = (2, 3, 4);
+    let forgetful = 2;
+    let late = 3;
+    let proposer = 4;
     cluster.begin(5, 0);
     cluster.part(&[proposer], &[0, 1]);
     cluster.world.hold_up(forgetful, proposer, Duration::from_millis(100));

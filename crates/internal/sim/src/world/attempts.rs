@@ -13,7 +13,8 @@ pub(super) struct Attempts(BTreeMap<(JournalId, u64), Timestamp>);
 impl World {
     /// Checks a record on its way to a store.
     pub(super) fn check_attempt(&mut self, key: &Key, record: &Record) {
-        let (version, name) = (record.version, record.name());
+        let version = record.version;
+        let name = record.name();
         // The order of the versions that clients see relies on this.
         if !record.is_sibling_set() && name > version {
             self.breaks_about(key, format!("[names] {key} {version} shows clients {name}"));

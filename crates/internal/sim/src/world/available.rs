@@ -155,7 +155,8 @@ impl World {
             self.availability.nodes.entry(number).or_default().busy_store_us = Some(self.now_us);
         }
         if self.availability.watches_sites {
-            let (subject, epoch) = (self.availability.subject_of(&input), node.epoch());
+            let subject = self.availability.subject_of(&input);
+            let epoch = node.epoch();
             let fired = crate::sites::fired_during(|| node.handle_input(input, now));
             let has_new_epoch = node.epoch() != epoch;
             self.availability.note_sites(number, &subject, has_new_epoch, &fired, self.now_us);
@@ -330,9 +331,10 @@ impl World {
         self.number_of(why.node).is_some_and(|node| {
             let is_informed = self.are_connected(request.node, node, request.since_us());
             let since_us = if is_informed { request.since_us() } else { 0 };
-            match why.is_memory {
-                true => self.availability.has_had(node, |it| it.full_memory_us, since_us),
-                false => self.availability.has_had(node, |it| it.full_disk_us, since_us),
+            if why.is_memory {
+                self.availability.has_had(node, |it| it.full_memory_us, since_us)
+            } else {
+                self.availability.has_had(node, |it| it.full_disk_us, since_us)
             }
         })
     }
@@ -349,7 +351,8 @@ impl World {
         let Some(failure) = self.failure(request, reached, reply) else { return };
         let exception = failure.exception().or_else(|| self.exception_behind_locks(request, reply));
         self.excuse_or_break(exception, || {
-            let (node, reply) = (name(request.node), describe_reply(reply));
+            let node = name(request.node);
+            let reply = describe_reply(reply);
             format!("#{id} fails at {node} with a healthy quorum: {reply}; {failure:?}")
         });
     }

@@ -18,7 +18,8 @@ pub(crate) struct Backup {
 impl World {
     /// Backs up a node. Returns `None` if it is not running or its disk fails.
     pub(crate) fn back_up(&mut self, node: usize) -> Option<Backup> {
-        let (dir, wall_ms) = (format!("/backups/{}", self.now_us), self.wall_ms(node));
+        let dir = format!("/backups/{}", self.now_us);
+        let wall_ms = self.wall_ms(node);
         let process = self.machines[node].process.as_ref()?;
         let written = process.data_dir.backup(Path::new(&dir), wall_ms);
         self.plan_turn(node, Which::Store); // the backup has synced the log
@@ -33,7 +34,8 @@ impl World {
     /// epoch of the backup.
     pub(crate) fn restore(&mut self, node: usize, backup: &Backup) -> u64 {
         self.lose_disk(node);
-        let (fs, wall_ms) = (Arc::new(self.machines[node].fs.clone()), self.wall_ms(node));
+        let fs = Arc::new(self.machines[node].fs.clone());
+        let wall_ms = self.wall_ms(node);
         let mut on_progress = |_, _| {};
         let restored = VerifiedBackup::open(&backup.fs, Path::new(&backup.dir), &mut on_progress)
             .map_err(Into::into)

@@ -67,7 +67,8 @@ impl World {
     /// cut off from them.
     pub(super) fn note_clock_outage(&mut self) {
         let is_right = |node: &usize| self.clock_ahead_us(*node).unsigned_abs() <= RIGHT_WITHIN_US;
-        let (nodes, right) = (self.nodes(), (0..self.nodes()).filter(is_right).count());
+        let nodes = self.nodes();
+        let right = (0..self.nodes()).filter(is_right).count();
         match self.clock_outages_us.last_mut().filter(|outage| outage.end == u64::MAX) {
             Some(outage) if right == nodes => outage.end = self.now_us + NOTICED_WITHIN_US,
             None if right <= nodes / 2 => self.clock_outages_us.push(self.now_us..u64::MAX),
@@ -122,7 +123,8 @@ impl World {
         let shown_us = self.now_us.saturating_add_signed(ahead_us + slack_us);
         let limit_ms = START_MS + shown_us / 1_000 + self.options.node.max_clock_skew_ms;
         if record.version.timestamp.wall_ms() > limit_ms {
-            let (node, version) = (name(node), record.version);
+            let node = name(node);
+            let version = record.version;
             self.breaks(format!("[skew] {node} stores {version}, which is too far ahead"));
         }
     }

@@ -148,7 +148,8 @@ impl World {
         let request = self.next_request + 1;
         self.next_request = request + others.len() as u64;
         let batched = (request + 1..).zip(others.iter().cloned()).collect();
-        let (command, deadline) = (Command::Read(read), Some(deadline));
+        let command = Command::Read(read);
+        let deadline = Some(deadline);
         let submission = Box::new(Submission { request, command, deadline, batched });
         let at_us = self.now_us + micros(self.command_delay());
         self.plan(at_us, Happening::Command { node, submission });

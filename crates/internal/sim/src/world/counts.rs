@@ -10,7 +10,8 @@ impl World {
     pub(crate) fn count_what_it_did(&mut self, node: usize) {
         let Some(process) = &self.machines[node].process else { return };
         crate::limits::count_full(process, &mut self.coverage);
-        let (counters, hints) = (process.node.counters(), process.node.hints().stats(0));
+        let counters = process.node.counters();
+        let hints = process.node.hints().stats(0);
         let rounds = process.node.round_counters();
         let transactions = process.node.transaction_counters();
         let trees = process.node.tree_counters();

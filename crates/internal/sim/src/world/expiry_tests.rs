@@ -32,7 +32,8 @@ fn execute(
     consistency: Consistency,
 ) -> Reply {
     let options = command.options_mut().expect("it is a client's command");
-    (options.consistency, options.timeout) = (Some(consistency), Some(2 * SECOND));
+    options.consistency = Some(consistency);
+    options.timeout = Some(2 * SECOND);
     world.submit_with_deadline(node, command, Deadline::after(2 * SECOND));
     world.run_until_answered();
     assert_eq!(world.broken(), [""; 0]);
@@ -42,7 +43,8 @@ fn execute(
 /// Tries to create the lock through `node`. Returns whether it was free.
 fn create(world: &mut World, node: usize, expiry: Option<Expiry>) -> Result<bool, Option<Refusal>> {
     let mut write = WriteCommand::new(lock(), Some("mine".into()));
-    (write.condition, write.expiry) = (Some(Condition::Absent), expiry);
+    write.condition = Some(Condition::Absent);
+    write.expiry = expiry;
     match execute(world, node, Command::Write(write), Consistency::Atomic) {
         Reply::Written(_) => Ok(true),
         Reply::ConditionFailed { .. } => Ok(false),

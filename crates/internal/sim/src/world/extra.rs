@@ -28,7 +28,8 @@ impl World {
 
     /// Starts a node of another cluster that has the id of `node`.
     pub(crate) fn start_stranger(&mut self, node: usize) {
-        let (files, dir) = (FaultFs::new(), Path::new(DATA_DIR));
+        let files = FaultFs::new();
+        let dir = Path::new(DATA_DIR);
         create_dir_durably(&files, dir)
             .and_then(|()| ClusterNote { id: u64::MAX, is_confirmed: true }.write(&files, dir))
             .expect("a new disk works");

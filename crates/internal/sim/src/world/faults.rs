@@ -146,7 +146,8 @@ impl World {
     /// Sets a machine's options for its next start.
     pub fn reconfigure(&mut self, node: usize, files: FileOptions, options: NodeOptions) {
         let machine = &mut self.machines[node];
-        (machine.files, machine.options) = (files, options);
+        machine.files = files;
+        machine.options = options;
     }
 
     /// Delays all messages between two nodes until `span` has passed.

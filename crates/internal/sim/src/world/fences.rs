@@ -24,7 +24,8 @@ impl World {
     pub(super) fn check_fence(&mut self, epoch: &Epoch) {
         let Some(fenced) = epoch.fenced() else { return };
         let Some(vote_us) = self.votes_us.get(&(epoch.number - 1)) else { return };
-        let (since_us, members) = (vote_us.saturating_sub(REPORTED_WITHIN_US), self.members());
+        let since_us = vote_us.saturating_sub(REPORTED_WITHIN_US);
+        let members = self.members();
         let reaches_all =
             |node: &&usize| members.iter().all(|it| self.are_connected(**node, *it, since_us));
         if let Some(witness) = members.iter().find(reaches_all).map(|it| name(*it)) {

@@ -36,7 +36,8 @@ impl World {
         self.handshakes.insert(connection, Handshake { from, to, accepted_by: [false; 2] });
         for (node, other, process) in [(to, from, dialer.0), (from, to, acceptor.0)] {
             if self.handshakes.contains_key(&connection) {
-                let (peer, is_dialled) = (self.machines[other].id, node == from);
+                let peer = self.machines[other].id;
+                let is_dialled = node == from;
                 self.input(node, Input::ConnectionOpened { connection, peer, process, is_dialled });
             }
         }
@@ -84,9 +85,12 @@ impl World {
             return;
         }
         self.handshakes.remove(&connection);
-        let (now, life, peer) = (self.now_at(to), self.machines[to].life, name(to));
+        let now = self.now_at(to);
+        let life = self.machines[to].life;
+        let peer = name(to);
         let Some(process) = &mut self.machines[to].process else { return };
-        let (facts, incarnation) = (process.node.facts(now), process.node.writer().incarnation);
+        let facts = process.node.facts(now);
+        let incarnation = process.node.writer().incarnation;
         self.network.connect_as(connection, from, to, life);
         self.trace.note(&[self.now_us, 8, from as u64, to as u64]);
         self.remark(|| format!("{} is connected to {peer}", name(from)));
@@ -106,7 +110,8 @@ impl World {
             && other.is_confirmed()
             && one.number() != other.number()
         {
-            let (from, to) = (name(from), name(to));
+            let from = name(from);
+            let to = name(to);
             self.breaks(format!("[clusters] {from} is connected to {to} of another cluster"));
         }
         let numbers = self.network.connections_of(to);
@@ -120,7 +125,8 @@ impl World {
         let is_second =
             |&end: &usize| end != from && self.machines[end].id == self.machines[from].id;
         if ends.filter(|end| self.is_running(*end)).any(|end| is_second(&end)) {
-            let (from, to) = (self.machines[from].id, name(to));
+            let from = self.machines[from].id;
+            let to = name(to);
             self.breaks(format!("[processes] {to} is connected to two processes of {from}"));
         }
     }

@@ -69,7 +69,8 @@ impl Decided {
             }
             _ => false,
         };
-        let (old, new) = (self.placement.before(), self.placement.after());
+        let old = self.placement.before();
+        let new = self.placement.after();
         let gains = |node| {
             !self
                 .placement
@@ -111,7 +112,8 @@ impl Layouts {
 
     /// Notes a restore of all nodes whose latest backup has the epoch `number`. No disk has the later epochs anymore.
     pub(super) fn restore(&mut self, number: u64) {
-        (self.restored, self.giving_up_in) = (Some(number), None);
+        self.restored = Some(number);
+        self.giving_up_in = None;
         self.decided.retain(|decided, _| *decided <= number);
         self.filled.retain(|(epoch, _)| *epoch <= number);
     }
@@ -180,7 +182,8 @@ impl World {
     /// Deals the machines over as many zones as `delays` has rows. `delays[a][b]` is added to each message from zone `a` to zone
     /// `b`. Call it before any node starts.
     pub(crate) fn set_zones(&mut self, delays: &[Vec<Duration>]) {
-        let (zone, before) = (|node: usize| node % delays.len(), &self.config.founding);
+        let zone = |node: usize| node % delays.len();
+        let before = &self.config.founding;
         let place = |node| RingNode::new(name(node)).with_zone(format!("zone{}", zone(node)));
         let nodes = (0..self.nodes()).map(place).map(LayoutNode::new).collect();
         let layout = Layout::new(nodes, before.vnodes(), before.n(), before.r(), before.w());
@@ -388,7 +391,8 @@ impl World {
         let is_new = !layouts.decided.contains_key(&number);
         let known =
             layouts.decided.entry(number).or_insert_with(|| Decided::new(Arc::clone(&epoch)));
-        let (is_other, moves_too_much) = (known.epoch != epoch, is_new && known.moves_too_much());
+        let is_other = known.epoch != epoch;
+        let moves_too_much = is_new && known.moves_too_much();
         if is_new && let Some(receiver) = layouts.unfilled(&epoch) {
             self.breaks(format!(
                 "[filled] epoch {number} relies on {receiver}, which was not filled"
@@ -435,7 +439,8 @@ impl World {
     pub(crate) fn check_epochs(&mut self) {
         let layouts = &self.layouts;
         let broken = (0..self.nodes()).find_map(|number| {
-            let (node, id) = (self.node(number)?, self.machines[number].id);
+            let node = self.node(number)?;
+            let id = self.machines[number].id;
             let next = layouts.decided.get(&(node.epoch() + 1)).map(|next| &next.epoch);
             // An epoch from before a restore cannot cover later purges. Its members recover, and adopt each other's floors then.
             let next = next.filter(|next| Some(next.number) > layouts.restored);

@@ -93,8 +93,8 @@ impl World {
                 // A transaction can run several times, and keeps other keys locked meanwhile.
                 let slow_us = if job.redis_key().is_some() { 300_000 } else { 60_000 };
                 let longest_us = if self.disk.chance(0.1) { slow_us } else { 2_000 };
-                let (at_us, life) =
-                    (self.now_us + self.disk.below(longest_us), self.machines[node].life);
+                let at_us = self.now_us + self.disk.below(longest_us);
+                let life = self.machines[node].life;
                 self.availability.note_script(job.redis_key(), self.now_us..at_us);
                 self.plan(at_us, Happening::Evaluate { node, life, job });
             }
@@ -129,7 +129,8 @@ impl World {
     }
 
     fn check_hint_bytes(&mut self, node: usize, process: &mut Process) {
-        let (used, limit) = (process.node.hints().used_bytes(), process.max_hint_bytes);
+        let used = process.node.hints().used_bytes();
+        let limit = process.max_hint_bytes;
         process.max_hint_bytes = limit.min(used.max(self.machines[node].options.hint_max_bytes));
         if used > limit {
             let node = name(node);
@@ -153,7 +154,8 @@ impl World {
     }
 
     fn plan_wake(&mut self, node: usize) {
-        let (origin, now_us) = (self.origin, self.now_us);
+        let origin = self.origin;
+        let now_us = self.now_us;
         let machine = &mut self.machines[node];
         let life = machine.life;
         let Some(process) = &mut machine.process else { return };

@@ -114,13 +114,15 @@ impl World {
         let deleted = std::mem::take(&mut pages.deleted).into_iter();
         let deletes = deleted.flat_map(|(page, all)| all.into_iter().map(move |it| (page, it)));
         pages.earlier_deletes.extend(deletes);
-        (pages.has_had_disaster, pages.is_uncertain) = (true, true);
+        pages.has_had_disaster = true;
+        pages.is_uncertain = true;
         pages.current.clear();
         pages.held.clear();
     }
 
     pub(super) fn note_unsynced_writes_lost(&mut self) {
-        (self.pages.has_lost_unsynced_writes, self.pages.is_uncertain) = (true, true);
+        self.pages.has_lost_unsynced_writes = true;
+        self.pages.is_uncertain = true;
         self.pages.current.clear();
         self.retain_acknowledged(|_| false);
     }
@@ -189,7 +191,8 @@ impl World {
             self.lacks_page(key, &format!("was never stored: {error}"));
             BTreeSet::new()
         });
-        let (version, is_locked) = (record.version, record.is_locked());
+        let version = record.version;
+        let is_locked = record.is_locked();
         let expires_ms = value.and_then(|it| it.expires_ms);
         let current = Current { version, is_locked, expires_ms, top, reached };
         let deleted = self.required_by(&current).find(|it| self.pages.deleted.contains_key(it));
@@ -224,8 +227,9 @@ impl World {
 
     /// Describes a page or a home that no root needs, if a member has one.
     pub(crate) fn unused_tree_key(&self) -> Option<String> {
-        let (newest, mut needed, mut spared) =
-            (self.newest_records(), BTreeSet::new(), BTreeSet::new());
+        let newest = self.newest_records();
+        let mut needed = BTreeSet::new();
+        let mut spared = BTreeSet::new();
         let has_value = |key: &Key| newest.get(key).is_some_and(|it| !it.is_absent());
         for root in newest.values().filter_map(|it| root_value(it)?.root()) {
             let pages = self.pages.reached_by(&root).unwrap_or_default();

@@ -37,7 +37,8 @@ impl World {
     pub(super) fn count_promises(&mut self, node: usize, part: &PromiseTable) {
         let process = (node, self.machines[node].life);
         let (fulfilled, open) = self.reviewed_promises.remove(&process).unwrap_or_default();
-        let (fulfilled, open) = (fulfilled + part.fulfilled.len(), open + part.open.len());
+        let fulfilled = fulfilled + part.fulfilled.len();
+        let open = open + part.open.len();
         if part.next.is_some() {
             self.reviewed_promises.insert(process, (fulfilled, open));
             return;
@@ -55,7 +56,8 @@ impl World {
     pub(crate) fn check_room_for_promises(&mut self) {
         let until = self.now() + ROOM_WITHIN;
         while self.broken().is_empty() {
-            let (counts, limit) = (self.promise_counts(), self.config.max_promises);
+            let counts = self.promise_counts();
+            let limit = self.config.max_promises;
             if counts.iter().all(|count| 2 * count < limit) {
                 return;
             }

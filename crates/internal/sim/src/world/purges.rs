@@ -106,7 +106,8 @@ impl World {
             process.is_some_and(|process| version.timestamp < horizon_of(process))
         };
         if let Some(owner) = self.owners_of(key).into_iter().find(is_purged) {
-            let (node, owner) = (name(node), name(owner));
+            let node = name(node);
+            let owner = name(owner);
             let what = format!("[floor] {node} accepts {key} {version}, which {owner} has purged");
             self.breaks_about(key, what);
         }

@@ -144,8 +144,10 @@ impl World {
     }
 
     fn open_data_dir(&self, node: usize, instance: Instance) -> Result<Started, StartError> {
-        let (machine, cluster) = (&self.machines[node], &self.config);
-        let (founding, process) = (cluster.founding.clone(), ProcessId::new(instance, None));
+        let machine = &self.machines[node];
+        let cluster = &self.config;
+        let founding = cluster.founding.clone();
+        let process = ProcessId::new(instance, None);
         let mut config = StartConfig::new(machine.id, founding, process, machine.files.local());
         config.reported_epoch = self.reported_epoch(machine.id);
         config.options = machine.options.clone();
@@ -160,8 +162,8 @@ impl World {
         config.limits = cluster.limits;
         config.store_limits = cluster.store_limits.clone();
         config.max_promises = cluster.max_promises;
-        (config.suspend_after, config.max_key_memory_bytes) =
-            (cluster.suspend_after, cluster.max_key_memory_bytes);
+        config.suspend_after = cluster.suspend_after;
+        config.max_key_memory_bytes = cluster.max_key_memory_bytes;
         config.has_fast_path = match cluster.fast_path {
             FastPath::MostNodes => {
                 Random::stream(self.options.seed, &format!("fast path {node}")).chance(0.8)
@@ -169,7 +171,8 @@ impl World {
             FastPath::AllNodes => true,
             FastPath::Off => false,
         };
-        let (fs, dir) = (Arc::new(machine.fs.clone()), Path::new(DATA_DIR));
+        let fs = Arc::new(machine.fs.clone());
+        let dir = Path::new(DATA_DIR);
         let mut started = quorate_local::start(fs, dir, config, || self.now_at(node), || {})?;
         started.node.count_large_values(started.data_dir.record_sizes());
         Ok(started)
@@ -219,7 +222,8 @@ impl World {
         let Started { store_found, hints_found, .. } = started;
         let truncated_bytes = store_found.truncated_bytes + hints_found.truncated_bytes;
         let damages: Vec<_> = store_found.damages.iter().chain(&hints_found.damages).collect();
-        let (id, is_damaged) = (name(node), self.machines[node].damaged);
+        let id = name(node);
+        let is_damaged = self.machines[node].damaged;
         self.trace.note(&[self.now_us, 2, node as u64, truncated_bytes]);
         self.remark(|| {
             let snapshot = store_found.snapshot.as_ref();

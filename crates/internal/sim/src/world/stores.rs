@@ -51,7 +51,8 @@ impl World {
         };
         if let Some(result) = executed {
             if is_slow {
-                let (life, result) = (self.machines[node].life, Box::new(result));
+                let life = self.machines[node].life;
+                let result = Box::new(result);
                 let at_us = self.now_us + micros(self.disk.span(4 * SCAN_TIME));
                 return self.plan(at_us, Happening::Stored { node, life, id, result });
             }

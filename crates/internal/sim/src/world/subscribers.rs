@@ -114,7 +114,8 @@ impl World {
         self.observe_links(number);
         let faulty_link = |peer: usize| {
             let series = self.subscribers.faults_us.get(&(number.min(peer), number.max(peer)))?;
-            let (process, since_us) = (self.machines[peer].life, series.start);
+            let process = self.machines[peer].life;
+            let since_us = series.start;
             (self.now_us <= series.end + RECOVERY_US).then_some(FaultyLink {
                 peer,
                 process,

@@ -69,7 +69,8 @@ impl Packet {
     /// Decodes the frames of one packet; `None` if a frame is corrupt.
     fn decode(frames: Bytes) -> Option<Result<Self, DecodeError>> {
         let mut buffer = frames.try_into_mut().unwrap_or_else(|it| BytesMut::from(&it[..]));
-        let (mut epoch, mut facts) = (0, None);
+        let mut epoch = 0;
+        let mut facts = None;
         loop {
             let body = next_large_frame(&mut buffer).ok()??;
             match decode_facts(&body) {
@@ -139,7 +140,8 @@ impl World {
         if let PeerMessage::Response { body: PeerResponse::Pong { .. }, .. } = message {
             self.availability.note_pong(from, to);
         }
-        let (from, life) = (self.machines[from].id, self.machines[to].life);
+        let from = self.machines[from].id;
+        let life = self.machines[to].life;
         if let Some(facts) = facts {
             self.input(to, Input::Facts { from, facts });
         }
@@ -157,7 +159,8 @@ impl World {
     /// Ends a connection. The node that dialled it is notified and dials again.
     pub(super) fn lose(&mut self, number: u64) {
         let Some(connection) = self.network.disconnect(number) else { return };
-        let (dialer, acceptor) = (connection.dialer, connection.acceptor);
+        let dialer = connection.dialer;
+        let acceptor = connection.acceptor;
         self.report_closed(number, dialer, acceptor);
         if self.is_running(dialer) {
             self.trace.note(&[self.now_us, 7, dialer as u64, acceptor as u64]);
@@ -188,9 +191,10 @@ impl World {
     }
 
     pub(super) fn plan_dial(&mut self, from: usize, to: usize, after_failure: bool) {
-        let wait = match after_failure {
-            true => self.network.wait_before_dialling(from, to),
-            false => self.network.delay(),
+        let wait = if after_failure {
+            self.network.wait_before_dialling(from, to)
+        } else {
+            self.network.delay()
         };
         let life = self.machines[from].life;
         self.plan(self.now_us + micros(wait), Happening::Dial { from, life, to });
@@ -253,7 +257,8 @@ impl World {
                 bytes[bit / 8] ^= 1 << (bit % 8);
                 frame = Bytes::from(bytes);
             }
-            let (corrupted, replayed) = (passage.flipped_bit.is_some(), copy == 2);
+            let corrupted = passage.flipped_bit.is_some();
+            let replayed = copy == 2;
             let slowness = self.slowness_of_receiver(number, way);
             let at_us = passage.arrives_us + 200 * u64::from(slowness - 1);
             let connection = number;

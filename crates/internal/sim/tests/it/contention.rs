@@ -34,9 +34,10 @@ impl Bank {
         };
         let from = self.random.index(ACCOUNTS);
         let to = from + 1 + self.random.index(ACCOUNTS - 1);
-        let items = match self.random.chance(0.03) {
-            true => (0..ACCOUNTS).map(|account| item(account, ItemAction::Get)).collect(),
-            false => vec![item(from, ItemAction::Add(-1)), item(to, ItemAction::Add(1))],
+        let items = if self.random.chance(0.03) {
+            (0..ACCOUNTS).map(|account| item(account, ItemAction::Get)).collect()
+        } else {
+            vec![item(from, ItemAction::Add(-1)), item(to, ItemAction::Add(1))]
         };
         let request = self.world.submit(node, Command::Transaction(TransactionCommand::new(items)));
         self.open.insert(request, node);
@@ -44,7 +45,8 @@ impl Bank {
 
     /// Keeps the clients busy, and checks the replies of the nodes other than `hung`. Returns their number.
     fn run(&mut self, duration: Duration, hung: usize) -> usize {
-        let (end, mut committed) = (self.world.now() + duration, 0);
+        let end = self.world.now() + duration;
+        let mut committed = 0;
         while self.world.now() < end {
             self.world.run_for(MS);
             for CommandResult { request, reply, .. } in self.world.take_results() {

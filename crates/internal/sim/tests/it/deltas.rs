@@ -35,7 +35,8 @@ fn execute(world: &mut World, node: usize, command: Command) {
 
 fn extend_expiry(world: &mut World, node: usize) {
     let mut update = UpdateCommand::add(key(), 0);
-    (update.update, update.expiry) = (Update::Expire, Some(Expiry::AfterMs(60_000)));
+    update.update = Update::Expire;
+    update.expiry = Some(Expiry::AfterMs(60_000));
     execute(world, node, Command::Update(update));
 }
 

@@ -11,7 +11,9 @@ use quorate_simulator::{
 /// Two seeds of each mix; `quorate-sim layouts` runs more.
 #[test]
 fn nodes_join_leave_and_are_replaced_while_clients_are_served() {
-    let (mut epochs, mut succeeded, mut lost_disks) = (0, 0, 0);
+    let mut epochs = 0;
+    let mut succeeded = 0;
+    let mut lost_disks = 0;
     for seed in 0..16 {
         let (report, _) = run_elastic(seed, false);
         assert_eq!(report.violations, [""; 0], "seed {seed}");

@@ -30,7 +30,8 @@ fn a_seed_determines_the_run() {
 #[test]
 fn recording_a_log_does_not_change_the_run() {
     let scenario = Scenario::draw(3, &Profile::default());
-    let (without_log, with_log) = (run(&scenario, false), run(&scenario, true));
+    let without_log = run(&scenario, false);
+    let with_log = run(&scenario, true);
     assert_eq!(without_log.hash, with_log.hash);
     assert!(without_log.log.is_empty() && with_log.log.len() > 1_000);
 }

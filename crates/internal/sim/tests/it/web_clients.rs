@@ -40,7 +40,8 @@ impl Clients {
 
     fn send(&mut self, line: &str) {
         let words: Vec<bytes::Bytes> = line.split(' ').map(|it| it.to_owned().into()).collect();
-        let (name, command) = (words[1].clone(), quorate_redis::Command::new(words).unwrap());
+        let name = words[1].clone();
+        let command = quorate_redis::Command::new(words).unwrap();
         let operation = Operation::new(name.clone(), vec![command]).unwrap();
         let call = RedisCall::new(Key::new(name).unwrap(), Arc::new(operation));
         self.submit(call.command(RequestOptions::default(), MAX_VALUE_BYTES), Some(call));

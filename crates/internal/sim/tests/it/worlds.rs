@@ -11,7 +11,8 @@ fn cat() -> Key {
 
 fn write(w: usize) -> WriteCommand {
     let mut write = WriteCommand::new(cat(), Some("meow".into()));
-    (write.options.w, write.options.sloppy) = (Some(Replicas::Count(w)), Some(false));
+    write.options.w = Some(Replicas::Count(w));
+    write.options.sloppy = Some(false);
     write
 }
 

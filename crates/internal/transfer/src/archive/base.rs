@@ -43,9 +43,10 @@ impl BaseFile {
     /// Verifies the checksum of the file. This needs no key.
     pub(super) fn check(&self, mut input: ObjectReader) -> io::Result<()> {
         let mut output = Measured::new(io::sink());
-        match self.encrypted {
-            true => io::copy(&mut input, &mut output)?,
-            false => io::copy(&mut GzDecoder::new(input), &mut output)?,
+        if self.encrypted {
+            io::copy(&mut input, &mut output)?
+        } else {
+            io::copy(&mut GzDecoder::new(input), &mut output)?
         };
         let is_expected = output.measure.checksum.sum() == self.checksum;
         if is_expected { Ok(()) } else { Err(invalid("its checksum is wrong")) }
@@ -118,9 +119,10 @@ impl BaseLines {
     ) -> io::Result<Self> {
         let of_file = Rc::<RefCell<Measure>>::default();
         let input = Measured { inner: input, measure: Rc::clone(&of_file) };
-        let input: Box<dyn Read> = match expected.encrypted {
-            true => identities.decrypt(BufReader::new(input), recipients)?,
-            false => Box::new(input),
+        let input: Box<dyn Read> = if expected.encrypted {
+            identities.decrypt(BufReader::new(input), recipients)?
+        } else {
+            Box::new(input)
         };
         let lines = BufReader::new(GzDecoder::new(BufReader::new(input)));
         Ok(Self { lines, line: Vec::new(), of_lines: Crc::new(), of_file, expected })
@@ -130,9 +132,10 @@ impl BaseLines {
         loop {
             self.line.clear();
             if self.lines.read_until(b'\n', &mut self.line)? == 0 {
-                let checksum = match self.expected.encrypted {
-                    true => self.of_file.borrow().checksum.sum(),
-                    false => self.of_lines.sum(),
+                let checksum = if self.expected.encrypted {
+                    self.of_file.borrow().checksum.sum()
+                } else {
+                    self.of_lines.sum()
                 };
                 let is_expected = checksum == self.expected.checksum;
                 return if is_expected { Ok(None) } else { Err(invalid("it is another base")) };
@@ -178,7 +181,8 @@ impl NewBase {
     }
 
     fn new(draft: Box<dyn Draft>, number: u64, recipients: &Recipients) -> io::Result<Self> {
-        let (draft, is_encrypted) = (Measured::new(draft), !recipients.is_empty());
+        let draft = Measured::new(draft);
+        let is_encrypted = !recipients.is_empty();
         let mut output =
             CrcWriter::new(GzEncoder::new(recipients.encrypt(draft)?, Compression::fast()));
         output.write_all(&BackupLine::BackupBeganMs(now_ms()).to_line())?;
@@ -194,7 +198,8 @@ impl NewBase {
         let of_lines = self.output.crc().sum();
         let Measured { inner: mut draft, measure } = self.output.into_inner().finish()?.finish()?;
         draft.finish()?;
-        let (encrypted, number) = (self.is_encrypted, Some(self.number));
+        let encrypted = self.is_encrypted;
+        let number = Some(self.number);
         let checksum = if encrypted { measure.checksum.sum() } else { of_lines };
         let partial = done.is_partial;
         Ok(ExportedBase {

@@ -79,7 +79,8 @@ pub(super) struct ChangeFile {
 impl Name {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut numbers = text.split(['-', '.']).skip(1).map(|it| it.parse().ok());
-        let (number, last) = (numbers.next()??, numbers.next()?.unwrap_or(0));
+        let number = numbers.next()??;
+        let last = numbers.next()?.unwrap_or(0);
         let names = [
             Self::Changes(number),
             Self::Pack(number, last),
@@ -126,8 +127,8 @@ impl FileHeader {
         recipients: &Recipients,
     ) -> Self {
         let encryption = (!recipients.is_empty()).then(|| {
-            let (recipients, earlier) =
-                (recipients.hints(), last.and_then(|it| it.0.encryption.as_ref()));
+            let recipients = recipients.hints();
+            let earlier = last.and_then(|it| it.0.encryption.as_ref());
             let since = earlier.filter(|it| it.recipients == recipients).map(|it| it.since);
             Encryption { recipients, since: since.unwrap_or(header.number), checksum: 0 }
         });
@@ -191,7 +192,8 @@ impl FileHeader {
         struct Format {
             quorate_archive: u32,
         }
-        let (mut decoder, mut line) = (GzDecoder::new(bytes), Vec::new());
+        let mut decoder = GzDecoder::new(bytes);
+        let mut line = Vec::new();
         decoder.by_ref().take(MAX_HEADER_BYTES).read_to_end(&mut line)?;
         if serde_json::from_slice::<Format>(&line)?.quorate_archive > ARCHIVE_FORMAT {
             return Err(later_release());
@@ -224,17 +226,19 @@ impl ChangeFile {
         identities.decrypt(&*self.rest, &encryption.recipients)?.read_to_end(&mut plain)?;
         let (copy, _, length) = FileHeader::from_member(&plain)?;
         let encryption = Some(Encryption { checksum: 0, ..encryption.clone() });
-        match copy == (FileHeader { records_bytes: 0, encryption, ..self.header.clone() }) {
-            true => decompressed(&plain[length..]),
-            false => Err(invalid("its header is not the one that was encrypted with its records")),
+        if copy == (FileHeader { records_bytes: 0, encryption, ..self.header.clone() }) {
+            decompressed(&plain[length..])
+        } else {
+            Err(invalid("its header is not the one that was encrypted with its records"))
         }
     }
 }
 
 pub(super) fn check_size(bytes: u64, expected: u64) -> io::Result<()> {
-    match bytes == expected {
-        true => Ok(()),
-        false => Err(invalid(format!("it has {bytes} bytes instead of {expected}"))),
+    if bytes == expected {
+        Ok(())
+    } else {
+        Err(invalid(format!("it has {bytes} bytes instead of {expected}")))
     }
 }
 

@@ -71,10 +71,14 @@ pub async fn follow(
     stop: impl Future<Output = ()>,
     mut notify: impl FnMut(FollowEvent),
 ) -> Result<(), ArchiveError> {
-    let (signal, mut bases) = (pin!(stop), BaseHealth::default());
-    let (mut stop, mut is_first, mut volume) = (Stop::new(signal), true, None::<MountPoint>);
+    let signal = pin!(stop);
+    let mut bases = BaseHealth::default();
+    let mut stop = Stop::new(signal);
+    let mut is_first = true;
+    let mut volume = None::<MountPoint>;
     loop {
-        let (to, mounted) = (destination.clone(), volume.clone());
+        let to = destination.clone();
+        let mounted = volume.clone();
         let open =
             move || mounted.iter().try_for_each(MountPoint::check).and_then(|()| Writer::open(&to));
         let writer = match stop.run(open).await {
@@ -117,7 +121,8 @@ async fn run(
 ) -> Result<Option<String>, ArchiveError> {
     let location = &writer.archive.store.location().to_owned();
     writer.warnings.drain(..).for_each(|it| notify(FollowEvent::Warning(it)));
-    let (mut session, started) = (Session::new(source, writer.follower()), now());
+    let mut session = Session::new(source, writer.follower());
+    let started = now();
     loop {
         bases.is_missing = !session.follower.has_base();
         bases.is_export_failing = session.follower.is_base_failing();

@@ -43,7 +43,8 @@ impl FileHold {
     }
 
     fn renewed_at(store: &Arc<dyn Store>, interval: Duration) -> io::Result<Self> {
-        let (store, id) = (Arc::clone(store), RandomState::new().hash_one(0));
+        let store = Arc::clone(store);
+        let id = RandomState::new().hash_one(0);
         let name = move |number: u64| format!("{PREFIX}{id:016x}-{number:010}");
         store.put(&name(0), &Bytes::new())?;
         let (sender, stopped) = mpsc::channel();

@@ -207,8 +207,9 @@ impl Archive {
         store: &Arc<dyn Store>,
         identities: &Identities,
     ) -> Result<Self, ArchiveError> {
-        let (mut scan, mut suspected, mut listings) =
-            (Scan::default(), Vec::new(), 1..MAX_LISTINGS);
+        let mut scan = Scan::default();
+        let mut suspected = Vec::new();
+        let mut listings = 1..MAX_LISTINGS;
         // A listing is no snapshot, so a running follower can make an intact archive look damaged.
         loop {
             scan.refresh(&**store)?;
@@ -348,8 +349,8 @@ impl Archive {
     pub fn verify(&mut self, progress: &mut dyn FnMut(ReadProgress)) -> Result<(), ArchiveError> {
         let bases = self.catalog.intact_bases().map(|base| Name::Base(base.number));
         let names: Vec<Name> = bases.chain(self.catalog.files().map(Name::Changes)).collect();
-        let (mut reader, mut found) =
-            (Reader::new(self, names.iter().copied(), progress), Vec::new());
+        let mut reader = Reader::new(self, names.iter().copied(), progress);
+        let mut found = Vec::new();
         for name in names {
             match reader.verify(name) {
                 Err(ArchiveError::Damaged(damage)) => found.push((name, damage)),

@@ -89,11 +89,10 @@ impl MountPoint {
 
     /// Fails if the volume is gone. Files would then fill the disk below it, and be hidden once it is back.
     pub(super) fn check(&self) -> Result<(), ArchiveError> {
-        match is_mount_point(&self.0) {
-            true => Ok(()),
-            false => {
-                Err(ArchiveError::at(&self.0)(io::Error::other("its volume is no longer mounted")))
-            }
+        if is_mount_point(&self.0) {
+            Ok(())
+        } else {
+            Err(ArchiveError::at(&self.0)(io::Error::other("its volume is no longer mounted")))
         }
     }
 }

@@ -50,7 +50,8 @@ pub(super) struct NewPack {
 
 impl Entry {
     pub(super) fn new(file: FileHeader, checksum: u32, bytes: u64) -> Self {
-        let (summary, previous) = (FileSummary::from(&file.header), file.previous);
+        let summary = FileSummary::from(&file.header);
+        let previous = file.previous;
         Self { summary, bytes, checksum, previous, header: Some(Box::new(file)) }
     }
 
@@ -84,7 +85,8 @@ impl From<Entry> for Row {
 /// Drops the headers that add nothing, except for the last one, from which a follower resumes.
 pub(super) fn drop_repeated_headers(entries: &mut [Entry]) {
     let lasting = |it: &FileHeader| {
-        let (header, recipients) = (&it.header, it.recipients().to_vec());
+        let header = &it.header;
+        let recipients = it.recipients().to_vec();
         (it.follower, header.chain.cluster, header.jump, header.base, header.first_base, recipients)
     };
     let Some((_, others)) = entries.split_last_mut() else { return };

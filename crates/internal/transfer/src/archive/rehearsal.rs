@@ -53,7 +53,9 @@ pub fn rehearse(
 ) -> Result<u64, ArchiveError> {
     let at_ms = at_s * 1_000;
     let (replay, plan) = Replay::load(archive, &[at_ms], &Selection::default(), progress)?;
-    let (mut states, mut keys, mut partial) = (replay.finish()?, 0, Vec::new());
+    let mut states = replay.finish()?;
+    let mut keys = 0;
+    let mut partial = Vec::new();
     states.load_pages(archive, &plan, progress, |it| Vec::from_iter(it.first_alive(at_ms)))?;
     while let Some(values) = states.next()? {
         keys += u64::from(values.at[0].iter().any(|it| is_live(it, at_ms)));

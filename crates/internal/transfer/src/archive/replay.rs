@@ -49,7 +49,8 @@ impl Selection {
     /// Nor does it apply to markers, so a retry does not repeat a write that was undone.
     #[must_use]
     pub fn contains(&self, key: &Key) -> bool {
-        let (is_hidden, key) = (serves_trees(key) || is_marker(key), key.as_bytes());
+        let is_hidden = serves_trees(key) || is_marker(key);
+        let key = key.as_bytes();
         !is_hidden
             && key.starts_with(&self.prefix)
             && (!self.is_exact || key.len() == self.prefix.len())
@@ -106,7 +107,8 @@ pub(super) struct States {
 impl Replay {
     /// Temporary files go to `directory`.
     pub(super) fn new(directory: &Path) -> Self {
-        let (sorter, journals) = (Sorter::new(directory), Tape::new(directory));
+        let sorter = Sorter::new(directory);
+        let journals = Tape::new(directory);
         Self {
             directory: directory.to_owned(),
             sorter,
@@ -142,7 +144,8 @@ impl Replay {
         selection: &Selection,
         progress: &mut dyn FnMut(ReadProgress),
     ) -> Result<(), ArchiveError> {
-        (self.since, self.cuts) = (plan.base.since, plan.cuts.clone());
+        self.since = plan.base.since;
+        self.cuts = plan.cuts.clone();
         let names =
             plan.files.iter().map(|it| Name::Changes(*it)).chain([Name::Base(plan.base.number)]);
         let mut reader = Reader::new(archive, names, progress);
@@ -155,11 +158,10 @@ impl Replay {
         plan.files.iter().try_for_each(|number| {
             reader.read_changes(*number, |key, record, encoded| {
                 self.trees.note_in_file(*number, &key);
-                match record.is_journal() || selection.contains(&key) {
-                    true => {
-                        self.add_change(&key, &record, encoded).map_err(scratch(&self.directory))
-                    }
-                    false => Ok(()),
+                if record.is_journal() || selection.contains(&key) {
+                    self.add_change(&key, &record, encoded).map_err(scratch(&self.directory))
+                } else {
+                    Ok(())
                 }
             })
         })
@@ -215,12 +217,13 @@ impl States {
         if !self.trees.has_roots {
             return Ok(());
         }
-        let (journals, mut search) = (self.journals.clone(), PageSearch::default());
+        let journals = self.journals.clone();
+        let mut search = PageSearch::default();
         while let Some(values) = self.next()? {
             select(&values).into_iter().filter_map(root_of).for_each(|it| search.add_root(&it));
         }
-        (self.journals, self.locks) =
-            (journals, self.cuts.iter().copied().map(OpenLocks::new).collect());
+        self.journals = journals;
+        self.locks = self.cuts.iter().copied().map(OpenLocks::new).collect();
         self.sorted.rewind().map_err(scratch(&self.directory))?;
         self.trees.find_pages(search, archive, plan, progress)
     }
@@ -237,7 +240,8 @@ impl States {
 
     fn next_states(&mut self) -> io::Result<Option<KeyStates>> {
         loop {
-            let (mut states, mut marked_ms) = (vec![KeyState::default(); self.locks.len()], None);
+            let mut states = vec![KeyState::default(); self.locks.len()];
+            let mut marked_ms = None;
             let key = self.sorted.next_key(|part, record| match part {
                 Part::Base => {
                     states.iter_mut().for_each(|it| it.base.extend(to_sibling(record.clone())))
@@ -293,6 +297,7 @@ pub(super) fn to_record(Sibling { version, value, media_type, expires_ms, .. }: 
 pub(super) fn to_sibling(record: Record) -> Option<Sibling> {
     let (Record { version, expires_ms, value }, media_type) = record.into_written();
     let mut sibling = Sibling::new(version, value?);
-    (sibling.media_type, sibling.expires_ms) = (media_type, expires_ms);
+    sibling.media_type = media_type;
+    sibling.expires_ms = expires_ms;
     Some(sibling)
 }

@@ -60,7 +60,8 @@ impl Restore {
                 replay.mark(key, 0).map_err(scratch(&replay.directory))?;
             }
         }
-        let (mut states, clock) = (replay.finish()?, ExpiryClock::read(client).await);
+        let mut states = replay.finish()?;
+        let clock = ExpiryClock::read(client).await;
         let now_ms = clock.now_ms();
         states.load_pages(archive, &plan, progress, |it| Vec::from_iter(it.first_alive(now_ms)))?;
         Ok(Self { states, at: plan.cuts[0], clock, replaces, expired: 0, left_over: 0 })
@@ -72,7 +73,8 @@ impl Restore {
     /// [`ArchiveError::Scratch`].
     pub fn next_entry(&mut self) -> Result<Option<Entry>, ArchiveError> {
         while let Some(KeyValues { key, mut at, marked_ms }) = self.states.next()? {
-            let (mut values, now_ms) = (at.remove(0), self.clock.now_ms());
+            let mut values = at.remove(0);
+            let now_ms = self.clock.now_ms();
             // Otherwise the import needs the expired entry, to remove an older value.
             if self.replaces || values.iter().any(|it| is_live(it, now_ms)) {
                 let had_values = !values.is_empty();

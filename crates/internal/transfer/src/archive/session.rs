@@ -165,7 +165,8 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
                     self.requests.push(response.map(move |it| (id, node, it)).boxed_local());
                 }
                 Action::Export { id } => {
-                    (self.export_id, self.export.0) = (id, None);
+                    self.export_id = id;
+                    self.export.0 = None;
                     return Some(Event::NeedsBase);
                 }
                 Action::Save(batch) => return Some(Event::Save(batch)),
@@ -180,7 +181,8 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
         // If the chain has ended since it asked for a base, the follower ignores this export.
         let cluster = self.follower.chain().map_or(0, |chain| chain.cluster);
         let export = async move {
-            let (base, mut failure) = (RefCell::new(base.map_err(ExportError::Output)?), None);
+            let base = RefCell::new(base.map_err(ExportError::Output)?);
+            let mut failure = None;
             let sink = |lines: &[u8], done| {
                 let written = base.borrow_mut().write_lines(lines, done);
                 written.map_err(|error| failure.insert(error).kind().into())

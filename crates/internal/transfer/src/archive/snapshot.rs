@@ -111,10 +111,15 @@ impl Snapshot {
             hold: HOLD,
             ..FollowerOptions::new(RandomState::new().hash_one(directory))
         };
-        let (exported, pages) = (Cell::default(), RefCell::new(PageFile::new(directory)));
+        let exported = Cell::default();
+        let pages = RefCell::new(PageFile::new(directory));
         let mut session = Session::new(source, Follower::new(options, None, None, now()));
-        let (mut changes, mut replay, mut bounds) = (Tape::new(directory), None, None);
-        let (mut complete, mut advanced_at, mut reason) = (Timestamp::ZERO, now(), None);
+        let mut changes = Tape::new(directory);
+        let mut replay = None;
+        let mut bounds = None;
+        let mut complete = Timestamp::ZERO;
+        let mut advanced_at = now();
+        let mut reason = None;
         let mut first_failed_at = None;
         loop {
             progress(exported.get());
@@ -161,14 +166,17 @@ impl Snapshot {
             store_changes(&batch.records, &mut changes, &mut pages.borrow_mut())
                 .map_err(scratch(directory))?;
             if batch.chain.complete > complete {
-                (complete, advanced_at, reason) = (batch.chain.complete, now(), None);
+                complete = batch.chain.complete;
+                advanced_at = now();
+                reason = None;
             }
             bounds = bounds.or(batch.base);
             let Some(BaseBounds { since, end }) = bounds else { continue };
             let second = end.wall_ms() / 1_000 + 1;
             let cut = Timestamp::from_wall_ms(1_000 * second);
             if let Some(mut replay) = replay.take_if(|_| complete >= cut) {
-                (replay.since, replay.cuts) = (since, vec![cut]);
+                replay.since = since;
+                replay.cuts = vec![cut];
                 replay.trees.pages = pages.replace(PageFile::new(directory));
                 add_changes(changes, &mut replay).map_err(scratch(directory))?;
                 let at_s = second.saturating_add_signed(batch.chain.ahead_s.saturating_neg());
@@ -190,13 +198,14 @@ impl Snapshot {
     pub fn next_lines(&mut self, done: &mut Exported) -> Result<Option<Vec<u8>>, ArchiveError> {
         let mut lines = Vec::new();
         while lines.len() < CHUNK_BYTES {
-            let next = match self.open.is_some() {
-                true => self.continue_collection(done),
-                false => match self.states.next()? {
+            let next = if self.open.is_some() {
+                self.continue_collection(done)
+            } else {
+                match self.states.next()? {
                     Some(values) if !self.selection.contains(&values.key) => continue,
                     Some(values) => self.begin_key(values, done),
                     None => break,
-                },
+                }
             };
             lines.extend(next.map_err(scratch(&self.states.directory))?);
         }

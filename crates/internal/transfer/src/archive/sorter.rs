@@ -82,7 +82,9 @@ impl Sorter {
         self.entries.sort_unstable_by(|one, other| {
             one.0.cmp(&other.0).then_with(|| (key(&one.2), one.1).cmp(&(key(&other.2), other.1)))
         });
-        let (mut run, mut head, mut merged) = (self.runs.start_run(), Vec::new(), Vec::new());
+        let mut run = self.runs.start_run();
+        let mut head = Vec::new();
+        let mut merged = Vec::new();
         let same = self.entries.chunk_by(|one, other| {
             (one.0, one.1) == (other.0, other.1)
                 && matches!(one.1, Part::Below(_))
@@ -136,7 +138,8 @@ impl Sorted {
 }
 
 fn decode_head(mut head: Bytes) -> Head {
-    let (token, part) = (head.get_u64_le(), Part::from_byte(head.get_u8()));
+    let token = head.get_u64_le();
+    let part = Part::from_byte(head.get_u8());
     (token, head, part)
 }
 
@@ -168,7 +171,8 @@ mod tests {
             }
             let mut sorted = sorter.finish().unwrap();
             for ((_, key), parts) in expected {
-                let (mut bases, mut newest) = (0, None);
+                let mut bases = 0;
+                let mut newest = None;
                 let next = sorted.next_key(|part, record| match part {
                     Part::Base => bases += 1,
                     _ => newest = newest.take().max(Some(record)),

@@ -161,7 +161,8 @@ impl Trees {
         if !Value::of_root(root, None).collection_size().is_some_and(|it| it.has_flat_form()) {
             return Ok(None);
         }
-        let (mut cursor, mut parts) = (Cursor::new(root.clone()), Vec::new());
+        let mut cursor = Cursor::new(root.clone());
+        let mut parts = Vec::new();
         while let Some(part) = self.pages.next_part(&mut cursor)? {
             parts.push(part);
         }
@@ -170,7 +171,8 @@ impl Trees {
 
     /// Whether an import could restore all elements of a root.
     pub(super) fn is_whole(&mut self, root: Root) -> io::Result<bool> {
-        let (mut checker, mut cursor) = (Checker::new(root.kind()), Cursor::new(root));
+        let mut checker = Checker::new(root.kind());
+        let mut cursor = Cursor::new(root);
         while let Some(part) = self.pages.next_part(&mut cursor)? {
             if checker.add(&part).is_err() {
                 return Ok(false);

@@ -144,7 +144,8 @@ impl Undo {
         let clock = ExpiryClock::read(client).await;
         let times_ms = [window_ms.start, window_ms.end];
         let (mut replay, plan) = Replay::load(archive, &times_ms, selection, progress)?;
-        let (directory, mut listed) = (replay.directory.clone(), Ok(()));
+        let directory = replay.directory.clone();
+        let mut listed = Ok(());
         each_version(archive, selection, &(window_ms.end / 1_000..=u64::MAX), progress, |later| {
             if later.version.timestamp >= plan.cuts[1] {
                 listed = replay.mark(&later.key, later.at_ms);
@@ -152,7 +153,8 @@ impl Undo {
             listed.is_ok()
         })?;
         listed.map_err(scratch(&directory))?;
-        let (mut states, mut links) = (replay.finish()?, Links::new(plan.cuts[0]..plan.cuts[1]));
+        let mut states = replay.finish()?;
+        let mut links = Links::new(plan.cuts[0]..plan.cuts[1]);
         let end_ms = clock.now_ms().min(window_ms.end);
         states.load_pages(archive, &plan, progress, |values| {
             collections::needed(values, end_ms).into_iter().flatten().collect()
@@ -167,21 +169,25 @@ impl Undo {
         let known_until = Timestamp::from_wall_ms(plan.cuts[1].wall_ms() + known_for_ms);
         let absent = AbsentKeys::new(plan.cuts[1], known_until);
 
-        let (mut singles, mut grouped) = (Tape::new(&directory), Tape::new(&directory));
-        let (mut groups, mut keys) = (BTreeMap::<usize, PartialGroup>::new(), 0);
+        let mut singles = Tape::new(&directory);
+        let mut grouped = Tape::new(&directory);
+        let mut groups = BTreeMap::<usize, PartialGroup>::new();
+        let mut keys = 0;
         let mut large = BTreeMap::new();
         while let Some(mut values) = states.next()? {
             let (collection, lacks_page) =
                 collections::resolve(&mut values, end_ms, &mut states.trees)?;
             let KeyValues { key, mut at, marked_ms } = values;
             large.extend(collection.map(|it| (key.detached(), it)));
-            let (after, before) = (at.remove(1), at.remove(0));
+            let after = at.remove(1);
+            let before = at.remove(0);
             let change = KeyChange::new(key, [before, after], end_ms, marked_ms.is_some())
                 .archived_until(archived_ms);
             let change = KeyChange { lacks_page, ..change };
             absent.track(&change);
             if let Some(number) = links.group_of(&change.key) {
-                let (group, start) = (groups.entry(number).or_default(), grouped.len_bytes());
+                let group = groups.entry(number).or_default();
+                let start = grouped.len_bytes();
                 group.differs |= change.differs;
                 keys += u64::from(change.differs);
                 spill::write(change, &mut grouped).map_err(scratch(&directory))?;
@@ -331,7 +337,8 @@ impl Undo {
         if self.has_postponed() {
             return Ok(mem::take(&mut self.postponed_singles));
         }
-        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         while changes.len() < STEP_KEYS
             && bytes < STEP_BYTES
             && let Some(change) = spill::read(&mut self.singles)?
@@ -352,7 +359,9 @@ impl Undo {
         let reads =
             batch_read(client, &changes.iter().map(|it| it.key.clone()).collect::<Vec<_>>()).await;
         let undone = at_once(changes.into_iter().zip(reads), |(mut change, read)| {
-            let (client, clock, absent) = (Arc::clone(client), self.clock, self.absent.clone());
+            let client = Arc::clone(client);
+            let clock = self.clock;
+            let absent = self.absent.clone();
             change.was_rewritten |= absent.is_changed_again(&change.key, read.as_ref());
             let collection = self.collections.get(&change.key).cloned();
             async move {
@@ -369,9 +378,11 @@ impl Undo {
         if self.has_postponed() {
             return mem::take(&mut self.postponed_groups);
         }
-        let (mut keys, mut bytes) = (0, 0);
+        let mut keys = 0;
+        let mut bytes = 0;
         let fitting = self.groups.iter().take_while(|group| {
-            (keys, bytes) = (keys + group.ranges.len(), bytes + group.size_bytes());
+            keys += group.ranges.len();
+            bytes += group.size_bytes();
             keys <= STEP_KEYS && bytes <= STEP_BYTES
         });
         let count = fitting.count().max(1).min(self.groups.len());
@@ -479,7 +490,8 @@ async fn write_single(
 
 /// The time until which the archive has every change of the cluster since `from_ms`.
 fn archived_until_ms(archive: &Archive, cluster: u64, from_ms: u64) -> u64 {
-    let (spans, from_s) = (archive.spans(), from_ms / 1_000);
+    let spans = archive.spans();
+    let from_s = from_ms / 1_000;
     let span =
         spans.iter().find(|it| it.cluster == cluster && (it.from_s..=it.to_s).contains(&from_s));
     span.map_or(from_ms, |it| it.to_s * 1_000)
@@ -510,7 +522,8 @@ fn add_commits(states: &States, selection: &Selection, links: &mut Links) -> io:
 
 /// A prefix without a database selects only database 0.
 fn other_databases(archive: &mut Archive, scope: &UndoScope) -> Result<BTreeSet<u8>, ArchiveError> {
-    let (UndoScope { window_ms, selection, .. }, mut found) = (scope, BTreeSet::new());
+    let UndoScope { window_ms, selection, .. } = scope;
+    let mut found = BTreeSet::new();
     if selection.database == Some(0) && !selection.prefix.is_empty() {
         let others = Selection::of_prefix(None, RESERVED_PREFIX);
         let seconds = window_ms.start / 1_000..=window_ms.end / 1_000;
@@ -530,7 +543,9 @@ fn other_databases(archive: &mut Archive, scope: &UndoScope) -> Result<BTreeSet<
 /// Counts the atomic writes between the start of the window and the start of its second. A round with a held promise dates a
 /// write earlier within its second. That does not matter if the window starts at the time of a version.
 fn count_doubtful_writes(archive: &mut Archive, scope: &UndoScope) -> Result<u64, ArchiveError> {
-    let (start_ms, mut count, mut starts_at_version) = (scope.window_ms.start, 0, false);
+    let start_ms = scope.window_ms.start;
+    let mut count = 0;
+    let mut starts_at_version = false;
     if !start_ms.is_multiple_of(1_000) {
         let second = start_ms / 1_000;
         each_version(archive, &scope.selection, &(second..=second), &mut drop, |it| {

@@ -62,8 +62,9 @@ pub fn each_version(
     let names = files.iter().map(|it| Name::Changes(it.number));
     let names = names.chain(bases.iter().map(|(base, _)| Name::Base(base.number)));
     let mut reader = Reader::new(archive, names, progress);
-    let (mut window, mut wants_more, mut bases) =
-        (Window::default(), true, bases.into_iter().peekable());
+    let mut window = Window::default();
+    let mut wants_more = true;
+    let mut bases = bases.into_iter().peekable();
     let mut report = |it: &KeyVersion| {
         wants_more = wants_more && (!times_s.contains(&(it.at_ms / 1_000)) || each(it));
         wants_more
@@ -112,7 +113,8 @@ impl KeyVersion {
     }
 
     fn new(key: Key, version: Version, values: Vec<Sibling>, ahead_s: i64) -> Self {
-        let (at_ms, commit) = (unix_ms(version, ahead_s), CommitId::of_version(version));
+        let at_ms = unix_ms(version, ahead_s);
+        let commit = CommitId::of_version(version);
         Self { key, version, at_ms, values, commit }
     }
 }
@@ -132,7 +134,8 @@ impl Window {
             return;
         }
         // Copy the bytes, so that the window does not keep the whole file's buffer alive.
-        let (key, values) = (key.detached(), SiblingSet::from(&record.detached()));
+        let key = key.detached();
+        let values = SiblingSet::from(&record.detached());
         let mut values: Vec<Sibling> = values.siblings().collect();
         // A race can put a root among siblings.
         let has_root = values.first().and_then(root_of).is_some();

@@ -206,7 +206,8 @@ impl Writer {
     /// Numbers begin at the Unix time, and rise more slowly. So the current time is a number that no copy of the archive has, even
     /// if this directory was rolled back. In a bucket, two followers must compete for the same number instead.
     fn next_number(&self, may_jump: bool) -> u64 {
-        let (now_s, base) = (now_ms() / 1_000, self.last_base_number());
+        let now_s = now_ms() / 1_000;
+        let base = self.last_base_number();
         match self.archive.last_number() {
             None => now_s.max(base + 1),
             Some(last) if may_jump && self.lock.is_some() => now_s.max(last.max(base) + 1),
@@ -246,8 +247,8 @@ impl Writer {
         let retired = self.archive.catalog.retired_bases().count();
         self.archive.add(Place::alone(&entry), &entry);
         if batch.base.is_some() {
-            let (number, (file, _)) =
-                (entry.summary.number, &self.archive.base_files[&entry.summary.number]);
+            let number = entry.summary.number;
+            let (file, _) = &self.archive.base_files[&entry.summary.number];
             self.archive.sizes.insert(file.name(number), file.bytes);
             self.new_base = None;
         }
@@ -258,7 +259,8 @@ impl Writer {
         // In a bucket, only this save shows that no other follower is about to name them.
         self.upkeep.delete(std::mem::take(&mut self.leftovers));
         self.has_base = batch.base.is_some() || (self.has_base && !batch.is_first);
-        (self.saves, self.saved_ms) = (self.saves + 1, now_ms());
+        self.saves += 1;
+        self.saved_ms = now_ms();
         Ok(())
     }
 
@@ -351,9 +353,10 @@ impl Writer {
             self.checked_ms = now_ms();
         }
         // During a pause, another follower may have written, packed and deleted the file with the next number.
-        match now_ms().abs_diff(self.saved_ms) >= CHECK_INTERVAL_MS {
-            true => first_missing(&*self.archive.store, self.needed_files(0)),
-            false => Ok(None),
+        if now_ms().abs_diff(self.saved_ms) >= CHECK_INTERVAL_MS {
+            first_missing(&*self.archive.store, self.needed_files(0))
+        } else {
+            Ok(None)
         }
     }
 
@@ -386,7 +389,8 @@ impl Writer {
     fn advance_upkeep(&mut self) {
         let has_found_damage = self.upkeep.advance(&mut self.archive, &mut self.warnings);
         if has_found_damage && self.has_base && self.archive.catalog.current_base().is_none() {
-            (self.has_base, self.has_lost_base) = (false, true);
+            self.has_base = false;
+            self.has_lost_base = true;
         }
     }
 

@@ -64,7 +64,8 @@ impl BackupDestination {
             )
         } else {
             let output = Output::new(path)?;
-            let (is_file, directory) = (output.is_file(), output.directory().map(Path::to_owned));
+            let is_file = output.is_file();
+            let directory = output.directory().map(Path::to_owned);
             let cannot_write = output.cannot_write();
             (Sink::Local(output), is_file, directory, cannot_write)
         };

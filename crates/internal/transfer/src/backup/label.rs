@@ -45,7 +45,8 @@ pub fn verify_checksum(path: &Path) -> io::Result<Integrity> {
     let Some(Label { bytes, checksum: Some(checksum), .. }) = read(&label_path) else {
         return Ok(Integrity::Unchecked);
     };
-    let (shown, mut content) = (path.display(), CrcWriter::new(io::sink()));
+    let shown = path.display();
+    let mut content = CrcWriter::new(io::sink());
     let found_bytes = io::copy(&mut InputFile::open(path)?.reader()?, &mut content)
         .with_context(|| format!("cannot read {shown}"))?;
     let is_intact = found_bytes == bytes && content.crc().sum() == checksum;

@@ -65,9 +65,10 @@ impl NewObject {
         }
         let mut stored = CrcWriter::new(io::sink());
         io::copy(&mut ObjectReader::new(&self.store, &self.name, bytes), &mut stored)?;
-        match stored.crc().sum() == self.draft.crc().sum() {
-            true => Ok(()),
-            false => Err(io::Error::other("the store returns other bytes than were written")),
+        if stored.crc().sum() == self.draft.crc().sum() {
+            Ok(())
+        } else {
+            Err(io::Error::other("the store returns other bytes than were written"))
         }
     }
 }

@@ -135,13 +135,17 @@ impl Write for Output {
 impl Rename {
     fn run(self) -> io::Result<()> {
         let Self { from, to, may_replace } = self;
-        let renamed = match may_replace {
-            true => from.persist(&to),
-            false => from.persist_noclobber(&to).or_else(|failed| match to.exists() {
-                true => Err(failed),
-                // Some network file systems have neither exclusive renames nor hard links.
-                false => failed.path.persist(&to),
-            }),
+        let renamed = if may_replace {
+            from.persist(&to)
+        } else {
+            from.persist_noclobber(&to).or_else(|failed| {
+                if to.exists() {
+                    Err(failed)
+                } else {
+                    // Some network file systems have neither exclusive renames nor hard links.
+                    failed.path.persist(&to)
+                }
+            })
         };
         renamed?;
         sync_directory_if_supported(parent(&to))
@@ -194,7 +198,8 @@ mod tests {
     #[test]
     fn a_file_is_replaced_through_its_link_only_when_the_output_is_finished() {
         let directory = tempfile::tempdir().unwrap();
-        let (file, link) = (directory.path().join("file"), directory.path().join("link"));
+        let file = directory.path().join("file");
+        let link = directory.path().join("link");
         fs::write(&file, "old").unwrap();
         symlink("file", &link).unwrap();
         for (is_finished, expected) in [(false, "old"), (true, "new")] {

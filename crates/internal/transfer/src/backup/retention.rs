@@ -76,7 +76,9 @@ impl Retention {
             let bytes = sizes.get(&name).filter(|it| (1..=MAX_LABEL_BYTES).contains(*it))?;
             serde_json::from_slice(&store.read(&name, 0..*bytes).ok()?).ok()
         };
-        let (mut earlier, mut orphans, mut unlabeled) = (Vec::new(), Vec::new(), 0);
+        let mut earlier = Vec::new();
+        let mut orphans = Vec::new();
+        let mut unlabeled = 0;
         for (name, bytes) in &sizes {
             if is_backup_name(name) {
                 match label_of(name).filter(|label| label.bytes == *bytes) {
@@ -141,7 +143,8 @@ impl Retention {
         {
             self.remove(&label_name(name))?;
         }
-        let (name, path) = (label_name(&self.name), self.path());
+        let name = label_name(&self.name);
+        let path = self.path();
         let label = Label {
             cluster_id: cluster_id.to_owned(),
             sequence: earlier.last().map_or(0, |(_, label)| label.sequence).saturating_add(1),
@@ -187,8 +190,8 @@ impl Retention {
 fn name_at(unix_ms: u64) -> io::Result<String> {
     let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000)
         .map_err(io::Error::other)?;
-    let ((year, month, day), (hour, minute, second, ms)) =
-        (time.to_calendar_date(), time.as_hms_milli());
+    let (year, month, day) = time.to_calendar_date();
+    let (hour, minute, second, ms) = time.as_hms_milli();
     let date = format!("{year:04}{:02}{day:02}", u8::from(month));
     Ok(format!("quorate-{date}T{hour:02}{minute:02}{second:02}.{ms:03}Z.jsonl"))
 }
@@ -256,7 +259,8 @@ mod tests {
     fn overlapping_runs_delete_only_what_was_complete_before_they_began() {
         let directory = tempdir().unwrap();
         let old = finish(begin(&directory, 1), "a", 1);
-        let (slow, fast) = (begin(&directory, 2), begin(&directory, 3));
+        let slow = begin(&directory, 2);
+        let fast = begin(&directory, 3);
         let paths = [old, finish(fast, "a", 1), finish(slow, "a", 1)];
         assert_eq!(paths.map(|path| path.exists()), [false, true, true]);
         finish(begin(&directory, 4), "a", 1);
@@ -269,8 +273,8 @@ mod tests {
         let [own, replaced, deleted] = [1, 2, 3].map(|ms| finish(begin(&directory, ms), "a", 9));
         fs::write(&replaced, "something else").unwrap();
         fs::remove_file(&deleted).unwrap();
-        let (other, unlabeled) =
-            (finish(begin(&directory, 4), "b", 1), begin(&directory, 5).path());
+        let other = finish(begin(&directory, 4), "b", 1);
+        let unlabeled = begin(&directory, 5).path();
         let subdirectory = directory.path().join(name_at(6).unwrap());
         fs::create_dir(&subdirectory).unwrap();
         let kept = [replaced, other, unlabeled, subdirectory];

@@ -219,7 +219,8 @@ mod tests {
     }
 
     async fn back_up(is_quick: bool, room_bytes: usize) -> Result<BackedUp, BackupError> {
-        let (directory, mut output) = (tempfile::tempdir().unwrap(), vec![0; room_bytes]);
+        let directory = tempfile::tempdir().unwrap();
+        let mut output = vec![0; room_bytes];
         let plan = BackupPlan { is_quick, scratch: directory.path(), other_scratch: None };
         let source = WithoutLogs;
         let result =

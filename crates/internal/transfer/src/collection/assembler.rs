@@ -75,7 +75,8 @@ impl Assembler {
         }
 
         let fingerprint = checker.finish()?;
-        let (items, data_bytes) = (fingerprint.items, fingerprint.data_bytes);
+        let items = fingerprint.items;
+        let data_bytes = fingerprint.data_bytes;
         if may_be_flat(items, data_bytes) {
             let parts = read_parts(&self.tape.recording()?.starting_at(start));
             let parts = parts.map(|it| Ok(it?.1)).collect::<io::Result<Vec<_>>>()?;

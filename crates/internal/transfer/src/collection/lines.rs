@@ -87,7 +87,8 @@ impl TreeLine {
                 Self::Part(form.key()?, number, Part::decode(form.data()?).map_err(damaged)?)
             }
             (None, Some(parts), None, None, None) => {
-                let (key, lost_elements) = (form.key()?, form.lost_elements.unwrap_or(0));
+                let key = form.key()?;
+                let lost_elements = form.lost_elements.unwrap_or(0);
                 Self::End { key, parts, lost_elements, value: form.into_value(Bytes::new())? }
             }
             (None, None, Some(true), None, None) => Self::Discard(form.key()?),
@@ -110,7 +111,8 @@ impl Form {
 
     fn of_value(key: &Key, Sibling { version, expires_ms, media_type, .. }: &Sibling) -> Self {
         let content_type = media_type.as_ref().map(|it| it.as_str().to_owned());
-        let (version, expires_ms) = (Some(version.to_string()), *expires_ms);
+        let version = Some(version.to_string());
+        let expires_ms = *expires_ms;
         Self { version, expires_ms, content_type, ..Self::of_key(key) }
     }
 
@@ -127,8 +129,8 @@ impl Form {
         let version = self.version.map(|it| it.parse()).transpose()?;
         let oldest = Version::buried(quorate_record::Timestamp::ZERO);
         let mut value = Sibling::new(version.unwrap_or(oldest), bytes);
-        (value.expires_ms, value.media_type) =
-            (self.expires_ms, entry::media_type(self.content_type)?);
+        value.expires_ms = self.expires_ms;
+        value.media_type = entry::media_type(self.content_type)?;
         Ok(value)
     }
 }

@@ -98,7 +98,8 @@ impl TreeRead<'_> {
         hold: Option<Hold>,
         each: &mut impl FnMut(Event) -> Result<(), TransferError>,
     ) -> Result<Option<usize>, TransferError> {
-        let (tree, top) = (root.tree(), root.top());
+        let tree = root.tree();
+        let top = root.top();
         let mut cursor = Cursor::new(root);
         while let Some(action) = cursor.poll() {
             let needed = match action {
@@ -134,7 +135,8 @@ pub(crate) async fn read_pages(
     client: &Arc<Client>,
     needed: Vec<NeededPage>,
 ) -> Result<Vec<(PageAddress, Option<Bytes>)>, TransferError> {
-    let (mut batches, mut bytes) = (Vec::<Vec<PageAddress>>::new(), 0);
+    let mut batches = Vec::<Vec<PageAddress>>::new();
+    let mut bytes = 0;
     for page in needed {
         bytes += page.bytes;
         match batches.last_mut().filter(|it| it.len() < BATCH_PAGES && bytes <= BATCH_BYTES) {
@@ -151,7 +153,8 @@ async fn read_batch(
     addresses: Vec<PageAddress>,
 ) -> Result<Vec<(PageAddress, Option<Bytes>)>, TransferError> {
     let keys = Vec::from_iter(addresses.iter().map(|it| TreeKey::Page(*it).key()));
-    let (reads, mut pages) = (batch_read(&client, &keys).await, Vec::new());
+    let reads = batch_read(&client, &keys).await;
+    let mut pages = Vec::new();
     for ((address, key), read) in addresses.into_iter().zip(keys).zip(reads) {
         let values = read_values(&client, &key, read, Consistency::Quorum).await?;
         pages.push((address, values.into_iter().next().map(|it| it.value)));
@@ -176,7 +179,8 @@ pub(crate) async fn summarize(
     values: &mut Vec<Sibling>,
     consistency: Consistency,
 ) -> Result<(), TransferError> {
-    let (mut checker, mut is_valid) = (None, true);
+    let mut checker = None;
+    let mut is_valid = true;
     let each = |event| {
         match event {
             Event::Page(..) => {}

@@ -52,8 +52,10 @@ impl ItemSorter {
         assembler: &mut Assembler,
     ) -> Result<Option<Assembled>, AssemblyError> {
         let Self { insertions, elements, mut part } = self;
-        let (kind, mut index) = (part.kind(), ElementSorter::new());
-        let (stream, mut span) = (StreamHeader::decode(part.header()), Span::default());
+        let kind = part.kind();
+        let mut index = ElementSorter::new();
+        let stream = StreamHeader::decode(part.header());
+        let mut span = Span::default();
         if stream.is_none() {
             part.set_header(&kind.header_after(insertions));
         }
@@ -108,7 +110,8 @@ impl ElementSorter {
     }
 
     fn write_run(&mut self) -> io::Result<()> {
-        let (bytes, mut run) = (&self.bytes, self.runs.start_run());
+        let bytes = &self.bytes;
+        let mut run = self.runs.start_run();
         self.elements.sort_by_key(|(key, _)| &bytes[key.clone()]);
         for (key, end) in self.elements.drain(..) {
             run.push(&bytes[key.clone()], &bytes[key.end..end])?;

@@ -32,7 +32,8 @@ impl Staged {
         client: &Arc<Client>,
         collection: &Collection,
     ) -> io::Result<Result<Self, ClientError>> {
-        let (mut staged, mut last) = (Self::new(client), None);
+        let mut staged = Self::new(client);
+        let mut last = None;
         for part in collection.parts() {
             let (encoded, mut part) = part?;
             if let Err(error) = staged.append(encoded, part.len()).await {
@@ -51,11 +52,13 @@ impl Staged {
 
     fn new(client: &Arc<Client>) -> Self {
         let random = || u128::from(RandomState::new().hash_one(0));
-        let (id, mut renewal, shared) =
-            (random() << 64 | random(), JoinSet::new(), Arc::clone(client));
+        let id = random() << 64 | random();
+        let mut renewal = JoinSet::new();
+        let shared = Arc::clone(client);
         // It may have to wait for the other collections of its transaction.
         renewal.spawn(async move {
-            let (key, options) = (staging_key(id), write_options(Consistency::Atomic));
+            let key = staging_key(id);
+            let options = write_options(Consistency::Atomic);
             loop {
                 sleep(STAGING_TTL / 6).await;
                 _ = shared.expire(key.as_bytes(), Expires::After(STAGING_TTL), &options).await;

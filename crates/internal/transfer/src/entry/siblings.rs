@@ -23,7 +23,8 @@ impl From<&Sibling> for SiblingForm {
     fn from(sibling: &Sibling) -> Self {
         let (value, value_base64) = text(&sibling.value);
         let content_type = sibling.media_type.as_ref().map(|it| it.as_str().to_owned());
-        let (version, expires_ms) = (sibling.version.to_string(), sibling.expires_ms);
+        let version = sibling.version.to_string();
+        let expires_ms = sibling.expires_ms;
         Self { value, value_base64, version, expires_ms, content_type }
     }
 }
@@ -32,8 +33,8 @@ impl SiblingForm {
     pub(super) fn into_sibling(self) -> Result<Sibling, EntryError> {
         let mut sibling =
             Sibling::new(self.version.parse()?, value(self.value, self.value_base64)?);
-        (sibling.media_type, sibling.expires_ms) =
-            (media_type(self.content_type)?, self.expires_ms);
+        sibling.media_type = media_type(self.content_type)?;
+        sibling.expires_ms = self.expires_ms;
         Ok(sibling)
     }
 }
@@ -106,7 +107,8 @@ mod tests {
     #[test]
     fn the_order_and_duplicates_of_siblings_do_not_matter() {
         let entry = |siblings: &[Value]| read(json!({"key": "k", "siblings": siblings})).unwrap();
-        let (a, b) = (sibling(2, "a"), sibling(3, "b"));
+        let a = sibling(2, "a");
+        let b = sibling(3, "b");
         assert_eq!(entry(&[sibling(1, "b"), a.clone(), b.clone()]), entry(&[b.clone(), a]));
         let plain = read(json!({"key": "k", "value": "b", "version": b["version"]})).unwrap();
         assert_eq!(entry(&[b, sibling(1, "b")]), plain);

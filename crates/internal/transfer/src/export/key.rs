@@ -39,7 +39,8 @@ pub(super) async fn write_key(
     mut sink: impl FnMut(Vec<u8>) -> Result<(), TransferError>,
 ) -> Result<KeyOutcome, TransferError> {
     values.retain(|it| !is_ledger_data(key, &it.value));
-    let (mut parts, mut pages) = (PartLines::new(key.clone()), Vec::new());
+    let mut parts = PartLines::new(key.clone());
+    let mut pages = Vec::new();
     let each = |event| match (form, event) {
         (Form::Elements, Event::Part(part)) => sink(parts.part(part)),
         (Form::Elements, Event::Restart) => sink(parts.discard()),

@@ -64,7 +64,9 @@ pub(super) struct LineWriter<'a, S> {
 impl<'a, S: FnMut(&[u8], Exported) -> io::Result<()>> LineWriter<'a, S> {
     pub(super) fn new(client: &'a Arc<Client>, sink: S) -> Self {
         let (chunk, done, partial, pages) = Default::default();
-        let (database, form, reads_roots) = (None, Form::Elements, false);
+        let database = None;
+        let form = Form::Elements;
+        let reads_roots = false;
         Self {
             client,
             sink,
@@ -80,7 +82,8 @@ impl<'a, S: FnMut(&[u8], Exported) -> io::Result<()>> LineWriter<'a, S> {
     }
 
     pub(super) const fn begin_base(&mut self, has_trees: bool) {
-        (self.form, self.reads_roots) = (Form::Stored, has_trees);
+        self.form = Form::Stored;
+        self.reads_roots = has_trees;
     }
 
     pub(super) const fn done(&self) -> Exported {
@@ -98,7 +101,8 @@ impl<'a, S: FnMut(&[u8], Exported) -> io::Result<()>> LineWriter<'a, S> {
         while !keys.is_empty() {
             let (window, rest) = keys.split_at(keys.len().min(MAX_REQUESTS * self.batch_keys));
             let reads = read_batches(self.client, window, self.batch_keys, self.reads_roots);
-            let (mut reads, mut bytes) = (reads.await?.into_iter(), 0);
+            let mut reads = reads.await?.into_iter();
+            let mut bytes = 0;
             while reads.len() > 0 {
                 for (key, read) in complete_some(self.client, self.form, &mut reads).await? {
                     if let Read::Values(values) = &read {
@@ -174,9 +178,10 @@ async fn read_batches(
     let results = at_once(batches, |(index, keys)| {
         let client = Arc::clone(client);
         async move {
-            Ok(match reads_roots {
-                true => (index, batch_read_stored(&client, &keys).await),
-                false => (index, batch_read(&client, &keys).await),
+            Ok(if reads_roots {
+                (index, batch_read_stored(&client, &keys).await)
+            } else {
+                (index, batch_read(&client, &keys).await)
             })
         }
     });
@@ -194,7 +199,8 @@ async fn complete_some(
         let is_root = |value: &_| quorate_redis::is_root(value, read.media_type.as_ref());
         read.sibling_count <= 1 && !read.value.as_deref().is_some_and(is_root)
     };
-    let (mut all, mut incomplete) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut incomplete = Vec::new();
     while incomplete.len() < MAX_REQUESTS
         && let Some((key, read)) = reads.next()
     {

@@ -69,7 +69,8 @@ impl Buffer {
         let last = self.entries.last_key_value().map(|(id, _)| *id);
         let position = self.position.filter(|position| Some(*position) < last);
         let start = position.map_or(Bound::Unbounded, Bound::Excluded);
-        let (mut ids, mut bytes) = (Vec::new(), 0);
+        let mut ids = Vec::new();
+        let mut bytes = 0;
         for (id, entry) in self.entries.range((start, Bound::Unbounded)).take(BATCH_ENTRIES) {
             ids.push(*id);
             bytes += memory(entry);
@@ -113,8 +114,10 @@ mod tests {
     #[test]
     fn each_entry_is_taken_once_and_a_part_of_the_ledger_is_needed_once_in_a_sweep() {
         // The buffer holds 8,000 of these, and a batch 1,000.
-        let (value, count) = (Bytes::from(vec![0; 16 << 10]), 32_000);
-        let (mut buffer, mut batches) = (Buffer::default(), Vec::new());
+        let value = Bytes::from(vec![0; 16 << 10]);
+        let count = 32_000;
+        let mut buffer = Buffer::default();
+        let mut batches = Vec::new();
         for number in 0..count {
             assert!(buffer.insert(entry(number, &value, 1)));
             while buffer.is_full() {
@@ -137,7 +140,8 @@ mod tests {
 
     #[test]
     fn the_first_of_the_newest_entries_of_a_key_is_kept() {
-        let (short, long) = (Bytes::from("short"), Bytes::from("a longer one"));
+        let short = Bytes::from("short");
+        let long = Bytes::from("a longer one");
         let mut buffer = Buffer::default();
         assert!(buffer.insert(entry(0, &short, 2)));
         assert!(!buffer.insert(entry(0, &long, 3)));
@@ -150,7 +154,8 @@ mod tests {
 
     #[test]
     fn a_live_entry_is_preferred_to_an_expired_one_of_the_same_age() {
-        let (mut buffer, live) = (Buffer::default(), entry(0, &Bytes::new(), 0));
+        let mut buffer = Buffer::default();
+        let live = entry(0, &Bytes::new(), 0);
         buffer.insert(Entry { expires_ms: Some(1), ..live.clone() });
         buffer.insert(live.clone());
         assert_eq!(buffer.take_batch()[0].1, live);

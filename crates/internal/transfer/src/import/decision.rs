@@ -89,9 +89,10 @@ impl Facts<'_> {
         // protect a client's concurrent write.
         let changed = held.or(self.deleted_by_client());
         let is_concurrent = changed != imported && changed.is_some_and(is_from_this_run);
-        let (action, outcome) = match self.is_wanted(held) && !is_concurrent {
-            true => self.apply(),
-            false => (Action::Skip, self.reason_to_skip()),
+        let (action, outcome) = if self.is_wanted(held) && !is_concurrent {
+            self.apply()
+        } else {
+            (Action::Skip, self.reason_to_skip())
         };
         (action, if imported.is_some_and(is_from_this_run) { Outcome::Duplicate } else { outcome })
     }
@@ -251,7 +252,8 @@ mod tests {
     fn current(at_ms: u64, equals_entry: bool) -> Option<Current> {
         let version: Version = "0000000000000001-n1.1".parse().unwrap();
         let version = Version { timestamp: Timestamp::from_wall_ms(at_ms), ..version };
-        let (is_part_of_entry, has_siblings) = (false, false);
+        let is_part_of_entry = false;
+        let has_siblings = false;
         Some(Current {
             version,
             expires_ms: None,
@@ -269,8 +271,8 @@ mod tests {
 
     #[test]
     fn a_renewed_value_is_created_if_its_earlier_copy_expired_and_not_if_it_was_deleted() {
-        let (created, deleted) =
-            ((Action::Put, Outcome::Created), (Action::Skip, Outcome::SkippedAsDeleted));
+        let created = (Action::Put, Outcome::Created);
+        let deleted = (Action::Skip, Outcome::SkippedAsDeleted);
         for (at, noted, expected) in [
             (6, noted(5, IMPORTED, Some(NOW_MS)), created),
             (0, noted(0, IMPORTED, Some(NOW_MS)), created),
@@ -344,7 +346,8 @@ mod tests {
     #[test]
     fn an_intent_tells_the_write_of_an_interrupted_import_from_that_of_a_client() {
         let stored = Timestamp::from_wall_ms(200);
-        let (value, deletion) = (entry(6, Some(NOW_MS + 9)), entry(6, Some(1)));
+        let value = entry(6, Some(NOW_MS + 9));
+        let deletion = entry(6, Some(1));
         let own = current(300, false).map(|it| Current { digest: value.digest(0).unwrap(), ..it });
         let imported = noted(5, IMPORTED, None);
         for (interrupted, before, current, deleted_ms, next_ms, expected) in [
@@ -360,7 +363,8 @@ mod tests {
             (&value, None, None, Some(150), 6, Action::Put),
         ] {
             let intended = facts(interrupted, before, None).noted_as_intended();
-            let (next, deleted) = (entry(next_ms, None), deleted_ms.map(Timestamp::from_wall_ms));
+            let next = entry(next_ms, None);
+            let deleted = deleted_ms.map(Timestamp::from_wall_ms);
             let found = Facts { deleted, ..facts(&next, Some(intended), current) };
             let recovered = Facts { noted: found.recovered(stored), ..found };
             assert_eq!(recovered.decide(MERGE).0, expected, "{found:?}");
@@ -383,7 +387,8 @@ mod tests {
 
     #[test]
     fn a_value_that_expires_after_an_interruption_is_renewed() {
-        let (interrupted, next) = (entry(6, Some(NOW_MS + 9)), entry(7, None));
+        let interrupted = entry(6, Some(NOW_MS + 9));
+        let next = entry(7, None);
         let intended = facts(&interrupted, noted(5, IMPORTED, None), None).noted_as_intended();
         let found = Facts { now_ms: NOW_MS + 9, ..facts(&next, Some(intended), None) };
         let recovered = Facts { noted: found.recovered(Timestamp::from_wall_ms(200)), ..found };
@@ -399,7 +404,8 @@ mod tests {
 
     #[test]
     fn overwriting_ignores_the_ledger_and_leaves_the_keys_of_expired_entries_alone() {
-        let (live, expired) = (entry(1, None), entry(1, Some(NOW_MS)));
+        let live = entry(1, None);
+        let expired = entry(1, Some(NOW_MS));
         for (entry, current, expected) in [
             (&live, None, (Action::Put, Outcome::Created)),
             (&live, current(45_000, false), (Action::Put, Outcome::Replaced)),

@@ -65,7 +65,8 @@ impl OnceMarker {
     /// [`ClientError`] if the request fails.
     pub async fn other_source(&self, client: &Client) -> Result<Option<String>, ClientError> {
         let Some(source) = &self.source else { return Ok(None) };
-        let (key, options) = (self.source_key(), read_options(Consistency::Atomic));
+        let key = self.source_key();
+        let options = read_options(Consistency::Atomic);
         let found = patiently(|| client.get(&key, &options)).await?;
         Ok(found
             .map(|it| String::from_utf8_lossy(&it.value).into_owned())

@@ -58,7 +58,8 @@ impl Reference {
         let mut paths: Vec<_> =
             fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
         paths.sort_unstable();
-        let (mut found, mut leftovers) = (false, Vec::new());
+        let mut found = false;
+        let mut leftovers = Vec::new();
         for path in paths {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             match name.split_once('_') {

@@ -155,7 +155,8 @@ impl<'a> ImportRun<'a> {
 
     /// Adds an entry, if its key is selected.
     pub async fn add(&mut self, entry: Entry) -> Result<(), ImportError> {
-        let (key, prefix) = (entry.key.as_bytes(), &self.plan.options.prefix);
+        let key = entry.key.as_bytes();
+        let prefix = &self.plan.options.prefix;
         let (database, name) = split_database(key).unzip();
         // The keys of other databases are not counted. Those without the prefix reach the import, which counts them.
         if self.plan.database.is_some() && self.plan.database != database {
@@ -230,9 +231,10 @@ impl<'a> ImportRun<'a> {
     }
 
     fn entries<'b>(&self, input: &InputFile, name: &'b str) -> Result<Entries<'b>, InputError> {
-        let input = match self.plan.needs_backups {
-            true => input.reader(),
-            false => decrypted(input.reader()?, &self.plan.identities),
+        let input = if self.plan.needs_backups {
+            input.reader()
+        } else {
+            decrypted(input.reader()?, &self.plan.identities)
         };
         let mut entries =
             Entries::new(input.with_context(|| format!("cannot read {name}"))?, name)?;

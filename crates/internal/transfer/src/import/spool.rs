@@ -77,7 +77,8 @@ impl Spool {
         }
         let Some(runs) = &mut self.runs else { return Ok(self.buffer.take_batch()) };
         runs.merge()?;
-        let (mut batch, mut bytes) = (Vec::<(Id, Entry)>::new(), 0);
+        let mut batch = Vec::<(Id, Entry)>::new();
+        let mut bytes = 0;
         while let Some(&head) = runs.peek() {
             if batch.last().is_some_and(|(id, _)| *id == head.id) {
                 runs.pop()?;
@@ -142,7 +143,8 @@ fn encode_body(entry: &Entry) -> Vec<u8> {
 }
 
 fn decode_entry(head: Head, mut body: Bytes) -> io::Result<Entry> {
-    let (flags, expires_ms) = (body.get_u8(), body.get_u64());
+    let flags = body.get_u8();
+    let expires_ms = body.get_u64();
     let mut field = || {
         let len = body.get_u16();
         body.split_to(len.into())

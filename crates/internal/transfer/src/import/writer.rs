@@ -112,7 +112,9 @@ impl Writer {
     /// Imports a group of entries with one batched read and one batched write. Large values,
     /// siblings, deletions and items that failed in a batch are handled individually.
     pub(crate) async fn import(self, group: Vec<Job>) -> Result<Vec<Handled>, TransferError> {
-        let (mut handled, mut grouped, mut single) = (Vec::new(), Vec::new(), Vec::new());
+        let mut handled = Vec::new();
+        let mut grouped = Vec::new();
+        let mut single = Vec::new();
         for (state, job) in self.read_all(&group).await?.into_iter().zip(group) {
             let current = state.current;
             let (action, outcome) = job.facts_of(state).decide(self.policy);
@@ -252,9 +254,10 @@ impl Job {
 
     /// Ends the import, unless the error concerns only this entry.
     fn write_failed(&self, error: ClientError) -> Result<Handled, TransferError> {
-        match is_rejection(&error) {
-            true => Ok(self.rejected(error)),
-            false => Err(failed("import", &self.entry.key, error)),
+        if is_rejection(&error) {
+            Ok(self.rejected(error))
+        } else {
+            Err(failed("import", &self.entry.key, error))
         }
     }
 

@@ -34,9 +34,10 @@ impl KeyWrite<'_> {
     }
 
     async fn move_staged(&self, client: &Client, staged: &Staged) -> Sent {
-        let (options, may_have_moved) =
-            (write_options(Consistency::Atomic), AtomicBool::new(false));
-        let (mut expected, mut had_siblings) = (self.expected, false);
+        let options = write_options(Consistency::Atomic);
+        let may_have_moved = AtomicBool::new(false);
+        let mut expected = self.expected;
+        let mut had_siblings = false;
         loop {
             let content = self.content.clone().expect("a collection has its attributes there");
             let [take, put] = staged.items(self.key.as_bytes(), content);
@@ -74,7 +75,8 @@ impl KeyWrite<'_> {
     /// No transaction can use a key that was last written with a context, so this writes its newest value again without one. Returns the
     /// new state of the key, or `None` if that was not as expected.
     async fn end_siblings(&self, client: &Client) -> Result<Option<Expected>, ClientError> {
-        let (key, options) = (self.key.as_bytes(), &write_options(Consistency::Atomic));
+        let key = self.key.as_bytes();
+        let options = &write_options(Consistency::Atomic);
         let get = read_options(Consistency::Quorum);
         let held = match (patiently(|| client.get_siblings(key, &get)).await, self.expected) {
             (Err(error), Expected::Any) if error.is_large_collection() => {

@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn only_a_part_under_its_own_key_is_ledger_data() {
-        let (mut part, id) = (Part::default(), Id::of(&Key::new("cat").unwrap()));
+        let mut part = Part::default();
+        let id = Id::of(&Key::new("cat").unwrap());
         part.note(
             id,
             Noted { expires_ms: Some(u64::MAX - 1), ..Noted::new(WrittenAt::UNKNOWN, State::Left) },

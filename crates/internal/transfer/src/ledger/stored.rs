@@ -37,12 +37,14 @@ impl StoredPart {
             [Some(_), _] => (Location::Alternate, alternate),
             _ => (Location::Usual, usual),
         };
-        let (keys, mut has_client_value) = (location.part_keys(namespace, number), false);
+        let keys = location.part_keys(namespace, number);
+        let mut has_client_value = false;
         for (key, value) in keys.iter().zip(&mut values) {
             has_client_value |= value.take_if(|it| !is_ledger_data(key, &it.value)).is_some();
         }
         let [records_key, details_key] = keys;
-        let (mut part, mut details_written) = (Ok(Part::default()), Timestamp::ZERO);
+        let mut part = Ok(Part::default());
+        let mut details_written = Timestamp::ZERO;
         if let [Some(records), details] = values {
             part = Part::from_bytes(&records.value).ok_or(records_key);
             if let Some(details) = details {
@@ -54,7 +56,8 @@ impl StoredPart {
             Err(_) if ignores_damage => Part::default(),
             part => part.map_err(|key| TransferError::Ledger(key.to_string()))?,
         };
-        let (records, details) = (part.to_bytes(), part.details());
+        let records = part.to_bytes();
+        let details = part.details();
         let namespace = namespace.clone();
         let stored = Self { part, details_written, namespace, number, location, records, details };
         Ok(if has_client_value { stored.moved() } else { stored })
@@ -67,8 +70,8 @@ impl StoredPart {
 
     /// The key and the size of the records, if they have changed. The details are never larger.
     pub(crate) fn pending_write(&self) -> Option<(Key, usize)> {
-        let ([key, _], records) =
-            (self.location.part_keys(&self.namespace, self.number), self.part.to_bytes());
+        let [key, _] = self.location.part_keys(&self.namespace, self.number);
+        let records = self.part.to_bytes();
         (records != self.records).then_some((key, records.len()))
     }
 
@@ -130,9 +133,10 @@ async fn update(
         return Ok(());
     }
     let options = write_options(Consistency::Quorum);
-    let written = match value.is_empty() {
-        true => patiently(|| client.delete(key.as_bytes(), &options)).await,
-        false => patiently(|| client.put(key.as_bytes(), value.clone(), &options)).await,
+    let written = if value.is_empty() {
+        patiently(|| client.delete(key.as_bytes(), &options)).await
+    } else {
+        patiently(|| client.put(key.as_bytes(), value.clone(), &options)).await
     };
     written.map_err(|source| failed("write", &key, source))?;
     *stored = value;

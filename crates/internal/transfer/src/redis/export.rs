@@ -70,7 +70,8 @@ impl<'a> Target<'a> {
         let mut server = Server::open(url, &mut report)?;
         ensure_distinct(client, &scope, &mut server).await?;
         let clock = ClusterClock::read(client).await?;
-        let (sent_ms, time) = (clock.now_ms(), server.call("TIME", &[])?);
+        let sent_ms = clock.now_ms();
+        let time = server.call("TIME", &[])?;
         let skew = |ms: u64| ms.cast_signed() - ms.clamp(sent_ms, clock.now_ms()).cast_signed();
         let skew_ms =
             time_ms(&time).map(skew).filter(|ms| ms.unsigned_abs() > MAX_SKEW_MS).unwrap_or(0);
@@ -244,7 +245,8 @@ async fn count_near_misses(
     client: &Client,
     scope: &Scope,
 ) -> std::result::Result<u64, TransferError> {
-    let (mut listing, mut count) = (Listing::of(&scope.near_misses()), 0);
+    let mut listing = Listing::of(&scope.near_misses());
+    let mut count = 0;
     while let Some(keys) = listing.next(client).await? {
         count += keys.len() as u64;
     }

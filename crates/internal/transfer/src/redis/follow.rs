@@ -77,8 +77,8 @@ impl Migration<'_> {
     pub async fn follow(&mut self, stop: &OnceLock<Instant>) -> Result<()> {
         let mut connections = Ok(self.connect(stop)?);
         let mut to = self.open_destination(None).await?;
-        let (client, probe) =
-            (Arc::clone(&self.client), to.probe.expect("only a dry run has no probe"));
+        let client = Arc::clone(&self.client);
+        let probe = to.probe.expect("only a dry run has no probe");
         let turn =
             Turn::take(&client, &to.namespace, &self.url, &self.scope, probe.started).await?;
         to.writer.lease = turn.lease();
@@ -158,8 +158,11 @@ impl Session<'_, '_> {
     async fn run(mut self, turn: &Turn) -> Result<()> {
         let stop = self.stop;
         self.start_pass()?;
-        let (mut checked_at, mut clock_read_at) = (now(), now());
-        let (mut is_in_step, mut applied_until, mut needs_pass) = (false, None, false);
+        let mut checked_at = now();
+        let mut clock_read_at = now();
+        let mut is_in_step = false;
+        let mut applied_until = None;
+        let mut needs_pass = false;
         // The server's counters, and a time after the stop by which they had been read.
         let mut cutoff = None;
         loop {
@@ -180,7 +183,8 @@ impl Session<'_, '_> {
             // A report does not name the database, so flushes may keep coming. They must not restart a pass.
             if changes.has_flush && !needs_pass {
                 self.notice("Redis has flushed a database; comparing all keys again");
-                (needs_pass, is_in_step) = (true, false);
+                needs_pass = true;
+                is_in_step = false;
             }
             if stop.get().is_some() {
                 self.pacer.end_pauses();

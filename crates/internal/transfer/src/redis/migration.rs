@@ -74,8 +74,8 @@ impl<'a> Migration<'a> {
 
     /// Prepares to copy in the given mode, or to follow.
     pub(super) async fn open_destination(&mut self, mode: Option<Mode>) -> Result<Destination> {
-        let (client, is_dry_run) =
-            (Arc::clone(&self.client), mode.is_some_and(|mode| mode.dry_run));
+        let client = Arc::clone(&self.client);
+        let is_dry_run = mode.is_some_and(|mode| mode.dry_run);
         let namespace = self.scope.namespace(&client).await?;
         let probe = match Probe::run(&client, &namespace).await {
             Ok(probe) => Some(probe),
@@ -107,7 +107,9 @@ impl<'a> Migration<'a> {
             markers.record_start(databases, probe.started).await?;
         }
         let limits = Limits::new(Arc::clone(&client), namespace.clone());
-        let (markers, url, lease) = (Arc::new(markers), self.url.clone(), Lease::default());
+        let markers = Arc::new(markers);
+        let url = self.url.clone();
+        let lease = Lease::default();
         let replaces_foreign = self.accepts_loss || policy == Policy::All;
         let writer =
             Writer { client, markers, url, lease, clock, policy, replaces_foreign, is_dry_run };
@@ -116,7 +118,8 @@ impl<'a> Migration<'a> {
 
     /// Removes and counts the scanned keys that are outside the scope.
     pub(super) fn select(&mut self, mut keys: Vec<RemoteKey>) -> Vec<RemoteKey> {
-        let (scope, totals) = (&self.scope, &mut self.report.totals);
+        let scope = &self.scope;
+        let totals = &mut self.report.totals;
         for key in keys.extract_if(.., |key| !scope.contains(key)) {
             totals.counts.outside_prefix += 1;
             totals.near_misses += u64::from(scope.is_near_miss(&key));
@@ -165,7 +168,8 @@ impl<'a> Migration<'a> {
             }
             let mut entry = Entry::new(key.clone(), Some(found.value.bytes), Timestamp::ZERO);
             entry.collection = found.large.map(Box::new);
-            (entry.media_type, entry.expires_ms) = (found.value.media_type, found.expiry.map(|it| it.at_ms));
+            entry.media_type = found.value.media_type;
+            entry.expires_ms = found.expiry.map(|it| it.at_ms);
             let mut wanted = Wanted::new(entry, found.expiry.map_or(0, |it| it.tolerance_ms));
             if !found.has_exact_times {
                 wanted.ignore_times();

@@ -45,7 +45,8 @@ impl Scope {
     /// # Errors
     /// [`UrlError::Database`] if the cluster has no such database.
     pub fn new(url: &RedisUrl, local: Option<u32>, prefix: &[u8]) -> Result<Self, UrlError> {
-        let (prefix, only) = (Bytes::copy_from_slice(prefix), url.database().or(local));
+        let prefix = Bytes::copy_from_slice(prefix);
+        let only = url.database().or(local);
         let selections = match only {
             Some(remote) => {
                 let database = Database::all().nth(local.unwrap_or(remote) as usize);
@@ -157,10 +158,8 @@ mod tests {
     fn the_url_names_the_servers_database_and_the_option_the_clusters() {
         let stored = |path: &str, local, prefix: &[u8], database| {
             let url = RedisUrl::parse(&format!("redis://host{path}"), None).unwrap();
-            let (scope, key) = (
-                Scope::new(&url, local, prefix).unwrap(),
-                RemoteKey { database, name: "ab".into() },
-            );
+            let scope = Scope::new(&url, local, prefix).unwrap();
+            let key = RemoteKey { database, name: "ab".into() };
             let stored = scope.contains(&key).then(|| scope.stored_key(&key).unwrap())?;
             assert_eq!(scope.remote_key(&stored), Some(key));
             Some(stored.as_bytes().escape_ascii().to_string())

@@ -48,7 +48,8 @@ pub(super) struct Server {
 impl Server {
     /// Connects, and waits while the server loads its data.
     pub(super) fn open(url: &RedisUrl, report: &mut Report<'_>) -> Result<Self> {
-        let (mut connection, mut has_waited) = (Connection::open(url)?, false);
+        let mut connection = Connection::open(url)?;
+        let mut has_waited = false;
         while error_code(&connection.call(&cmd("PING"))?) == Some("LOADING") {
             if !std::mem::replace(&mut has_waited, true) {
                 report.emit(Event::Notice("waiting until Redis has loaded its data"));
@@ -195,7 +196,8 @@ impl Server {
         let run_id = self.run_id.as_deref()?;
         let mut connection = Connection::open(&self.url).ok()?;
         (connection.run_id().ok()?? == run_id).then(|| {
-            (self.connection, self.database) = (connection, Some(0));
+            self.connection = connection;
+            self.database = Some(0);
             self.reconnects += 1;
         })
     }

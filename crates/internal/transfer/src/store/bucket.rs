@@ -143,13 +143,12 @@ impl Bucket {
             Ok(true) => Ok(()),
             Ok(false) => Err(ErrorKind::AlreadyExists.into()),
             Err(error) if Rejection::Forbidden.matches(&error) => {
-                Err(Rejection::Forbidden.error(match response.follows_timeout {
-                    true => format!(
+                Err(Rejection::Forbidden.error(if response.follows_timeout {
+                    format!(
                         "a response was lost, and an object of this name exists; {UNKNOWN_OUTCOME}"
-                    ),
-                    false => format!(
-                        "an object of this name exists already, and cannot be read: {error}"
-                    ),
+                    )
+                } else {
+                    format!("an object of this name exists already, and cannot be read: {error}")
                 }))
             }
             Err(error) => Err(error),
@@ -187,7 +186,8 @@ impl Bucket {
             &[("NextContinuationToken", "continuation-token")],
             |page, response| {
                 for object in xml::elements(page, "Contents") {
-                    let (key, bytes) = (xml::text(object, "Key")?, xml::text(object, "Size")?);
+                    let key = xml::text(object, "Key")?;
+                    let bytes = xml::text(object, "Size")?;
                     let age = xml::text(object, "LastModified").and_then(|it| response.age_of(&it));
                     let bytes = bytes.parse().ok()?;
                     objects.extend(self.name_of(&key).map(|it| Object {
@@ -212,7 +212,8 @@ impl Bucket {
         let mut uploads = Vec::new();
         self.each_page(&call, &markers, |page, response| {
             for upload in xml::elements(page, "Upload") {
-                let (key, id) = (xml::text(upload, "Key")?, xml::text(upload, "UploadId")?);
+                let key = xml::text(upload, "Key")?;
+                let id = xml::text(upload, "UploadId")?;
                 // SeaweedFS omits the time.
                 let age = xml::text(upload, "Initiated")
                     .and_then(|it| response.age_of(&it))
@@ -315,11 +316,10 @@ impl Store for Bucket {
         // A backup must not depend on listings, which can be forbidden or slow.
         let inner = Self { prefix: below.clone(), ..root };
         let has_uploads = || inner.own_uploads().is_ok_and(|it| !it.is_empty());
-        match self.first_key(&below).is_ok_and(|it| it.is_some() || has_uploads()) {
-            true => Err(permanent(format!(
-                "it can hide the objects below {below}; choose another name"
-            ))),
-            false => Ok(()),
+        if self.first_key(&below).is_ok_and(|it| it.is_some() || has_uploads()) {
+            Err(permanent(format!("it can hide the objects below {below}; choose another name")))
+        } else {
+            Ok(())
         }
     }
 

@@ -91,7 +91,8 @@ impl Store for Directory {
         let mut builder = tempfile::Builder::new();
         let file = builder.prefix(UNFINISHED_PREFIX).suffix(".unfinished").tempfile_in(&self.0)?;
         let (file, temporary) = file.into_parts();
-        let (file, directory) = (BufWriter::new(file), self.0.clone());
+        let file = BufWriter::new(file);
+        let directory = self.0.clone();
         Ok(Box::new(NewFile { file, temporary: Some(temporary), directory, name: name.into() }))
     }
 
@@ -136,10 +137,13 @@ impl Draft for NewFile {
     fn commit(&mut self) -> io::Result<()> {
         if let Some(temporary) = self.temporary.take() {
             let to = self.directory.join(&self.name);
-            let renamed = temporary.persist_noclobber(&to).or_else(|failed| match to.exists() {
-                true => Err(failed),
-                // Some network file systems have neither exclusive renames nor hard links.
-                false => failed.path.persist(&to),
+            let renamed = temporary.persist_noclobber(&to).or_else(|failed| {
+                if to.exists() {
+                    Err(failed)
+                } else {
+                    // Some network file systems have neither exclusive renames nor hard links.
+                    failed.path.persist(&to)
+                }
             });
             if let Err(failed) = renamed {
                 self.temporary = Some(failed.path);

@@ -68,9 +68,12 @@ impl Recipients {
             if SMALL_ORDER_PREFIXES.iter().any(|it| lower_case.starts_with(it)) {
                 return Err("is not the public key of any private key");
             }
-            PublicKey::parse(key.trim()).ok_or_else(|| match is_secret(key) {
-                true => "is a private key; `age-keygen -y` prints its public key",
-                false => "is not a public key from `age-keygen`, which begins with age1",
+            PublicKey::parse(key.trim()).ok_or_else(|| {
+                if is_secret(key) {
+                    "is a private key; `age-keygen -y` prints its public key"
+                } else {
+                    "is not a public key from `age-keygen`, which begins with age1"
+                }
             })
         };
         let named =
@@ -121,9 +124,12 @@ impl Identities {
     /// If a file has an invalid key or none.
     pub fn load(files: &[PathBuf]) -> io::Result<Self> {
         let parse = |key: &str| {
-            PrivateKey::parse(key).ok_or_else(|| match key.starts_with("age1") {
-                true => "is a public key, and decrypting needs the private one",
-                false => "is not a private key from `age-keygen`",
+            PrivateKey::parse(key).ok_or_else(|| {
+                if key.starts_with("age1") {
+                    "is a public key, and decrypting needs the private one"
+                } else {
+                    "is not a private key from `age-keygen`"
+                }
             })
         };
         let keys = files.iter().map(|file| keys_in(file, parse));
@@ -146,9 +152,10 @@ impl Identities {
         hints: &[String],
     ) -> io::Result<Box<dyn Read + 'a>> {
         let no_key = |more: &str| {
-            let problem = match self.is_empty() {
-                true => "it is encrypted; name the file with the private key in --identity",
-                false => "no key of --identity decrypts it",
+            let problem = if self.is_empty() {
+                "it is encrypted; name the file with the private key in --identity"
+            } else {
+                "no key of --identity decrypts it"
             };
             io::Error::new(ErrorKind::PermissionDenied, format!("{problem}{more}"))
         };

@@ -103,7 +103,8 @@ impl Default for Hash {
 /// Of equal fields, the first remains.
 impl<'a> FromIterator<(&'a [u8], &'a [u8])> for Hash {
     fn from_iter<I: IntoIterator<Item = (&'a [u8], &'a [u8])>>(fields: I) -> Self {
-        let (mut sequence, mut numbers) = (Sequence::new(Kind::Hash), 0_u64..);
+        let mut sequence = Sequence::new(Kind::Hash);
+        let mut numbers = 0_u64..;
         let fields = fields.into_iter().zip(&mut numbers);
         let fields = fields.map(|((name, value), number)| (name, (number.to_be_bytes(), value)));
         for (hash, name, (number, value)) in hash_order::sorted(fields) {

@@ -91,7 +91,8 @@ impl Default for Set {
 
 impl<'a> FromIterator<&'a [u8]> for Set {
     fn from_iter<I: IntoIterator<Item = &'a [u8]>>(members: I) -> Self {
-        let (mut set, mut members) = (Self::default(), Vec::from_iter(members));
+        let mut set = Self::default();
+        let mut members = Vec::from_iter(members);
         members.sort_unstable();
         members.dedup();
         members.into_iter().for_each(|member| set.sequence.push(&set.key(member), &[]));

@@ -159,7 +159,8 @@ impl SortedSet {
 
     /// Sets the score of a member, and returns whether the member is new.
     pub fn insert(&mut self, score: f64, member: &[u8]) -> bool {
-        let (new, mut replaced) = (Score::new(score), None);
+        let new = Score::new(score);
+        let mut replaced = None;
         let is_new = self.sequence.put(&hash_order::key(member), |old| {
             replaced = old.map(Score::parse);
             new.to_bytes()
@@ -188,12 +189,11 @@ impl SortedSet {
     pub fn remove_range(&mut self, ranks: Range<usize>) -> usize {
         let len = self.len();
         let ranks = clamp(ranks, len);
-        let scattered = match ranks.len() <= len / 2 {
-            true => self.positions_by_hash(self.range(ranks.clone())),
-            false => {
-                let kept = self.range(0..ranks.start).chain(self.range(ranks.end..len));
-                complement(&self.positions_by_hash(kept), len)
-            }
+        let scattered = if ranks.len() <= len / 2 {
+            self.positions_by_hash(self.range(ranks.clone()))
+        } else {
+            let kept = self.range(0..ranks.start).chain(self.range(ranks.end..len));
+            complement(&self.positions_by_hash(kept), len)
         };
         // The numbers differ if a page was unavailable.
         let is_whole = ranks.len() == scattered.iter().map(Range::len).sum();
@@ -222,7 +222,8 @@ impl SortedSet {
     }
 
     fn ranks(&self, keys: Range<&[u8]>) -> Range<usize> {
-        let (Range { start, end }, len) = (self.sequence.ranks(keys), self.len());
+        let Range { start, end } = self.sequence.ranks(keys);
+        let len = self.len();
         clamp(start.saturating_sub(len)..end.saturating_sub(len), len)
     }
 }

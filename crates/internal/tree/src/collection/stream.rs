@@ -38,8 +38,10 @@ impl Stream {
         header: &[u8],
         elements: impl IntoIterator<Item = Element<'a>>,
     ) -> Option<Self> {
-        let (mut sequence, header) = (Sequence::new(Kind::Stream), StreamHeader::decode(header)?);
-        let (mut span, mut last_key) = (Span::default(), &[][..]);
+        let mut sequence = Sequence::new(Kind::Stream);
+        let header = StreamHeader::decode(header)?;
+        let mut span = Span::default();
+        let mut last_key = &[][..];
         for element in elements {
             let (item, _) = StreamItem::parse(element).filter(|it| it.0.is_valid())?;
             last_key = Some(element.key).filter(|key| last_key < *key)?;
@@ -135,7 +137,8 @@ impl Stream {
     }
 
     fn remove_range(&mut self, positions: Range<usize>) {
-        let (old, old_len) = (self.header.span, self.sequence.len());
+        let old = self.header.span;
+        let old_len = self.sequence.len();
         self.sequence.remove_range(positions.clone());
         let len = old.len.saturating_sub(old_len - self.sequence.len());
         let id_at = |position: usize| self.range(position..position + 1).next().map(|it| it.id);

@@ -129,7 +129,8 @@ impl Gaps {
     }
 
     pub(super) fn decode(input: &mut Decoder<'_>, base: Extent) -> Result<Self, DecodeError> {
-        let (mut gaps, mut end) = (Rope::default(), Extent::ZERO);
+        let mut gaps = Rope::default();
+        let mut end = Extent::ZERO;
         for index in 0..input.number::<usize>()? {
             let start = end + input.extent()?;
             require(index == 0 || start.count > end.count, "two gaps touch")?;

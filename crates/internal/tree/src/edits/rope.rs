@@ -151,7 +151,8 @@ impl<T: Measured> Rope<T> {
             let number = self.chunk_of(indexes.end - 1);
             let Chunk { before, items } = &mut self.chunks[number];
             let within = indexes.start.saturating_sub(before.len)..indexes.end - before.len;
-            let (len, extent) = (within.len(), items.drain(within).map(|it| it.extent()).sum());
+            let len = within.len();
+            let extent = items.drain(within).map(|it| it.extent()).sum();
             self.update_after(number, |it| Prefix {
                 len: it.len - len,
                 extent: it.extent - extent,

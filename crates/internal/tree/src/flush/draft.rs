@@ -43,7 +43,8 @@ impl Draft {
         if children.is_empty() {
             return Self::Leaf { bound, elements: edits };
         }
-        let (mut branches, mut added) = (Vec::new(), 0..0);
+        let mut branches = Vec::new();
+        let mut added = 0..0;
         for (index, (child, window)) in Child::windows(children).enumerate() {
             let end = match children.get(index + 1) {
                 None => edits.added().count,

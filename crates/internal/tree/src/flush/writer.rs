@@ -85,7 +85,8 @@ impl Writer {
         let weights =
             Vec::from_iter(branches.iter().map(|it| share.max(it.child.bound.len() as u64)));
         let parents = divide(&weights, share * fanout, 2).into_iter().map(|indexes| {
-            let (mut children, mut edits) = (Vec::new(), Edits::default());
+            let mut children = Vec::new();
+            let mut edits = Edits::default();
             for branch in &branches[indexes] {
                 children.push(branch.child.clone());
                 edits.append(&branch.edits);
@@ -112,9 +113,13 @@ impl Writer {
 
 /// Divides items into groups of similar weight. A group exceeds `limit` only so that each gets `min_len` items.
 fn divide(weights: &[u64], limit: u64, min_len: usize) -> Vec<Range<usize>> {
-    let (mut groups, mut end, mut rest) = (Vec::new(), 0, weights.iter().sum::<u64>());
+    let mut groups = Vec::new();
+    let mut end = 0;
+    let mut rest = weights.iter().sum::<u64>();
     while end < weights.len() {
-        let (start, target, mut total) = (end, rest / rest.div_ceil(limit), 0);
+        let start = end;
+        let target = rest / rest.div_ceil(limit);
+        let mut total = 0;
         while let Some(weight) = weights.get(end) {
             let is_full = total >= target || total + weight > limit;
             if is_full && end - start >= min_len && weights.len() - end >= min_len {

@@ -92,7 +92,8 @@ fn any_part_of_200_000_short_members_can_be_removed_at_once() {
     for (end, max_run_bytes) in [(100_005, 10 << 20), (199_995, 1 << 20)] {
         let mut store = whole.clone();
         store.max_run_bytes = max_run_bytes;
-        let (min, max) = (Included(5.0), Excluded(end as f64));
+        let min = Included(5.0);
+        let max = Excluded(end as f64);
         assert_eq!(store.warm(|it| it.remove_range(it.ranks_by_score(min, max))), end - 5);
         assert!(store.root.len() < 256 << 10, "{}", store.root.len());
         store.flush();

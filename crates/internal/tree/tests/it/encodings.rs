@@ -16,7 +16,8 @@ fn hex(bytes: &[u8]) -> String {
 
 #[test]
 fn the_formats_do_not_change() {
-    let (a, b) = (&b"a"[..], &b"b"[..]);
+    let a = &b"a"[..];
+    let b = &b"b"[..];
     let mut store = Store::flushed(&List::from_iter([a, b]), Sizes::DEFAULT);
     store.warm(|it| it.set(1, b"c"));
     store.seal();
@@ -68,7 +69,9 @@ fn sample<C: Modelled>() -> Store<C> {
 
 fn mutations(bytes: &[u8]) -> impl Iterator<Item = Bytes> {
     (0..bytes.len()).flat_map(move |at| {
-        let (before, byte, after) = (&bytes[..at], bytes[at], &bytes[at + 1..]);
+        let before = &bytes[..at];
+        let byte = bytes[at];
+        let after = &bytes[at + 1..];
         let largest_number = &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f][..];
         [&[byte ^ 1], &[byte ^ 2], &[byte ^ 0x20], &[byte ^ 0x80], largest_number]
             .map(|new| [before, new, after].concat().into())

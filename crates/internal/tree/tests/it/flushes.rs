@@ -50,7 +50,8 @@ fn long_bounds_make_neither_large_pages_nor_a_high_tree() {
 #[test]
 fn a_flush_is_published_only_in_its_own_tree() {
     let mut store = Store::new(&list(10), Sizes::TINY);
-    let (mut recreated, mut flush) = (store.root(), store.seal());
+    let mut recreated = store.root();
+    let mut flush = store.seal();
     let id = store.root().open_flush().unwrap();
     recreated.seal(TreeId(99), FlushId(99));
     recreated.seal(TREE, id);
@@ -61,14 +62,16 @@ fn a_flush_is_published_only_in_its_own_tree() {
 fn a_sweep_that_restarts_with_a_later_root_reads_no_finished_subtree_again() {
     let mut store = Store::flushed(&list(500), Sizes::TINY);
     store.sweep();
-    let (listed, earlier) = (store.listed(), store.root());
+    let listed = store.listed();
+    let earlier = store.root();
     let top = PageAddress { tree: TREE, id: earlier.top().unwrap() };
     let mut cache = Pages::from([(top, store.pages[&top].clone())]);
     store.warm(|it| it.trim(0..300));
     store.flush();
     store.sweep();
     let mut sweep = Sweep::new(listed, &earlier);
-    let (mut restarts, mut reads) = (0, Vec::new());
+    let mut restarts = 0;
+    let mut reads = Vec::new();
     let unused = loop {
         match sweep.poll(&cache) {
             Ok(unused) => break unused,

@@ -60,7 +60,8 @@ fn assert_same<C: Modelled>(collection: &C, plain: &C::Plain) {
 }
 
 fn check<C: Modelled>(History { sizes, in_memory, events }: History) {
-    let (mut collection, mut plain) = (C::default(), C::Plain::default());
+    let mut collection = C::default();
+    let mut plain = C::Plain::default();
     for command in in_memory {
         assert!(collection.execute(command) == C::execute_plain(&mut plain, command));
         if command.a % 4 == 0 {
@@ -69,7 +70,8 @@ fn check<C: Modelled>(History { sizes, in_memory, events }: History) {
     }
     assert_same(&collection, &plain);
 
-    let (mut store, mut publications) = (Store::new(&collection, sizes), Vec::new());
+    let mut store = Store::new(&collection, sizes);
+    let mut publications = Vec::new();
     for event in events {
         match event {
             Event::Run(commands) => {
@@ -106,7 +108,8 @@ fn check_scan<C: Collection>(
     change: impl Fn(&mut C, &[u8]) -> bool,
 ) {
     let mut store = Store::flushed(&collection, Sizes::TINY);
-    let (mut seen, mut cursor) = (BTreeSet::new(), 0);
+    let mut seen = BTreeSet::new();
+    let mut cursor = 0;
     for number in 0.. {
         let run = store.try_cold(|it| {
             let (names, next) = step(it, cursor);
@@ -181,7 +184,8 @@ proptest! {
         let set = SortedSet::from_iter(members.iter().map(|it| (-1.0, &it[..])));
         let mut store = Store::flushed(&set, Sizes::TINY);
         for choice in 0..9 {
-            let (min, max) = (bound(choice, &members[0][..]), bound(choice / 3, &members[1][..]));
+            let min = bound(choice, &members[0][..]);
+            let max = bound(choice / 3, &members[1][..]);
             let ranks = store.try_cold(|it| it.ranks_by_member(min, max)).unwrap().unwrap();
             let is_inside = |it: &(f64, &[u8])| RangeBounds::<[u8]>::contains(&(min, max), it.1);
             prop_assert!(set.range(ranks).eq(set.iter().filter(is_inside)));

@@ -130,7 +130,9 @@ impl Modelled for List {
     }
 
     fn execute_plain(list: &mut Self::Plain, it: Command) -> Reply {
-        let (len, name, is_front) = (list.len(), it.name(), it.end == End::Front);
+        let len = list.len();
+        let name = it.name();
+        let is_front = it.end == End::Front;
         let positions = (0..len).map(|at| if is_front { at } else { len - 1 - at });
         match it.verb {
             Verb::AddMany if is_front => it.names().for_each(|name| list.insert(0, name)),
@@ -253,7 +255,8 @@ impl Modelled for SortedSet {
     type Plain = BTreeMap<Vec<u8>, f64>;
 
     fn execute(&mut self, it: Command) -> Reply {
-        let (names, (min, max)) = (it.names(), it.scores());
+        let names = it.names();
+        let (min, max) = it.scores();
         match it.verb {
             Verb::AddMany | Verb::Add => numbers(names.map(|name| self.insert(score(it.b), &name))),
             Verb::Remove | Verb::RemoveMany => numbers(names.map(|name| self.remove(&name))),
@@ -267,7 +270,8 @@ impl Modelled for SortedSet {
     }
 
     fn execute_plain(set: &mut Self::Plain, it: Command) -> Reply {
-        let (names, ranked) = (it.names(), Self::plain_content(set));
+        let names = it.names();
+        let ranked = Self::plain_content(set);
         match it.verb {
             Verb::AddMany | Verb::Add => {
                 numbers(names.map(|name| set.insert(name, score(it.b)).is_none()))

@@ -13,7 +13,9 @@ struct Read {
 }
 
 fn read<C: Collection>(store: &Store<C>) -> Read {
-    let (mut cursor, mut parts, mut fetches) = (Cursor::new(store.root()), Vec::new(), Vec::new());
+    let mut cursor = Cursor::new(store.root());
+    let mut parts = Vec::new();
+    let mut fetches = Vec::new();
     while let Some(action) = cursor.poll() {
         match action {
             CursorAction::Part(part) => parts.push(Part::decode(part.encode()).unwrap()),
@@ -63,7 +65,8 @@ fn a_copy_has_the_edits_of_all_layers_and_the_order_of_fields() {
 
 #[test]
 fn a_cursor_holds_few_pages_although_the_sizes_of_elements_differ() {
-    let (small, large) = ([0; 4], vec![1; 512 << 10]);
+    let small = [0; 4];
+    let large = vec![1; 512 << 10];
     let elements = std::iter::repeat_n(&small[..], 100_000).chain([&large[..]; 48]);
     let store = Store::flushed(&elements.collect::<List>(), Sizes::DEFAULT);
 

@@ -37,7 +37,8 @@ pub(crate) struct Costs {
 impl<C: Collection> Store<C> {
     pub(crate) fn new(collection: &C, sizes: Sizes) -> Self {
         let (pages, costs, seals) = Default::default();
-        let (root, max_run_bytes) = (collection.encode(), 64 << 20);
+        let root = collection.encode();
+        let max_run_bytes = 64 << 20;
         Self { root, pages, max_run_bytes, costs, sizes, seals, collection: PhantomData }
     }
 
@@ -134,7 +135,8 @@ impl<C: Collection> Store<C> {
 
     pub(crate) fn flush(&mut self) {
         let unused = |it: &Self| (it.pages.len() < 1_000).then(|| &it.listed() - &it.reached());
-        let (before, mut flush) = (unused(self), self.seal());
+        let before = unused(self);
+        let mut flush = self.seal();
         let publication = self.build(&mut flush);
         assert!(self.publish(&publication));
         // The flush names exactly the pages that it has left unused.

@@ -36,9 +36,12 @@ impl Need {
     pub(crate) fn of(body: &KeyRequest, cx: &Context<'_>) -> Option<Self> {
         let large = |bytes| if cx.memory.sizes.is_large(bytes) { bytes } else { 0 };
         // A write with a context stores the whole set of siblings.
-        let siblings = || match body.extras.as_ref().is_some_and(|it| it.context.is_some()) {
-            true => cx.large_bytes(&body.key),
-            false => 0,
+        let siblings = || {
+            if body.extras.as_ref().is_some_and(|it| it.context.is_some()) {
+                cx.large_bytes(&body.key)
+            } else {
+                0
+            }
         };
         let mut need = Self::default();
         match &body.action {
@@ -89,12 +92,11 @@ impl Need {
                 let stored_bytes = self.value_bytes / program.read_copies();
                 let has_union = program.redis().is_some_and(|it| it.has_union());
                 let union_bytes = if has_union { JOB_PARTS * stored_bytes } else { 0 };
-                union_bytes.max(match program.may_write() {
+                union_bytes.max(if program.may_write() {
                     // New values go to the journal and to their keys.
-                    true => {
-                        cx.memory_for_write(2 * program.write_bytes().min(cx.max_write_bytes()))
-                    }
-                    false => stored_bytes,
+                    cx.memory_for_write(2 * program.write_bytes().min(cx.max_write_bytes()))
+                } else {
+                    stored_bytes
                 })
             }
         }
@@ -120,7 +122,8 @@ impl Need {
     }
 
     fn of_transaction(program: &Program, cx: &Context<'_>) -> Self {
-        let (sizes, mut need) = (&cx.memory.sizes, Self::default());
+        let sizes = &cx.memory.sizes;
+        let mut need = Self::default();
         let count = program.declared_keys().count();
         let key_bytes = Some(count)
             .filter(|keys| *keys > MAX_SMALL_KEYS && sizes.is_large(keys * KEY_BYTES))

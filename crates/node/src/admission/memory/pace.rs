@@ -93,7 +93,8 @@ impl Pace {
         waited: Duration,
         cx: &mut Context<'_>,
     ) -> bool {
-        let (began, bytes) = (cx.now.instant, need.write_bytes + need.rewrite_bytes);
+        let began = cx.now.instant;
+        let bytes = need.write_bytes + need.rewrite_bytes;
         if cx.memory.is_small(Share::Writes, bytes) {
             return true;
         }

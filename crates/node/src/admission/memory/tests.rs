@@ -31,7 +31,8 @@ impl Fixture {
     }
 
     fn push(&mut self, requests: &[u64], action: &Action) {
-        let (quorum, cx) = (Quorum::new(3, 2, 2, true).unwrap(), &mut self.node.context());
+        let quorum = Quorum::new(3, 2, 2, true).unwrap();
+        let cx = &mut self.node.context();
         for request in requests {
             let body = KeyRequest::new(
                 key("cat"),
@@ -256,7 +257,8 @@ fn a_write_that_waits_for_the_flush_of_a_large_root_gets_time_instead_of_memory(
 fn a_reader_reserves_in_advance_if_its_small_values_add_up() {
     let needed_bytes = |keys: usize, bytes: usize| {
         let mut node = Surroundings::new(3);
-        let (quorum, cx) = (Quorum::new(3, 2, 2, true).unwrap(), &mut node.context());
+        let quorum = Quorum::new(3, 2, 2, true).unwrap();
+        let cx = &mut node.context();
         let index = RecordSizes { of_key: Box::new(move |_| bytes), largest_bytes: bytes };
         cx.memory.sizes.enable(index, 128 << 20);
         let get =
@@ -272,7 +274,8 @@ fn a_reader_reserves_in_advance_if_its_small_values_add_up() {
 
 #[test]
 fn a_request_that_cannot_fit_alone_is_rejected_at_once_with_that_reason() {
-    let (mut it, available_bytes) = (Fixture::new(), 40 << 20);
+    let mut it = Fixture::new();
+    let available_bytes = 40 << 20;
     it.node.context().memory.plan.ledger_bytes = Some(available_bytes);
     it.push(&[1], &put());
     let why = Rejection::ExceedsMemory { needed_bytes: 48 << 20, available_bytes };
@@ -281,7 +284,8 @@ fn a_request_that_cannot_fit_alone_is_rejected_at_once_with_that_reason() {
 
 #[test]
 fn a_union_whose_inputs_leave_no_room_for_its_result_reads_nothing() {
-    let (mut it, available_bytes) = (Fixture::new(), 40 << 20);
+    let mut it = Fixture::new();
+    let available_bytes = 40 << 20;
     it.node.context().memory.plan.ledger_bytes = Some(available_bytes);
     let command = Command::new(["SUNION", "a", "b"].map(Into::into).into()).unwrap();
     let scope = (Database::default(), Rights { prefix: "".into(), may_write: false });

@@ -44,8 +44,10 @@ fn a_consistency_level_sets_the_sizes_that_are_not_given() {
 
 #[test]
 fn options_that_weaken_their_consistency_level_are_rejected() {
-    let (quorum, atomic) = (options(Consistency::Quorum), options(Consistency::Atomic));
-    let (one, all) = (Some(Replicas::Count(1)), Some(Replicas::All));
+    let quorum = options(Consistency::Quorum);
+    let atomic = options(Consistency::Atomic);
+    let one = Some(Replicas::Count(1));
+    let all = Some(Replicas::All);
     for (options, expected) in [
         (RequestOptions { r: one, ..quorum }, Some("consistency")),
         (RequestOptions { r: one, w: all, ..quorum }, None),
@@ -181,7 +183,8 @@ fn only_the_default_timeout_of_a_script_grows_with_the_time_limit() {
         let command = quorate_redis::Command::new(line.split(' ').map(Into::into).collect());
         let operation = quorate_redis::Operation::new("k".into(), vec![command.unwrap()]).unwrap();
         let mut update = UpdateCommand::expire(key("k"), None);
-        (update.update, update.options.timeout) = (Update::Redis(operation.into()), timeout);
+        update.update = Update::Redis(operation.into());
+        update.options.timeout = timeout;
         assert_eq!(rules.update(update, || START_MS).unwrap().timeout, MS * expected_ms, "{line}");
     }
 }

@@ -122,8 +122,9 @@ impl RequestRules {
 fn check_moves(items: &[TransactionItem]) -> Result<(), Rejection> {
     let takes = items.iter().map(|it| matches!(it.action, ItemAction::TakeStaged { .. }));
     let puts = items.iter().map(|it| it.action == ItemAction::PutStaged);
-    match [false].into_iter().chain(takes).eq(puts.chain([false])) {
-        true => Ok(()),
-        false => Err(Rejection::invalid("op", "a put_staged must directly follow a take_staged")),
+    if [false].into_iter().chain(takes).eq(puts.chain([false])) {
+        Ok(())
+    } else {
+        Err(Rejection::invalid("op", "a put_staged must directly follow a take_staged"))
     }
 }

@@ -42,7 +42,8 @@ proptest! {
 
     #[test]
     fn no_backlog_delays_another_holder(limit in 16..100_usize, amounts in vec(1..9_usize, 0..100)) {
-        let (quota, mut permits) = (Quota::above(limit), Permits::default());
+        let quota = Quota::above(limit);
+        let mut permits = Permits::default();
         for (id, amount) in (0..).zip(amounts) {
             permits.push(Waiter { id, holder: holder(1), amount, value: () });
             permits.grant(quota);
@@ -56,8 +57,10 @@ proptest! {
         total in 10..40_usize,
         steps in vec((0..4_u8, 0..4_u32, 1..9_usize), 0..200),
     ) {
-        let (quota, mut permits) = (Quota::within(total), Permits::default());
-        let (mut waiting, mut granted) = (Vec::new(), Vec::<Waiter<()>>::new());
+        let quota = Quota::within(total);
+        let mut permits = Permits::default();
+        let mut waiting = Vec::new();
+        let mut granted = Vec::<Waiter<()>>::new();
         let releases = vec![(0, 0, 0); steps.len()];
         for (id, (kind, token, amount)) in (0..).zip(steps.into_iter().chain(releases)) {
             match kind {

@@ -27,7 +27,8 @@ fn connect(incarnations: &mut Incarnations, peer: &str, surroundings: &mut Surro
 
 #[test]
 fn a_new_incarnation_voids_what_the_peer_has_answered_before() {
-    let (mut incarnations, mut surroundings) = (voting(), Surroundings::new(3));
+    let mut incarnations = voting();
+    let mut surroundings = Surroundings::new(3);
     assert_eq!(connect(&mut incarnations, "n2", &mut surroundings), News::default());
     let news = incarnations.learn(id("n2"), 2, &mut surroundings.context());
     assert_eq!(news, News { is_new_incarnation: true, voids_responses: true });
@@ -39,7 +40,8 @@ fn a_new_incarnation_voids_what_the_peer_has_answered_before() {
 
 #[test]
 fn an_answer_counts_once_a_status_with_its_fence_has_come() {
-    let (mut incarnations, mut surroundings) = (voting(), Surroundings::new(3));
+    let mut incarnations = voting();
+    let mut surroundings = Surroundings::new(3);
     let _ = connect(&mut incarnations, "n2", &mut surroundings);
     let cx = &mut surroundings.context();
     let call = cx.call(Duration::ZERO, id("n2"), PeerRequest::RaiseFloor, Waiter::Nothing);
@@ -55,7 +57,8 @@ fn an_answer_counts_once_a_status_with_its_fence_has_come() {
 
 #[test]
 fn a_rejected_status_request_is_not_held_and_is_repeated_while_a_response_waits() {
-    let (mut incarnations, mut surroundings) = (voting(), Surroundings::new(3));
+    let mut incarnations = voting();
+    let mut surroundings = Surroundings::new(3);
     let _ = connect(&mut incarnations, "n2", &mut surroundings);
     let cx = &mut surroundings.context();
     let call = cx.call(Duration::ZERO, id("n2"), PeerRequest::RaiseFloor, Waiter::Nothing);
@@ -73,7 +76,8 @@ fn a_rejected_status_request_is_not_held_and_is_repeated_while_a_response_waits(
 
 #[test]
 fn a_status_is_told_once_the_incarnation_of_the_peer_is_durable() {
-    let (mut incarnations, mut surroundings) = (voting(), Surroundings::new(3));
+    let mut incarnations = voting();
+    let mut surroundings = Surroundings::new(3);
     let origin = Origin::Peer { node: id("n2"), via: 1, id: 1, format: crate::WireFormat::Base };
     incarnations.status_requested(origin, id("n2"), 3, 10, &mut surroundings.context());
     let requests = surroundings.store_requests();
@@ -126,7 +130,8 @@ fn a_peer_is_told_the_incarnations_of_others_unless_it_knows_them() {
 #[test]
 fn a_node_whose_peers_remember_more_than_its_disk_starts_a_new_incarnation() {
     for (incarnation, frames, above) in [(OWN, 7, None), (OWN, 8, Some(OWN)), (9, 0, Some(9))] {
-        let (mut incarnations, mut surroundings) = (voting(), Surroundings::new(3));
+        let mut incarnations = voting();
+        let mut surroundings = Surroundings::new(3);
         let cx = &mut surroundings.context();
         incarnations.frames_counted(id("n2"), 7, cx);
         incarnations.compare_log(id("n2"), incarnation, frames, cx);
@@ -141,8 +146,8 @@ fn a_node_whose_peers_remember_more_than_its_disk_starts_a_new_incarnation() {
 
 #[test]
 fn a_recovering_node_votes_after_exchanges_with_enough_voting_owners() {
-    let (mut incarnations, mut surroundings) =
-        (incarnations(Notes::default()), Surroundings::new(3));
+    let mut incarnations = incarnations(Notes::default());
+    let mut surroundings = Surroundings::new(3);
     let horizon = Timestamp::from_wall_ms(START_MS);
     for (exchange, peer) in [(1, "n2"), (2, "n3")] {
         let _ = connect(&mut incarnations, peer, &mut surroundings);
@@ -167,7 +172,8 @@ fn a_recovering_node_votes_after_exchanges_with_enough_voting_owners() {
 
 #[test]
 fn a_node_that_was_declared_gone_is_not_skipped_in_a_later_recovery() {
-    let (mut incarnations, mut surroundings) = (voting(), Surroundings::new(3));
+    let mut incarnations = voting();
+    let mut surroundings = Surroundings::new(3);
     for peer in ["n2", "n3"] {
         incarnations.declare_gone(id(peer), &mut surroundings.context());
     }
@@ -178,8 +184,8 @@ fn a_node_that_was_declared_gone_is_not_skipped_in_a_later_recovery() {
 
 #[test]
 fn a_node_that_was_declared_gone_is_not_skipped_once_it_votes_again() {
-    let (mut incarnations, mut surroundings) =
-        (incarnations(Notes::default()), Surroundings::new(3));
+    let mut incarnations = incarnations(Notes::default());
+    let mut surroundings = Surroundings::new(3);
     let _ = connect(&mut incarnations, "n2", &mut surroundings);
     let cx = &mut surroundings.context();
     incarnations.declare_gone(id("n2"), cx);
@@ -191,8 +197,8 @@ fn a_node_that_was_declared_gone_is_not_skipped_once_it_votes_again() {
 
 #[test]
 fn a_recovering_node_accepts_no_new_version_before_it_knows_the_floors_of_enough_owners() {
-    let (mut incarnations, mut surroundings) =
-        (incarnations(Notes::default()), Surroundings::new(3));
+    let mut incarnations = incarnations(Notes::default());
+    let mut surroundings = Surroundings::new(3);
     let version = record(0).version.timestamp;
     let floor = Timestamp::from_wall_ms(START_MS - 5);
     for peer in ["n2", "n3"] {
@@ -207,7 +213,8 @@ fn a_recovering_node_accepts_no_new_version_before_it_knows_the_floors_of_enough
 
 #[test]
 fn the_incarnation_of_a_peer_is_persisted_again_after_the_disk_has_refused_it() {
-    let (mut incarnations, mut surroundings) = (voting(), Surroundings::new(3));
+    let mut incarnations = voting();
+    let mut surroundings = Surroundings::new(3);
     let origin = Origin::Peer { node: id("n2"), via: 1, id: 1, format: crate::WireFormat::Base };
     for _ in 0..2 {
         incarnations.status_requested(origin, id("n2"), 3, 10, &mut surroundings.context());

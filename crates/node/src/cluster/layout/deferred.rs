@@ -63,9 +63,11 @@ mod tests {
 
     #[test]
     fn a_full_queue_drops_new_items_until_it_is_emptied() {
-        let (mut queue, mut surroundings) = (Queue::default(), Surroundings::new(3));
+        let mut queue = Queue::default();
+        let mut surroundings = Surroundings::new(3);
         let limits = surroundings.limits();
-        (limits.deferred_requests, limits.deferred_bytes) = (3, 10);
+        limits.deferred_requests = 3;
+        limits.deferred_bytes = 10;
         let cx = &mut surroundings.context();
         (0..4).for_each(|item| queue.push(item, 0, cx));
         assert_eq!(queue.take(), [0, 1, 2]);

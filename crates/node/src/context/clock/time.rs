@@ -150,7 +150,8 @@ impl NodeTime {
 
     /// Sets the size of the cluster.
     pub(crate) fn set_nodes(&mut self, nodes: usize) {
-        (self.peers, self.majority) = (nodes.saturating_sub(1), nodes / 2 + 1);
+        self.peers = nodes.saturating_sub(1);
+        self.majority = nodes / 2 + 1;
     }
 
     /// The node's time, in milliseconds since the Unix epoch.
@@ -361,7 +362,8 @@ mod tests {
     }
 
     fn desk(nodes: usize, ceiling_ms: u64) -> Desk {
-        let (started, ceiling) = (origin(), Timestamp::from_wall_ms(ceiling_ms));
+        let started = origin();
+        let ceiling = Timestamp::from_wall_ms(ceiling_ms);
         let time = NodeTime::new(nodes, MAX_SKEW_MS, ceiling, Timestamp::ZERO, started);
         Desk { time, started, passed: Duration::ZERO, wall_ms: START_MS }
     }

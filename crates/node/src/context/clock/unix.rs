@@ -147,7 +147,8 @@ impl UnixClock {
         };
         if has_enough_clocks && self.was_set(own) {
             let (least, most) = self.own_at_readings;
-            let (earliest, latest) = (earliest.min(own).min(least), latest.max(own).max(most));
+            let earliest = earliest.min(own).min(least);
+            let latest = latest.max(own).max(most);
             return UnixTime {
                 earliest_ms: at(earliest, elapsed_ms),
                 latest_ms: at(latest, elapsed_ms),
@@ -221,7 +222,8 @@ impl UnixClock {
     /// Compares the clocks again. `peers` are all other members of the cluster.
     pub(super) fn compare(&mut self, peers: impl Iterator<Item = (NodeId, PeerState)>, now: Now) {
         let own = epoch(now.wall_ms, elapsed_ms(self.started, now.instant));
-        let (Clocks(reachable), Clocks(remembered)) = (&mut self.reachable, &mut self.remembered);
+        let Clocks(reachable) = &mut self.reachable;
+        let Clocks(remembered) = &mut self.remembered;
         reachable.clear();
         remembered.clear();
         self.last_known.0.clear();

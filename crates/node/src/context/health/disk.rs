@@ -73,7 +73,8 @@ impl DiskWatch {
     pub(crate) fn completed(&mut self, id: u64) {
         let write = self.samples[Queue::Records as usize];
         if self.hangs_in_a_row > 0 && write.id == id && write.ticks <= 1 {
-            (self.hangs_in_a_row, self.recovery_left) = (0, self.recovery_left.min(RECOVERY));
+            self.hangs_in_a_row = 0;
+            self.recovery_left = self.recovery_left.min(RECOVERY);
         }
         self.samples.iter_mut().filter(|it| it.id == id).for_each(|it| it.id = 0);
     }

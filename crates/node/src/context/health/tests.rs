@@ -8,7 +8,8 @@ use crate::{
 
 /// Runs syncs that take these numbers of ticks, each followed by `idle` ticks. Returns whether the disk hangs, once for each change.
 fn hangs(syncs: &[u32], idle: u32) -> Vec<bool> {
-    let (mut disk, mut states) = (DiskWatch::default(), Vec::new());
+    let mut disk = DiskWatch::default();
+    let mut states = Vec::new();
     for (id, ticks) in (1..).zip(syncs) {
         disk.started(id, &StoreOp::ReserveClock { ceiling: Timestamp::ZERO });
         for _ in 0..*ticks {
@@ -42,7 +43,8 @@ fn idle_time_between_slow_syncs_counts_as_a_recovery_only_once() {
 fn a_link_is_faulty_only_if_another_node_keeps_reaching_its_other_end() {
     let mut surroundings = Surroundings::new(3);
     surroundings.mark_down(id("n2"));
-    let (cx, mut health) = (surroundings.context(), Health::new(id("n1")));
+    let cx = surroundings.context();
+    let mut health = Health::new(id("n1"));
     let reports =
         [(0, true), (500, false), (2_000, true), (3_500, true), (4_000, false), (14_000, false)];
     let is_healthy = reports.map(|(ms, reaches_n2)| {

@@ -145,8 +145,8 @@ impl Account {
 
     /// Changes the capacity, and keeps all reservations. `ledger_bytes` is the memory of the whole ledger.
     pub(super) fn resize(&mut self, capacity_bytes: usize, ledger_bytes: usize) {
-        (self.capacity_bytes, self.favored_bytes) =
-            (capacity_bytes, FAVORED_BYTES.min(ledger_bytes));
+        self.capacity_bytes = capacity_bytes;
+        self.favored_bytes = FAVORED_BYTES.min(ledger_bytes);
         self.set_limit(self.max_limit_bytes);
     }
 
@@ -167,9 +167,10 @@ impl Account {
             self.stop_waiting(claim.id);
         }
         let has_room = self.has_room(claim);
-        match has_room {
-            true => self.insert(claim, self.pool_of(claim)),
-            false => self.waiting.push_back(claim),
+        if has_room {
+            self.insert(claim, self.pool_of(claim))
+        } else {
+            self.waiting.push_back(claim)
         }
         self.note_change();
         has_room
@@ -289,7 +290,8 @@ impl Account {
 
     /// Whether the margin for tokens that hold little has room. One token's work cannot use it up, however large it is.
     fn fits_margin(&self, bytes: usize) -> bool {
-        let (used, margin) = (self.used_bytes(), self.limit_bytes / 2);
+        let used = self.used_bytes();
+        let margin = self.limit_bytes / 2;
         let of_largest = || self.tokens.values().map(|it| it.bytes).max().unwrap_or(0);
         used < self.limit_bytes + margin + self.overdraft_bytes()
             || used - of_largest() + bytes <= margin
@@ -336,7 +338,8 @@ impl Account {
     }
 
     pub(super) fn pressure(&self, id: u64) -> Pressure {
-        let (used, capacity) = (self.used_bytes(), self.capacity_bytes);
+        let used = self.used_bytes();
+        let capacity = self.capacity_bytes;
         let max_bytes = match self.share {
             // A subscriber must survive one message of the largest size, if that takes at most twice the share.
             Share::Messages if capacity >= MESSAGE_BYTES / 2 => capacity.max(MESSAGE_BYTES),
@@ -413,7 +416,8 @@ impl Account {
     }
 
     pub(super) fn verify(&self, is_open: impl Fn(u64) -> bool) {
-        let (share, used) = (self.share, self.used_bytes());
+        let share = self.share;
+        let used = self.used_bytes();
         if used == 0 && self.held.is_empty() && self.waiting.is_empty() {
             return;
         }

@@ -112,7 +112,8 @@ impl Ledger {
     }
 
     fn resize_shares(&mut self) {
-        let (pool_bytes, unlent_bytes) = (self.pool_bytes(), self.unlent_bytes());
+        let pool_bytes = self.pool_bytes();
+        let unlent_bytes = self.unlent_bytes();
         // The queues of a peer that hangs stay full for seconds, and must not stop all large requests.
         let queued_bytes = self.loans.to_send_queues_bytes.min(unlent_bytes / 2);
         let spare_bytes = self.spare_bytes();
@@ -147,7 +148,8 @@ mod tests {
     }
 
     fn review(ledger: &mut Ledger, key_bytes: usize, second: u32) {
-        let (key_memory_bytes, max_key_memory_bytes) = (key_bytes as u64, Some(KEY_BYTES as u64));
+        let key_memory_bytes = key_bytes as u64;
+        let max_key_memory_bytes = Some(KEY_BYTES as u64);
         let usage = Usage { key_memory_bytes, max_key_memory_bytes, ..Usage::default() };
         ledger.review_loans(&usage, origin() + REVIEW_INTERVAL * second);
     }

@@ -164,7 +164,8 @@ mod tests {
 
     #[test]
     fn sizes_come_from_the_index_or_from_recent_responses() {
-        let (mut sizes, now) = (Sizes::default(), origin());
+        let mut sizes = Sizes::default();
+        let now = origin();
         let of_key = Box::new(|it: &Key| if *it == key("own") { 500 } else { 0 });
         sizes.enable(RecordSizes { of_key, largest_bytes: 500 }, 100 * SMALL_DIVISOR);
         assert_eq!(["own", "far"].map(|it| sizes.large_bytes(&key(it), now)), [500, 0]);

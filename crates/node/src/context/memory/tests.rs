@@ -118,7 +118,8 @@ proptest! {
     fn memory_stays_bounded_and_all_work_gets_its_turn(
         steps in prop::collection::vec((0..40_u8, prop_oneof![0..=10_usize, 0..=CAPACITY]), 0..200),
     ) {
-        let (account, mut open) = (&mut Account::new(Share::Values, CAPACITY), BTreeSet::new());
+        let account = &mut Account::new(Share::Values, CAPACITY);
+        let mut open = BTreeSet::new();
         for (number, bytes) in steps {
             let id = Sender::with_token(&[number % 3]).id(number.into());
             if open.remove(&id) {
@@ -157,7 +158,8 @@ proptest! {
                 break;
             }
             let id = ready.swap_remove(choice.index(ready.len()));
-            let (held, total) = (account.held_bytes(id).unwrap_or(0), totals[&id]);
+            let held = account.held_bytes(id).unwrap_or(0);
+            let total = totals[&id];
             let next = total.min(held + STEP);
             if held == total {
                 account.release(id);

@@ -54,7 +54,8 @@ impl PageCache {
 
     pub(crate) fn insert(&mut self, address: PageAddress, page: Arc<Page>, max_bytes: usize) {
         self.remove(&address);
-        (self.len, self.bytes) = (self.len + 1, self.bytes + page.memory_bytes());
+        self.len += 1;
+        self.bytes += page.memory_bytes();
         let entry = Arc::new(Entry { page, is_used: AtomicBool::new(false) });
         self.pages.shard_mut(&address).insert(address, entry);
         self.turns.push_back(address);
@@ -67,7 +68,8 @@ impl PageCache {
     pub(crate) fn remove(&mut self, address: &PageAddress) {
         if let Some(bytes) = self.pages.entry(address).map(|it| it.page.memory_bytes()) {
             self.pages.shard_mut(address).remove(address);
-            (self.len, self.bytes) = (self.len - 1, self.bytes - bytes);
+            self.len -= 1;
+            self.bytes -= bytes;
         }
     }
 
@@ -128,7 +130,8 @@ mod tests {
     #[test]
     fn an_unused_page_is_evicted_first_and_stays_in_earlier_snapshots() {
         let at = |number| PageAddress { tree: TreeId(1), id: PageId { flush: FlushId(1), number } };
-        let (mut cache, max_bytes) = (PageCache::default(), 2 * page().memory_bytes());
+        let mut cache = PageCache::default();
+        let max_bytes = 2 * page().memory_bytes();
         (0..2).for_each(|number| cache.insert(at(number), page(), max_bytes));
         let before = cache.snapshot().clone();
         assert!(cache.get(&at(0)).is_some());

@@ -139,7 +139,8 @@ impl Routing {
     /// Call it only when an input has been handled completely. A lost connection or a new epoch ends calls one by one, and the
     /// room that the first leaves must not go to the next.
     pub(crate) fn send_backlog(&mut self, now: Instant) {
-        let (limits, mut ready) = (self.peer_limits, Vec::new());
+        let limits = self.peer_limits;
+        let mut ready = Vec::new();
         for calls in self.peers.values_mut() {
             while let Some((id, waiting)) = calls.pop(limits) {
                 calls.add(waiting.body.value_bytes(), true);
@@ -149,8 +150,10 @@ impl Routing {
         self.backlog_len -= ready.len();
         for (id, WaitingCall { body, expires }) in ready {
             let call = self.calls.get_mut(&id).expect("a call leaves the backlog when it ends");
-            (call.sent, call.is_sent) = (now, true);
-            let (to, time_left) = (call.to, expires.saturating_duration_since(now));
+            call.sent = now;
+            call.is_sent = true;
+            let to = call.to;
+            let time_left = expires.saturating_duration_since(now);
             self.send(to, id, time_left, body);
         }
     }

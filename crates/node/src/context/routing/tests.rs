@@ -122,7 +122,8 @@ fn answers_have_the_fence_and_those_of_disputed_nodes_do_not_count() {
 
 #[test]
 fn timers_fire_in_order_once_their_time_has_come() {
-    let (mut routing, start) = (routing(), origin());
+    let mut routing = routing();
+    let start = origin();
     routing.set_timer(start + MS * 2, Timer::Call(1));
     routing.set_timer(start + MS, Timer::Direct(DirectTimer::Read(2)));
     routing.set_timer(start + MS, Timer::Direct(DirectTimer::Write(3)));

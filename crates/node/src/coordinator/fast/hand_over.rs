@@ -92,7 +92,8 @@ impl FastPath {
         let Environment { id: own, ring, routing, epoch, .. } = &mut *cx.environment;
         let id = routing.fresh_id();
         let waiter = Waiter::Direct(DirectCall::Write { id, phase: Round::First });
-        let (bytes, began) = (value_bytes(&write.record), write.header.began);
+        let bytes = value_bytes(&write.record);
+        let began = write.header.began;
         let mut owners = Vec::with_capacity(ring.owners());
         for (place, &owner) in
             ring.owners_of(write.token).enumerate().filter(|(_, it)| !epoch.suspended.contains(it))
@@ -102,7 +103,8 @@ impl FastPath {
                 owners.push((owner, None));
             } else if owner == *own {
                 // The pending store operation becomes the response to a call of this node to itself.
-                let (stored, call) = (call, routing.fresh_id());
+                let stored = call;
+                let call = routing.fresh_id();
                 let origin = Origin::Own { call };
                 routing.adopt_store(
                     stored,

@@ -62,7 +62,8 @@ impl FastPath {
         cx: &mut FastContext<'_>,
     ) {
         let Some(FastRequest::Query(query)) = self.slots.get(id) else { return };
-        let (key, nearest) = (query.write.key.clone(), query.nearest);
+        let key = query.write.key.clone();
+        let nearest = query.nearest;
         let Environment { clock, routing, recent_rounds, hedge, .. } = &mut *cx.environment;
 
         let Some(Version { timestamp, .. }) = clock.issue_accepted(cx.now, routing) else {
@@ -96,9 +97,10 @@ impl FastPath {
         let is_newest = cx.observe_newest(seen, announced);
         // A round may have begun during the query, and could not tell its outcome after this write.
         let is_alone = !cx.coordinator.is_contended(&write.key, &cx.shared());
-        let declined = match is_newest && is_alone && self.may_be_fast(&write, cx) {
-            true => self.begin_write(request, write, token, announced, began, cx),
-            false => Some(write),
+        let declined = if is_newest && is_alone && self.may_be_fast(&write, cx) {
+            self.begin_write(request, write, token, announced, began, cx)
+        } else {
+            Some(write)
         };
         if let Some(write) = declined {
             self.restart_write(request, write, began, cx);

@@ -143,12 +143,15 @@ impl ReadTerms {
 
 impl ReadBatch {
     pub(crate) fn new(terms: ReadTerms, hedge_after: Duration, capacity: usize) -> Self {
-        let (reads, calls) = (Vec::with_capacity(capacity), Vec::new());
+        let reads = Vec::with_capacity(capacity);
+        let calls = Vec::new();
         Self { terms, hedge_after, first_hedge: None, reads, open: 0, calls, sent: 0 }
     }
 
     pub(crate) fn push(&mut self, request: u64, key: Key, source: NodeId, witness: Option<NodeId>) {
-        let (record, version, horizon) = (None, None, Timestamp::ZERO);
+        let record = None;
+        let version = None;
+        let horizon = Timestamp::ZERO;
         self.reads.push(Some(Read { request, key, source, witness, record, version, horizon }));
         self.open += 1;
     }
@@ -260,8 +263,9 @@ impl ReadBatch {
     }
 
     fn lookups(&mut self, call: usize) -> Vec<Lookup> {
-        let (parts, reads, purpose) =
-            (&mut self.calls[call].parts, &self.reads, self.terms.purpose);
+        let parts = &mut self.calls[call].parts;
+        let reads = &self.reads;
+        let purpose = self.terms.purpose;
         let mut lookups = Vec::with_capacity(parts.len());
         parts.retain(|part| {
             lookups.extend(reads[part.index].as_ref().map(|read| match purpose {

@@ -68,9 +68,11 @@ impl FastPath {
         if due > cx.now.instant + time_left {
             return reads.collect();
         }
-        let (mut batch, mut declined) =
-            (ReadBatch::new(terms, hedge_after, reads.len()), Vec::new());
-        let (is_shared, environment, now) = (reads.len() > 1, &*cx.environment, cx.now.instant);
+        let mut batch = ReadBatch::new(terms, hedge_after, reads.len());
+        let mut declined = Vec::new();
+        let is_shared = reads.len() > 1;
+        let environment = &*cx.environment;
+        let now = cx.now.instant;
         let choose = |owners| choose_replicas(owners, terms.quorum.r(), environment.id);
         let rank = |owner| responsiveness(&environment.peers, owner, now);
         for (request, key) in reads {
@@ -167,10 +169,12 @@ impl FastPath {
         cx: &mut FastContext<'_>,
     ) {
         let Some(batch) = self.slots.batch(call) else { return };
-        let (terms, parts) = (batch.terms, batch.end_call(place_of(call)).into_iter());
+        let terms = batch.terms;
+        let parts = batch.end_call(place_of(call)).into_iter();
         let LookupResults { results, horizon } =
             results_of(response.unwrap_or(PeerResponse::Unsupported), parts.len());
-        let (results, steps) = (results.into_iter(), Vec::new());
+        let results = results.into_iter();
+        let steps = Vec::new();
         self.continue_batch(CallResults { call, from, terms, parts, results, horizon, steps }, cx);
     }
 
@@ -227,7 +231,8 @@ impl FastPath {
         cx.observe_newest(Some(newest), None);
         let from = witness.map_or_else(|| vec![source], |witness| vec![source, witness]);
         let took = cx.environment.distances.delay(took, 1, &from);
-        let (r, n) = (quorum.r(), quorum.n());
+        let r = quorum.r();
+        let n = quorum.n();
         let receipt = GetReceipt { found, r, n, from, repaired: Vec::new(), sloppy: false };
         self.reply_to_client(request, Reply::Read(ReadReply::of_key(&key, receipt)), took, cx);
     }
@@ -239,9 +244,10 @@ impl FastPath {
         terms: ReadTerms,
         cx: &mut FastContext<'_>,
     ) {
-        let declined = match self.accepts(terms.quorum, cx) {
-            true => self.begin_batch(iter::once((request, key)), terms, cx).pop(),
-            false => Some((request, key)),
+        let declined = if self.accepts(terms.quorum, cx) {
+            self.begin_batch(iter::once((request, key)), terms, cx).pop()
+        } else {
+            Some((request, key))
         };
         if let Some((request, key)) = declined {
             self.restart_read(request, key, &terms);
@@ -250,9 +256,10 @@ impl FastPath {
 
     pub(super) fn restart_read(&mut self, request: u64, key: Key, terms: &ReadTerms) {
         let header = terms.header(request, key);
-        self.events.push(match terms.is_step() {
-            true => Event::RestartStep(header),
-            false => Event::RestartRead(header),
+        self.events.push(if terms.is_step() {
+            Event::RestartStep(header)
+        } else {
+            Event::RestartRead(header)
         });
     }
 }
@@ -273,11 +280,12 @@ impl FastPath {
         if late.iter().any(|(node, _)| node == own) {
             return false;
         }
-        let (is_single, has_hedged) = (batch.single().is_some(), batch.has_hedged());
+        let is_single = batch.single().is_some();
+        let has_hedged = batch.has_hedged();
         let is_continued = own_record(batch, *own).is_some();
         let until = batch.terms.began + max_wait_for_node(batch.terms.timeout);
-        let (now, patience) =
-            (cx.now.instant, MAX_BUSY_TIME.min(batch.terms.timeout / PATIENCE_DIVISOR));
+        let now = cx.now.instant;
+        let patience = MAX_BUSY_TIME.min(batch.terms.timeout / PATIENCE_DIVISOR);
         let hangs = late.iter().any(|&(peer, sent)| is_hanging(peers, peer, sent, now));
         let hedge_may_help = || {
             (!has_hedged || batch.awaits_hedges())
@@ -327,10 +335,12 @@ impl FastPath {
         if let (Some(read), Some(record)) = (batch.single(), own_record(&batch, *own))
             && let Some((call, to, asked)) = batch.pending_calls().next()
         {
-            let (id, call) = (routing.fresh_id(), call_id(slot, call));
+            let id = routing.fresh_id();
+            let call = call_id(slot, call);
             routing.adopt_call(call, to, Waiter::Direct(DirectCall::Read { id }), 0, asked);
             let header = batch.terms.header(read.request, read.key.clone());
-            let (own, hedge_after) = (record.clone(), batch.hedge_after);
+            let own = record.clone();
+            let hedge_after = batch.hedge_after;
             let is_step = batch.terms.is_step();
             let read = HandedOverRead { header, own, asked, hedge_after, to, call, is_step };
             return self.events.push(Event::ContinueRead { id, read });

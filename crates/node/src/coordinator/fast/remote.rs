@@ -37,7 +37,9 @@ impl FastPath {
         let Some(Version { timestamp, .. }) = clock.issue_accepted(cx.now, routing) else {
             return Some(write);
         };
-        let (key, timeout, began) = (write.key.clone(), write.timeout, cx.now.instant);
+        let key = write.key.clone();
+        let timeout = write.timeout;
+        let began = cx.now.instant;
         let query = RemoteQuery {
             request,
             write,
@@ -94,7 +96,9 @@ impl FastPath {
         cx: &mut FastContext<'_>,
     ) -> bool {
         let Some(FastRequest::Remote(query)) = self.slots.get(id) else { return false };
-        let (peers, began, pending) = (&mut cx.environment.peers, query.began, query.pending());
+        let peers = &mut cx.environment.peers;
+        let began = query.began;
+        let pending = query.pending();
         let may_hedge = cx.environment.hedge.may_spend()
             || query.pending().any(|(_, peer)| is_hanging(peers, peer, began, cx.now.instant));
         let until = began + max_wait_for_node(query.write.timeout);

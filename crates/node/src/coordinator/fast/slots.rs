@@ -346,7 +346,8 @@ mod tests {
     };
 
     fn query(request: u64) -> FastRequest {
-        let (quorum, began) = (quorate_quorum::Quorum::new(3, 2, 2, true).unwrap(), origin());
+        let quorum = quorate_quorum::Quorum::new(3, 2, 2, true).unwrap();
+        let began = origin();
         let terms = ReadTerms {
             scale: crate::request::TimeoutScale::FIXED,
             quorum,
@@ -382,7 +383,8 @@ mod tests {
 
     #[test]
     fn requests_are_handed_over_in_the_order_of_their_deadlines_unless_they_have_ended() {
-        let (mut slots, now) = (Slots::default(), origin());
+        let mut slots = Slots::default();
+        let now = origin();
         let ids: Vec<u64> = (0..4).map(|number| slots.insert(query(number))).collect();
         for (&id, ms) in ids.iter().zip([5, 3, 9]) {
             let due = slots.read_due(now + MS * ms);

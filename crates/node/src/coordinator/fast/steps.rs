@@ -37,9 +37,10 @@ impl FastPath {
             scale,
         };
         let reads = headers.iter().map(|it| (it.request, it.key.clone()));
-        let declined = match self.accepts(quorum, cx) {
-            true => self.begin_batch(reads, terms, cx),
-            false => reads.collect(),
+        let declined = if self.accepts(quorum, cx) {
+            self.begin_batch(reads, terms, cx)
+        } else {
+            reads.collect()
         };
         declined.into_iter().for_each(|(step, key)| self.restart_read(step, key, &terms));
     }

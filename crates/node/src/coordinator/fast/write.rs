@@ -45,13 +45,15 @@ impl FastPath {
         if cx.coordinator.holds_promise_below(&body.key, version) {
             self.events.push(Event::ExceedsPromise { key: body.key.clone(), version });
         }
-        let (incarnations, shared) = (cx.incarnations, cx.shared());
+        let incarnations = cx.incarnations;
+        let shared = cx.shared();
         let status = incarnations.replica_status(&body.key, version.timestamp, &shared);
         let (floor, horizon) = replica::limits(status);
 
         let timeout = body.timeout;
         let ClientOperation { header, operation, .. } = body.into_operation(request, began);
-        let (key, record) = (header.key.clone(), record_of(operation, version));
+        let key = header.key.clone();
+        let record = record_of(operation, version);
         let record = if announced.is_some() { marked_as_write(record) } else { record };
         let bytes = value_bytes(&record); // includes the media type, as when the call ends
         let write = FastWrite {
@@ -72,7 +74,8 @@ impl FastPath {
                 own_call = Some(call_id(slot, place));
             } else if !epoch.suspended.contains(&to) {
                 routing.begin_fast_call(to, bytes);
-                let (key, record) = (key.clone(), record.clone());
+                let key = key.clone();
+                let record = record.clone();
                 let body = PeerRequest::Put { key, record, hint_for: None };
                 routing.send(to, call_id(slot, place), 2 * timeout, body);
             }
@@ -95,8 +98,9 @@ impl FastPath {
     /// Counts an owner's ack, and replies once there are W.
     pub(super) fn held(&mut self, id: u64, cx: &mut FastContext<'_>) {
         let Some(FastRequest::Write(write)) = self.slots.get(id) else { return };
-        let (held, sent, quorum) =
-            (write.note_stored(place_of(id)), write.sent, write.header.quorum);
+        let held = write.note_stored(place_of(id));
+        let sent = write.sent;
+        let quorum = write.header.quorum;
         let mut needed = quorum.w();
         planted!(FastWriteAckedEarly, needed -= 1);
         let majority = Quorum::majority(quorum.n());

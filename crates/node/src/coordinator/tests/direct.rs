@@ -197,7 +197,8 @@ fn peers_are_asked_once_the_own_record_is_known_and_need_not_send_the_same() {
     assert!(matches!(requests[..], [(to, PeerRequest::Get { known: None, .. })] if to == id("n1")));
 
     let read = only(coordinator.direct.read_ids());
-    let (own, sent) = (record(0), surroundings.now.instant);
+    let own = record(0);
+    let sent = surroundings.now.instant;
     let found = Ok(PeerResponse::Found(Some(own.clone())));
     let cx = &mut surroundings.context();
     coordinator.read_responded(read, id("n1"), sent, found, cx);
@@ -296,7 +297,8 @@ fn an_atomic_read_that_meets_a_promise_does_not_wait_for_a_replica_that_is_down(
     for is_down_before in [true, false] {
         let mut surroundings = Surroundings::new(3);
         let mut coordinator = start(&mut surroundings, atomic(Action::Read));
-        let (read, sent) = (only(coordinator.direct.read_ids()), surroundings.now);
+        let read = only(coordinator.direct.read_ids());
+        let sent = surroundings.now;
         let own = Ok(PeerResponse::Found(Some(record(0))));
         coordinator.read_responded(read, id("n1"), sent.instant, own, &mut surroundings.context());
         let (stale, _) = surroundings.requests().pop().expect("a peer gets a request");
@@ -333,7 +335,8 @@ fn an_atomic_read_that_meets_a_promise_does_not_wait_for_a_replica_that_is_down(
 fn reply_after_repair(responses: Vec<PeerResponse>) -> Option<Reply> {
     let mut surroundings = Surroundings::new(3);
     let mut coordinator = start(&mut surroundings, atomic(Action::Read));
-    let (read, sent) = (only(coordinator.direct.read_ids()), surroundings.now.instant);
+    let read = only(coordinator.direct.read_ids());
+    let sent = surroundings.now.instant;
     let own = Ok(PeerResponse::Found(Some(record(3))));
     coordinator.read_responded(read, id("n1"), sent, own, &mut surroundings.context());
     let (stale, _) = surroundings.requests().pop().expect("a peer gets a request");
@@ -399,7 +402,8 @@ fn an_atomic_write_that_meets_promises_continues_in_a_round() {
 #[test]
 fn a_read_from_the_fast_path_goes_on_whichever_replica_it_has_contacted() {
     for [contacted, other] in [["n2", "n3"].map(id), ["n3", "n2"].map(id)] {
-        let (mut surroundings, mut coordinator) = (Surroundings::new(3), Coordinator::default());
+        let mut surroundings = Surroundings::new(3);
+        let mut coordinator = Coordinator::default();
         let now = surroundings.now.instant;
         let own = record(0);
         let read = HandedOverRead {
@@ -437,7 +441,8 @@ fn a_read_from_the_fast_path_goes_on_whichever_replica_it_has_contacted() {
 fn a_read_retries_a_congested_replica_although_it_has_seen_no_large_value() {
     let mut surroundings = Surroundings::new(3);
     let mut coordinator = start(&mut surroundings, atomic(Action::Read));
-    let (read, found) = (only(coordinator.direct.read_ids()), PeerResponse::Found(Some(record(0))));
+    let read = only(coordinator.direct.read_ids());
+    let found = PeerResponse::Found(Some(record(0)));
     let waiter = || Waiter::Direct(DirectCall::Read { id: read });
     coordinator.respond(waiter(), id("n1"), Ok(found.clone()), &mut surroundings.context());
     let (congested, _) = surroundings.requests().pop().expect("a peer gets a request");
@@ -462,7 +467,8 @@ fn a_write_below_the_floor_is_a_possible_hint_for_each_owner_until_that_has_stor
         PeerRequest::Put { record, .. } => record.version.timestamp,
         other => panic!("{other:?}"),
     };
-    let (write, cx) = (only(coordinator.direct.write_ids()), &mut surroundings.context());
+    let write = only(coordinator.direct.write_ids());
+    let cx = &mut surroundings.context();
     assert_eq!(coordinator.possible_hints(sent, cx), []);
     let lacking = ["n1", "n2", "n3"].map(|owner| (id(owner), sent));
     for (acks, (owner, _)) in lacking.iter().enumerate() {

@@ -121,8 +121,8 @@ impl Case {
     fn promise(&mut self, found: Option<Record>) {
         let swap = self.begin_round();
         for from in ["n1", "n2"] {
-            let (response, cx) =
-                (Ok(PeerResponse::Promised(found.clone())), &mut self.surroundings.context());
+            let response = Ok(PeerResponse::Promised(found.clone()));
+            let cx = &mut self.surroundings.context();
             self.coordinator.promise_responded(swap, id(from), 1, response, cx);
         }
     }
@@ -131,8 +131,8 @@ impl Case {
     fn store(&mut self) {
         let swap = self.swap();
         for from in ["n1", "n2"] {
-            let (response, cx) =
-                (Ok(PeerResponse::Put(PutOutcome::Stored)), &mut self.surroundings.context());
+            let response = Ok(PeerResponse::Put(PutOutcome::Stored));
+            let cx = &mut self.surroundings.context();
             self.coordinator.respond(
                 Waiter::Rounds(RoundsCall::SwapWrite { id: swap, phase: 2 }),
                 id(from),
@@ -251,7 +251,9 @@ fn the_condition_of_a_round_does_not_apply_to_an_operation_that_joined_late() {
 fn a_full_queue_rejects_operations() {
     let mut case = Case::preferred();
     let limits = case.surroundings.limits();
-    (limits.queued_operations, limits.queued_operation_bytes, limits.round_operations) = (2, 7, 1);
+    limits.queued_operations = 2;
+    limits.queued_operation_bytes = 7;
+    limits.round_operations = 1;
     case.add(1);
     (2..=3).for_each(|request| case.put(request, "1000"));
     (4..=5).for_each(|request| case.add(request));
@@ -315,10 +317,8 @@ fn a_key_with_siblings_is_not_updated_and_matches_no_version() {
     let [_, newest] =
         [2, 1].map(|ms| set.write(&CausalContext::default(), Record::live(past(ms), "1")));
     let if_newest = Some(Condition::AnyOf(vec![newest]));
-    let (conflict, failed) = (
-        Reply::NotUpdated(UpdateError::Siblings),
-        Reply::ConditionFailed { current: Some(newest) },
-    );
+    let conflict = Reply::NotUpdated(UpdateError::Siblings);
+    let failed = Reply::ConditionFailed { current: Some(newest) };
     for (condition, expected) in [(None, conflict), (if_newest, failed)] {
         let mut case = Case::preferred();
         case.start(1, add(), condition, TIMEOUT);
@@ -364,7 +364,8 @@ fn a_node_that_stops_finishes_the_operations_of_its_peers_first() {
 
 #[test]
 fn a_preferred_coordinator_returns_the_operations_that_it_should_not_run() {
-    let (add, later) = (KeyAction::Update(Update::Add(1)), START_MS + 700);
+    let add = KeyAction::Update(Update::Add(1));
+    let later = START_MS + 700;
     let mut case = Case::preferred();
     assert_eq!(case.serve(add.clone(), START_MS), [PeerResponse::Refused(Refusal::TooLate)]);
     assert_eq!(case.serve(KeyAction::Unknown, later), [PeerResponse::Declined]);
@@ -380,7 +381,8 @@ fn a_preferred_coordinator_returns_the_operations_that_it_should_not_run() {
 
 #[test]
 fn a_coordinator_that_cannot_persist_its_clock_ceiling_rejects_further_operations() {
-    let (mut case, add) = (Case::preferred(), KeyAction::Update(Update::Add(1)));
+    let mut case = Case::preferred();
+    let add = KeyAction::Update(Update::Add(1));
     case.surroundings.pass(Duration::from_secs(3_600));
     for _ in 0..2 {
         assert_eq!(case.serve(add.clone(), u64::MAX), []);

@@ -29,7 +29,8 @@ impl Direct {
         value_bytes: usize,
         cx: &mut Context<'_>,
     ) -> bool {
-        let (request, bytes) = (header.request, READ_COPIES * value_bytes);
+        let request = header.request;
+        let bytes = READ_COPIES * value_bytes;
         if !cx.memory.sizes.is_large(value_bytes) || cx.hold_values(request, bytes) {
             return true;
         }

@@ -5,13 +5,15 @@ use crate::{
 };
 
 fn header(quorum: Quorum, mode: Mode, began: Instant) -> Header {
-    let (deadline, scale) = (began + 800 * MS, TimeoutScale::FIXED);
+    let deadline = began + 800 * MS;
+    let scale = TimeoutScale::FIXED;
     Header { request: 7, key: key("cat"), quorum, mode, began, deadline, scale }
 }
 
 /// The events of an atomic read that finds the newest record only here, and whose write-backs have this outcome.
 fn events(newest: Record, r: usize, is_step: bool, outcome: &PutOutcome) -> Vec<Event> {
-    let (mut node, mut direct) = (Surroundings::new(3), Direct::default());
+    let mut node = Surroundings::new(3);
+    let mut direct = Direct::default();
     let cx = &mut node.context();
     let began = cx.now.instant;
     let header = header(Quorum::new(3, r, 2, false).unwrap(), Mode::Atomic, began);
@@ -47,7 +49,8 @@ fn a_step_continues_in_a_round_if_a_full_disk_rejects_its_write_back() {
 
 #[test]
 fn a_plain_delete_that_is_overwritten_starts_no_round_which_could_hide_other_writes() {
-    let (version, newer) = (record(2).version, PutOutcome::Superseded(record(3).version));
+    let version = record(2).version;
+    let newer = PutOutcome::Superseded(record(3).version);
     assert!(events(Record::tombstone(version), 3, false, &newer).is_empty());
     let of_round = Record::tombstone(version.to_atomic());
     assert!(matches!(events(of_round, 3, false, &newer)[..], [Event::NeedsRound(..)]));
@@ -55,7 +58,8 @@ fn a_plain_delete_that_is_overwritten_starts_no_round_which_could_hide_other_wri
 
 #[test]
 fn the_rejection_of_a_fallback_does_not_replace_that_of_an_owner() {
-    let (mut node, mut direct) = (Surroundings::new(3), Direct::default());
+    let mut node = Surroundings::new(3);
+    let mut direct = Direct::default();
     let cx = &mut node.context();
     let began = cx.now.instant;
     let read =
@@ -69,7 +73,8 @@ fn the_rejection_of_a_fallback_does_not_replace_that_of_an_owner() {
 #[test]
 fn a_step_with_time_left_asks_an_owner_again_that_has_rejected_it_as_late() {
     for (waited, retried) in [(MS, vec![id("n2")]), (799 * MS, vec![])] {
-        let (mut node, mut direct) = (Surroundings::new(3), Direct::default());
+        let mut node = Surroundings::new(3);
+        let mut direct = Direct::default();
         let began = node.now.instant;
         let header = header(Quorum::new(3, 2, 2, false).unwrap(), Mode::Atomic, began);
         let read = direct.start_any_read(header, true, &mut node.context());

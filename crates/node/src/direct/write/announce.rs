@@ -35,7 +35,8 @@ impl Direct {
             }
             write.is_bound_for_round = true;
         }
-        let (body, phase) = (PeerRequest::Version { key: write.header.key.clone() }, Round::Asking);
+        let body = PeerRequest::Version { key: write.header.key.clone() };
+        let phase = Round::Asking;
         let time_left = write.call_timeout(cx);
         write.calls.push(cx.call(time_left, from, body, DirectCall::Write { id, phase }));
     }
@@ -59,9 +60,10 @@ impl Direct {
     pub(super) fn continue_in_round(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(write) = self.writes.remove(&id) else { return };
         write.release(id, cx);
-        let mut earlier = match write.is_querying || write.is_bound_for_round {
-            true => write.entry.unsent(),
-            false => Earlier::Sent(write.record.version),
+        let mut earlier = if write.is_querying || write.is_bound_for_round {
+            write.entry.unsent()
+        } else {
+            Earlier::Sent(write.record.version)
         };
         planted!(AtomicWriteRepeated, earlier = Earlier::Nothing);
         self.events.push_back(Event::NeedsRound(write.into_operation(), earlier));

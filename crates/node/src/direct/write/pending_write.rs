@@ -42,7 +42,8 @@ pub(crate) struct Unprotected {
 
 impl Unprotected {
     pub(crate) const fn note(&mut self, now: Instant) {
-        (self.count, self.latest) = (self.count + 1, Some(now));
+        self.count += 1;
+        self.latest = Some(now);
     }
 
     pub(crate) fn add_to(&self, status: &mut PendingWriteStatus, now: Instant) {
@@ -133,7 +134,8 @@ impl Direct {
         self.release_reply(id, write, cx);
         // Another holder finds out by reading the key.
         if write.unconfirmed.take().is_some_and(|it| it.holders.contains(&cx.id)) {
-            let (key, record) = (write.header.key.clone(), write.record.clone());
+            let key = write.header.key.clone();
+            let record = write.record.clone();
             self.reports.push(Report::Confirmed { key, record });
         }
     }
@@ -177,9 +179,12 @@ impl Unconfirmed {
 
     /// The nodes that can hold the write, and have not been asked to.
     fn candidates(&self, cx: &Context<'_>) -> impl Iterator<Item = NodeId> {
-        let stays = move |node: &NodeId| match *node == cx.id {
-            true => cx.epoch.is_keeper,
-            false => cx.epoch.change.as_ref().is_none_or(|it| it.keepers.contains(node)),
+        let stays = move |node: &NodeId| {
+            if *node == cx.id {
+                cx.epoch.is_keeper
+            } else {
+                cx.epoch.change.as_ref().is_none_or(|it| it.keepers.contains(node))
+            }
         };
         cx.active_members()
             .filter(move |it| stays(it) && !cx.is_marked_down(*it) && !self.holders.contains(it))
@@ -190,7 +195,8 @@ impl Write {
     fn ask_holder(&mut self, id: u64, holder: NodeId, cx: &mut Context<'_>) {
         let Some(unconfirmed) = &mut self.unconfirmed else { return };
         unconfirmed.holders.push(holder);
-        let (key, record) = (self.header.key.clone(), self.record.clone());
+        let key = self.header.key.clone();
+        let record = self.record.clone();
         let body = PeerRequest::Put { key, record, hint_for: Some(NodeId::of_pending_writes()) };
         let time_left = self.header.time_left(cx.now.instant);
         let call = cx.call(time_left, holder, body, DirectCall::PendingWrite { id });

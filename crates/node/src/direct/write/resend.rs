@@ -84,9 +84,10 @@ impl Direct {
 
 impl Write {
     fn resend(&mut self, id: u64, to: NodeId, phase: Round, cx: &mut Context<'_>) {
-        let (key, record) = (self.header.key.clone(), self.record.clone());
-        let (body, time_left) =
-            (PeerRequest::Put { key, record, hint_for: None }, self.call_timeout(cx));
+        let key = self.header.key.clone();
+        let record = self.record.clone();
+        let body = PeerRequest::Put { key, record, hint_for: None };
+        let time_left = self.call_timeout(cx);
         self.calls.push(cx.call(time_left, to, body, DirectCall::Write { id, phase }));
     }
 }

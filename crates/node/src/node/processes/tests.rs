@@ -150,7 +150,8 @@ fn a_refused_process_does_not_take_the_place_of_one_that_restarts() {
 #[test]
 fn a_second_process_is_refused_when_the_first_answers_another_node() {
     let now = start();
-    let (mut n2, mut n3) = (connected(now), node("n3", now));
+    let mut n2 = connected(now);
+    let mut n3 = node("n3", now);
     n2.handle_input(Input::ConnectionClosed { connection: 1 }, now);
     open(&mut n3, 1, id("n1"), process(1), true, now);
     n3.handle_input(Input::Connected { peer: id("n1"), incarnation: 1 }, now);
@@ -168,7 +169,8 @@ fn a_second_process_is_refused_when_the_first_answers_another_node() {
 #[test]
 fn of_two_processes_that_arrive_at_different_nodes_at_once_one_is_accepted() {
     let now = start();
-    let (mut n2, mut n3) = (connected(now), node("n3", now));
+    let mut n2 = connected(now);
+    let mut n3 = node("n3", now);
     open(&mut n3, 1, id("n2"), process(2), true, now);
     n3.handle_input(Input::Connected { peer: id("n2"), incarnation: 1 }, now);
     n3.handle_input(Input::Lost { peer: id("n1") }, now);
@@ -191,7 +193,8 @@ fn of_two_processes_that_arrive_at_different_nodes_at_once_one_is_accepted() {
 #[test]
 fn a_node_with_two_accepted_processes_counts_in_no_quorum_until_one_has_gone() {
     let now = start();
-    let (mut n2, mut n3) = (connected(now), node("n3", now));
+    let mut n2 = connected(now);
+    let mut n3 = node("n3", now);
     for peer in ["n1", "n2"] {
         n3.handle_input(Input::Lost { peer: id(peer) }, now);
     }
@@ -244,7 +247,8 @@ fn claims_that_stay_the_same_are_told_for_a_while_and_then_left_out() {
 fn facts_come_before_status_messages_alone() {
     let now = start();
     let mut n1 = node("n1", now);
-    let (id, time_left) = (1, Duration::from_secs(1));
+    let id = 1;
+    let time_left = Duration::from_secs(1);
     let ping = PeerMessage::Request { id, time_left, body: PeerRequest::Ping { wall_ms: 0 } };
     assert_eq!(n1.facts_for(&ping, now), None);
     let body = PeerRequest::Status { wall_ms: 0, incarnation: 1, progress: 0 };
@@ -254,7 +258,8 @@ fn facts_come_before_status_messages_alone() {
 #[test]
 fn a_node_whose_peers_do_not_accept_it_yet_waits_for_what_they_know() {
     let now = start();
-    let (mut n2, mut n3) = (node("n2", now), node("n3", now));
+    let mut n2 = node("n2", now);
+    let mut n3 = node("n3", now);
     open(&mut n3, 1, id("n1"), process(1), true, now);
     n3.handle_input(Input::Connected { peer: id("n1"), incarnation: 1 }, now);
     n3.instances.answered(id("n1"), later(now, 500).instant);

@@ -79,7 +79,10 @@ impl Running {
         cx: &mut Context<'_>,
     ) {
         tokens.sort_unstable(); // in the order of the responses
-        let (tokens, records, left, sets) = (tokens.into(), 0, 0, MergedSets::default());
+        let tokens = tokens.into();
+        let records = 0;
+        let left = 0;
+        let sets = MergedSets::default();
         self.step = Step::Move { direction, tokens, records, left, began: cx.now.instant, sets };
         self.fetch_next(limits, cx);
     }
@@ -98,7 +101,8 @@ impl Running {
             *direction = direction.reversed();
         }
         if tokens.is_empty() {
-            let (records, left) = (*records, *left);
+            let records = *records;
+            let left = *left;
             let event = match sets.first_direction.unwrap_or(*direction) {
                 Direction::Pull => ExchangeEvent::Pulled { records, left },
                 Direction::Push => ExchangeEvent::Pushed { records, left },
@@ -130,7 +134,8 @@ impl Running {
         *left += answered.saturating_sub(found.len());
         tokens.drain(..answered);
         if *direction == Direction::Push {
-            let (there, expired_ms) = (self.horizons.1, expired_ms(cx));
+            let there = self.horizons.1;
+            let expired_ms = expired_ms(cx);
             fetched.retain(|(_, record)| {
                 record.version.timestamp >= there || !record.has_expired(expired_ms)
             });

@@ -154,7 +154,8 @@ impl Running {
             self.bytes_sent += super::serving::request_bytes(&asked.body);
         }
         let waiter = RepairCall::Exchange { id: self.id, question: asked.question };
-        let (to, body) = (asked.to, asked.body.clone());
+        let to = asked.to;
+        let body = asked.body.clone();
         self.asked = Some(asked);
         cx.call_within(RESPONSE_TIMEOUT, to, body, waiter);
     }
@@ -209,7 +210,8 @@ impl Running {
     pub(super) fn local_responded(&mut self, response: PeerResponse, cx: &mut Context<'_>) {
         match (&mut self.step, response) {
             (Step::Whole { salt }, PeerResponse::Digests(digests)) if digests.len() == 1 => {
-                let (salt, whole) = (*salt, digests[0]);
+                let salt = *salt;
+                let whole = digests[0];
                 self.step = Step::Overview { whole };
                 let body = PeerRequest::Overview { salt, whole };
                 self.ask(SentRequest { to: self.peer, body, question: Question::Remote }, cx);

@@ -101,7 +101,8 @@ fn records_that_the_receiver_has_purged_are_deleted_at_their_source() {
     running.move_records(Direction::Pull, tokens, Limits::default(), cx);
     let fetched = Ok(PeerResponse::Fetched(vec![(key("cat"), record(0))]));
     anti_entropy.answered(exchange, Question::Fetch, fetched, cx);
-    let (horizon, question) = (record(1).version.timestamp, Question::Merge { records: 1 });
+    let horizon = record(1).version.timestamp;
+    let question = Question::Merge { records: 1 };
     let below = Ok(PeerResponse::Merged(vec![PutOutcome::Below(horizon)]));
     surroundings.requests();
     anti_entropy.answered(exchange, question, below, &mut surroundings.context());

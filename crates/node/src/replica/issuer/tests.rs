@@ -22,7 +22,8 @@ struct Case {
 impl Case {
     fn new() -> Self {
         let settings = RequestSettings::new(Quorum::new(3, 2, 2, true).unwrap());
-        let (surroundings, issuer) = (Surroundings::new(3), Issuer::default());
+        let surroundings = Surroundings::new(3);
+        let issuer = Issuer::default();
         Self { surroundings, issuer, settings, status: VOTING, stored: None }
     }
 
@@ -39,7 +40,8 @@ impl Case {
 
     /// Executes store operations until the issuer is idle. Returns the responses, and the number of writes.
     fn run(&mut self, outcome: &PutOutcome) -> (Vec<PeerResponse>, usize) {
-        let (mut responses, mut writes) = (Vec::new(), 0);
+        let mut responses = Vec::new();
+        let mut writes = 0;
         loop {
             self.issuer.run(|_, _| self.status, &mut self.surroundings.context());
             let outputs = self.surroundings.actions();
@@ -121,7 +123,8 @@ fn the_values_may_have_a_third_of_the_size_limit_and_a_delete_is_always_accepted
 
 #[test]
 fn a_restore_may_leave_as_much_as_a_merge_and_a_client_can_resolve_that() {
-    let (mut case, count) = (Case::new(), 3 * MAX_SIBLINGS);
+    let mut case = Case::new();
+    let count = 3 * MAX_SIBLINGS;
     case.settings.max_value_bytes = count;
     let context = CausalContext::default().for_restore(&key("cart")).to_string();
     for _ in 0..count {
@@ -232,7 +235,8 @@ fn a_key_is_read_again_if_the_purge_horizon_rose_during_the_read() {
     case.issuer.run(|_, _| VOTING, &mut case.surroundings.context());
     assert!(matches!(case.surroundings.store_requests()[..], [StoreOp::Get { .. }]));
     case.status.purge_horizon = Timestamp::from_wall_ms(START_MS - 1);
-    let (outdated, cx) = (PeerResponse::Found(None), &mut case.surroundings.context());
+    let outdated = PeerResponse::Found(None);
+    let cx = &mut case.surroundings.context();
     case.issuer.key_read(key("cart"), outdated, case.status, &case.settings, cx);
     assert_eq!(case.surroundings.store_requests(), []);
     assert_eq!(case.run(&PutOutcome::Stored).1, 1);

@@ -188,8 +188,10 @@ mod tests {
 
     #[test]
     fn only_a_floor_that_was_requested_after_the_last_page_completes_an_adoption() {
-        let (mut adoptions, mut surroundings) = (Adoptions::default(), Surroundings::new(3));
-        let (peer, before) = (id("n2"), surroundings.now.instant);
+        let mut adoptions = Adoptions::default();
+        let mut surroundings = Surroundings::new(3);
+        let peer = id("n2");
+        let before = surroundings.now.instant;
         let page = receive_page(&mut adoptions, &mut surroundings);
         assert!(!adoptions.status_received(peer, before));
         surroundings.pass(MS);
@@ -203,7 +205,8 @@ mod tests {
 
     #[test]
     fn the_timeout_of_a_page_grows_only_for_a_peer_that_does_not_respond() {
-        let (mut adoptions, mut surroundings) = (Adoptions::default(), Surroundings::new(3));
+        let mut adoptions = Adoptions::default();
+        let mut surroundings = Surroundings::new(3);
         let cx = &mut surroundings.context();
         for seconds in [2, 4, 5, 5] {
             for (peer, failure) in [("n2", Failure::Unknown), ("n3", Failure::Refused)] {
@@ -232,8 +235,10 @@ mod tests {
 
     #[test]
     fn completions_of_an_abandoned_page_do_not_count_for_the_next() {
-        let (mut adoptions, mut surroundings) = (Adoptions::default(), Surroundings::new(3));
-        let (peer, full) = (id("n2"), PutOutcome::Refused(Refusal::DiskFull));
+        let mut adoptions = Adoptions::default();
+        let mut surroundings = Surroundings::new(3);
+        let peer = id("n2");
+        let full = PutOutcome::Refused(Refusal::DiskFull);
         let first = receive_page(&mut adoptions, &mut surroundings);
         let progress = adoptions.promise_stored(peer, first, &full, &mut surroundings.context());
         assert_eq!(progress, Progress::Failed);

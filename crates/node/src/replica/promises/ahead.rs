@@ -38,7 +38,8 @@ impl PromisesAhead {
             return replica::put(origin, key, record, status, cx);
         }
         cx.note_promise(&key, promise);
-        let (id, (floor, horizon)) = (cx.fresh_id(), replica::limits(status));
+        let id = cx.fresh_id();
+        let (floor, horizon) = replica::limits(status);
         self.0.insert(id, PendingRequest { origin, votes: status.votes, first: None });
         let promise = StoreOp::PromiseAhead { key: key.clone(), record: record.version, next };
         let write = StoreOp::Write { key, record, floor, horizon };

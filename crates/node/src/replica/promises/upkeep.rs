@@ -113,7 +113,8 @@ impl Upkeep {
             self.review_at = Some(cx.now.instant + STEP_INTERVAL);
             // On a busy node, timers are late. The review must still end before the table is full.
             self.requests_left = table.limit.map(|limit| limit.div_ceil(256));
-            (self.partial, self.raised_floor) = (table, None);
+            self.partial = table;
+            self.raised_floor = None;
             return Cleanup::default();
         }
         let PromiseTable { limit, fulfilled, mut open, blocking, .. } = table;
@@ -122,7 +123,8 @@ impl Upkeep {
         self.requests_left = limit.map(|limit| limit.div_ceil(8).max(1));
         let mut cleanup = Cleanup { floor: None, settle: self.due_blocking(blocking, cx) };
 
-        let (limit, count) = (limit.unwrap_or(usize::MAX), fulfilled.len() + open.len());
+        let limit = limit.unwrap_or(usize::MAX);
+        let count = fulfilled.len() + open.len();
         let is_half_full = count >= limit.div_ceil(2);
         let tokens = open.iter().map(|it| quorate_ring::token(it.key.as_bytes()));
         self.crowding = (open.len() >= limit.div_ceil(2)).then(|| tokens.collect());

@@ -91,7 +91,8 @@ fn an_overdue_write_skips_a_key_that_has_changed_since_it_was_due() {
 fn a_watched_value_must_have_the_same_version() {
     let watched = operation("INCR k");
     for (seen, has_written) in [(version(1), true), (version(0), false)] {
-        let (mut watched, mut record) = (watched.clone(), Some(Record::live(version(1), "5")));
+        let mut watched = watched.clone();
+        let mut record = Some(Record::live(version(1), "5"));
         watched.watch = Some(Watch::Value(seen));
         let versions = (version(9), Some(version(1)));
         let (completion, is_changed) =
@@ -105,7 +106,8 @@ fn a_watched_value_must_have_the_same_version() {
 
 #[test]
 fn a_value_that_a_read_has_returned_is_alive_whatever_the_time_is_now() {
-    let (version, from) = (Version { timestamp: Timestamp::ZERO, ..version(0) }, Vec::new());
+    let version = Version { timestamp: Timestamp::ZERO, ..version(0) };
+    let from = Vec::new();
     let found = Some(Record { version, expires_ms: Some(1_000), value: Some("v".into()) });
     let receipt =
         quorate_quorum::GetReceipt { found, r: 2, n: 3, from, repaired: Vec::new(), sloppy: false };
@@ -165,7 +167,9 @@ fn without_space_a_script_fails_only_if_it_writes() {
     let complete = |line| {
         let retry = call(line).retry_as_read(&rejected).unwrap();
         assert_eq!(retry.command(RequestOptions::default(), 2).variant(), "Command::Read");
-        let (found, from, repaired) = (None, Vec::new(), Vec::new());
+        let found = None;
+        let from = Vec::new();
+        let repaired = Vec::new();
         let receipt =
             quorate_quorum::GetReceipt { found, r: 2, n: 3, from, repaired, sloppy: false };
         let mut environment = Environment::new(0, 0);

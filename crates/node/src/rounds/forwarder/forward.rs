@@ -70,7 +70,8 @@ impl Forwarder {
         let offset_ms = cx.clock().offset_ms(to).unwrap_or(0);
         let deadline_ms = (cx.clock().now_ms(cx.now).saturating_add_signed(offset_ms))
             .saturating_add(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
-        let (key, operation) = (pending.key.clone(), pending.operation.clone());
+        let key = pending.key.clone();
+        let operation = pending.operation.clone();
         let ticket = pending.retry.ticket.as_mut();
         let ticket = ticket.map(|it| it.forward(next_round_timestamp(&key, to, cx)));
         let forward = Box::new(Forward { key, operation, timeout, deadline_ms });

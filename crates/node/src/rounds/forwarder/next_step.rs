@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn a_full_queue_goes_to_the_client() {
-        let (full, reply) = (PeerResponse::Refused(Refusal::Overloaded), Err(Refusal::Overloaded));
+        let full = PeerResponse::Refused(Refusal::Overloaded);
+        let reply = Err(Refusal::Overloaded);
         assert_eq!(step(Ok(full), WITH_TICKET), (Next::Reply(reply), false, None));
     }
 
@@ -211,7 +212,8 @@ mod tests {
     fn an_early_timeout_is_retried_if_that_is_safe() {
         let timeout =
             |outcome| failed(PutError::TimedOut { needed: 2, acked: 1, outcome }, None, false);
-        let (rejected, unknown) = (timeout(Outcome::Rejected), timeout(Outcome::Indeterminate));
+        let rejected = timeout(Outcome::Rejected);
+        let unknown = timeout(Outcome::Indeterminate);
         let early = |attempt| Attempt { has_time_left: true, ..attempt };
         assert_eq!(step(reported(&rejected), early(WITHOUT_TICKET)), (Next::Local, false, BRIEFLY));
         assert_eq!(step(reported(&unknown), early(WITH_TICKET)), (Next::Preferred, true, BRIEFLY));

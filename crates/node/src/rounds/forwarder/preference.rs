@@ -70,9 +70,10 @@ impl Preference {
     }
 
     fn is_responsive(&self, node: NodeId, cx: &Context<'_>) -> bool {
-        match node == cx.id {
-            true => self.is_fit(cx),
-            false => cx.peers.is_up(node) && !self.is_unresponsive(node),
+        if node == cx.id {
+            self.is_fit(cx)
+        } else {
+            cx.peers.is_up(node) && !self.is_unresponsive(node)
         }
     }
 

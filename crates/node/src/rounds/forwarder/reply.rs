@@ -162,7 +162,8 @@ fn written_in_round(
             read: None,
         };
     };
-    let (deadline, may_retry) = (header.deadline, extra.is_unmet() && header.quorum.sloppy());
+    let deadline = header.deadline;
+    let may_retry = extra.is_unmet() && header.quorum.sloppy();
     let write = ClientOperation { header, operation, wait_for_owners };
     let retry = may_retry.then(|| PlainRetry { at, write: Box::new(write) });
     WrittenInRound { request, key, written, extra, deadline, retry, read: None }
@@ -182,7 +183,8 @@ fn round_receipt(
     w: usize,
     n: usize,
 ) -> PutReceipt<NodeId, Version> {
-    let (hinted, lacking) = (Vec::new(), Vec::new());
+    let hinted = Vec::new();
+    let lacking = Vec::new();
     PutReceipt { version, w, n, acks, hinted, sloppy: false, lacking, round: Round::First }
 }
 
@@ -237,7 +239,8 @@ fn reply_to(pending: &PendingOperation, outcome: OperationOutcome, cx: &Context<
     let changing_owners = cx.changing_owners(&pending.key);
     match result {
         OperationResult::Read(found) => {
-            let (from, repaired) = (acks, Vec::new());
+            let from = acks;
+            let repaired = Vec::new();
             let receipt = GetReceipt { found, r: needed, n, from, repaired, sloppy: false };
             Reply::Read(ReadReply { changing_owners, ..ReadReply::of_key(&pending.key, receipt) })
         }

@@ -31,8 +31,9 @@ impl Forwarder {
         let Forward { key, operation, timeout, deadline_ms } = forward;
         let left_ms = deadline_ms.saturating_sub(cx.clock().reported_ms(cx.now));
         let timeout = timeout.min(Duration::from_millis(left_ms));
-        let (sender, began, retry) =
-            (Sender::Peer(origin), cx.now.instant, RetryState::new(ticket));
+        let sender = Sender::Peer(origin);
+        let began = cx.now.instant;
+        let retry = RetryState::new(ticket);
         let pending = PendingOperation {
             sender,
             key,

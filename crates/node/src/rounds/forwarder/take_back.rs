@@ -48,7 +48,8 @@ impl Forwarder {
             let Some(&SentOperation { to, at, ref pending, .. }) = self.sent.get(&id) else {
                 continue;
             };
-            let (waited, rtt) = (now - at, usual_rtt(to, cx));
+            let waited = now - at;
+            let rtt = usual_rtt(to, cx);
             let time_left = pending.deadline.saturating_duration_since(now);
             if waited >= TAKEOVER_PATIENCE + rtt {
                 self.preference.probe(to, TAKEOVER_PATIENCE + 2 * rtt + stall, cx);

@@ -80,7 +80,8 @@ impl Proposer {
         cx: &mut Context<'_>,
     ) {
         for key in keys {
-            let (id, owner) = (cx.fresh_id(), preference.preferred(&key, cx));
+            let id = cx.fresh_id();
+            let owner = preference.preferred(&key, cx);
             self.erasures.due.remove(&key);
             self.erasures.reading.insert(id, key.clone());
             let read = PeerRequest::Get { key, from_hints: false, known: None };

@@ -98,7 +98,8 @@ impl HeldPromises {
     ) -> Option<(Version, Record)> {
         // Without a majority, a first phase is rejected, while a write would be indeterminate.
         self.held.get(key)?.record.as_ref().filter(|_| sees_majority(key, cx))?;
-        let (Hold { promise, record, until, .. }, now) = (self.remove(key)?, cx.now.instant);
+        let Hold { promise, record, until, .. } = self.remove(key)?;
+        let now = cx.now.instant;
         planted!(
             UsedPromiseReleased,
             self.held
@@ -224,9 +225,11 @@ mod tests {
 
     #[test]
     fn a_round_that_replaces_siblings_asks_for_no_promise() {
-        let (mut node, mut set) = (Surroundings::new(3), SiblingSet::default());
+        let mut node = Surroundings::new(3);
+        let mut set = SiblingSet::default();
         set.write(&CausalContext::default(), record(1));
-        let (held, cx) = (HeldPromises::default(), node.context());
+        let held = HeldPromises::default();
+        let cx = node.context();
         let asks = |old| held.is_worthwhile(&key("cat"), &record(2), Some(&old), true, &cx);
         assert_eq!([record(1), set.to_record()].map(asks), [true, false]);
     }

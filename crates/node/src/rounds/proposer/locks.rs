@@ -61,9 +61,10 @@ impl Proposer {
         for id in moving {
             let pending = self.queues.get_mut(id).expect("it is waiting");
             pending.retry.has_followed_lock = true;
-            let why = match pending.is_from_peer() {
-                true => Return::Undecided(Some(Refusal::NotOwner)),
-                false => Return::GaveWay,
+            let why = if pending.is_from_peer() {
+                Return::Undecided(Some(Refusal::NotOwner))
+            } else {
+                Return::GaveWay
             };
             self.give_back(id, why, cx);
         }

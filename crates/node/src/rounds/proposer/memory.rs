@@ -118,7 +118,8 @@ impl Proposer {
         evaluation.results.retain(|(id, result)| {
             let (Some(pending), Ok(result)) = (self.queues.get(*id), result) else { return true };
             let Some(operation) = pending.operation.redis() else { return true };
-            let (request, reply_bytes) = (pending.client_request(), result.value_bytes());
+            let request = pending.client_request();
+            let reply_bytes = result.value_bytes();
             // A script that only returns the large value of a contended key stays at the preferred coordinator.
             let known_bytes = if request.is_some() { 0 } else { found_bytes };
             let is_large = match evaluation.pages.needed.is_empty() {
@@ -161,7 +162,8 @@ impl Proposer {
 
     /// Whether a round that has waited `since` then can still finish. If not, it times out without writing, and so without an unknown outcome.
     fn has_time(&self, id: u64, swapping: &RunningSwap, since: Instant, cx: &Context<'_>) -> bool {
-        let (now, held) = (cx.now.instant, cx.memory.held_bytes((Share::Rounds, id)).unwrap_or(0));
+        let now = cx.now.instant;
+        let held = cx.memory.held_bytes((Share::Rounds, id)).unwrap_or(0);
         let deadline = swapping.round().and_then(|it| self.queues.latest_deadline(&it.members));
         cx.memory.is_small(Share::Rounds, held)
             || deadline
@@ -184,7 +186,8 @@ impl Proposer {
             && arrival.is_some_and(|it| !self.has_time(id, swapping, it, cx));
         if is_late {
             cx.note_full(Capacity::RequestBytes);
-            (swapping.reason, swapping.lacks_memory) = (Some(Refusal::Overloaded), true);
+            swapping.reason = Some(Refusal::Overloaded);
+            swapping.lacks_memory = true;
             swapping.release_memory(id, cx);
         }
         is_late
@@ -208,7 +211,8 @@ impl RunningSwap {
     }
 
     fn try_reserve(&mut self, id: u64, value_bytes: usize, cx: &mut Context<'_>) -> bool {
-        let (holder, bytes) = ((Share::Rounds, id), COPIES * value_bytes);
+        let holder = (Share::Rounds, id);
+        let bytes = COPIES * value_bytes;
         if bytes <= cx.memory.capacity_bytes(Share::Rounds) / UNCOUNTED_DIVISOR
             || self.round().is_none_or(|it| it.has_ended)
         {
@@ -252,7 +256,8 @@ impl RunningSwap {
     }
 
     pub(super) fn wait_for_memory(&mut self, next: AfterGrant, cx: &Context<'_>) {
-        (self.after_grant, self.lacks_memory) = (Some((next, cx.now.instant)), true);
+        self.after_grant = Some((next, cx.now.instant));
+        self.lacks_memory = true;
         self.reason.get_or_insert(Refusal::Overloaded);
     }
 

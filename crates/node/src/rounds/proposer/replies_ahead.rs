@@ -35,7 +35,8 @@ impl Proposer {
         round: &mut Round,
         cx: &mut Context<'_>,
     ) {
-        let ((id, phase), mut sent_bytes) = (attempt.id, 0);
+        let (id, phase) = attempt.id;
+        let mut sent_bytes = 0;
         for &(member, ref result) in evaluation.results.iter().filter(|it| unstored.contains(&it.0))
         {
             let Some(PendingOperation { sender, retry, .. }) = self.queues.get(member) else {

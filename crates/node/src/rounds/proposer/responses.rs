@@ -219,9 +219,10 @@ impl RunningSwap {
             }
             // The replica has merged the record into a sibling set.
             PeerResponse::Put(PutOutcome::Superseded(by)) if by.is_dot() => {
-                match self.sent.as_ref().is_some_and(|sent| sent.record.is_sibling_set()) {
-                    true => stored(votes),
-                    false => failed(from, phase, Failure::Unknown),
+                if self.sent.as_ref().is_some_and(|sent| sent.record.is_sibling_set()) {
+                    stored(votes)
+                } else {
+                    failed(from, phase, Failure::Unknown)
                 }
             }
             PeerResponse::Put(PutOutcome::Superseded(by)) => below(by),

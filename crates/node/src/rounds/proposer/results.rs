@@ -47,7 +47,8 @@ impl Proposer {
                 verdict => round.verdicts.push((id, verdict)),
             }
         }
-        (round.found_results, round.results) = (results.results.len(), Some(results));
+        round.found_results = results.results.len();
+        round.results = Some(results);
     }
 
     /// Lets the members remember the attempts that have not reached a majority.
@@ -66,7 +67,8 @@ impl Proposer {
     /// Adds the results of an evaluation to those that its record lists. Returns the forwarded members whose replies do not fit.
     pub(super) fn list_results(&self, round: &mut Round, evaluation: &Evaluation) -> Vec<u64> {
         let Some(list) = &mut round.results else { return Vec::new() };
-        let (mut room_bytes, mut unstored) = (room_bytes(list), Vec::new());
+        let mut room_bytes = room_bytes(list);
+        let mut unstored = Vec::new();
         for (id, result) in &evaluation.results {
             if let (Some(pending), Ok(result)) = (self.queues.get(*id), result)
                 && let Some(ticket) = &pending.retry.ticket

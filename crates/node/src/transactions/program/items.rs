@@ -49,9 +49,13 @@ pub(super) fn run(
     values: &Values<'_>,
     environment: &Environment<'_>,
 ) -> Result<Effect, Box<Reply>> {
-    let (version, mut results) = (values.next_version(), Vec::with_capacity(items.len()));
-    let (mut writes, mut read_bytes, mut write_bytes) = (Writes::new(), 0, 0);
-    let (mut staged, mut used) = (None, Vec::new());
+    let version = values.next_version();
+    let mut results = Vec::with_capacity(items.len());
+    let mut writes = Writes::new();
+    let mut read_bytes = 0;
+    let mut write_bytes = 0;
+    let mut staged = None;
+    let mut used = Vec::new();
     for (index, item) in items.iter().enumerate() {
         let failed = |error| Box::new(Reply::ItemFailed { index, error });
         let key = &item.key;

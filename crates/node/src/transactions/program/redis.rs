@@ -101,7 +101,8 @@ pub(super) fn run(
         return Effect::none(RedisReply::unwritten(Completion::WatchFailed));
     }
     let current = |key: &Key| values.get(key).and_then(written_value);
-    let (outcome, version) = (operation.apply(&current, environment), values.next_version());
+    let outcome = operation.apply(&current, environment);
+    let version = values.next_version();
     let mut used = Vec::with_capacity(outcome.keys.len());
     let mut writes = Writes::new();
     for (home, record) in moved_homes(&outcome.keys, current, values) {

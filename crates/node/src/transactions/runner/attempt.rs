@@ -158,10 +158,8 @@ impl Runner {
                 // The open steps may be waiting for the attempt that wants this lock, so it must not wait for them.
                 AttemptAction::Yield(key, lock) => {
                     self.counters.yields += 1;
-                    let (timeout, unlock) = (
-                        running.timeout,
-                        Step::Unlock { lock, above: Timestamp::ZERO, write: None },
-                    );
+                    let timeout = running.timeout;
+                    let unlock = Step::Unlock { lock, above: Timestamp::ZERO, write: None };
                     self.note_conflict(id);
                     self.send_waiting_steps(id, cx);
                     self.send(timeout, key, unlock, Purpose::Prepare(id), cx);
@@ -371,7 +369,8 @@ impl Runner {
             if let Some(member) =
                 self.members.get_mut(&request).filter(|it| it.keys.contains_key(key))
             {
-                (member.failure, is_needed) = (Some(failure.clone()), true);
+                member.failure = Some(failure.clone());
+                is_needed = true;
             }
         }
         is_needed

@@ -134,12 +134,15 @@ impl Runner {
             return;
         };
         let member = self.members.get_mut(&request).expect("it is open");
-        let (id, sent) = (self.seed.wrapping_add(cx.fresh_id()), cx.now.instant);
+        let id = self.seed.wrapping_add(cx.fresh_id());
+        let sent = cx.now.instant;
         self.waiting.remove(request, member);
-        (member.place, member.has_conflict) = (Place::Delegated { id }, true);
+        member.place = Place::Delegated { id };
+        member.has_conflict = true;
         member.delegations += 1;
         let time_left = member.deadline.saturating_duration_since(sent);
-        let (token, body) = (Sender::of(request).token(), member.program.body.clone());
+        let token = Sender::of(request).token();
+        let body = member.program.body.clone();
         // A proposal that arrives after the deadline would abort the attempt for all its transactions.
         let timeout = time_left.saturating_sub(usual_rtt(to, cx) + time_left / 64);
         let delegation = Box::new(Delegation { id, token, timeout, age: member.age, body });
@@ -219,10 +222,11 @@ impl Runner {
     /// Asks the delegate to drop a transaction. If it is only slow, the rejected proposal would abort the attempt for all others.
     pub(super) fn withdraw(&self, id: u64, cx: &mut Context<'_>) {
         let Some(it) = self.delegated.get(&id).filter(|it| it.allowed.is_none()) else { return };
-        let (timeout, body) = (Duration::ZERO, Body::Items(Vec::new()));
+        let timeout = Duration::ZERO;
+        let body = Body::Items(Vec::new());
         let withdrawal = Box::new(Delegation { id, token: 0, timeout, age: Timestamp::ZERO, body });
-        let (request, waiter) =
-            (PeerRequest::Delegate(withdrawal), TransactionsCall::Delegation { id });
+        let request = PeerRequest::Delegate(withdrawal);
+        let waiter = TransactionsCall::Delegation { id };
         cx.call_within(cx.requests.timeout, it.to, request, waiter);
     }
 
@@ -234,8 +238,8 @@ impl Runner {
         planted!(AllowedCommitRepeated, return self.restart(id, cx));
         delegated.call.take().into_iter().for_each(|call| cx.drop_call(call));
         // This names no real lock, so it returns no write.
-        let (key, lock) =
-            (holder.journal.key(), Lock { version: Version::buried(Timestamp::ZERO), holder });
+        let key = holder.journal.key();
+        let lock = Lock { version: Version::buried(Timestamp::ZERO), holder };
         self.steps.send(key.clone(), Step::Close { key, lock }, Purpose::Recover(id), cx);
     }
 
@@ -311,7 +315,8 @@ impl Runner {
         }
         *open_steps -= 1;
         if *open_steps == 0 {
-            let (request, reply) = (*request, allowed.result.clone().into());
+            let request = *request;
+            let reply = allowed.result.clone().into();
             self.end(request, reply, cx);
         }
     }
@@ -319,7 +324,8 @@ impl Runner {
 
 /// The reply if the delegate has restarted and reused its journal before this node could read it.
 fn lost_result(cx: &Context<'_>) -> Reply {
-    let (needed, outcome) = (Quorum::majority(cx.ring.owners()), Outcome::Indeterminate);
+    let needed = Quorum::majority(cx.ring.owners());
+    let outcome = Outcome::Indeterminate;
     let error = PutError::TooFewReplicas { needed, acked: needed, outcome };
     failure_reply(RequestFailure::new(error, None, false), outcome)
 }

@@ -177,7 +177,8 @@ impl Runner {
     pub(super) fn reserve_for_found_keys(&mut self, id: u64, cx: &mut Context<'_>) {
         self.reserve_large_values(id, cx);
         let Some(running) = self.running.get(&id) else { return };
-        let (bytes, first) = (reservation_bytes(running.keys.len(), cx), running.requests[0]);
+        let bytes = reservation_bytes(running.keys.len(), cx);
+        let first = running.requests[0];
         if running.holder.is_some() {
             if !cx.memory.try_resize((Share::Attempts, id), bytes) {
                 self.requeue(id, |_| {}, cx);
@@ -391,7 +392,8 @@ mod tests {
     fn a_script_whose_writes_can_never_fit_is_rejected() {
         let mut node = Surroundings::new(3);
         let cx = &mut node.context();
-        let (mut runner, available_bytes) = (two_running_scripts(cx), 40 << 20);
+        let mut runner = two_running_scripts(cx);
+        let available_bytes = 40 << 20;
         cx.memory.plan.ledger_bytes = Some(available_bytes);
         assert!(!runner.hold_write(1, 4 << 20, cx));
         let Some(Report::NeedsMemory { request: 1, body, bytes }) = runner.poll_report() else {
@@ -404,7 +406,8 @@ mod tests {
 
     #[test]
     fn a_script_that_writes_megabytes_waits_until_an_earlier_one_has_ended() {
-        let (mut node, mut large) = (Surroundings::new(3), LargeRequests::default());
+        let mut node = Surroundings::new(3);
+        let mut large = LargeRequests::default();
         let cx = &mut node.context();
         let mut runner = two_running_scripts(cx);
         assert!(runner.hold_write(1, 4 << 20, cx));

@@ -68,7 +68,8 @@ impl Runner {
             self.drop_withdrawn(origin, id, cx);
             return cx.respond(origin, PeerResponse::Declined);
         }
-        let (script_bytes, program) = (body.script_bytes(), Program::new(body));
+        let script_bytes = body.script_bytes();
+        let program = Program::new(body);
         let held_bytes = || self.remote.values().map(|it| it.script_bytes).sum::<usize>();
         let can_run = cx.epoch.is_member
             && self.remote.len() < MAX_REMOTE_MEMBERS
@@ -145,7 +146,8 @@ impl Runner {
 
     /// Asks the senders of an attempt's transactions for permission to commit. Returns the number of proposals.
     pub(super) fn propose_commit(&mut self, attempt: u64, cx: &mut Context<'_>) -> usize {
-        let (finishing, mut count) = (&self.finishing[&attempt], 0);
+        let finishing = &self.finishing[&attempt];
+        let mut count = 0;
         for request in &finishing.requests {
             if let Some(remote) = self.remote.get_mut(request)
                 && let member = &self.members[request]

@@ -103,9 +103,10 @@ impl Runner {
     }
 
     pub(crate) fn pages_loaded(&mut self, id: u64, cx: &mut Context<'_>) {
-        match self.running.contains_key(&id) {
-            true => self.run(id, cx),
-            false => cx.release_pages(id),
+        if self.running.contains_key(&id) {
+            self.run(id, cx)
+        } else {
+            cx.release_pages(id)
         }
         self.carry_out_actions(id, cx);
     }
@@ -134,7 +135,8 @@ impl Runner {
         mut keys: Vec<Key>,
         cx: &mut Context<'_>,
     ) -> bool {
-        let (values, member) = (&self.running[&id].values, self.members.get_mut(&request));
+        let values = &self.running[&id].values;
+        let member = self.members.get_mut(&request);
         let Some((member, min_bytes)) = member.zip(cx.page_out_bytes()) else { return false };
         keys.retain(|key| values.get(key).is_none_or(|it| pages_out(it, min_bytes)));
         if member.program.redis().is_none() || !keys.iter().any(|key| values.contains_key(key)) {
@@ -252,7 +254,8 @@ impl Runner {
         {
             return;
         }
-        let (expected, bytes) = (self.running[&id].write_bytes, size_bytes(run.writes.iter()));
+        let expected = self.running[&id].write_bytes;
+        let bytes = size_bytes(run.writes.iter());
         if bytes > expected {
             // A commit above the whole budget runs when no other one uses any of it.
             if bytes.min(MAX_TRANSACTION_BYTES)

@@ -64,7 +64,8 @@ impl Runner {
         }
         let reads: Vec<_> = member.keys.keys().map(|key| (key.clone(), never_written())).collect();
         self.counters.attempts += 1;
-        let (open, epoch) = (0, cx.epoch.number);
+        let open = 0;
+        let epoch = cx.epoch.number;
         self.read_all(
             Snapshot {
                 request,
@@ -81,7 +82,9 @@ impl Runner {
 
     fn read_all(&mut self, mut snapshot: Snapshot, cx: &mut Context<'_>) {
         let member = self.members.get_mut(&snapshot.request).expect("it is open");
-        let (quorum, began, deadline) = (majorities(cx), cx.now.instant, member.deadline);
+        let quorum = majorities(cx);
+        let began = cx.now.instant;
+        let deadline = member.deadline;
         let header = |(key, _): &(Key, Record)| Header {
             scale: TimeoutScale::FIXED,
             request: cx.fresh_id(),
@@ -93,7 +96,8 @@ impl Runner {
         };
         let headers: Vec<Header> = snapshot.reads.iter().map(header).collect();
         let first_step = headers[0].request;
-        (snapshot.open, member.place) = (headers.len(), Place::Reading { first_step });
+        snapshot.open = headers.len();
+        member.place = Place::Reading { first_step };
         self.reads.push(StepReads { headers, needs_only_versions: snapshot.is_confirming });
         self.snapshots.insert(first_step, snapshot);
     }

@@ -232,7 +232,8 @@ impl Build {
     }
 
     fn store(&mut self, address: PageAddress, page: Arc<Page>, io: &mut Io, cx: &mut Context<'_>) {
-        let (key, value) = (TreeKey::Page(address).key(), page.encoded().clone());
+        let key = TreeKey::Page(address).key();
+        let value = page.encoded().clone();
         cx.pages.counters.pages_written += 1;
         self.pages_written += 1;
         self.open_writes.insert(key.clone(), value.len());

@@ -38,19 +38,22 @@ impl Patience {
     }
 
     pub(super) const fn note_failed(&mut self, now: Instant) {
-        (self.since, self.failures) = (now, self.failures.saturating_add(1));
+        self.since = now;
+        self.failures = self.failures.saturating_add(1);
     }
 
     /// Notes that another node has opened a flush in place of the one that this node has waited for or run.
     pub(super) fn note_replaced(&mut self, now: Instant) {
-        (self.too_short, self.since) = (self.too_short.max(now - self.since), now);
+        self.too_short = self.too_short.max(now - self.since);
+        self.since = now;
     }
 
     /// When to start a flush. Failures delay it only while no write waits, or an outage would outlast its cause.
     pub(super) fn until(&self, is_awaited: bool, timeout: Duration) -> Instant {
-        let least = match is_awaited {
-            true => timeout / FULL_ROOT_DIVISOR,
-            false => timeout.saturating_mul(2_u32.saturating_pow(self.failures)),
+        let least = if is_awaited {
+            timeout / FULL_ROOT_DIVISOR
+        } else {
+            timeout.saturating_mul(2_u32.saturating_pow(self.failures))
         };
         self.since + least.max(2 * self.too_short).min(MAX_WAIT)
     }

@@ -117,7 +117,8 @@ impl Line {
         confirm_at: Option<Instant>,
     ) {
         let key = &waiter.keys[usize::from(index)];
-        let (is_new, is_reading) = (key.demand.is_new(), matches!(self.read, Read::Running(_)));
+        let is_new = key.demand.is_new();
+        let is_reading = matches!(self.read, Read::Running(_));
         let first_read = self.started_reads + u64::from(is_new);
         let needs_watch = !matches!(waiter.stage, Stage::Arriving { .. });
         self.entries.insert(waiter.place, Entry { request, index, first_read, needs_watch });
@@ -218,7 +219,8 @@ impl Line {
         self.read = Read::None;
         let oldest = self.entries.values().next()?.request;
         self.read = Read::Running(self.turns.values().cloned().collect());
-        (self.started_reads, self.next_read) = (self.started_reads + 1, NextRead::AfterChange);
+        self.started_reads += 1;
+        self.next_read = NextRead::AfterChange;
         self.confirm_at = None;
         Some(oldest)
     }
@@ -226,7 +228,8 @@ impl Line {
     /// Returns the demands for which a part of the value is kept.
     pub(super) fn end_read(&mut self, version: Option<Version>) -> Vec<Demand> {
         if mem::replace(&mut self.version, version) != version {
-            (self.pause, self.timed_out) = (Duration::ZERO, None);
+            self.pause = Duration::ZERO;
+            self.timed_out = None;
             // The waiters that have arrived during the read have presumed too much.
             if self.confirm_at.is_some() {
                 self.next_read = NextRead::Now;
@@ -239,7 +242,8 @@ impl Line {
     }
 
     pub(super) fn fail_read(&mut self, now: Instant) {
-        (self.read, self.timed_out) = (Read::None, None);
+        self.read = Read::None;
+        self.timed_out = None;
         self.pause = self.pause.max(MIN_PAUSE);
         self.read_after_pause(now);
     }

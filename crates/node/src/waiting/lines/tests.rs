@@ -131,7 +131,9 @@ fn list(len: usize, ms: u64) -> Reply {
         let Change::Put(value) = outcome.unwrap().change else { panic!("it pushes") };
         live(version(ms), value.bytes, None, value.media_type)
     });
-    let (found, from, repaired) = (Some(record), Vec::new(), Vec::new());
+    let found = Some(record);
+    let from = Vec::new();
+    let repaired = Vec::new();
     Reply::Read(ReadReply::new(GetReceipt { found, r: 2, n: 3, from, repaired, sloppy: false }))
 }
 
@@ -171,7 +173,8 @@ fn a_new_waiter_needs_a_read_that_starts_after_it_and_gets_the_error_of_that_rea
     lines.join(2, vec![unread("q")]).unwrap();
     assert_eq!(lines.end(read, list(0, 1)), [(1, false)]);
     lines.sleep(1);
-    let (read, error) = (lines.read(), GetError::TimedOut { needed: 2, answered: 1 });
+    let read = lines.read();
+    let error = GetError::TimedOut { needed: 2, answered: 1 };
     let failure = Reply::ReadFailed(RequestFailure { error, reason: None });
     assert_eq!(lines.end(read, failure), [(2, false)]);
     assert!(lines.steps().is_empty() && lines.waiters.waiters.contains_key(&1));
@@ -207,7 +210,8 @@ fn a_new_epoch_moves_the_watches_to_its_owners() {
 fn reads_take_turns_and_waiters_beyond_the_memory_are_rejected() {
     let mut lines = Lines::new();
     let limits = lines.surroundings.limits();
-    (limits.line_reads, limits.waiter_bytes) = (1, 3 * (LINE_BYTES + ENTRY_BYTES));
+    limits.line_reads = 1;
+    limits.waiter_bytes = 3 * (LINE_BYTES + ENTRY_BYTES);
     lines.join(1, vec![unread("a"), unread("b")]).unwrap();
     assert_eq!(lines.join(2, vec![unread("c")]), Err(Rejection::TooManyWaiters));
     let read = lines.read();
@@ -267,9 +271,10 @@ fn a_waiter_that_presumes_wrongly_is_released_even_if_the_watch_is_lost() {
     for is_watch_lost in [false, true] {
         let (mut lines, watch) = Lines::idle();
         lines.presume(1);
-        match is_watch_lost {
-            true => lines.end_pause(),
-            false => drop(lines.end(watch, Reply::Done)),
+        if is_watch_lost {
+            lines.end_pause()
+        } else {
+            drop(lines.end(watch, Reply::Done))
         }
         let read = lines.read();
         assert_eq!(lines.end(read, list(1, 2)), [(1, true)]);

@@ -36,7 +36,8 @@ mod tests {
 
     #[test]
     fn close_times_share_a_tick_that_is_never_early_and_only_slightly_late() {
-        let (mut ticks, start) = (Ticks::default(), origin());
+        let mut ticks = Ticks::default();
+        let start = origin();
         for (now_ms, delay_ms, expected_ms) in [
             (0, 2_000, 2_016),
             (15, 2_000, 2_016),

@@ -15,7 +15,9 @@ fn data_dir() -> DataDir {
     let layout = Layout::new(vec![LayoutNode::new(RingNode::new(id))], 8, 1, 1, 1).unwrap();
     let mut files = LocalOptions::default();
     for log in [&mut files.store.log, &mut files.hints.log] {
-        (log.drive, log.prepare_ahead_bytes, log.prepare_chunk_bytes) = (Drive::Manual, 4096, 4096);
+        log.drive = Drive::Manual;
+        log.prepare_ahead_bytes = 4096;
+        log.prepare_chunk_bytes = 4096;
     }
     let config = StartConfig::new(id, layout, this_process(None), files);
     quorate_local::start(Arc::new(FaultFs::new()), "/data".as_ref(), config, now, || {})
@@ -51,8 +53,10 @@ fn start_all(reads: &mut DiskReads) -> Vec<u64> {
 
 #[test]
 fn reads_wait_for_a_thread_in_order_and_a_full_queue_rejects() {
-    let (mut reads, read) = (DiskReads::new(8), fetch(&data_dir(), 1));
-    let (threads, limit) = (8, MAX_PENDING as u64);
+    let mut reads = DiskReads::new(8);
+    let read = fetch(&data_dir(), 1);
+    let threads = 8;
+    let limit = MAX_PENDING as u64;
     assert!((0..limit).all(|id| reads.queue(id, read.clone()).is_none()));
     assert_eq!(start_all(&mut reads), Vec::from_iter(0..threads));
     let overloaded = StoreResult::Read(PeerResponse::Refused(Refusal::Overloaded));
@@ -77,8 +81,8 @@ fn the_cached_reads_of_a_long_step_take_at_most_half_of_the_queue() {
 
 #[test]
 fn large_reads_run_a_few_at_a_time() {
-    let (mut reads, read) =
-        (DiskReads::new(MAX_RUNNING), fetch(&data_dir(), MAX_RUNNING_BYTES / 2));
+    let mut reads = DiskReads::new(MAX_RUNNING);
+    let read = fetch(&data_dir(), MAX_RUNNING_BYTES / 2);
     assert!((0..4).all(|id| reads.queue(id, read.clone()).is_none()));
     assert_eq!(start_all(&mut reads), [0, 1]);
     reads.end(1, &read);
@@ -87,7 +91,8 @@ fn large_reads_run_a_few_at_a_time() {
 
 #[test]
 fn reads_of_a_key_share_a_result_unless_it_was_written_between_them() {
-    let (mut reads, data_dir) = (DiskReads::new(MAX_RUNNING), data_dir());
+    let mut reads = DiskReads::new(MAX_RUNNING);
+    let data_dir = data_dir();
     put(&data_dir, 1);
     let first = get(&data_dir);
     reads.queue(1, first.clone());

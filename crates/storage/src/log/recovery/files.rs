@@ -150,12 +150,14 @@ impl<'a> Files<'a> {
         }
         let plain = (0..self.items.len()).filter(|at| self.is_plain(*at) && !self.is_known(*at));
         let plain: Vec<usize> = plain.collect();
-        let (next, walks) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+        let next = AtomicUsize::new(0);
+        let walks = Mutex::new(Vec::new());
         let work = || {
             while let Some(&at) = plain.get(next.fetch_add(1, Ordering::Relaxed)) {
                 let mut segment = self.open(at)?;
                 let first_seq = segment.header.map(|header| header.first_seq);
-                let (limit, options) = (self.limit(at), self.options);
+                let limit = self.limit(at);
+                let options = self.options;
                 let start = Start { offset: DATA_OFFSET, damaged: false };
                 let walk =
                     Walk::run(&mut segment, start, first_seq, limit, options, &mut |frame| {

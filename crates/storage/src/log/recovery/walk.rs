@@ -126,7 +126,8 @@ impl Walk {
                 last_seq: seq - 1,
             });
             walk.damaged = true;
-            (offset, expected) = (at, seq);
+            offset = at;
+            expected = seq;
         }
         walk.expected = Some(expected);
         walk.head = offset;

@@ -11,7 +11,8 @@ const END: u64 = 4 * CHUNK;
 
 /// The space of a log whose active segment is full.
 fn at_end_of_segment(ahead_bytes: u64) -> Space {
-    let (fs, dir) = (FaultFs::new(), Path::new("/log"));
+    let fs = FaultFs::new();
+    let dir = Path::new("/log");
     fs.create_dir_all(dir).unwrap();
     let options =
         SpaceOptions { segment_bytes: END, ahead_bytes, chunk_bytes: CHUNK, max_spares: 1 };

@@ -44,7 +44,8 @@ impl Scene {
             // Up to four keys share a shard.
             ..StoreOptions::new(|key| u64::from(key[0]) << 54)
         };
-        let (fs, completions) = (FaultFs::new(), Completions::new());
+        let fs = FaultFs::new();
+        let completions = Completions::new();
         let (store, _) =
             Store::open(Arc::new(fs.clone()), DIR.as_ref(), &options, completions.on_progress())
                 .unwrap();
@@ -85,7 +86,8 @@ impl Scene {
     }
 
     pub(super) fn forget(&self, number: usize) {
-        let (id, token) = (self.history.begin_removal(number), self.store.token(&key(number)));
+        let id = self.history.begin_removal(number);
+        let token = self.store.token(&key(number));
         // If the key is already absent, `forget` does not sync the delete that removed it.
         let has_value =
             self.store.get(&key(number)).is_ok_and(|it| it.is_some_and(|it| !it.is_tombstone()));

@@ -99,11 +99,14 @@ impl Manifest {
         let mut lines = text.lines();
         let mut field = |name: &str| lines.next()?.strip_prefix(name)?.strip_prefix(' ');
         let node = NodeId::new(field("node")?).ok()?;
-        let (cluster, incarnation) = (hex(field("cluster")?)?, hex(field("incarnation")?)?);
-        let (seq, taken_ms) = (hex(field("seq")?)?, hex(field("taken")?)?);
+        let cluster = hex(field("cluster")?)?;
+        let incarnation = hex(field("incarnation")?)?;
+        let seq = hex(field("seq")?)?;
+        let taken_ms = hex(field("taken")?)?;
         let file = |line: &str| {
             let mut parts = line.strip_prefix("file ")?.splitn(4, ' ');
-            let (file_bytes, used_bytes) = (hex(parts.next()?)?, hex(parts.next()?)?);
+            let file_bytes = hex(parts.next()?)?;
+            let used_bytes = hex(parts.next()?)?;
             let crc = u32::from_str_radix(parts.next()?, 16).ok()?;
             let name = parts.next()?.to_owned();
             // A forged manifest must not be able to refer to a file outside the backup.

@@ -71,7 +71,8 @@ impl<'a> VerifiedBackup<'a> {
         on_progress: &'a mut dyn FnMut(u64, u64),
     ) -> Result<Self, BackupError> {
         let manifest = Manifest::read(fs, dir)?;
-        let (mut done, mut attachments) = (0, Attachments::new());
+        let mut done = 0;
+        let mut attachments = Attachments::new();
         for file in &manifest.files {
             let name = file.name.strip_prefix(ATTACHMENT_PREFIX);
             let mut content = name.map(|name| attachments.entry(name.to_owned()).or_default());
@@ -113,7 +114,8 @@ impl<'a> VerifiedBackup<'a> {
         let mut done = bytes;
         let copy_to = begin_copy(fs, to)?;
         for file in files {
-            let (path, copied) = (self.dir.join(&file.name), to.join(&file.name));
+            let path = self.dir.join(&file.name);
+            let copied = to.join(&file.name);
             if !file.name.starts_with(ATTACHMENT_PREFIX)
                 && copy(self.fs, &path, fs, &copied, Some(file.used_bytes), to)?.crc != file.crc
             {

@@ -248,7 +248,8 @@ mod tests {
 
     #[test]
     fn a_file_keeps_every_field() {
-        let (writers, others) = (Writers::new(), Writers::new());
+        let writers = Writers::new();
+        let others = Writers::new();
         let id = intern(&writers, "n", 1);
         let other = [intern(&others, "m", 1), intern(&others, "n", 1)][1];
         let kept = entry(5, id, 7).at(LogAddress { segment: 9, offset: 80 }, 64).damaged();

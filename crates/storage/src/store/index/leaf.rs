@@ -276,7 +276,8 @@ impl Leaf {
     /// Stores an entry in the next free slot.
     fn push(&mut self, entry: Entry) {
         self.note_tombstone(&entry);
-        let (block, at) = (self.len / BLOCK_ENTRIES, self.len % BLOCK_ENTRIES);
+        let block = self.len / BLOCK_ENTRIES;
+        let at = self.len % BLOCK_ENTRIES;
         let block =
             self.rows.blocks[block].get_or_insert_with(|| Box::new([Entry::FILLER; BLOCK_ENTRIES]));
         block[at] = entry;
@@ -322,7 +323,8 @@ fn window_start(guess: usize) -> usize {
 /// search from `guess`, so the cost is logarithmic in the distance from `guess` to the result.
 pub(crate) fn gallop(len: usize, guess: usize, is_below: impl Fn(usize) -> bool) -> usize {
     // Invariant: `is_below` is true for all items before `low`, and false from `high` on.
-    let (mut low, mut high) = (0, len);
+    let mut low = 0;
+    let mut high = len;
     let mut step = 1;
     if guess < len && is_below(guess) {
         low = guess + 1;

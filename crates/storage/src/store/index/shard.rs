@@ -526,7 +526,8 @@ impl Shard {
         if entry.is_damaged() {
             self.damaged.insert(entry.position());
         } else {
-            let (bucket, hash) = (bucket(entry.token()), entry.digest_hash(writers));
+            let bucket = bucket(entry.token());
+            let hash = entry.digest_hash(writers);
             self.digests[bucket].add(hash);
             self.sketches.add(bucket, entry, hash);
         }
@@ -540,7 +541,8 @@ impl Shard {
         if entry.is_damaged() {
             self.damaged.remove(&entry.position());
         } else {
-            let (bucket, hash) = (bucket(entry.token()), entry.digest_hash(writers));
+            let bucket = bucket(entry.token());
+            let hash = entry.digest_hash(writers);
             self.digests[bucket].remove(hash);
             self.sketches.remove(bucket, entry, hash);
         }

@@ -48,7 +48,8 @@ impl Shards {
 
     /// Lowers a promise that was made ahead to the version of its record, which fulfills it.
     pub(crate) fn release_promise(&self, entry: &Entry) {
-        let (mut part, position) = (self.part(shard_of(entry.token())), entry.position());
+        let mut part = self.part(shard_of(entry.token()));
+        let position = entry.position();
         let version = entry.version(&self.writers);
         if let Some(promise) = part.promises.get(position)
             && let PromiseKind::Ahead { record } = promise.kind

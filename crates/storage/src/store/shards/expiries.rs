@@ -57,7 +57,8 @@ impl Shards {
         let mut expired = ExpiredValues::default();
         for mut part in self.parts_in_use() {
             let count = part.index.expired(at_ms).take(limit.max(1)).count();
-            (expired.count, limit) = (expired.count + count as u64, limit.saturating_sub(count));
+            expired.count += count as u64;
+            limit = limit.saturating_sub(count);
             // Only the few leaves that can lower the minimum are scanned.
             let times =
                 part.index.expired(expired.earliest_ms.map_or(at_ms, |ms| ms.saturating_sub(1)));

@@ -226,7 +226,8 @@ impl Part {
             self.in_flight.pop_front().expect("every submission is recorded");
         let number = self.oldest;
         self.oldest += 1;
-        let (place, bytes) = (settled.written.place, u64::from(settled.written.bytes));
+        let place = settled.written.place;
+        let bytes = u64::from(settled.written.bytes);
         let is_written = settled.error.is_none();
         match cause {
             Cause::Applied(_) | Cause::Merged => {

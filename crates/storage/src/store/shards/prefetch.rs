@@ -79,7 +79,8 @@ impl Shards {
 fn for_each_chunk<T: Copy>(items: impl Iterator<Item = T>, visit: impl Fn(&[T])) {
     let mut items = items.fuse();
     while let Some(first) = items.next() {
-        let (mut chunk, mut count) = ([first; AT_ONCE], 1);
+        let mut chunk = [first; AT_ONCE];
+        let mut count = 1;
         for item in items.by_ref().take(AT_ONCE - 1) {
             chunk[count] = item;
             count += 1;

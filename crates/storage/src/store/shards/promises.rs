@@ -82,7 +82,8 @@ impl Promises {
     /// Lowers the promise of a key to the version of `record`.
     pub(crate) fn lower_to(&mut self, record: Entry) {
         if let Some(promise) = self.0.get_mut(&record.position()) {
-            (promise.entry, promise.kind) = (record, PromiseKind::Ordinary);
+            promise.entry = record;
+            promise.kind = PromiseKind::Ordinary;
             promise.durable = promise.durable.map(|(_, place)| (record, place));
         }
     }

@@ -70,7 +70,8 @@ impl Shards {
         submit: impl FnOnce(&Key, &Record, u64) -> Result<Ticket, LogError>,
     ) {
         let Some(Incoming { key, entry, .. }) = batch.first() else { return };
-        let (key, position) = (key.clone(), entry.position());
+        let key = key.clone();
+        let position = entry.position();
         let (mut part, content) = self.lock_content(position, || read(&key));
         let mut content = match content {
             Some(Ok(content)) => content,
@@ -85,7 +86,9 @@ impl Shards {
                 return self.has_waiting.store(true, Ordering::Release);
             }
         };
-        let (mut done, mut accepted, mut is_changed) = (Vec::new(), Vec::new(), false);
+        let mut done = Vec::new();
+        let mut accepted = Vec::new();
+        let mut is_changed = false;
         for incoming in batch {
             match self.merge_one(&mut part, &content, &incoming) {
                 Ok(merged) => {
@@ -166,9 +169,10 @@ impl Shards {
         let verdict = match content {
             Content::Intact(held) => {
                 planted!(StoreKeepsGreaterSet, merged = held.max(record).clone());
-                match *held == merged {
-                    true => Verdict::Answer(answer(held, record)),
-                    false => Verdict::Write { is_absent: false },
+                if *held == merged {
+                    Verdict::Answer(answer(held, record))
+                } else {
+                    Verdict::Write { is_absent: false }
                 }
             }
             _ => Verdict::Write { is_absent: matches!(content, Content::Absent) },
@@ -227,9 +231,10 @@ fn answer(merged: &Record, record: &Record) -> Applied {
 /// Removes the values below the purge horizon from a set whose key is absent: they were deleted. A record that is below
 /// the horizon as a whole stays as it is, to be rejected.
 fn without_purged(record: &Record, horizon: Timestamp) -> Record {
-    match record.oldest_timestamp() < horizon && horizon <= record.version.timestamp {
-        true => record.clone().merge(Record::buried(horizon)),
-        false => record.clone(),
+    if record.oldest_timestamp() < horizon && horizon <= record.version.timestamp {
+        record.clone().merge(Record::buried(horizon))
+    } else {
+        record.clone()
     }
 }
 

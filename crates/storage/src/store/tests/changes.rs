@@ -6,12 +6,14 @@ use super::*;
 
 /// Reads to the end of the log in small pages. Returns the newest timestamp of each key, and whether a segment was skipped.
 fn follow(store: &Store, mark: &mut LogMark, prefix: &str) -> (BTreeMap<Key, u64>, bool) {
-    let (mut newest, mut has_skipped) = (BTreeMap::new(), false);
+    let mut newest = BTreeMap::new();
+    let mut has_skipped = false;
     loop {
         let page = store.changes(*mark, prefix.as_bytes(), 3, 1_000).unwrap().unwrap();
         assert!(page.records.len() <= 3 && !page.is_damaged);
         newest.extend(page.records.into_iter().map(|it| (it.key, it.version.timestamp.bits())));
-        (*mark, has_skipped) = (page.next, has_skipped || page.has_skipped);
+        *mark = page.next;
+        has_skipped = has_skipped || page.has_skipped;
         if page.is_end {
             return (newest, has_skipped);
         }
@@ -47,7 +49,8 @@ fn a_reader_gets_the_records_with_its_prefix_after_its_mark_also_after_a_restart
 #[test]
 fn a_reader_that_compaction_overtakes_gets_the_last_record_of_every_key() {
     let (_, store) = store();
-    let (mut mark, mut expected) = (store.end_mark().unwrap(), BTreeMap::new());
+    let mut mark = store.end_mark().unwrap();
+    let mut expected = BTreeMap::new();
     for timestamp in 1..400 {
         let number = if timestamp < 20 { timestamp } else { 20 + timestamp % 5 };
         put(&store, number, timestamp);

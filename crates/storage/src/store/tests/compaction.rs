@@ -6,7 +6,8 @@ use super::*;
 fn compaction_keeps_the_log_short_and_everything_in_it() {
     let (fs, store) = store();
     (0..40).for_each(|number| put(&store, number, number + 1));
-    let (mut most, mut expected) = (0, contents(&store));
+    let mut most = 0;
+    let mut expected = contents(&store);
     for timestamp in 100..1000 {
         let number = timestamp * timestamp % 37;
         put(&store, number, timestamp);
@@ -50,7 +51,8 @@ fn a_record_overwritten_while_it_moves_stays_overwritten() {
     let (fs, store) = store();
     (0..40).for_each(|number| put(&store, number, number + 1));
     (0..40).filter(|number| number % 3 > 0).for_each(|number| put(&store, number, number + 100));
-    let (mut expected, mut timestamp) = (contents(&store), 1000);
+    let mut expected = contents(&store);
+    let mut timestamp = 1000;
     for _ in 0..60 {
         store.compact(600).unwrap();
         // These writes land before or after the copied frames in the log, and may or may not have completed.
@@ -168,7 +170,8 @@ fn a_segment_that_is_being_read_is_not_recycled() {
     let (_fs, store) = store();
     put(&store, 0, 1);
     let entry = store.core.shards.get(store.core.position(key(0).as_bytes())).unwrap();
-    let (place, bytes) = (entry.place(), read::len(entry.bytes()));
+    let place = entry.place();
+    let bytes = read::len(entry.bytes());
     // A reader has looked up the file, and then waits for the device while many segments are written and released.
     let file = store.core.log.segments.file(place.segment).unwrap().unwrap();
     for timestamp in 100..300 {

@@ -34,7 +34,9 @@ fn scrubbing_finds_damage_in_bounded_steps() {
     let (fs, store) = store();
     (1..40).for_each(|number| put(&store, number, number));
     [5, 30].iter().for_each(|&number| damage(&fs, &store, number));
-    let (mut from, mut steps, mut found) = (None, 0, (0, 0));
+    let mut from = None;
+    let mut steps = 0;
+    let mut found = (0, 0);
     loop {
         let scrubbed = store.scrub(from, 1000).unwrap();
         assert!(scrubbed.bytes < 1300);

@@ -156,7 +156,8 @@ fn compaction_strips_expired_values_and_keeps_their_digest() {
     for number in 0..200 {
         write(&store, number, Record { value: Some(vec![7; 900].into()), ..expiring(10, 20) });
     }
-    let (digest, live_bytes) = (store.digest(0..=u64::MAX), store.stats().live_bytes);
+    let digest = store.digest(0..=u64::MAX);
+    let live_bytes = store.stats().live_bytes;
     store.strip_expired(19);
     compact(&store);
     assert_eq!(store.stats().live_bytes, live_bytes);

@@ -62,7 +62,8 @@ fn a_list_knows_of_changes_since_the_last_page() {
             put(&store, number, 7 * number + 1);
             expected.insert(format!("key{number}"));
         }
-        let (mut all, mut after) = (Vec::new(), None::<String>);
+        let mut all = Vec::new();
+        let mut after = None::<String>;
         loop {
             let (page, has_more) = listed(&store, "key", after.as_deref(), 7);
             after = page.last().cloned();

@@ -187,7 +187,9 @@ fn a_review_in_steps_covers_each_promise_once() {
     let (_, store) = promising();
     (0..300).for_each(|number| _ = promise(&store, number, 10));
     (0..100).for_each(|number| _ = write(&store, number, 10));
-    let (mut from, mut open, mut steps) = (Some(0), Vec::new(), 0);
+    let mut from = Some(0);
+    let mut open = Vec::new();
+    let mut steps = 0;
     while let Some(token) = from {
         let before = store.promises();
         let review = store.review_promises(Timestamp::from_bits(11), token, 20);

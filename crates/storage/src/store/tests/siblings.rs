@@ -116,9 +116,10 @@ fn a_damaged_set_is_replaced_only_by_itself_or_by_a_repair() {
         damage(&fs, &store, 1);
         assert_eq!(apply(&store, set("b", 10)), None);
         assert!(matches!(store.get(&key(1)), Err(ReadError::Damaged)));
-        match repairs {
-            true => store.repair(0, &key(1), &set("b", 8)).unwrap(),
-            false => store.apply(0, key(1), set("a", 9)).unwrap(),
+        if repairs {
+            store.repair(0, &key(1), &set("b", 8)).unwrap()
+        } else {
+            store.apply(0, key(1), set("a", 9)).unwrap()
         }
         assert!(outcome(&store).is_some());
     }

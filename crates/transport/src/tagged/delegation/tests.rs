@@ -43,7 +43,8 @@ fn transactions_are_read_back() {
         ItemAction::Mark { digest: u64::MAX - 1 },
     ];
     let mut items = actions.map(|action| TransactionItem::new(key(), action));
-    (items[0].expiry, items[1].expiry) = (Some(Expiry::AfterMs(5)), Some(Expiry::AtMs(7)));
+    items[0].expiry = Some(Expiry::AfterMs(5));
+    items[1].expiry = Some(Expiry::AtMs(7));
     items[0].condition = Some(Condition::Absent);
     let scope = (Database::all().nth(3).unwrap(), Rights { prefix: "k".into(), may_write: false });
     let script = Command::new(["EVAL", "return", "1", "k"].map(Bytes::from).into()).unwrap();
@@ -63,7 +64,8 @@ fn transactions_are_read_back() {
 
 #[test]
 fn results_are_read_back() {
-    let (version, expires_ms) = (version(), Some(7));
+    let version = version();
+    let expires_ms = Some(7);
     let journal = JournalId { node: version.writer.node, number: 1 };
     let holder = LockHolder { age: version.timestamp, journal, attempt: 2 };
     let committed = TransactionResult::Committed(vec![

@@ -6,8 +6,8 @@ use super::*;
 use crate::tagged::{decode, encode, tests::check_changed_bytes};
 
 fn messages() -> Vec<PeerMessage> {
-    let (key, version): (_, Version) =
-        (Key::new("c").unwrap(), "0000000000000009-n.1".parse().unwrap());
+    let key = Key::new("c").unwrap();
+    let version: Version = "0000000000000009-n.1".parse().unwrap();
     let put = KeyAction::Put { value: "meow".into(), media_type: MediaType::new("a/b") };
     let actions = [
         KeyAction::Update(Update::Add(-2)),
@@ -18,7 +18,8 @@ fn messages() -> Vec<PeerMessage> {
     ];
     let forwards = actions.map(|action| {
         let mut operation = KeyOperation::new(action);
-        (operation.condition, operation.expires_ms) = (Some(Condition::Present), Some(5));
+        operation.condition = Some(Condition::Present);
+        operation.expires_ms = Some(5);
         PeerRequest::Forward(Box::new(Forward::new(
             key.clone(),
             operation,
@@ -112,7 +113,8 @@ fn every_decoded_message_can_be_encoded() {
 #[test]
 fn a_redis_operation_from_a_later_release_is_decoded_as_unknown() {
     let request = |action| {
-        let (key, time_left) = (Key::new("c").unwrap(), Duration::ZERO);
+        let key = Key::new("c").unwrap();
+        let time_left = Duration::ZERO;
         let forward = Forward::new(key, KeyOperation::new(action), time_left, 4);
         PeerMessage::Request { id: 7, time_left, body: PeerRequest::Forward(Box::new(forward)) }
     };

@@ -30,7 +30,8 @@ fn healthy(nodes: &str, [n, r, w]: [usize; 3]) -> Survey {
         let status = NodeStatus { sloppy: true, peers, ..NodeStatus::default() };
         (node.id.clone(), Member { status: Some(status), cluster: None, readiness: Ok(()) })
     };
-    let (members, quorum) = (nodes.iter().map(member).collect(), Quorum { n, r, w });
+    let members = nodes.iter().map(member).collect();
+    let quorum = Quorum { n, r, w };
     let layout = LayoutView {
         nodes,
         quorum,
@@ -119,9 +120,10 @@ fn a_node_whose_log_stands_still_under_writes_does_not_count() {
         }
         stalls.observe(&survey);
         stalls.mark(&mut survey);
-        match is_stalled {
-            true => assert_objects(&survey, "n1", "n3 has stored nothing"),
-            false => assert_ok(&survey, "n1"),
+        if is_stalled {
+            assert_objects(&survey, "n1", "n3 has stored nothing")
+        } else {
+            assert_ok(&survey, "n1")
         }
         assert_ok(&survey, "n3");
     }
@@ -167,7 +169,9 @@ fn a_running_node_may_not_count() {
         ("n3 has not learned yet that n1", |it| view(it, "n3", "n1").recovering = true),
         ("n1 rejects the writes of n3", |it| status(it, "n3").peers_behind.push("n1".into())),
         ("n1 has not learned of epoch 2", |it| {
-            (it.layout.epoch, status(it, "n2").epoch, status(it, "n3").epoch) = (2, 2, 2);
+            it.layout.epoch = 2;
+            status(it, "n2").epoch = 2;
+            status(it, "n3").epoch = 2;
         }),
         ("the disk of n1 is full", |it| {
             let full =
@@ -226,7 +230,8 @@ fn two_nodes_can_be_spared_if_they_share_no_key() {
 #[test]
 fn a_change_needs_the_quorums_of_both_layouts() {
     let mut survey = healthy("n1 n2 n3 n4", [3, 2, 2]);
-    (survey.layout.nodes, survey.layout.after) = (entries("n1 n2 n3"), Some(entries("n2 n3 n4")));
+    survey.layout.nodes = entries("n1 n2 n3");
+    survey.layout.after = Some(entries("n2 n3 n4"));
     assert_ok(&survey, "n4");
     assert_eq!(
         verdict(&survey, "n1 n4").objections,

@@ -144,7 +144,8 @@ fn a_node_of_another_cluster_fails_the_check_although_a_rebuild_does_not() {
 fn a_removed_node_is_neither_counted_nor_believed() {
     let mut status = one_down(1_000);
     let mut removed = healthy()["nodes"]["n1"].take();
-    (removed["member"], removed["n"]) = (false.into(), 5.into());
+    removed["member"] = false.into();
+    removed["n"] = 5.into();
     removed["reason"] = "n0 has left the cluster".into();
     status["nodes"]["n0"] = removed;
     assert_eq!(text(&status), text(&one_down(1_000)) + "n0 has left the cluster\n");
@@ -230,7 +231,8 @@ fn the_default_consistency_is_shown_with_its_nodes_unless_all_agree() {
 
 #[test]
 fn an_outage_that_only_a_node_with_an_atomic_default_has_fails_the_check() {
-    let (mut status, outage) = (one_down(1_000), "Too few replicas: no key can be written.");
+    let mut status = one_down(1_000);
+    let outage = "Too few replicas: no key can be written.";
     status["nodes"]["n3"]["atomic_by_default"] = true.into();
     status["nodes"]["n3"]["summary"] = json!({ "level": "failing", "text": outage });
     let expected = format!("{outage} This applies to n3, whose default is atomic. Start n2.");

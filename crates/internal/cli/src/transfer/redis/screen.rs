@@ -46,10 +46,11 @@ pub(super) fn screen(is_comparison: bool) -> impl FnMut(Event<'_>) {
             }
         };
         progress.clear();
-        match is_result {
+        if is_result {
             // The summary is printed too, and reports the error.
-            true => drop(print(line + "\n")),
-            false => note(&(line + "\n")),
+            drop(print(line + "\n"))
+        } else {
+            note(&(line + "\n"))
         }
     }
 }

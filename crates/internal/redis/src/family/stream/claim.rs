@@ -72,7 +72,8 @@ impl<'a> Claims<'a> {
     fn parse_options(&mut self, mut args: &[Bytes]) -> Result<StreamId, Reply> {
         let mut last_id = StreamId::MIN;
         while let Some(option) = args.split_off_first() {
-            let (name, has_value) = (keyword(option), !args.is_empty());
+            let name = keyword(option);
+            let has_value = !args.is_empty();
             let mut value = || args.split_off_first().expect("there is one");
             let number = |text: &Bytes| {
                 let name = name.to_ascii_uppercase().escape_ascii().to_string();
@@ -118,9 +119,10 @@ impl<'a> Claims<'a> {
         let deliveries = earlier.saturating_add((!self.wants_only_ids).into());
         self.claimed.insert(id, self.deliveries.unwrap_or(deliveries));
         self.room.add_delivery(self.group, self.consumer);
-        self.replies.push(match self.wants_only_ids {
-            true => self.room.add(replies::id(id))?,
-            false => self.room.entry(entry)?,
+        self.replies.push(if self.wants_only_ids {
+            self.room.add(replies::id(id))?
+        } else {
+            self.room.entry(entry)?
         });
         Ok(())
     }
@@ -149,7 +151,8 @@ pub(crate) fn xautoclaim(keys: &mut dyn KeySet, command: &Command) -> Result<Rep
 
 fn claim_ids(state: &mut KeyState, command: &Command) -> Result<Reply, CommandError> {
     let max_bytes = state.limits.reply_bytes();
-    let (now_ms, stream) = (state.now_ms, with_group(state, command)?);
+    let now_ms = state.now_ms;
+    let stream = with_group(state, command)?;
     let mut claims = Claims::new(command, now_ms, max_bytes)?;
     let ids = Vec::from_iter(command.args()[5..].iter().map_while(|it| id::strict(it).ok()));
     let last_id = claims.parse_options(&command.args()[5 + ids.len()..])?;
@@ -165,7 +168,8 @@ fn claim_ids(state: &mut KeyState, command: &Command) -> Result<Reply, CommandEr
 
 fn claim_from_cursor(state: &mut KeyState, command: &Command) -> Result<Reply, CommandError> {
     let mut claims = Claims::new(command, state.now_ms, state.limits.reply_bytes())?;
-    let (start, mut count) = (id::start(&command.args()[5])?, DEFAULT_COUNT);
+    let start = id::start(&command.args()[5])?;
+    let mut count = DEFAULT_COUNT;
     let mut options = command.args()[6..].iter();
     while let Some(option) = options.next() {
         match (&keyword(option)[..], options.len()) {

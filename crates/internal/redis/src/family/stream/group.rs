@@ -32,7 +32,8 @@ pub(super) fn with_group<'a>(
     keys: &'a mut KeyState,
     command: &Command,
 ) -> Result<&'a mut Stream, CommandError> {
-    let (key, group) = (&command.args()[1], &command.args()[2]);
+    let key = &command.args()[1];
+    let group = &command.args()[2];
     let stream = existing(keys)?.filter(|it| it.header().group(group).is_some());
     stream.ok_or_else(|| replies::no_key_or_group(key, group, ""))
 }
@@ -45,13 +46,15 @@ fn change_group(state: &mut KeyState, command: &Command) -> Result<Reply, Comman
     let [_, subcommand, key, name, rest @ ..] = command.args() else {
         unreachable!("each subcommand has this arity")
     };
-    let (subcommand, now_ms) = (keyword(subcommand), state.now_ms);
+    let subcommand = keyword(subcommand);
+    let now_ms = state.now_ms;
     let (may_create, entries_read) = parse_options(command)?;
     if existing(state)?.is_none() && !may_create {
         return Err(NEEDS_KEY.into());
     }
     let stream = state.load::<Stream>()?;
-    let (exists, top_id) = (stream.header().group(name).is_some(), stream.header().last_id);
+    let exists = stream.header().group(name).is_some();
+    let top_id = stream.header().last_id;
     let (reply, has_changed) = match (&subcommand[..], rest) {
         (b"destroy", _) => (Reply::flag(exists), stream.remove_group(name)),
         (b"create", [text, options @ ..]) if options.len() <= 3 => {
@@ -92,7 +95,8 @@ fn change_group(state: &mut KeyState, command: &Command) -> Result<Reply, Comman
 /// Returns whether there is a `MKSTREAM`, and the argument of `ENTRIESREAD`.
 fn parse_options(command: &Command) -> Result<(bool, Option<u64>), Reply> {
     let is_create = keyword(&command.args()[1]) == b"create";
-    let (mut may_create, mut entries_read) = (false, None);
+    let mut may_create = false;
+    let mut entries_read = None;
     let mut options = command.args().iter().skip(5);
     while let Some(option) = options.next() {
         match (&keyword(option)[..], options.len()) {
@@ -123,7 +127,8 @@ pub(crate) fn xack(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Comman
 
 pub(crate) fn xpending(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
     let max_bytes = keys.max_reply_bytes();
-    let (state, group) = (keys.key(&command.args()[1]), &command.args()[2]);
+    let state = keys.key(&command.args()[1]);
+    let group = &command.args()[2];
     let (min_idle_ms, args) = match &command.args()[3..] {
         [] => return summary(with_group(state, command)?, group, max_bytes),
         args if !(3..=6).contains(&args.len()) => return Err(error::SYNTAX.into()),
@@ -132,8 +137,10 @@ pub(crate) fn xpending(keys: &mut dyn KeySet, command: &Command) -> Result<Reply
     };
     let [start, end, count, rest @ ..] = args else { return Err(error::SYNTAX.into()) };
     let count = integer::magnitude(integer::argument(count)?.max(0));
-    let (ids, now_ms) = (id::start(start)?..=id::end(end)?, state.now_ms);
-    let (stream, mut room) = (with_group(state, command)?, Room::new(max_bytes));
+    let ids = id::start(start)?..=id::end(end)?;
+    let now_ms = state.now_ms;
+    let stream = with_group(state, command)?;
+    let mut room = Room::new(max_bytes);
     let owner = (&group[..], rest.first().map(|it| &it[..]));
     let pending = stream.search_pending(owner, ids, End::Front);
     let idle = pending.map(|it| (it, now_ms.saturating_sub(it.delivered_ms)));
@@ -155,7 +162,8 @@ fn summary(stream: &Stream, group: &[u8], max_bytes: usize) -> Result<Reply, Com
         let mut all = stream.search_pending((group, None), StreamId::MIN..=StreamId::MAX, from);
         all.next().map_or(Reply::Null, |it| replies::id(it.id))
     });
-    let (total, mut room) = (stream.pending_count(group, None), Room::new(max_bytes));
+    let total = stream.pending_count(group, None);
+    let mut room = Room::new(max_bytes);
     let counts =
         stream.consumers(group).map(|it| (it.name, stream.pending_count(group, Some(it.name))));
     let rows = counts.filter(|(_, count)| *count > 0).map(|(name, count)| {

@@ -20,9 +20,11 @@ const DEFAULT_COUNT: usize = 10;
 type Fields = Vec<(&'static str, Reply)>;
 
 pub(crate) fn xinfo(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
-    let (key, room) = (&command.args()[2], &mut Room::new(keys.max_reply_bytes()));
+    let key = &command.args()[2];
+    let room = &mut Room::new(keys.max_reply_bytes());
     let state = keys.key(key);
-    let (now_ms, stream) = (state.now_ms, &*existing(state)?.ok_or(NO_SUCH_KEY)?);
+    let now_ms = state.now_ms;
+    let stream = &*existing(state)?.ok_or(NO_SUCH_KEY)?;
     let words = Vec::from_iter(command.args()[3..].iter().take(2).map(|it| keyword(it)));
     let is_full = words.first().is_some_and(|it| it == b"full");
     match (&keyword(&command.args()[1])[..], &command.args()[3..]) {
@@ -81,7 +83,8 @@ fn full(stream: &Stream, count: usize, room: &mut Room) -> Result<Reply, Command
 
 fn counters(stream: &Stream) -> Fields {
     // Clients expect these sizes of Redis's own structure, which has up to 100 entries per key.
-    let (header, blocks) = (stream.header(), stream.len().div_ceil(100));
+    let header = stream.header();
+    let blocks = stream.len().div_ceil(100);
     vec![
         ("length", Reply::count(stream.len())),
         ("radix-tree-keys", Reply::count(blocks)),

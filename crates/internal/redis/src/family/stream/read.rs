@@ -51,12 +51,16 @@ struct Found {
 
 impl<'a> Read<'a> {
     pub(crate) fn parse(command: &'a Command) -> Result<Self, Reply> {
-        let (is_group, mut args) = (command.spec().is_write(), &command.args()[1..]);
+        let is_group = command.spec().is_write();
+        let mut args = &command.args()[1..];
         let only_in_groups = |option| {
             let text = "is only supported by XREADGROUP. You called XREAD instead.";
             Err(error::formatted(format!("ERR The {option} option {text}")))
         };
-        let (mut group, mut count, mut block, mut needs_no_ack) = (None, 0, None, false);
+        let mut group = None;
+        let mut count = 0;
+        let mut block = None;
+        let mut needs_no_ack = false;
         let (keys, ids) = loop {
             let option = keyword(args.split_off_first().ok_or(error::SYNTAX)?);
             args = match (&option[..], args) {
@@ -197,7 +201,8 @@ impl<'a> Read<'a> {
     /// The command that has the same effect on one of the streams.
     fn part(&self, command: &Command, index: usize, count: usize) -> Command {
         let options = &command.args()[..command.args().len() - 2 * self.keys.len() - 1];
-        let (key, id) = (self.keys[index].clone(), self.ids[index].clone());
+        let key = self.keys[index].clone();
+        let id = self.ids[index].clone();
         let rest = ["count".into(), count.to_string().into(), "streams".into(), key, id];
         Command::new([options, &rest].concat()).expect("it has the original's options")
     }
@@ -208,17 +213,17 @@ impl<'a> Read<'a> {
         ids: &[StreamId],
         is_history: bool,
     ) -> Result<Reply, CommandError> {
-        let ((name, consumer), now_ms) = (self.group.expect("it has a group"), state.now_ms);
+        let (name, consumer) = self.group.expect("it has a group");
+        let now_ms = state.now_ms;
         let stream = state.load::<Stream>()?;
         let mut group = stream.header().group(name).expect("it was checked");
         stream.set_consumer(name, Consumer { name: consumer, seen_ms: now_ms });
         for &id in ids {
-            let earlier = match is_history {
-                true => stream.get(id).and(stream.pending(name, id)).map(|it| it.deliveries),
-                false => {
-                    stream.header().advance(&mut group, id);
-                    (!self.needs_no_ack).then_some(0)
-                }
+            let earlier = if is_history {
+                stream.get(id).and(stream.pending(name, id)).map(|it| it.deliveries)
+            } else {
+                stream.header().advance(&mut group, id);
+                (!self.needs_no_ack).then_some(0)
             };
             if let Some(deliveries) = earlier.map(|it| it.saturating_add(1)) {
                 stream
@@ -232,7 +237,8 @@ impl<'a> Read<'a> {
 }
 
 pub(crate) fn execute(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, CommandError> {
-    let (read, mut positions) = (Read::parse(command)?, Vec::new());
+    let read = Read::parse(command)?;
+    let mut positions = Vec::new();
     for (key, id) in read.keys.iter().zip(read.ids) {
         let stream = existing(keys.key(key))?;
         if let Some((group, consumer)) = read.group {
@@ -243,7 +249,8 @@ pub(crate) fn execute(keys: &mut dyn KeySet, command: &Command) -> Result<Reply,
         }
         positions.push(read.position(id)?);
     }
-    let (mut room, mut streams) = (Room::new(keys.max_reply_bytes()), Vec::new());
+    let mut room = Room::new(keys.max_reply_bytes());
+    let mut streams = Vec::new();
     for (index, (key, position)) in read.keys.iter().zip(positions).enumerate() {
         let entries = read.run(keys.key(key), (command, index, position), &mut room)?;
         streams.extend(entries.map(|it| (Reply::Bulk(key.clone()), it)));

@@ -33,7 +33,9 @@ impl Trim {
     /// Takes an option from the front of `args`. Returns whether there was one.
     pub(super) fn parse_option(&mut self, args: &mut &[Bytes]) -> Result<bool, Reply> {
         let [name, value, rest @ ..] = *args else { return Ok(false) };
-        let (name, mut value, mut rest) = (keyword(name), value, rest);
+        let name = keyword(name);
+        let mut value = value;
+        let mut rest = rest;
         let count = |text: &[u8]| {
             let negative = || {
                 format_args!(
@@ -53,11 +55,13 @@ impl Trim {
                 if matches!(&value[..], b"~" | b"=")
                     && let Some(next) = rest.split_off_first()
                 {
-                    (self.is_approximate, value) = (value == "~", next);
+                    self.is_approximate = value == "~";
+                    value = next;
                 }
-                self.threshold = Some(match name == b"maxlen" {
-                    true => Threshold::MaxLen(count(value)?),
-                    false => Threshold::MinId(id::strict(value)?),
+                self.threshold = Some(if name == b"maxlen" {
+                    Threshold::MaxLen(count(value)?)
+                } else {
+                    Threshold::MinId(id::strict(value)?)
                 });
             }
             _ => return Ok(false),

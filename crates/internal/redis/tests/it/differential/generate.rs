@@ -137,7 +137,8 @@ impl Dice {
     /// Removes, inserts or replaces an argument after the first key, or removes the last argument.
     fn corrupt(&mut self, request: &mut Request) {
         let placeholder = self.pick("v n f o e c z r".split(' '));
-        let (word, position) = (self.word(placeholder), 2 + self.below(request.len() - 1));
+        let word = self.word(placeholder);
+        let position = 2 + self.below(request.len() - 1);
         match (self.below(3), position < request.len()) {
             (0, _) => request.insert(position, word),
             (1, true) => request[position] = word,

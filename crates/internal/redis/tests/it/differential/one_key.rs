@@ -54,8 +54,8 @@ fn hyperloglogs_count_alike_and_move_in_both_directions() {
                 execute(&mut store, request.clone()),
                 server.pipeline(&[request]).remove(0)
             );
-            let (theirs, own) =
-                (server.run("GET k").text, execute(&mut store, words("GET k")).text);
+            let theirs = server.run("GET k").text;
+            let own = execute(&mut store, words("GET k")).text;
             store.execute(self::request("SET", b"k", [theirs]));
             server.pipeline(&[self::request("SET", b"k", [own])]);
         }
@@ -85,8 +85,8 @@ fn payloads_are_restored_in_both_directions() {
         });
         server.run("FLUSHALL");
         server.pipeline(&writes.collect::<Vec<_>>());
-        let (mut store, sorted) =
-            (Store::default(), |reply| normalize(&[words(read)], vec![reply]));
+        let mut store = Store::default();
+        let sorted = |reply| normalize(&[words(read)], vec![reply]);
         let expected = sorted(server.run(read));
         let restore = |payload: Frame| request("RESTORE k 0", &payload.text, words("REPLACE"));
         prop_assert_eq!(execute(&mut store, restore(server.run("DUMP k"))).text, "OK");

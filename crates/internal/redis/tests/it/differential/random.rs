@@ -27,7 +27,8 @@ pub(super) fn with_listings(step: &[Request]) -> Vec<Request> {
 /// Blanks the elements in the reply to a random command, if they are a valid choice from `listing`. Its shape stays.
 pub(super) fn normalize(request: &Request, reply: &mut Frame, listing: &Frame) {
     let Some((_, listed_width)) = listing_for(request) else { return };
-    let (listed, picked) = (strings(listing), strings(reply));
+    let listed = strings(listing);
+    let picked = strings(reply);
     let width = if request.len() > 3 { 2 } else { 1 };
     let is_listed = |it: &[Bytes]| listed.chunks(listed_width).any(|all| all.starts_with(it));
     let may_repeat = request.get(2).is_some_and(|count| count.starts_with(b"-"));
@@ -42,9 +43,10 @@ fn is_string(frame: &Frame) -> bool {
 }
 
 fn strings(frame: &Frame) -> Vec<Bytes> {
-    match is_string(frame) {
-        true => vec![frame.text.clone()],
-        false => frame.items.iter().flat_map(strings).collect(),
+    if is_string(frame) {
+        vec![frame.text.clone()]
+    } else {
+        frame.items.iter().flat_map(strings).collect()
     }
 }
 

@@ -48,7 +48,8 @@ fn without_times(mut reply: Frame) -> Frame {
     }
     for index in varying {
         let item = &mut reply.items[index];
-        (item.kind, item.text) = (b':', "0".into());
+        item.kind = b':';
+        item.text = "0".into();
     }
     Frame { items: reply.items.into_iter().map(without_times).collect(), ..reply }
 }
@@ -81,7 +82,8 @@ fn stream_commands_get_the_same_replies_and_dumps_work_in_both_directions() {
             server.run("FLUSHALL");
             server.run("CONFIG SET sanitize-dump-payload yes");
             let mut store = Store::default();
-            (store.has_transactions, store.pages) = (true, pages);
+            store.has_transactions = true;
+            store.pages = pages;
             compare(&mut store, server, protocol, &requests)?;
 
             let dumps = KEYS.map(|key| request("DUMP", key, []));

@@ -80,7 +80,8 @@ impl Archive {
             HistoryRecords(batch.records.clone()).map(|it| it.expect("a batch is intact"));
         self.files.insert(number, records.map(|(key, record, _)| (key, record)).collect());
         if batch.is_first {
-            (self.chain_us, self.chain_since) = (world.now_us(), batch.chain.since);
+            self.chain_us = world.now_us();
+            self.chain_since = batch.chain.since;
         }
         if batch.base.is_some() {
             world.coverage().count("state: base taken");
@@ -115,10 +116,8 @@ impl Archive {
         let Some(plan) = self.latest_s().and_then(|at_s| self.catalog.plan(&[at_s]).ok()) else {
             return;
         };
-        let (restored, until_ms) = (
-            self.state(&plan, plan.cuts[0], |_| true),
-            world.clock_range_ms().1 + EXPIRY_MARGIN_MS,
-        );
+        let restored = self.state(&plan, plan.cuts[0], |_| true);
+        let until_ms = world.clock_range_ms().1 + EXPIRY_MARGIN_MS;
         let lasting = |state: &State, key| -> Vec<Sibling> {
             let values = state.get(key).into_iter().flatten();
             values.filter(|it| it.expires_ms.is_none_or(|ms| ms > until_ms)).cloned().collect()
@@ -166,7 +165,8 @@ impl Archive {
     /// Transactions must be whole below any version. Few are open at a whole second, so the versions in between are tried too.
     fn restore(&mut self, at_s: u64, tries_versions: bool) {
         let plan = self.catalog.plan(&[at_s]).expect("it is restorable");
-        let (cut, chain_us) = (plan.cuts[0], self.chains_us[&plan.base.number]);
+        let cut = plan.cuts[0];
+        let chain_us = self.chains_us[&plan.base.number];
         let state = self.state(&plan, cut, self.is_checked);
         self.restored.push(Restored { at_s: Some(at_s), cut, chain_us, state });
 

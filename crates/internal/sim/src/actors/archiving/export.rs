@@ -53,7 +53,8 @@ impl Export {
             && let Some((key, pause)) = keys.pop()
         {
             let mut read = ReadCommand::new(key.clone());
-            (read.siblings, read.options.consistency) = (true, Some(Consistency::Quorum));
+            read.siblings = true;
+            read.options.consistency = Some(Consistency::Quorum);
             read.options.r = self.reads_all.then_some(Replicas::All);
             let node = *random.pick(&world.members());
             self.open.insert(world.submit_after(pause, node, Command::Read(read), None), key);

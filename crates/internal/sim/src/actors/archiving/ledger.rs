@@ -108,9 +108,10 @@ impl Actor for Ledger {
             earliest_ms: world.clock_range_ms().0,
             latest_ms: None,
         };
-        let (mut command, open) = match self.has_postings && self.random.chance(0.65) {
-            true => self.post(times),
-            false => self.write_note(times),
+        let (mut command, open) = if self.has_postings && self.random.chance(0.65) {
+            self.post(times)
+        } else {
+            self.write_note(times)
         };
         command.options_mut().expect("it is a client's").timeout = Some(self.timeout);
         let node = *self.random.pick(&world.members());
@@ -126,7 +127,8 @@ impl Actor for Ledger {
         match (open, &result.reply) {
             (Open::Posting(index), Ok(Reply::Updated(reply))) => {
                 let posting = &mut self.postings[index];
-                (posting.times.latest_ms, posting.seen) = (latest_ms, bits(reply.value.as_deref()));
+                posting.times.latest_ms = latest_ms;
+                posting.seen = bits(reply.value.as_deref());
                 posting.update = Some(reply.written.receipt.version);
             }
             (Open::Posting(index), Ok(Reply::Committed(results))) => {
@@ -136,12 +138,13 @@ impl Actor for Ledger {
                     _ => 0,
                 });
                 let posting = &mut self.postings[index];
-                (posting.times.latest_ms, posting.seen) =
-                    (latest_ms, seen.fold(0, |all, it| all | it));
+                posting.times.latest_ms = latest_ms;
+                posting.seen = seen.fold(0, |all, it| all | it);
             }
             (Open::Note(index), Ok(Reply::Written(written))) => {
                 let note = &mut self.notes[index];
-                (note.times.latest_ms, note.version) = (latest_ms, Some(written.receipt.version));
+                note.times.latest_ms = latest_ms;
+                note.version = Some(written.receipt.version);
                 note.is_sloppy = written.receipt.sloppy;
                 self.replaceable
                     .extend((note.key == index && self.random.chance(0.4)).then_some(index));
@@ -183,8 +186,10 @@ impl Ledger {
 
     fn post(&mut self, times: Times) -> (Command, Open) {
         let index = self.postings.len();
-        let (key, bit) = (|account| account_key(index / BITS, account), 1 << (index % BITS));
-        let (first, count) = (self.random.index(ACCOUNTS), 1 + self.random.index(3));
+        let key = |account| account_key(index / BITS, account);
+        let bit = 1 << (index % BITS);
+        let first = self.random.index(ACCOUNTS);
+        let count = 1 + self.random.index(3);
         let accounts: Vec<usize> = (first..first + count).map(|it| it % ACCOUNTS).collect();
         let adds = accounts.iter().map(|it| TransactionItem::new(key(*it), ItemAction::Add(bit)));
         let read = TransactionItem::new(key((first + count) % ACCOUNTS), ItemAction::Get);
@@ -202,8 +207,8 @@ impl Ledger {
         let index = self.notes.len();
         let replaced = self.random.chance(0.5).then(|| self.replaceable.pop()).flatten();
         replaced.into_iter().for_each(|it| self.notes[it].is_replaced = true);
-        let (key, is_delete) =
-            (replaced.unwrap_or(index), replaced.is_some() && self.random.chance(0.5));
+        let key = replaced.unwrap_or(index);
+        let is_delete = replaced.is_some() && self.random.chance(0.5);
         self.notes.push(Note {
             key,
             is_delete,
@@ -253,7 +258,8 @@ fn check_postings(
     });
     let all = balances.iter().fold(0, |all, it| all | it);
     for (number, posting) in postings.iter().enumerate() {
-        let (bit, at_ms) = (1 << number, restored.at_s.map(|at_s| 1_000 * at_s));
+        let bit = 1 << number;
+        let at_ms = restored.at_s.map(|at_s| 1_000 * at_s);
         let is_whole =
             (0..ACCOUNTS).all(|it| (balances[it] & bit != 0) == posting.accounts.contains(&it));
         let lacks_read = all & bit != 0 && posting.seen & !all != 0;

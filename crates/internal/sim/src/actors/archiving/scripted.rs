@@ -12,7 +12,8 @@ impl Archiving {
     pub(crate) fn begin_script(&mut self, world: &mut World) {
         self.options.file_interval = Duration::ZERO;
         self.options.base_interval = Duration::from_secs(3_600);
-        (self.archive, self.delays) = (Archive::new(None, |_| true), Some(BTreeMap::new()));
+        self.archive = Archive::new(None, |_| true);
+        self.delays = Some(BTreeMap::new());
         self.may_have_gaps = false;
         self.resume(world);
     }

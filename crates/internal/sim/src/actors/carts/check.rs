@@ -142,11 +142,12 @@ impl Check<'_> {
 
     fn list(&self, during_us: &Range<u64>, is_listed: bool) -> Option<String> {
         let mut writes = self.by_value.iter();
-        let is_wrong = match is_listed {
-            true => writes.all(|(value, write)| {
+        let is_wrong = if is_listed {
+            writes.all(|(value, write)| {
                 !write.may_show_in(during_us) || self.must_be_gone(value, write, during_us)
-            }),
-            false => writes.any(|(value, write)| self.must_be_present(value, write, during_us)),
+            })
+        } else {
+            writes.any(|(value, write)| self.must_be_present(value, write, during_us))
         };
         is_wrong.then(|| format!("listed: {is_listed} during {during_us:?}"))
     }

@@ -98,7 +98,9 @@ impl Group {
         calls: Vec<Call>,
         world: &World,
     ) -> usize {
-        let (node, start_us, end_us) = (name(node), world.now_us(), u64::MAX);
+        let node = name(node);
+        let start_us = world.now_us();
+        let end_us = u64::MAX;
         let has_tiny_limits = !world.config.transaction_bytes.is_empty();
         self.ops.push(Op {
             node,
@@ -127,7 +129,8 @@ impl Group {
                 self.versions[key] = seen.and_then(|it| it.version).or(self.versions[key]);
             }
         }
-        (op.told, op.end_us) = (told, end_us);
+        op.told = told;
+        op.end_us = end_us;
     }
 
     /// Searches for a linearization. Sibling sets have none, so the history ends when a write with a context may have made one.
@@ -194,9 +197,10 @@ impl Group {
     fn overwrite(&mut self, key: usize, random: &mut Random) -> (Form, Vec<Call>) {
         let form = *random.pick(self.overwrite_forms);
         self.has_string[key] = !self.has_string[key] && random.chance(0.5);
-        let call = match self.has_string[key] {
-            true => Call::new("SET", &[key], &format!("text{}", self.ops.len())),
-            false => Call::new("DEL", &[key], ""),
+        let call = if self.has_string[key] {
+            Call::new("SET", &[key], &format!("text{}", self.ops.len()))
+        } else {
+            Call::new("DEL", &[key], "")
         };
         (form, vec![call])
     }
@@ -234,11 +238,13 @@ impl Group {
 
     /// A command on one key. Most add elements.
     fn command(&mut self, key: usize, random: &mut Random) -> Call {
-        let (size, count) = (self.size.cast_signed(), *random.pick(&[1, 1, 3, 8, 24]));
+        let size = self.size.cast_signed();
+        let count = *random.pick(&[1, 1, 3, 8, 24]);
         let index = random.below(2 * self.size).cast_signed() - size;
-        let (score, width) = (random.below(100), *random.pick(&[2, 10, 50]));
-        let (indexes, scores) =
-            (format!("{index} {}", index + count), format!("{score} {}", score + width));
+        let score = random.below(100);
+        let width = *random.pick(&[2, 10, 50]);
+        let indexes = format!("{index} {}", index + count);
+        let scores = format!("{score} {}", score + width);
         let (name, args) = match (self.kind, random.index(20)) {
             (Kind::List, 0..7) => ("RPUSH", self.elements(count, random)),
             (Kind::List, 7..9) => ("LPUSH", self.elements(count, random)),

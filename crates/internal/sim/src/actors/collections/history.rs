@@ -101,7 +101,8 @@ impl Op {
             }
             [Known::Is(version), Known::MayBe(version)].contains(&known).then_some(())?;
         }
-        let (unknown, before) = (Seen::default(), state.values.clone());
+        let unknown = Seen::default();
+        let before = state.values.clone();
         for (index, call) in self.calls.iter().enumerate() {
             let seen =
                 if let Told::Done(results) = &self.told { &results[index] } else { &unknown };
@@ -113,7 +114,8 @@ impl Op {
             {
                 continue;
             }
-            let (key, reply) = (call.keys[0], call.apply(&mut state.values));
+            let key = call.keys[0];
+            let reply = call.apply(&mut state.values);
             match &seen.words {
                 Some(words) if call.is_scan() && reply != word(ERROR) => state.scan(call, words)?,
                 Some(words) if *words != reply => return None,
@@ -182,7 +184,8 @@ impl Operation for Op {
 impl State {
     /// Notes that a command may have written a key, with this version.
     fn written(&mut self, key: usize, before: &Option<Rc<Value>>, version: Option<Version>) {
-        let (value, known) = (&self.values[key], &mut self.versions[key]);
+        let value = &self.values[key];
+        let known = &mut self.versions[key];
         *known = match (*known, version.filter(|_| value.is_some()), value != before) {
             (_, Some(version), true) => Known::Is(version),
             (Known::Is(old) | Known::MayBe(old), None, true) => Known::IsNot(old),
@@ -195,7 +198,8 @@ impl State {
 
     /// Checks the reply to a step of a scan, which has the next cursor first.
     fn scan(&mut self, call: &Call, reply: &[Word]) -> Option<()> {
-        let (key, (cursor, found)) = (call.keys[0], reply.split_first()?);
+        let key = call.keys[0];
+        let (cursor, found) = reply.split_first()?;
         let all = call.apply(&mut self.values);
         let width = self.values[key].as_ref().map_or(1, |it| it.kind.width());
         found.chunks(width).all(|it| all.chunks(width).any(|known| known == it)).then_some(())?;
@@ -256,8 +260,8 @@ mod tests {
     fn op(command: &'static str, text: &str, version: Option<Version>) -> Op {
         let (args, reply) = text.split_once('=').unwrap();
         let words = Some(reply.split_whitespace().map(Word::from).collect());
-        let (calls, told) =
-            (vec![Call::new(command, &[0], args)], Told::Done(vec![Seen { words, version }]));
+        let calls = vec![Call::new(command, &[0], args)];
+        let told = Told::Done(vec![Seen { words, version }]);
         Op {
             node: name(0),
             start_us: 0,
@@ -278,7 +282,8 @@ mod tests {
 
     #[test]
     fn only_a_write_changes_the_version_or_fails_a_watch() {
-        let (first, second) = (op("RPUSH", "a=1", Some(version(1))), op("RPUSH", "b=2", None));
+        let first = op("RPUSH", "a=1", Some(version(1)));
+        let second = op("RPUSH", "b=2", None);
         let read = |number| op("WATCH", "=1", Some(version(number)));
         assert!(is_allowed_in_sequence(&[&first, &read(1), &second, &read(2)]));
         assert!(!is_allowed_in_sequence(&[&first, &read(2)]));
@@ -302,9 +307,12 @@ mod tests {
 
     #[test]
     fn a_scan_may_miss_only_the_elements_that_come_or_go_during_it() {
-        let (add, first) = (op("SADD", "a b=2", None), op("SSCAN", "0=7 a", None));
-        let (last, empty) = (op("SSCAN", "7=0 b", None), op("SSCAN", "7=0", None));
-        let (remove, add_another) = (op("SREM", "b=1", None), op("SADD", "c=1", None));
+        let add = op("SADD", "a b=2", None);
+        let first = op("SSCAN", "0=7 a", None);
+        let last = op("SSCAN", "7=0 b", None);
+        let empty = op("SSCAN", "7=0", None);
+        let remove = op("SREM", "b=1", None);
+        let add_another = op("SADD", "c=1", None);
         assert!(is_allowed_in_sequence(&[&add, &first, &add_another, &last]));
         assert!(is_allowed_in_sequence(&[&add, &first, &remove, &empty]));
         assert!(!is_allowed_in_sequence(&[&add, &first, &empty]));

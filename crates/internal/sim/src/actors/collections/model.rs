@@ -81,7 +81,8 @@ impl Call {
 
     /// Executes the command. A scan returns all elements. `GET` stands for a read over HTTP, which accepts any type.
     pub(super) fn apply(&self, values: &mut Values) -> Words {
-        let (key, other) = (self.keys[0], self.keys[self.keys.len() - 1]);
+        let key = self.keys[0];
+        let other = self.keys[self.keys.len() - 1];
         let exists = values[key].is_some();
         match self.name {
             "GET" => values[key].as_ref().map_or(Vec::new(), |it| it.words(0..it.elements.len())),
@@ -168,8 +169,8 @@ impl Value {
     }
 
     fn apply(&mut self, name: &str, args: &[Word]) -> Words {
-        let (len, int) =
-            (self.elements.len(), |at: usize| args[at].parse::<i64>().expect("a number"));
+        let len = self.elements.len();
+        let int = |at: usize| args[at].parse::<i64>().expect("a number");
         let count = || len.min(args[0].parse().expect("a count"));
         let has_score = |it: &(Word, i64)| (int(0)..=int(1)).contains(&it.1);
         let added = |value: &Self| number(value.elements.len().abs_diff(len));

@@ -35,7 +35,8 @@ pub(super) fn command(
     timeout: Duration,
     random: &mut Random,
 ) -> (Command, Option<RedisCall>) {
-    let (first, mut options) = (&op.calls[0], options::atomic(false, timeout, random));
+    let first = &op.calls[0];
+    let mut options = options::atomic(false, timeout, random);
     let key = keys[first.keys[0]].clone();
     let mut command = match op.form {
         Form::Http if op.calls.len() > 1 => {
@@ -52,7 +53,8 @@ pub(super) fn command(
             let mut write =
                 WriteCommand::new(key, first.args.first().map(|it| it.to_string().into()));
             if op.form == Form::Sibling {
-                (write.context, options.consistency) = (Some(CausalContext::default()), None);
+                write.context = Some(CausalContext::default());
+                options.consistency = None;
                 write.value.get_or_insert("sibling".into());
             } else if op.form == Form::Plain {
                 options.consistency = Some(Consistency::Plain);
@@ -248,7 +250,8 @@ fn elements(kind: Kind, value: &[u8]) -> Option<Words> {
     let length = |input: &mut &[u8]| {
         Some(u32::from_le_bytes(input.split_off(..4)?.try_into().ok()?) as usize)
     };
-    let (mut input, mut words) = (value.strip_prefix(&[1])?, Vec::new());
+    let mut input = value.strip_prefix(&[1])?;
+    let mut words = Vec::new();
     for _ in 0..length(&mut input)? * if kind == Kind::Hash { 2 } else { 1 } {
         let score = input.split_off(..if kind == Kind::SortedSet { 8 } else { 0 })?;
         let bytes = length(&mut input)?;

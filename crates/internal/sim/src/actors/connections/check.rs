@@ -147,9 +147,10 @@ fn check_register_read(
     };
     let last = writes().rfind(|it| it.effect() == Effect::Applied).map(|it| it.id);
     let seen = found[0].first().copied();
-    match seen == last || writes().any(|it| Some(it.id) == seen && it.effect() == Effect::Unknown) {
-        true => Ok(()),
-        false => Err(format!("{read} follows the write {last:?}")),
+    if seen == last || writes().any(|it| Some(it.id) == seen && it.effect() == Effect::Unknown) {
+        Ok(())
+    } else {
+        Err(format!("{read} follows the write {last:?}"))
     }
 }
 
@@ -160,7 +161,8 @@ impl Request {
 
     /// Its commands, with spaces between their arguments.
     pub(super) fn lines(&self) -> Vec<String> {
-        let (id, register) = (self.id, |it| register_name(self.connection, it));
+        let id = self.id;
+        let register = |it| register_name(self.connection, it);
         let append = |log: &usize| format!("APPEND {} {id},", log_name(*log));
         match &self.call {
             Call::Append { logs, .. } if logs.len() == 1 => vec![append(&logs[0])],

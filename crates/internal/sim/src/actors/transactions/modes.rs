@@ -49,12 +49,14 @@ impl Mode {
                 Self::Plain
             }
             (true, _) => {
-                (options.consistency, options.sloppy) = (Some(Consistency::Local), None);
+                options.consistency = Some(Consistency::Local);
+                options.sloppy = None;
                 Self::Plain
             }
             (false, 0) => return (Self::Atomic, options::atomic(false, timeout, random)),
             (false, 1) => {
-                (options.consistency, options.sloppy) = (Some(Consistency::Quorum), None);
+                options.consistency = Some(Consistency::Quorum);
+                options.sloppy = None;
                 Self::Default
             }
             (false, 2) => {

@@ -87,7 +87,9 @@ mod tests {
 
     #[test]
     fn a_transaction_is_seen_whole_in_time_and_for_good() {
-        let (none, half, all) = ([None; 2], [Some(1), None], [Some(1); 2]);
+        let none = [None; 2];
+        let half = [Some(1), None];
+        let all = [Some(1); 2];
         assert!(is_allowed(99, done(all), [none, all]));
         assert!(!is_allowed(99, done(all), [half, all]));
         assert!(!is_allowed(99, done(all), [all, none]));
@@ -96,7 +98,9 @@ mod tests {
 
     #[test]
     fn an_unknown_transaction_may_take_effect_late_and_a_rejected_one_never() {
-        let (none, half, all) = ([None; 2], [Some(1), None], [Some(1); 2]);
+        let none = [None; 2];
+        let half = [Some(1), None];
+        let all = [Some(1); 2];
         assert!(
             is_allowed(5, Told::Unknown, [none, none]) && is_allowed(5, Told::Unknown, [none, all])
         );

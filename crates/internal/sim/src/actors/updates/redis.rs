@@ -29,8 +29,8 @@ pub(super) fn call_of(
         |name: &str, ms: Option<u64>| ms.map_or(String::new(), |ms| format!(" {name}{ms}"));
     let mut lines = match call {
         Call::Put { number, expires_ms } => {
-            let (text, nx) =
-                (if number < 0 { "text" } else { "" }, if needs_absence { " NX" } else { "" });
+            let text = if number < 0 { "text" } else { "" };
+            let nx = if needs_absence { " NX" } else { "" };
             vec![format!("SET {key} {text}{number}{nx}{}", option("PXAT ", expires_ms))]
         }
         _ if needs_absence => return None,
@@ -85,7 +85,8 @@ pub(super) fn told(redis: &RedisCall, reply: &Reply, call: Call) -> Option<Told>
     match (call, &replies[..]) {
         (Call::Read, [RedisReply::Null, RedisReply::Integer(-2)]) => Some(Told::Read(None)),
         (Call::Read, [RedisReply::Bulk(text), RedisReply::Integer(ms)]) => {
-            let (number, expires_ms) = (super::number(text)?, u64::try_from(*ms).ok());
+            let number = super::number(text)?;
+            let expires_ms = u64::try_from(*ms).ok();
             Some(Told::Read(Some(Value { number, version, expires_ms })))
         }
         (Call::Put { .. }, [RedisReply::Null]) | (Call::Delete, [RedisReply::Integer(0)]) => {
@@ -129,7 +130,8 @@ impl ScriptEngine for Scripts {
         }
         let mut run = |name: &str, args: &[Bytes]| call([&words(name), script.keys, args].concat());
         let (by, expiry) = script.args.split_at(1);
-        let (mut expires_ms, sum) = (run("PEXPIRETIME", &[]), run("INCRBY", by));
+        let mut expires_ms = run("PEXPIRETIME", &[]);
+        let sum = run("INCRBY", by);
         if let ([text], RedisReply::Integer(-2)) = (expiry, &expires_ms) {
             run("PEXPIREAT", expiry);
             expires_ms = RedisReply::Integer(super::number(text).expect("it is a time"));

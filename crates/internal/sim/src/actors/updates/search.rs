@@ -68,7 +68,8 @@ impl<'a> Search<'a> {
     pub(super) fn run(&self, max_steps: u32) -> Verdict {
         // The sets of unknown operations with which each state was reached.
         let mut seen: HashMap<State, Vec<OpSet>> = HashMap::new();
-        let (mut open, mut furthest) = (vec![(State::default(), 0)], State::default());
+        let mut open = vec![(State::default(), 0)];
+        let mut furthest = State::default();
         for _ in 0..max_steps {
             let Some((state, used)) = open.pop() else {
                 let first = self.unplaced(furthest).map(|(_, op)| op).min_by_key(|op| op.end_us);

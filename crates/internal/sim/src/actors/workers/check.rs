@@ -95,7 +95,8 @@ impl Call {
 
 impl Request {
     pub(super) const fn new(id: usize, call: Call, start_us: u64) -> Self {
-        let (attempt_us, end_us) = (start_us, start_us);
+        let attempt_us = start_us;
+        let end_us = start_us;
         Self { id, call, start_us, attempt_us, end_us, end: End::Closed, asleep_us: Vec::new() }
     }
 
@@ -167,7 +168,8 @@ impl History {
                 }
             }
         }
-        let (mut stays, mut missing) = (Vec::new(), Vec::new());
+        let mut stays = Vec::new();
+        let mut missing = Vec::new();
         for push in &self.requests {
             let Call::Push { queue, elements } = &push.call else { continue };
             for element in elements.clone() {

@@ -29,7 +29,8 @@ impl World {
         }
         self.coverage.count("causes: errors checked");
         if !self.is_justified(blame, request, reply) {
-            let (node, reply) = (name(request.node), describe_reply(reply));
+            let node = name(request.node);
+            let reply = describe_reply(reply);
             self.breaks(format!("[causes] #{id} at {node} wrongly blames {blame:?}: {reply}"));
         }
     }

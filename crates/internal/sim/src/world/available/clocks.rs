@@ -49,7 +49,8 @@ impl World {
 
     pub(super) fn clocks_during(&self, request: &Request) -> Clocks {
         let since_us = request.start_us.saturating_sub(NOTICED_WITHIN_US);
-        let (nodes, rejects) = (self.nodes_of(request), self.rejects_versions_of(request));
+        let nodes = self.nodes_of(request);
+        let rejects = self.rejects_versions_of(request);
         let (healthy, faulty): (Vec<_>, Vec<_>) = (0..self.nodes())
             .filter(|it| *it != request.node)
             .partition(|it| self.are_connected(request.node, *it, request.since_us()));

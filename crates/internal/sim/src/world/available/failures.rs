@@ -69,7 +69,8 @@ impl World {
 
     fn faults(&self, request: &Request) -> Faults {
         let Request { node, start_us, epoch, .. } = *request;
-        let (nodes, since_us) = (self.nodes_of(request), request.since_us());
+        let nodes = self.nodes_of(request);
+        let since_us = request.since_us();
         let has_run =
             |it: &&usize| self.availability.has_had(**it, |it| Some(it.input_us), since_us);
         let running: Vec<usize> = nodes.iter().filter(has_run).copied().collect();
@@ -119,8 +120,9 @@ impl World {
         key: &KeyActivity,
     ) -> ReachedLimits {
         let Request { node, start_us, round_start_us, queue_start_us, .. } = *request;
-        let (nodes, since_us, seen) =
-            (self.nodes_of(request), request.since_us(), &self.availability);
+        let nodes = self.nodes_of(request);
+        let since_us = request.since_us();
+        let seen = &self.availability;
         let is_crowded = |owner: &usize| {
             // An owner reviews its table once a second, and needs time to notice that a peer is back.
             let since_us = round_start_us.saturating_sub(LEAD_US);

@@ -71,7 +71,8 @@ impl Availability {
         fired: &[Site],
         now_us: u64,
     ) {
-        let (activity, now) = (self.nodes.entry(node).or_default(), Some(now_us));
+        let activity = self.nodes.entry(node).or_default();
+        let now = Some(now_us);
         for site in fired {
             match site {
                 Site::RefuseClient | Site::QueueClient => activity.injected_overload_us = now,

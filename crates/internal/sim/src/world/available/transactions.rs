@@ -63,7 +63,8 @@ impl Availability {
             request.meets_locks |= keys.iter().any(|(key, _)| request.is_for(key));
         }
         let new = &self.open[&id];
-        let (node, is_transaction) = (new.node, !keys.is_empty());
+        let node = new.node;
+        let is_transaction = !keys.is_empty();
         if !is_transaction && !new.related_keys.iter().any(|it| self.has_transactions(it)) {
             return;
         }

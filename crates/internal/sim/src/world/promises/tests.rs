@@ -167,8 +167,8 @@ fn a_write_to_all_owners_reaches_one_that_its_coordinator_cannot() {
         send(&mut world, 0, number, Condition::Absent);
         world.run_until_answered();
         let mut write = WriteCommand::new(key(number), Some("other".into()));
-        (write.options.consistency, write.options.w) =
-            (Some(Consistency::Atomic), Some(Replicas::All));
+        write.options.consistency = Some(Consistency::Atomic);
+        write.options.w = Some(Replicas::All);
         world.submit(1, Command::Write(write));
         world.run_until_answered();
     }

@@ -34,7 +34,8 @@ enum Part {
 
 impl BaseThread {
     pub(in crate::archive) fn spawn(base: NewBase) -> io::Result<Self> {
-        let ((parts, to_write), (report, written)) = (mpsc::channel(), unbounded_channel());
+        let (parts, to_write) = mpsc::channel();
+        let (report, written) = unbounded_channel();
         let (finish, outcome) = oneshot::channel();
         // The channels close only after the outcome was sent.
         thread::Builder::new().spawn(move || drop(finish.send(write(base, &to_write, &report))))?;

@@ -52,7 +52,8 @@ impl<'a> Reader<'a> {
         number: u64,
         mut each: impl FnMut(BaseLine) -> Result<(), ArchiveError>,
     ) -> Result<(), ArchiveError> {
-        let (name, before) = (Name::Base(number), self.done.read_bytes);
+        let name = Name::Base(number);
+        let before = self.done.read_bytes;
         let (file, recipients) = &self.archive.base_files[&number];
         let lines =
             BaseLines::open(self.open_base(number), *file, &self.archive.identities, recipients);
@@ -85,9 +86,10 @@ impl<'a> Reader<'a> {
         let has_keys = !self.archive.identities.is_empty();
         let Some(number) = name.base_number() else {
             let file = self.fetch(name.last_file().unwrap_or_default())?;
-            return match has_keys || file.header.encryption.is_none() {
-                true => self.each_record(&file, |_, _, _| Ok(())),
-                false => self.checked(name, file.check()),
+            return if has_keys || file.header.encryption.is_none() {
+                self.each_record(&file, |_, _, _| Ok(()))
+            } else {
+                self.checked(name, file.check())
             };
         };
         let (file, _) = self.archive.base_files[&number];
@@ -109,8 +111,8 @@ impl<'a> Reader<'a> {
         file: &ChangeFile,
         mut each: impl FnMut(Key, Record, &[u8]) -> Result<(), ArchiveError>,
     ) -> Result<(), ArchiveError> {
-        let (name, records) =
-            (Name::Changes(file.header.header.number), file.records(&self.archive.identities));
+        let name = Name::Changes(file.header.header.number);
+        let records = file.records(&self.archive.identities);
         for decoded in HistoryRecords(self.checked(name, records)?) {
             let decoded = decoded.ok_or_else(|| invalid("a record is malformed"));
             let (key, record, encoded) = self.checked(name, decoded)?;
@@ -130,10 +132,10 @@ impl<'a> Reader<'a> {
         }
         self.report(self.done.read_bytes + place.bytes);
         let file = bytes.and_then(|bytes| ChangeFile::parse(&bytes)).and_then(|file| {
-            match file.checksum == place.checksum && self.archive.agrees_with(number, &file.header)
-            {
-                true => Ok(file),
-                false => Err(invalid("its header differs from the one that the archive lists")),
+            if file.checksum == place.checksum && self.archive.agrees_with(number, &file.header) {
+                Ok(file)
+            } else {
+                Err(invalid("its header differs from the one that the archive lists"))
             }
         });
         self.checked(Name::Changes(number), file)
@@ -148,15 +150,18 @@ impl<'a> Reader<'a> {
         if let Some(bytes) = self.window.as_ref().and_then(part) {
             return Ok(bytes);
         }
-        let (store, size) = (&self.archive.store, self.archive.sizes.get(&file).copied());
-        let (piece, end) = (ObjectReader::piece_bytes(&**store), offset + bytes);
+        let store = &self.archive.store;
+        let size = self.archive.sizes.get(&file).copied();
+        let piece = ObjectReader::piece_bytes(&**store);
+        let end = offset + bytes;
         let range = match self.window {
             Some((name, start, _)) if name == file && offset < start => {
                 end.saturating_sub(piece).min(offset)..end
             }
             _ => offset..size.unwrap_or(0).min(offset + piece).max(end),
         };
-        let (start, mut window) = (range.start, Vec::new());
+        let start = range.start;
+        let mut window = Vec::new();
         ObjectReader::of_range(store, &file.to_string(), range).read_to_end(&mut window)?;
         part(self.window.insert((file, start, window.into())))
             .ok_or(ErrorKind::UnexpectedEof.into())
@@ -169,7 +174,8 @@ impl<'a> Reader<'a> {
             let objects = archive.store.list()?.into_iter();
             Ok(objects.filter_map(|it| Some((Name::parse(&it.name)?, it.bytes))).collect())
         };
-        let (mut first, second) = (list()?, list()?);
+        let mut first = list()?;
+        let second = list()?;
         first.sort_unstable();
         archive.sizes.retain(|name, _| first.binary_search_by_key(name, |it| it.0).is_ok());
         for (name, bytes) in second {

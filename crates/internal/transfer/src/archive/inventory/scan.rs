@@ -161,13 +161,15 @@ fn in_parallel<'a, T: Sync, R: Send>(
     items: &'a [T],
     read: impl Fn(&T) -> io::Result<R> + Sync,
 ) -> Vec<(&'a T, io::Result<R>)> {
-    let (threads, next) = (if store.is_remote() { 32 } else { 4 }, AtomicUsize::new(0));
+    let threads = if store.is_remote() { 32 } else { 4 };
+    let next = AtomicUsize::new(0);
     let timed_out = AtomicUsize::new(0);
     let step = || {
         let index = items.len().checked_sub(next.fetch_add(1, Ordering::Relaxed) + 1)?;
-        let result = match index < timed_out.load(Ordering::Relaxed) {
-            true => Err(io::Error::new(ErrorKind::TimedOut, "a later file has timed out")),
-            false => read(&items[index]),
+        let result = if index < timed_out.load(Ordering::Relaxed) {
+            Err(io::Error::new(ErrorKind::TimedOut, "a later file has timed out"))
+        } else {
+            read(&items[index])
         };
         if result.as_ref().is_err_and(|it| it.kind() == ErrorKind::TimedOut) {
             timed_out.fetch_max(index, Ordering::Relaxed);

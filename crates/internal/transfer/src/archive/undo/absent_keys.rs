@@ -123,9 +123,10 @@ impl AbsentKeys {
     ) -> Result<(), ArchiveError> {
         let mut state = self.lock();
         each_version(archive, selection, &(since_s..=u64::MAX), &mut drop, |change| {
-            let is_later = match change.values.is_empty() {
-                true => self.deletes.contains(change.version),
-                false => self.deletes.follows_window(change.version),
+            let is_later = if change.values.is_empty() {
+                self.deletes.contains(change.version)
+            } else {
+                self.deletes.follows_window(change.version)
             };
             if is_later && let Some(key) = state.untouched.take(&change.key) {
                 state.changed.insert(key);
@@ -155,7 +156,8 @@ impl AbsentKeys {
         selection: &Selection,
         since_s: u64,
     ) -> Result<Vec<(Key, Restore)>, ArchiveError> {
-        let (mut restored, mut mistaken) = (mem::take(&mut self.lock().restored), Vec::new());
+        let mut restored = mem::take(&mut self.lock().restored);
+        let mut mistaken = Vec::new();
         each_version(archive, selection, &(since_s..=u64::MAX), &mut drop, |change| {
             let overwrites = |it: &Restore| it.version.is_none_or(|own| change.version < own);
             // An earlier value proves nothing: it can be a failed attempt of the restore itself.

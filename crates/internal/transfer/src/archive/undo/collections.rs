@@ -76,7 +76,8 @@ pub(super) async fn read_current(
     consistency: Consistency,
 ) -> Result<Vec<Sibling>, TransferError> {
     let mut current = read_values(client, &change.key, batched, consistency).await?;
-    let (before, after) = (change.before.first(), change.after.first());
+    let before = change.before.first();
+    let after = change.after.first();
     let is_untouched = current.first().map(|it| it.version) == after.map(|it| it.version);
     if !is_untouched && may_equal(&current, before.map(|it| &it.value)) {
         summarize(client, &change.key, &mut current, consistency).await?;

@@ -291,8 +291,8 @@ async fn send(
     items: &[BatchItem],
     members: &[GroupMember],
 ) -> Result<Written, ArchiveError> {
-    let (mut options, is_large) =
-        (write_options(Consistency::Atomic), items.len() > ALWAYS_ACCEPTED_ITEMS);
+    let mut options = write_options(Consistency::Atomic);
+    let is_large = items.len() > ALWAYS_ACCEPTED_ITEMS;
     if is_large {
         options.timeout = Some(LARGE_TIMEOUT);
     }

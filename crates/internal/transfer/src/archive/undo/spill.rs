@@ -37,7 +37,8 @@ pub(super) fn read(items: &mut Items) -> Result<Option<KeyChange>, ArchiveError>
 
 fn read_change(items: &mut Items) -> io::Result<Option<KeyChange>> {
     let Some(flags) = items.next()? else { return Ok(None) };
-    let ((key, before), (_, after)) = (read_values(items)?, read_values(items)?);
+    let (key, before) = read_values(items)?;
+    let (_, after) = read_values(items)?;
     let [differs, was_rewritten, outlives_archive, lacks_page] =
         [0, 1, 2, 3].map(|index| flags[index] == 1);
     Ok(Some(KeyChange { key, before, after, differs, was_rewritten, outlives_archive, lacks_page }))

@@ -91,9 +91,10 @@ impl Store for Faulty {
             Some(_) => self.inner.put(name, bytes)?,
             None => fs::write(self.path(name), bytes)?,
         }
-        match self.loses_outcome.swap(false, Ordering::Relaxed) {
-            true => Err(ErrorKind::TimedOut.into()),
-            false => Ok(()),
+        if self.loses_outcome.swap(false, Ordering::Relaxed) {
+            Err(ErrorKind::TimedOut.into())
+        } else {
+            Ok(())
         }
     }
 
@@ -102,9 +103,10 @@ impl Store for Faulty {
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {
-        match self.refuses_deletes.load(Ordering::Relaxed) {
-            true => Err(ErrorKind::PermissionDenied.into()),
-            false => self.inner.delete(name),
+        if self.refuses_deletes.load(Ordering::Relaxed) {
+            Err(ErrorKind::PermissionDenied.into())
+        } else {
+            self.inner.delete(name)
         }
     }
 
@@ -148,8 +150,8 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let directory = tempdir().unwrap();
-        let (inner, (refuses_deletes, fixes_names, loses_outcome, unlisted)) =
-            (open_store(directory.path()).unwrap(), Default::default());
+        let inner = open_store(directory.path()).unwrap();
+        let (refuses_deletes, fixes_names, loses_outcome, unlisted) = Default::default();
         Self {
             directory,
             store: Arc::new(Faulty {
@@ -217,8 +219,9 @@ fn batch(second: u64) -> Batch {
         "cluster": "1", "epoch": 1, "since": time, "complete": time, "newest": time,
         "ahead_s": 0, "copies": 1, "earlier_copies": null, "logs": {}, "gaps": {}
     });
-    let (version, mut encoded, mut records) =
-        (at(second - 1).next().next(), Vec::new(), Vec::new());
+    let version = at(second - 1).next().next();
+    let mut encoded = Vec::new();
+    let mut records = Vec::new();
     let record = Record::live(Version::buried(version), "secret value");
     encode_record(&Key::new(format!("secret/{second}")).unwrap(), &record, &mut encoded);
     put_history_record(&encoded, &mut records);
@@ -359,7 +362,8 @@ fn a_base_that_was_named_before_its_number_was_known_is_read_and_kept() {
     let mut writer = fixture.writer(1);
     save_base(&mut writer, 100);
     fixture.store.fixes_names.store(true, Ordering::Relaxed);
-    let (name, export) = (Name::Base(writer.next_number(false)), writer.begin_base().unwrap());
+    let name = Name::Base(writer.next_number(false));
+    let export = writer.begin_base().unwrap();
     save(&mut writer, 101..104);
     writer.new_base = Some(export.finish(Exported::default()).unwrap());
     let base = Some(BaseBounds { since: at(103).next(), end: at(103) });
@@ -378,7 +382,9 @@ fn a_base_that_was_named_before_its_number_was_known_is_read_and_kept() {
 
 #[test]
 fn a_rolled_back_follower_reuses_no_name_and_its_copy_keeps_every_second() {
-    let (fixture, snapshot, copy) = (Fixture::new(), Fixture::new(), Fixture::new());
+    let fixture = Fixture::new();
+    let snapshot = Fixture::new();
+    let copy = Fixture::new();
     let mut writer = start_long_ago(&fixture);
     save(&mut writer, 101..103);
     fixture.copy_to(&snapshot);
@@ -490,7 +496,8 @@ fn refused_deletes_cause_one_warning_and_are_made_up_for() {
 
     drop(writer);
     fixture.store.refuses_deletes.store(false, Ordering::Relaxed);
-    let (mut writer, mut early) = (fixture.writer(1), fixture.open());
+    let mut writer = fixture.writer(1);
+    let mut early = fixture.open();
     settle(&mut writer);
     assert_eq!(fixture.count("changes"), 420 - 256);
 

@@ -284,7 +284,8 @@ impl Job {
             .iter()
             .try_for_each(|(pack, bytes, files)| self.delete_originals(*pack, *bytes, files))?;
         for files in &self.packs {
-            let (first, last) = (files.first()?.0, files.last()?.0);
+            let first = files.first()?.0;
+            let last = files.last()?.0;
             let name = Name::Pack(first, last);
             let (bytes, entries) =
                 self.pack(name, files).map_err(|failure| self.report(failure)).ok()?;
@@ -330,10 +331,8 @@ impl Job {
 
     fn delete_originals(&self, pack: Name, bytes: u64, originals: &[Name]) -> Option<()> {
         let verify = || {
-            let (entries, mut input) = (
-                read_index(&*self.store, pack, bytes)?,
-                ObjectReader::new(&self.store, &pack.to_string(), bytes),
-            );
+            let entries = read_index(&*self.store, pack, bytes)?;
+            let mut input = ObjectReader::new(&self.store, &pack.to_string(), bytes);
             entries
                 .iter()
                 .try_for_each(|it| next_file(&mut input, it.bytes, it.checksum).map(drop))?;

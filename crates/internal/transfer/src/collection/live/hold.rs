@@ -30,8 +30,9 @@ pub(super) struct Hold {
 impl Hold {
     pub(super) async fn take(client: &Arc<Client>, tree: TreeId) -> Result<Self, ClientError> {
         let until = Arc::new(Mutex::new(patiently(|| write(client, tree)).await?));
-        let (client, shared, mut renewal) =
-            (Arc::clone(client), Arc::clone(&until), JoinSet::new());
+        let client = Arc::clone(client);
+        let shared = Arc::clone(&until);
+        let mut renewal = JoinSet::new();
         renewal.spawn(async move {
             loop {
                 sleep(RENEWAL_INTERVAL).await;

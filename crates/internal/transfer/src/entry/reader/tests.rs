@@ -14,7 +14,8 @@ fn member(number: u32) -> String {
 
 /// The parts of a sorted set of about 2 MB, whose members came twice and in descending order.
 fn parts() -> Vec<Part> {
-    let (mut items, mut assembler) = (ItemSorter::new(Kind::SortedSet), Assembler::default());
+    let mut items = ItemSorter::new(Kind::SortedSet);
+    let mut assembler = Assembler::default();
     for (number, score) in (0..MEMBERS).rev().flat_map(|it| [(it, it.into()), (it, -1.0)]) {
         items.push(Item::Scored(score, member(number).as_bytes()), &mut assembler).unwrap();
     }
@@ -76,7 +77,8 @@ fn discarded_parts_do_not_count() {
 
 #[test]
 fn a_sorted_set_is_rebuilt_from_either_order_only_if_the_export_has_reported_a_loss() {
-    let (whole, mut rest) = (read(&lines(parts(), 0)).unwrap(), parts());
+    let whole = read(&lines(parts(), 0)).unwrap();
+    let mut rest = parts();
     let lost = rest.remove(0).len();
     assert!(read(&lines(rest.clone(), 0)).unwrap_err().contains("the two orders"));
     let rebuilt = read(&lines(rest, lost)).unwrap();

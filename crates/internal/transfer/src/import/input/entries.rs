@@ -88,7 +88,8 @@ impl<'a> Entries<'a> {
             let message = format!("cannot read {name}: {reason}");
             return Err(InputError::Invalid { line: 1, reason: reason.into(), message });
         }
-        let (in_array, in_backup) = (false, false);
+        let in_array = false;
+        let in_backup = false;
         Ok(Self {
             input,
             name,
@@ -207,7 +208,8 @@ impl<'a> Entries<'a> {
     /// Skips to the next `{`. Returns `false` at the end of the input.
     fn find_object(&mut self) -> Result<bool, InputError> {
         loop {
-            let (name, line) = (self.name, self.line);
+            let name = self.name;
+            let line = self.line;
             let rest = self.input.fill_buf().with_context(|| format!("cannot read {name}"))?;
             match rest.first() {
                 None => return Ok(false),
@@ -230,9 +232,12 @@ impl<'a> Entries<'a> {
     /// Reads up to the closing brace. Entries have no multi-line strings, and no nesting other than a list of
     /// siblings. This also stops at the first sign of anything else, and the parser reports it.
     fn read_object(&mut self) -> Result<Vec<u8>, InputError> {
-        let (name, line) = (self.name, self.line);
+        let name = self.name;
+        let line = self.line;
         self.input.consume(1);
-        let (mut object, mut in_string, mut is_escaped) = (vec![b'{'], false, false);
+        let mut object = vec![b'{'];
+        let mut in_string = false;
+        let mut is_escaped = false;
         let mut place = Place::Entry;
         loop {
             let rest = self.input.fill_buf().with_context(|| format!("cannot read {name}"))?;
@@ -272,11 +277,10 @@ impl<'a> Entries<'a> {
 
     fn truncated(&self) -> InputError {
         let Self { name, line, .. } = *self;
-        let message = match self.in_backup {
-            true => {
-                format!("{name} is truncated at line {line}: it has only the beginning of a backup")
-            }
-            false => format!("{name} is truncated: line {line} ends within a JSON object or array"),
+        let message = if self.in_backup {
+            format!("{name} is truncated at line {line}: it has only the beginning of a backup")
+        } else {
+            format!("{name} is truncated: line {line} ends within a JSON object or array")
         };
         InputError::Invalid { line, reason: "the file is truncated".into(), message }
     }
@@ -348,7 +352,8 @@ mod tests {
     /// The keys in `input`, or the error.
     fn keys(input: impl Read) -> String {
         let read = || {
-            let (mut entries, mut keys) = (Entries::new(input, "input")?, String::new());
+            let mut entries = Entries::new(input, "input")?;
+            let mut keys = String::new();
             while let Some(entry) = entries.read()? {
                 keys += &entry.key.to_string();
             }

@@ -35,8 +35,8 @@ impl Writer {
         // A collection in pages gets no siblings, so one of the values replaces it first.
         if written.as_ref().is_err_and(ClientError::is_large_collection) {
             let first = pending.request(self.writes).send(&self.client).await?;
-            let (job, current) =
-                (&pending.job, self.read(&pending.job, Consistency::Atomic).await?);
+            let job = &pending.job;
+            let current = self.read(&pending.job, Consistency::Atomic).await?;
             written = match first {
                 Ok(Some(_)) => {
                     pending.current = current;
@@ -50,8 +50,11 @@ impl Writer {
     }
 
     async fn try_write_siblings(&self, pending: &Pending) -> Result<Handled, ClientError> {
-        let (client, job, entry) = (&self.client, &pending.job, &pending.job.entry);
-        let (key, get) = (entry.key.as_bytes(), read_options(Consistency::Quorum));
+        let client = &self.client;
+        let job = &pending.job;
+        let entry = &pending.job.entry;
+        let key = entry.key.as_bytes();
+        let get = read_options(Consistency::Quorum);
         let before = patiently(|| client.get_siblings(key, &get)).await?;
         let current = job.compare(&before.values);
         if self.writes == Writes::Conditional && current != pending.current {
@@ -97,7 +100,8 @@ impl Writer {
     /// an earlier attempt has taken effect, because the retry would then add a duplicate.
     async fn write_once(&self, write: &SiblingWrite<'_>) -> Result<Timestamp, ClientError> {
         let SiblingWrite { key, context, content, digest, replaced } = write;
-        let (get, put) = (read_options(Consistency::Quorum), write_options(Consistency::Quorum));
+        let get = read_options(Consistency::Quorum);
+        let put = write_options(Consistency::Quorum);
         let is_retry = AtomicBool::new(false);
         patiently(|| async {
             if is_retry.swap(true, Ordering::Relaxed) {
@@ -123,7 +127,8 @@ impl Writer {
         context: &CausalContext,
         content: &Content,
     ) -> Result<Written, ClientError> {
-        let (client, options) = (&self.client, write_options(Consistency::Quorum));
+        let client = &self.client;
+        let options = write_options(Consistency::Quorum);
         let overflow =
             match client.put_with_context(key.as_bytes(), context, content.clone(), &options).await
             {

@@ -326,7 +326,9 @@ mod tests {
 
     #[test]
     fn only_imported_values_are_replaced_and_only_those_of_this_server_are_deleted() {
-        let (new, ours, foreign) = (wanted("new", None), imported(SOURCE, None), imported(8, None));
+        let new = wanted("new", None);
+        let ours = imported(SOURCE, None);
+        let foreign = imported(8, None);
         for (wanted, current, marker, expected) in [
             (Some(&new), None, None, Verdict::Created),
             (Some(&new), current("old", 100), Some(&ours), Verdict::Replaced),
@@ -361,7 +363,8 @@ mod tests {
 
     #[test]
     fn an_equal_value_is_not_written_and_a_follower_does_not_claim_a_clients() {
-        let (same, ours) = (wanted("v", None), imported(SOURCE, None));
+        let same = wanted("v", None);
+        let ours = imported(SOURCE, None);
         let change =
             |marker, policy| facts(Some(&same), current("v", 100), marker).decide(policy).1;
         assert_eq!(change(Some(&ours), Policy::Imported), MarkerChange::None);
@@ -376,8 +379,11 @@ mod tests {
 
     #[test]
     fn after_a_crash_the_old_and_the_new_state_are_the_imports_and_any_other_is_a_clients() {
-        let (first, second, next) = (wanted("a", None), wanted("b", None), wanted("next", None));
-        let (old, ours) = (current("old", 100), imported(SOURCE, None));
+        let first = wanted("a", None);
+        let second = wanted("b", None);
+        let next = wanted("next", None);
+        let old = current("old", 100);
+        let ours = imported(SOURCE, None);
         let once = facts(Some(&first), old, Some(&ours)).intent();
         let twice = facts(Some(&second), old, Some(&once)).intent();
         let deleting = facts(None, old, Some(&ours)).intent();
@@ -403,7 +409,8 @@ mod tests {
 
     #[test]
     fn a_tombstone_from_before_the_expiry_is_a_clients() {
-        let (renewed, lapsed) = (wanted("v", None), imported(SOURCE, Some(NOW_MS)));
+        let renewed = wanted("v", None);
+        let lapsed = imported(SOURCE, Some(NOW_MS));
         for (at_ms, expected) in
             [(100, Verdict::Created), (300, Verdict::DeletedByClient), (NOW_MS, Verdict::Created)]
         {
@@ -416,8 +423,8 @@ mod tests {
     #[test]
     fn an_expired_value_is_renewed_and_a_deleted_one_stays_deleted_beyond_its_expiry() {
         let renewed = wanted("v", Some(NOW_MS + 60_000));
-        let (lapsed, live) =
-            (imported(SOURCE, Some(NOW_MS)), imported(SOURCE, Some(NOW_MS + 5_000)));
+        let lapsed = imported(SOURCE, Some(NOW_MS));
+        let live = imported(SOURCE, Some(NOW_MS + 5_000));
         assert_eq!(facts(Some(&renewed), None, Some(&lapsed)).decide(OLDER).0, Verdict::Created);
         let (_, MarkerChange::Store(seen)) = facts(Some(&renewed), None, Some(&live)).decide(OLDER)
         else {

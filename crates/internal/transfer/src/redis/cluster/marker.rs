@@ -65,7 +65,9 @@ impl Marker {
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut rest = bytes.strip_prefix(MARKER_MAGIC)?;
         let mut next = || rest.try_get_u64().ok();
-        let (source, claim, expires_ms) = (next()?, next()?, next()?);
+        let source = next()?;
+        let claim = next()?;
+        let expires_ms = next()?;
         let claim = match claim {
             ABSENT => Claim::Absent,
             YIELDED => Claim::Yielded,

@@ -174,7 +174,8 @@ impl Markers {
         &self,
         changes: Vec<(Key, Option<Marker>)>,
     ) -> Result<(), TransferError> {
-        let (mut writes, mut markers) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut markers = Vec::new();
         for (key, marker) in changes {
             // The ledger's record is outdated from now on, and must stay hidden.
             let is_permanent = self.earlier.marker(&key).is_some();
@@ -236,7 +237,8 @@ async fn store(
         SINGLES_AT_ONCE,
         failures.map(|(write, _)| write).collect::<Vec<_>>(),
         |(key, content)| {
-            let (client, options) = (Arc::clone(client), write_options(Consistency::Quorum));
+            let client = Arc::clone(client);
+            let options = write_options(Consistency::Quorum);
             async move {
                 let written = match content {
                     Some(content) => {

@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_lease_counts_from_the_start_of_its_check() {
-        let (key, before) = (Key::new(String::from("turn")).unwrap(), now());
+        let key = Key::new(String::from("turn")).unwrap();
+        let before = now();
         let turn = Turn { key, value: Bytes::new(), valid_until: watch::Sender::new(before) };
         let sent_at = Cell::new(before);
         let check = async {
@@ -138,7 +139,8 @@ mod tests {
     #[test]
     fn a_write_waits_until_an_expired_lease_is_renewed() {
         let (valid_until, receiver) = watch::channel(now());
-        let (lease, mut context) = (Lease(Some(receiver)), Context::from_waker(Waker::noop()));
+        let lease = Lease(Some(receiver));
+        let mut context = Context::from_waker(Waker::noop());
         let mut write = pin!(lease.wait());
         assert!(write.as_mut().poll(&mut context).is_pending());
         valid_until.send_replace(now() + Duration::from_secs(3600));

@@ -122,7 +122,8 @@ impl Writer {
             self.markers.read(&keys)
         )?;
         let now_ms = self.clock.now_ms();
-        let (mut writes, mut changes) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut changes = Vec::new();
         for ((Attempt { job, tried }, (mut current, tombstone)), marker) in
             open.into_iter().zip(currents).zip(markers)
         {
@@ -185,7 +186,8 @@ impl Writer {
             }
         }
         let sent = at_most(SINGLES_AT_ONCE, single, |write| {
-            let (client, lease) = (Arc::clone(&self.client), self.lease.clone());
+            let client = Arc::clone(&self.client);
+            let lease = self.lease.clone();
             async move {
                 lease.wait().await;
                 let written = write.request().send_once(&client).await?;
@@ -197,8 +199,8 @@ impl Writer {
         for (Write { job, verdict, .. }, written) in results {
             match written {
                 Ok(Some(version)) => {
-                    let (source, claim) =
-                        (self.url.source_id(job.remote.database), Claim::Value(version.timestamp));
+                    let source = self.url.source_id(job.remote.database);
+                    let claim = Claim::Value(version.timestamp);
                     let marker =
                         job.wanted.map(|it| Marker::new(source, claim, it.entry.expires_ms));
                     changes.push((job.key, marker));

@@ -90,9 +90,10 @@ impl Target<'_> {
         let is_cluster =
             self.server.info(&["cluster"])?.is_some_and(|it| it.number("cluster_enabled") > 0);
         let suffix = format!(":quorate-export:{:016x}", RandomState::new().hash_one(name));
-        Ok(match (is_cluster || self.has_one_database) && !name.contains(&b'}') {
-            true => [b"{", name, b"}", suffix.as_bytes()].concat(),
-            false => [name, suffix.as_bytes()].concat(),
+        Ok(if (is_cluster || self.has_one_database) && !name.contains(&b'}') {
+            [b"{", name, b"}", suffix.as_bytes()].concat()
+        } else {
+            [name, suffix.as_bytes()].concat()
         })
     }
 
@@ -105,7 +106,9 @@ impl Target<'_> {
             Kind::SortedSet => "ZADD",
             Kind::Stream => "XADD",
         };
-        let (name, mut header, mut dropped) = (&temporary.name[..], None, 0);
+        let name = &temporary.name[..];
+        let mut header = None;
+        let mut dropped = 0;
         let mut length = 0;
         let mut has_groups = false;
         for part in collection.parts() {

@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_large_key_waits_and_counts_as_behind_meanwhile() {
-        let (mut pacer, start) = (Pacer::default(), now());
+        let mut pacer = Pacer::default();
+        let start = now();
         let at = |ms| start + Duration::from_millis(ms);
         let both = || BTreeSet::from(["large".into(), "small".into()]);
         assert_eq!(pacer.due(both(), Some(at(0)), at(0)), ["large", "small"]);
@@ -145,7 +146,8 @@ mod tests {
 
     #[test]
     fn a_rejected_key_gets_the_longest_pause() {
-        let (mut pacer, start) = (Pacer::default(), now());
+        let mut pacer = Pacer::default();
+        let start = now();
         pacer.note_rejected(&"queue".into(), start, start);
         assert!(pacer.due(["queue".into()].into(), None, start + LONGEST_PAUSE / 2).is_empty());
         assert_eq!(pacer.due(BTreeSet::new(), None, start + LONGEST_PAUSE), ["queue"]);
@@ -153,7 +155,8 @@ mod tests {
 
     #[test]
     fn a_large_collection_and_a_slow_rejection_get_longer_pauses() {
-        let (mut pacer, start) = (Pacer::default(), now());
+        let mut pacer = Pacer::default();
+        let start = now();
         let at = |s| start + Duration::from_secs(s);
         pacer.note_large_copied("a".into(), 6_000_000, at(3));
         pacer.note_rejected(&"b".into(), start, at(3));

@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn a_full_sample_drops_the_key_with_the_highest_hash() {
-        let (mut sample, mut keys) = (Sample::default(), Vec::from_iter((0..=MAX_KEYS).map(key)));
+        let mut sample = Sample::default();
+        let mut keys = Vec::from_iter((0..=MAX_KEYS).map(key));
         keys.iter().for_each(|key| sample.note(key, Some(1)));
         keys.sort_by_key(hash);
         keys.pop();

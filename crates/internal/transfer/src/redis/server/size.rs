@@ -136,9 +136,10 @@ pub(super) fn measure(server: &mut Server, database: u32, keys: &[RemoteKey]) ->
 }
 
 pub(super) fn of_string(length: u64) -> Size {
-    match length > MAX_VALUE_BYTES as u64 {
-        true => Size::Unfit(format!("its {length} bytes exceed the 8 MiB that a value may have")),
-        false => Size::Bytes(length),
+    if length > MAX_VALUE_BYTES as u64 {
+        Size::Unfit(format!("its {length} bytes exceed the 8 MiB that a value may have"))
+    } else {
+        Size::Bytes(length)
     }
 }
 
@@ -151,7 +152,8 @@ fn of_collection(
     length: u64,
     mut usage: u64,
 ) -> Result<Size> {
-    let (collection, mut samples) = (Collection::of(kind), FIRST_SAMPLES);
+    let collection = Collection::of(kind);
+    let mut samples = FIRST_SAMPLES;
     while samples < length {
         if collection.may_fit(length, usage) {
             samples = length;

@@ -147,8 +147,8 @@ impl Source {
     pub(in crate::redis) fn scan(&mut self, scan: &mut Scan) -> Result<Option<Vec<RemoteKey>>> {
         let Some(&database) = scan.databases.front() else { return Ok(None) };
         self.health.check_if_due(&mut self.server)?;
-        let (count, mut keys) =
-            (self.health.pipeline_bytes() / (4 * KEY_OVERHEAD_BYTES), Vec::new());
+        let count = self.health.pipeline_bytes() / (4 * KEY_OVERHEAD_BYTES);
+        let mut keys = Vec::new();
         for _ in 0..SCANNED_KEYS.div_ceil(count) {
             let mut request = cmd("SCAN");
             request.arg(scan.cursor).arg("COUNT").arg(count);
@@ -201,7 +201,9 @@ impl Source {
         Measured { keys, skipped }: &mut Measured,
         clock: ClusterClock,
     ) -> Result<Option<Vec<(RemoteKey, Reading)>>> {
-        let (mut readings, mut bytes, mut rereads) = (Vec::new(), 0, 0..REREADS);
+        let mut readings = Vec::new();
+        let mut bytes = 0;
+        let mut rereads = 0..REREADS;
         while !keys.is_empty() && bytes < FETCHED_BYTES {
             self.health.check_if_due(&mut self.server)?;
             if let Some((_, Size::Large | Size::UnknownDump)) = keys.front() {
@@ -236,7 +238,8 @@ impl Source {
             let mut next = || replies.next().expect("each command has a reply");
             let period = [sent_ms, clock.now_ms()];
             for (key, size) in pipeline {
-                let (time, ttl) = (next(), next());
+                let time = next();
+                let ttl = next();
                 let is_delayed = !self.has_absolute_expiry && is_delayed([&time, &next()]);
                 let replies = [time, ttl, next()];
                 if is_delayed && number(&replies[1]).is_some() && rereads.next().is_some() {
@@ -270,7 +273,8 @@ impl Source {
         keys: &mut VecDeque<(RemoteKey, Size)>,
         readings: &mut Vec<(RemoteKey, Reading)>,
     ) -> Vec<(RemoteKey, Size)> {
-        let (mut pipeline, mut room) = (Vec::<(RemoteKey, _)>::new(), self.health.pipeline_bytes());
+        let mut pipeline = Vec::<(RemoteKey, _)>::new();
+        let mut room = self.health.pipeline_bytes();
         while let Some((key, size)) = keys.pop_front() {
             let value_bytes = match size {
                 Size::Large | Size::UnknownDump => {
@@ -307,9 +311,10 @@ impl Source {
     /// `DUMP` is last, because Redis evicts before a command, and a large reply is usually sent before the next one.
     fn commands(&self, key: &RemoteKey) -> Vec<Cmd> {
         let [ttl, dump] = ["PTTL", "DUMP"].map(|name| command(name, &[&key.name]));
-        match self.has_absolute_expiry {
-            true => vec![command("PEXPIRETIME", &[&key.name]), ttl, dump],
-            false => vec![cmd("TIME"), ttl, cmd("TIME"), dump],
+        if self.has_absolute_expiry {
+            vec![command("PEXPIRETIME", &[&key.name]), ttl, dump]
+        } else {
+            vec![cmd("TIME"), ttl, cmd("TIME"), dump]
         }
     }
 }
@@ -370,7 +375,9 @@ fn reading(
 }
 
 fn expiry(time: &Value, ttl: &Value, period: [u64; 2]) -> Option<Expiry> {
-    let (remaining_ms, at_ms, server_ms) = (number(ttl)?, number(time), time_ms(time));
+    let remaining_ms = number(ttl)?;
+    let at_ms = number(time);
+    let server_ms = time_ms(time);
     Some(RemoteExpiry { remaining_ms, at_ms, server_ms }.in_cluster(period))
 }
 
@@ -381,7 +388,8 @@ fn cost(key: &RemoteKey) -> u64 {
 /// Splits keys into runs of one database whose commands take at most `max_bytes`.
 fn pipelines(mut keys: &[RemoteKey], max_bytes: u64) -> impl Iterator<Item = (u32, &[RemoteKey])> {
     std::iter::from_fn(move || {
-        let (database, mut bytes) = (keys.first()?.database, 0);
+        let database = keys.first()?.database;
+        let mut bytes = 0;
         let fitting = keys.iter().take_while(|key| {
             bytes += cost(key);
             key.database == database && bytes <= max_bytes

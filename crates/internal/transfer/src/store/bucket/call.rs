@@ -31,7 +31,8 @@ pub(super) struct Call {
 
 impl Call {
     pub(super) fn new(method: Method, key: String) -> Self {
-        let (query, headers) = (BTreeMap::new(), BTreeMap::new());
+        let query = BTreeMap::new();
+        let headers = BTreeMap::new();
         Self { method, key, query, headers, body: Bytes::new(), patience: PATIENCE, stall: None }
     }
 
@@ -64,7 +65,8 @@ impl Call {
     /// Whether this is the response that S3 specifies for a success. A gateway can return its own page with status 200, and
     /// S3 an error that has occurred after it sent that status.
     pub(super) fn is_success(&self, response: &Response) -> bool {
-        let (status, has_etag) = (response.status, response.header("etag").is_some());
+        let status = response.status;
+        let has_etag = response.header("etag").is_some();
         let is_empty = response.body.trim_ascii().is_empty();
         let document = || Some(response.text()).filter(|it| status == 200 && xml::is_complete(it));
         let has_root = |name| document().is_some_and(|it| xml::root(&it) == Some(name));

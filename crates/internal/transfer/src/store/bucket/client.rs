@@ -119,13 +119,15 @@ impl Client {
 
     /// Returns the first response that a retry would not change. An earlier attempt may have taken effect.
     pub(super) fn send(&self, call: &Call) -> io::Result<Response> {
-        let (mut failed_at, mut backoff) = (None, Backoff::new(FIRST_PAUSE, MAX_PAUSE));
+        let mut failed_at = None;
+        let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         // The region, the clock and the credentials may each need one correction.
         let mut corrections = 0..3;
         let limit = if call.method == Method::PUT { &self.put_stall } else { &self.other_stall };
         let mut follows_timeout = false;
         loop {
-            let (began, stall) = (now(), call.stall.unwrap_or_else(|| *locked(limit)));
+            let began = now();
+            let stall = call.stall.unwrap_or_else(|| *locked(limit));
             let outcome = self.attempt(call, stall, || corrections.next().is_some());
             // A failed condition does not show how long a write takes.
             if call.stall.is_none()
@@ -154,9 +156,10 @@ impl Client {
                 }
                 Err(error) => return Err(error),
             };
-            let patience = match self.has_responded.load(Ordering::Relaxed) {
-                true => call.patience,
-                false => call.patience.min(FIRST_PATIENCE),
+            let patience = if self.has_responded.load(Ordering::Relaxed) {
+                call.patience
+            } else {
+                call.patience.min(FIRST_PATIENCE)
             };
             if now() >= *failed_at.get_or_insert_with(now) + patience {
                 // A proxy may enforce its limit by closing the connection.
@@ -176,8 +179,8 @@ impl Client {
         stall: Duration,
         mut may_correct: impl FnMut() -> bool,
     ) -> io::Result<Attempt> {
-        let (credentials, signing) =
-            (self.credentials.get(&self.http)?, locked(&self.signing).clone());
+        let credentials = self.credentials.get(&self.http)?;
+        let signing = locked(&self.signing).clone();
         let url = signature::url(&self.bucket_url(&signing.region), call);
         let headers =
             signature::signed_headers(call, &url, &credentials, &signing.region, signing.time());
@@ -234,9 +237,10 @@ impl Client {
     fn bucket_url(&self, region: &str) -> String {
         let amazon = || format!("https://{}", amazon_host("s3", region));
         let endpoint = self.endpoint.clone().unwrap_or_else(amazon);
-        match self.is_virtual_hosted {
-            true => endpoint.replacen("://", &format!("://{}.", self.name), 1),
-            false => format!("{endpoint}/{}", self.name),
+        if self.is_virtual_hosted {
+            endpoint.replacen("://", &format!("://{}.", self.name), 1)
+        } else {
+            format!("{endpoint}/{}", self.name)
         }
     }
 }

@@ -96,7 +96,8 @@ impl Http {
             request(method, &origin, proxy.as_ref(), headers, frames).ok_or_else(invalid)?;
         let mut server = origin.authority().ok_or_else(invalid)?.to_string();
         server.extend(proxy.as_ref().map(|it| format!(" through the proxy {}", it.uri())));
-        let (connection, tls) = (self.take_idle(&origin), self.tls.clone());
+        let connection = self.take_idle(&origin);
+        let tls = self.tls.clone();
         let (sender, outcome) = mpsc::channel();
         RUNTIME.as_ref().map_err(|error| io::Error::other(error.to_string()))?.spawn(async move {
             let mut exchange = pin!(async {

@@ -91,8 +91,8 @@ impl Profile {
         };
         let mut warnings = Vec::new();
         for path in &self.files {
-            let (file, path) =
-                (Self { name: self.name.clone(), files: vec![path.clone()] }, path.display());
+            let file = Self { name: self.name.clone(), files: vec![path.clone()] };
+            let path = path.display();
             if let Ok(Some(fields)) = file.find() {
                 let unknown = fields.keys().filter(|it| !is_known(it));
                 warnings.extend(unknown.map(|name| format!("{name} in {path} is not supported")));
@@ -110,12 +110,13 @@ impl Profile {
         let fields = self
             .section(|title| title.strip_prefix("services ").map(unquoted) == Some(name))?
             .unwrap_or_default();
-        match fields.is_empty() {
-            true => Err(permanent(format!(
+        if fields.is_empty() {
+            Err(permanent(format!(
                 "the AWS profile {} refers to [services {name}], which is missing or empty",
                 self.name
-            ))),
-            false => Ok(fields),
+            )))
+        } else {
+            Ok(fields)
         }
     }
 
@@ -159,7 +160,8 @@ fn parse(text: &str, is_wanted: impl Fn(&str) -> bool) -> Result<Option<Fields>,
     // The name and the indentation of a line without a value, such as `s3 =`.
     let mut parent: Option<(String, usize)> = None;
     for (line, number) in text.trim_start_matches('\u{feff}').lines().zip(1_usize..) {
-        let (indent, line) = (line.len() - line.trim_start().len(), line.trim());
+        let indent = line.len() - line.trim_start().len();
+        let line = line.trim();
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
         }

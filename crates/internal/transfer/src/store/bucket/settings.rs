@@ -106,11 +106,12 @@ impl<'a> Settings<'a> {
             // After an @ or a / in a password, it takes a part of that for the host, which errors show.
             let logins =
                 found.map(|it| usize::from(it.basic_auth().is_some() || it.raw_auth().is_some()));
-            match url.is_empty() || logins == Some(url.matches('@').count()) {
-                true => Ok(url),
-                false => Err(permanent(format!(
+            if url.is_empty() || logins == Some(url.matches('@').count()) {
+                Ok(url)
+            } else {
+                Err(permanent(format!(
                     "{name} must be a URL such as http://HOST:3128, with any password percent-encoded"
-                ))),
+                )))
             }
         };
         let exceptions = get("NO_PROXY");
@@ -243,9 +244,10 @@ impl<'a> Settings<'a> {
                 || host.trim_matches(['[', ']']).parse().is_ok_and(|it: IpAddr| it.is_loopback())
         };
         let is_safe = |it: Uri| it.scheme_str() == Some("https") || it.host().is_some_and(is_local);
-        match url.parse().is_ok_and(is_safe) {
-            true => Ok(Some(url)),
-            false => Err(permanent(format!("{FULL} must use https, or name a local agent"))),
+        if url.parse().is_ok_and(is_safe) {
+            Ok(Some(url))
+        } else {
+            Err(permanent(format!("{FULL} must use https, or name a local agent")))
         }
     }
 
@@ -296,7 +298,8 @@ pub(super) fn amazon_host(service: &str, region: &str) -> String {
 /// The error does not quote the URL, which may have a password.
 fn checked_url(variable: &str, url: &str) -> io::Result<String> {
     let normalized = |uri: Uri| {
-        let (scheme, host) = (uri.scheme_str()?, uri.authority()?.as_str().to_ascii_lowercase());
+        let scheme = uri.scheme_str()?;
+        let host = uri.authority()?.as_str().to_ascii_lowercase();
         let default_port = match scheme {
             "http" => ":80",
             "https" => ":443",

@@ -32,7 +32,8 @@ pub(super) fn signed_headers(
 ) -> Option<BTreeMap<&'static str, String>> {
     let second = time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs().try_into().ok()?;
     let time = jiff::Timestamp::from_second(second).ok()?.to_string().replace(['-', ':'], "");
-    let (uri, payload) = (url.parse::<Uri>().ok()?, sha256(&call.body));
+    let uri = url.parse::<Uri>().ok()?;
+    let payload = sha256(&call.body);
     let mut headers = call.headers.clone();
     headers.insert("host", uri.authority()?.to_string());
     headers.insert("x-amz-content-sha256", payload.clone());
@@ -43,7 +44,8 @@ pub(super) fn signed_headers(
     let signed = || headers.iter().filter(|(name, _)| **name != "range");
     let lines: String = signed().map(|(name, value)| format!("{name}:{value}\n")).collect();
     let names = signed().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
-    let (path, query) = (uri.path(), uri.query().unwrap_or_default());
+    let path = uri.path();
+    let query = uri.query().unwrap_or_default();
     let request = format!("{}\n{path}\n{query}\n{lines}\n{names}\n{payload}", call.method);
     let scope = format!("{}/{region}/s3/aws4_request", &time[..8]);
     let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", sha256(request.as_bytes()));

@@ -121,9 +121,12 @@ impl Upload {
         let is_running = sent.as_ref().is_ok_and(|it| it.follows_timeout && it.status == 404);
         let Err(error) = sent.and_then(Response::success) else { return self.confirm() };
         let retry = Retry::start(SLOW_RESPONSE, POLL_INTERVAL);
-        let unknown = |it: io::Error| match Rejection::Forbidden.matches(&it) {
-            true => io::Error::new(it.kind(), format!("{error}; {UNKNOWN_OUTCOME}")),
-            false => it,
+        let unknown = |it: io::Error| {
+            if Rejection::Forbidden.matches(&it) {
+                io::Error::new(it.kind(), format!("{error}; {UNKNOWN_OUTCOME}"))
+            } else {
+                it
+            }
         };
         while !self.is_stored().map_err(unknown)? {
             if !is_running || retry.is_over() {
@@ -137,7 +140,8 @@ impl Upload {
 
     /// Returns `None` if the object appears before the response. Closing the connection could cancel the store's work.
     fn send_completion(&self, call: Call) -> io::Result<Option<io::Result<Response>>> {
-        let (bucket, name) = (self.bucket.clone(), self.name.clone());
+        let bucket = self.bucket.clone();
+        let name = self.name.clone();
         let (sender, outcome) = mpsc::channel();
         thread::Builder::new()
             .spawn(move || drop(sender.send(bucket.send_if_absent(&name, &call))))?;
@@ -232,9 +236,10 @@ impl Drop for Upload {
 }
 
 pub(super) fn part_bytes(parts_sent: usize, needs_equal_parts: bool) -> usize {
-    match needs_equal_parts {
-        true => EQUAL_PART_BYTES,
-        false => FIRST_PART_BYTES << (parts_sent / 1_000).min(5),
+    if needs_equal_parts {
+        EQUAL_PART_BYTES
+    } else {
+        FIRST_PART_BYTES << (parts_sent / 1_000).min(5)
     }
 }
 

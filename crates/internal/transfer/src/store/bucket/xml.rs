@@ -7,7 +7,8 @@ pub(super) fn elements<'a>(
     mut xml: &'a str,
     name: &str,
 ) -> impl Iterator<Item = &'a str> + use<'a> {
-    let (open, close) = (format!("<{name}>"), format!("</{name}>"));
+    let open = format!("<{name}>");
+    let close = format!("</{name}>");
     from_fn(move || {
         let (contents, rest) = xml.split_once(&open)?.1.split_once(&close)?;
         xml = rest;

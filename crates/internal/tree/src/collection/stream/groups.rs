@@ -90,8 +90,8 @@ impl Stream {
     /// Adds or replaces a pending entry, whose consumer must exist.
     pub fn set_pending(&mut self, group: &[u8], pending: Pending<'_>) {
         let index_key = |it| StreamItem::Pending(group, it).index_key();
-        let (old_key, new_key) =
-            (self.pending(group, pending.id).and_then(index_key), index_key(pending));
+        let old_key = self.pending(group, pending.id).and_then(index_key);
+        let new_key = index_key(pending);
         if old_key != new_key {
             old_key.into_iter().for_each(|key| _ = self.sequence.remove(&key));
             new_key.into_iter().for_each(|key| _ = self.sequence.put(&key, |_| []));

@@ -55,7 +55,8 @@ impl Span {
         if self.len == 0 {
             self.first_id = id;
         }
-        (self.len, self.top_id) = (self.len + 1, id);
+        self.len += 1;
+        self.top_id = id;
     }
 }
 
@@ -176,13 +177,17 @@ impl StreamHeader {
     #[must_use]
     pub fn decode(mut input: &[u8]) -> Option<Self> {
         let input = Some(&mut input).filter(|it| it.len() <= MAX_BYTES)?;
-        let (len, entries_added) = (input.try_get_u64().ok()?, input.try_get_u64().ok()?);
-        let (first_id, top_id) = (take_id(input)?, take_id(input)?);
+        let len = input.try_get_u64().ok()?;
+        let entries_added = input.try_get_u64().ok()?;
+        let first_id = take_id(input)?;
+        let top_id = take_id(input)?;
         let span = Span { len: len.try_into().ok()?, first_id, top_id };
-        let (last_id, max_deleted_id) = (take_id(input)?, take_id(input)?);
+        let last_id = take_id(input)?;
+        let max_deleted_id = take_id(input)?;
         let mut groups = BTreeMap::new();
         while !input.is_empty() {
-            let (name, last_id) = (take_name(input)?, take_id(input)?);
+            let name = take_name(input)?;
+            let last_id = take_id(input)?;
             let entries_read = Some(input.try_get_u64().ok()?).filter(|it| *it != UNKNOWN);
             groups.insert(name.into(), Group { last_id, entries_read });
         }

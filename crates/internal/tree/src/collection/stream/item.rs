@@ -116,7 +116,8 @@ impl<'a> StreamItem<'a> {
         let item = match (section, key.try_get_u8().ok()?) {
             (GROUPS, CONSUMERS) => Self::Consumer(group, Consumer { name: key, seen_ms: time_ms }),
             (GROUPS, PENDING) => {
-                let (id, deliveries) = (id(key)?, value.try_get_u64().ok()?);
+                let id = id(key)?;
+                let deliveries = value.try_get_u64().ok()?;
                 let pending = Pending { id, consumer: value, delivered_ms: time_ms, deliveries };
                 Self::Pending(group, pending)
             }

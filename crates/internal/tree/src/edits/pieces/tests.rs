@@ -139,10 +139,7 @@ proptest! {
         changes in vec(change(), 0..60),
     ) {
         let mut pieces = Pieces::default();
-        match is_decoded {
-            true => pieces = decode(&encode_model(&model)).unwrap(),
-            false => model.iter().for_each(|it| pieces.push(borrowed(it))),
-        }
+        if is_decoded { pieces = decode(&encode_model(&model)).unwrap() } else { model.iter().for_each(|it| pieces.push(borrowed(it))) }
         for change in changes {
             apply(change, &mut pieces, &mut model);
             prop_assert_eq!(encode(&pieces), encode_model(&model));

@@ -36,7 +36,8 @@ impl Case {
     /// Runs the jobs of a round that finds a counter, and returns the responses to peers.
     fn run_jobs(&mut self) -> Vec<PeerResponse> {
         self.promise(counter("1"));
-        let (mut outputs, mut responses) = (self.surroundings.actions(), Vec::new());
+        let mut outputs = self.surroundings.actions();
+        let mut responses = Vec::new();
         while let Some(output) = outputs.pop() {
             match output {
                 Output::Evaluate(job) => {
@@ -88,9 +89,10 @@ fn a_large_reply_is_reserved_before_its_write_and_a_small_one_needs_no_room() {
 fn a_script_whose_reply_cannot_be_reserved_leaves_its_round_without_an_effect() {
     for (command, is_for_neighbor) in [("INCR", false), ("GET", false), ("INCR", true)] {
         let mut case = Case::preferred();
-        match is_for_neighbor {
-            true => case.surroundings.context().mark_for_neighbor(1),
-            false => case.use_up_memory(),
+        if is_for_neighbor {
+            case.surroundings.context().mark_for_neighbor(1)
+        } else {
+            case.use_up_memory()
         }
         case.start(1, Action::Update(script(command, LARGE_BYTES)), None, TIMEOUT);
         case.run_jobs();

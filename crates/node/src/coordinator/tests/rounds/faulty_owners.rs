@@ -73,9 +73,11 @@ fn a_round_states_its_most_relevant_refusal_whatever_their_order() {
 #[test]
 fn an_operation_does_not_blame_an_overload_from_long_before_it_began() {
     for (delay, reason) in [(TIMEOUT, Some(Refusal::Overloaded)), (3 * TIMEOUT, None)] {
-        let (mut case, timeout) = (Case::preferred(), 4 * TIMEOUT);
+        let mut case = Case::preferred();
+        let timeout = 4 * TIMEOUT;
         case.start(1, Action::Update(Update::Add(1)), None, timeout);
-        let (first, response) = (case.swap(), Ok(PeerResponse::Refused(Refusal::Overloaded)));
+        let first = case.swap();
+        let response = Ok(PeerResponse::Refused(Refusal::Overloaded));
         case.call(|it, cx| it.proposer.own_record_read(first, None, cx));
         case.call(|it, cx| it.promise_responded(first, id("n2"), 1, response, cx));
         case.surroundings.pass(delay);

@@ -12,7 +12,8 @@ use crate::{
 
 impl Case {
     fn send_step(&mut self, step: Step) {
-        let (mut steps, key) = (Steps::default(), self.key.clone());
+        let mut steps = Steps::default();
+        let key = self.key.clone();
         self.call(|it, cx| {
             steps.send(key, step, (), cx);
             it.transaction_event(Event::Step(steps.poll().unwrap()), cx);
@@ -21,8 +22,9 @@ impl Case {
 
     /// All owners accept the write of a round. Returns its record, and the number of promises that they store with it.
     fn accept_write(&mut self, phase: u32) -> (Record, usize) {
-        let (waiter, mut written, mut promises) =
-            (Waiter::Rounds(RoundsCall::SwapWrite { id: self.swap(), phase }), None, 0);
+        let waiter = Waiter::Rounds(RoundsCall::SwapWrite { id: self.swap(), phase });
+        let mut written = None;
+        let mut promises = 0;
         for (owner, request) in self.surroundings.requests() {
             let (record, response) = match request {
                 PeerRequest::Put { record, .. } => (record, PeerResponse::Put(PutOutcome::Stored)),
@@ -41,7 +43,8 @@ impl Case {
 
 #[test]
 fn an_unlock_asks_for_the_next_promise_only_if_the_key_was_used_before_its_lock() {
-    let (mut case, mut stored) = (Case::preferred(), None);
+    let mut case = Case::preferred();
+    let mut stored = None;
     for (attempt, expected) in [(1, 0), (2, 3)] {
         let journal = JournalId { node: id("n1"), number: 0 };
         case.send_step(Step::Lock(LockHolder { age: Timestamp::ZERO, journal, attempt }));
@@ -62,7 +65,8 @@ fn a_forwarded_operation_stops_waiting_for_a_lock_once_the_read_of_its_key_is_ov
     let mut case = Case::preferred();
     let journal = JournalId { node: id("n1"), number: 0 };
     case.send_step(Step::Lock(LockHolder { age: Timestamp::ZERO, journal, attempt: 1 }));
-    let (swap, key) = (case.swap(), case.key.clone());
+    let swap = case.swap();
+    let key = case.key.clone();
     case.call(|it, cx| it.proposer.own_record_read(swap, None, cx));
     case.promise(None);
     assert_eq!(case.serve(KeyAction::Update(Update::Add(1)), START_MS + 800), []);

@@ -12,7 +12,8 @@ use crate::{
 fn read_in_round(r: usize, repair: Repair) -> Case {
     let mut case = Case::preferred();
     case.surroundings.options().read_repair = repair;
-    let (quorum, mode) = (Quorum::new(3, r, 2, true).unwrap(), Mode::Atomic);
+    let quorum = Quorum::new(3, r, 2, true).unwrap();
+    let mode = Mode::Atomic;
     let read = KeyRequest { quorum, mode, ..case.request(Action::Read, None, TIMEOUT) };
     let read = read.into_operation(1, case.surroundings.now.instant);
     let from = ["n1", "n2", "n3"].map(id)[..r].to_vec();

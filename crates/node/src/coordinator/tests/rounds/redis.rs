@@ -72,8 +72,8 @@ fn commands_that_leave_a_missing_key_alone_cause_no_promise_and_no_tombstone() {
         assert_eq!(case.coordinator.proposer.condition(swap), Some(&Condition::Present));
         for (from, held) in [("n1", None), ("n2", Some(Record::buried(past(9).timestamp)))] {
             assert_eq!(case.completions(), []);
-            let (response, cx) =
-                (Ok(PeerResponse::ConditionFailed(held)), &mut case.surroundings.context());
+            let response = Ok(PeerResponse::ConditionFailed(held));
+            let cx = &mut case.surroundings.context();
             case.coordinator.promise_responded(swap, id(from), 1, response, cx);
         }
         assert_eq!(case.completions(), expected);
@@ -131,7 +131,8 @@ fn a_congested_connection_does_not_reject_an_operation_that_was_applied() {
 fn is_declined(completion: Completion, written: Option<Version>) -> bool {
     let mut case = Case::preferred();
     let origin = Origin::Peer { node: id("n2"), via: 1, id: 1, format: WireFormat::Tagged };
-    let (sender, began) = (Sender::Peer(origin), case.surroundings.now.instant);
+    let sender = Sender::Peer(origin);
+    let began = case.surroundings.now.instant;
     let operation = KeyOperation::new(KeyAction::Update(update("EVAL script 1 k")));
     let pending = PendingOperation {
         scale: TimeoutScale::FIXED,

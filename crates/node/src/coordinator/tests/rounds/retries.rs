@@ -111,7 +111,8 @@ fn a_late_copy_without_effect_allows_another_retry() {
     for responds_before_retry in [true, false] {
         let mut case = Case::distant();
         let first = case.add_and_take_back();
-        let ((.., retry), unknown) = (case.copy(), case.unknown());
+        let (.., retry) = case.copy();
+        let unknown = case.unknown();
         assert!(retry.doubt.is_some_and(|it| it < retry.from));
         let returned = PeerResponse::Below(retry.doubt.unwrap());
         if responds_before_retry {
@@ -129,8 +130,8 @@ fn a_late_copy_without_effect_allows_another_retry() {
 #[test]
 fn an_operation_whose_copies_had_no_effect_is_rejected() {
     let mut case = Case::distant();
-    let (first, overloaded) =
-        (case.add_and_take_back(), PeerResponse::Refused(Refusal::Overloaded));
+    let first = case.add_and_take_back();
+    let overloaded = PeerResponse::Refused(Refusal::Overloaded);
     case.respond_late(first, overloaded.clone());
     case.respond("n3", Ok(overloaded));
     assert_eq!(case.surroundings.replies()[0].1, Refusal::Overloaded.into());
@@ -139,7 +140,8 @@ fn an_operation_whose_copies_had_no_effect_is_rejected() {
 #[test]
 fn a_late_copy_that_may_have_been_stored_keeps_the_outcome_unknown() {
     let mut case = Case::distant();
-    let (first, unknown) = (case.add_and_take_back(), case.unknown());
+    let first = case.add_and_take_back();
+    let unknown = case.unknown();
     case.respond("n3", Ok(unknown.clone()));
     case.respond_late(first, unknown);
     assert_eq!(outcome(&case.surroundings.replies()[0].1), Outcome::Indeterminate);
@@ -148,7 +150,8 @@ fn a_late_copy_that_may_have_been_stored_keeps_the_outcome_unknown() {
 #[test]
 fn a_retry_that_finds_the_results_replaced_adds_no_doubt_and_removes_none() {
     for is_first_copy_returned in [false, true] {
-        let (mut case, mut sender) = (Case::distant(), Case::distant());
+        let mut case = Case::distant();
+        let mut sender = Case::distant();
         let first = sender.add_and_take_back();
         let (.., retry) = sender.copy();
         case.serve_copy(retry);
@@ -181,9 +184,10 @@ fn a_coordinator_that_yields_puts_an_operation_in_doubt_only_if_it_has_sent_its_
             case.promise(None);
         }
         case.call(|it, cx| it.proposer.yield_round(swap, cx));
-        let waiter = match has_sent_record {
-            true => Waiter::Rounds(RoundsCall::SwapWrite { id: swap, phase: 2 }),
-            false => Waiter::Rounds(RoundsCall::Promise { id: swap, phase: 1 }),
+        let waiter = if has_sent_record {
+            Waiter::Rounds(RoundsCall::SwapWrite { id: swap, phase: 2 })
+        } else {
+            Waiter::Rounds(RoundsCall::Promise { id: swap, phase: 1 })
         };
         for from in ["n1", "n2", "n3"].map(id) {
             let cx = &mut case.surroundings.context();
@@ -253,7 +257,8 @@ fn a_stuck_operation_goes_to_the_next_owner_only_if_there_is_time_to_take_it_bac
 fn a_round_that_is_rejected_for_its_clock_gives_way_at_once_and_its_error_names_the_clock() {
     let mut case = Case::forwarding();
     case.add(1);
-    let (swap, cx) = (case.swap(), &mut case.surroundings.context());
+    let swap = case.swap();
+    let cx = &mut case.surroundings.context();
     case.coordinator.run(cx, |it, cx| it.proposer.own_record_read(swap, None, cx));
     for from in ["n2", "n3"].map(id) {
         let response = Ok(PeerResponse::Refused(Refusal::TooFarAhead));
@@ -275,8 +280,8 @@ fn operations_that_overloaded_owners_have_delayed_name_the_overload_when_they_ti
     case.add(2);
     let swap = case.swap();
     case.call(|it, cx| it.proposer.own_record_read(swap, None, cx));
-    let (overloaded, taken) =
-        (PeerResponse::Refused(Refusal::Overloaded), PeerResponse::Taken(past(5).timestamp));
+    let overloaded = PeerResponse::Refused(Refusal::Overloaded);
+    let taken = PeerResponse::Taken(past(5).timestamp);
     for (from, response) in [("n3", overloaded), ("n2", taken)] {
         let cx = &mut case.surroundings.context();
         case.coordinator.promise_responded(swap, id(from), 1, Ok(response), cx);
@@ -304,7 +309,8 @@ fn an_atomic_write_joins_the_queue_while_an_operation_of_its_key_is_forwarded() 
 fn only_a_promise_of_the_receiver_lowers_the_bound_of_a_forwarded_operation() {
     for (holder, is_lowered) in [("n1", false), ("n2", true), ("n3", false)] {
         let mut case = Case::distant();
-        let (promise, cx) = (past(5).timestamp, &mut case.surroundings.context());
+        let promise = past(5).timestamp;
+        let cx = &mut case.surroundings.context();
         cx.recent_rounds.note_promise(&case.key, promise, Some(id(holder)), cx.now.instant);
         case.add(1);
         assert_eq!(case.copy().2.from == promise, is_lowered, "{holder}");
@@ -339,7 +345,8 @@ fn an_operation_that_was_taken_back_and_keeps_losing_returns_once_its_coordinato
         if responds {
             case.coordinator.forwarder.probe_ended(id("n2"));
         }
-        let (swap, outbid) = (case.begin_round(), PeerResponse::Below(past(0).timestamp));
+        let swap = case.begin_round();
+        let outbid = PeerResponse::Below(past(0).timestamp);
         for phase in 1..=4 {
             assert!(!case.is_idle());
             let waiter = Waiter::Rounds(RoundsCall::Promise { id: swap, phase });

@@ -45,7 +45,8 @@ fn the_floor_rises_just_above_the_older_half_of_the_fulfilled_promises() {
 
 #[test]
 fn a_review_continues_after_a_pause_or_many_requests_and_decides_on_all_its_parts() {
-    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(1));
+    let mut upkeep = Upkeep::default();
+    let mut surroundings = surroundings(1);
     let step = |upkeep: &mut Upkeep, surroundings: &mut Surroundings| {
         let cx = &mut surroundings.context();
         upkeep.run(Timestamp::ZERO, cx);
@@ -105,7 +106,8 @@ fn a_node_settles_the_keys_of_which_it_is_the_first_owner_before_others() {
 
 #[test]
 fn a_rebuild_that_is_blocked_settles_many_open_promises_at_once() {
-    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(1));
+    let mut upkeep = Upkeep::default();
+    let mut surroundings = surroundings(1);
     let mut settled = |open: Range<u64>, is_blocking: bool| {
         let mut table = table(0..0, open);
         table.blocking.extend(is_blocking.then(|| (key("0"), version(0))));
@@ -120,7 +122,8 @@ fn a_rebuild_that_is_blocked_settles_many_open_promises_at_once() {
 
 #[test]
 fn a_limited_number_of_keys_is_settled_at_a_time() {
-    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(1));
+    let mut upkeep = Upkeep::default();
+    let mut surroundings = surroundings(1);
     surroundings.limits().settling_keys = 3;
     assert_eq!(upkeep.reviewed(table(0..0, 0..32), &mut surroundings.context()).settle.len(), 3);
     assert_eq!(upkeep.reviewed(table(0..0, 0..32), &mut surroundings.context()).settle, []);
@@ -129,7 +132,8 @@ fn a_limited_number_of_keys_is_settled_at_a_time() {
 
 #[test]
 fn large_records_are_settled_a_few_at_a_time() {
-    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(1));
+    let mut upkeep = Upkeep::default();
+    let mut surroundings = surroundings(1);
     let mut large = table(0..0, 0..32);
     large
         .open
@@ -155,7 +159,8 @@ fn a_node_that_is_being_rebuilt_does_not_settle_the_promises_that_it_adopted() {
 
 #[test]
 fn many_requests_or_a_new_floor_cause_an_early_review_and_a_failure_does_not() {
-    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(1));
+    let mut upkeep = Upkeep::default();
+    let mut surroundings = surroundings(1);
     let floor = upkeep.reviewed(table(0..16, 16..32), &mut surroundings.context()).floor.unwrap();
     upkeep.settled(&key("16"), false, &Limits::default());
     assert!(!starts_review(&mut upkeep, Timestamp::ZERO, &mut surroundings));
@@ -170,7 +175,8 @@ fn many_requests_or_a_new_floor_cause_an_early_review_and_a_failure_does_not() {
 
 #[test]
 fn a_blocking_promise_is_settled_after_a_second() {
-    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(3));
+    let mut upkeep = Upkeep::default();
+    let mut surroundings = surroundings(3);
     let blocking = vec![(key("cat"), version(5))];
     let table = PromiseTable { blocking: blocking.clone(), ..PromiseTable::default() };
     assert_eq!(upkeep.reviewed(table.clone(), &mut surroundings.context()).settle, []);
@@ -188,7 +194,8 @@ fn a_blocking_promise_is_settled_after_a_second() {
 
 #[test]
 fn a_crowded_table_rejects_only_further_keys_without_a_majority() {
-    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(3));
+    let mut upkeep = Upkeep::default();
+    let mut surroundings = surroundings(3);
     upkeep.reviewed(table(0..0, 0..16), &mut surroundings.context());
     assert!(!upkeep.rejects(&key("new"), &surroundings.context()));
     for peer in ["n2", "n3"] {

@@ -19,7 +19,8 @@ fn create() -> KeyOperation {
 /// Evaluates a round that has reserved ten versions up to `version(ms)`.
 fn evaluated(operations: &[KeyOperation], found: Option<Record>, ms: u64) -> Evaluation {
     let time = Surroundings::new(1).context().unix_time(1);
-    let (latest, last) = (found.as_ref().map(|it| it.version), version(ms));
+    let latest = found.as_ref().map(|it| it.version);
+    let last = version(ms);
     let attempt = Attempt {
         pages: None,
         id: (1, 1),

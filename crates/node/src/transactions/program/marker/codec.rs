@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn every_reply_is_decoded_as_it_was_and_no_part_of_one_is() {
-        let (version, value) = (version(7), Bytes::from("meow"));
+        let version = version(7);
+        let value = Bytes::from("meow");
         let media_type = MediaType::new("text/plain");
         let results = vec![
             ItemResult::NotFound,

@@ -240,7 +240,8 @@ proptest! {
         later in prop::collection::vec(any_step(), 0..10),
     ) {
         let (writers, _) = writers();
-        let (mut shard, mut model) = (Shard::new(NUMBER).keeping_sketches(8), Model::default());
+        let mut shard = Shard::new(NUMBER).keeping_sketches(8);
+        let mut model = Model::default();
         for entry in entries {
             let _ = model.merge(entry, &writers);
         }

@@ -17,7 +17,8 @@ fn version(number: u64) -> Version {
 }
 
 fn op(start_ms: u64, call: Call, told: Told) -> Op {
-    let (start_us, end_us) = (start_ms * 1_000, start_ms * 1_000 + 500);
+    let start_us = start_ms * 1_000;
+    let end_us = start_ms * 1_000 + 500;
     Op { coordinator: name(0), start_us, end_us, call, condition: None, told }
 }
 
@@ -32,8 +33,8 @@ fn an_add_counts_once_and_gets_a_greater_version() {
     let add = |by| Call::Add { by, expires_ms: None };
     let sum =
         |at, number| Told::Written { version: version(at), expires_ms: None, number: Some(number) };
-    let (first, unknown) =
-        (op(0, add(1), sum(5, 1)), op(1, add(2), Told::Unknown { version: None }));
+    let first = op(0, add(1), sum(5, 1));
+    let unknown = op(1, add(2), Told::Unknown { version: None });
     for (last, expected) in [
         (sum(7, 9), true),
         (sum(7, 11), true),
@@ -89,11 +90,14 @@ fn has_order(search: &Search<'_>, ops: &[&Op], register: Register) -> bool {
 
 /// A history in which the operations take effect in order, but some writes are lost or unknown to their clients.
 fn history(random: &mut Random) -> Vec<Op> {
-    let (mut register, mut seen, mut ops) = (Register::default(), None, Vec::new());
+    let mut register = Register::default();
+    let mut seen = None;
+    let mut ops = Vec::new();
     for at in 1..=8 {
         let expires_ms = random.chance(0.3).then(|| START_MS + 2 * at + random.below(6));
         let number = *random.pick(&[at.cast_signed() << ADD_BITS, -at.cast_signed()]);
-        let (add, put) = (Call::Add { by: 1 << at, expires_ms }, Call::Put { number, expires_ms });
+        let add = Call::Add { by: 1 << at, expires_ms };
+        let put = Call::Put { number, expires_ms };
         let call = *random.pick(&[
             Call::Read,
             Call::Read,
@@ -113,7 +117,8 @@ fn history(random: &mut Random) -> Vec<Op> {
         {
             register = register.expired();
         }
-        let (before, after) = (register.value, register.after(&op));
+        let before = register.value;
+        let after = register.after(&op);
         let (number, expires_ms) = after
             .and_then(|it| it.value)
             .map_or((None, None), |it| (Some(it.number), it.expires_ms));
@@ -146,8 +151,9 @@ fn history(random: &mut Random) -> Vec<Op> {
 
 #[test]
 fn the_search_agrees_with_trying_every_order() {
-    let (mut random, clocks, mut verdicts) =
-        (Random::stream(1, "histories"), ClockHistory::default(), [0; 2]);
+    let mut random = Random::stream(1, "histories");
+    let clocks = ClockHistory::default();
+    let mut verdicts = [0; 2];
     for _ in 0..5_000 {
         let ops = history(&mut random);
         let all: Vec<&Op> = ops.iter().collect();
@@ -170,8 +176,8 @@ fn only_an_outbid_write_beside_another_write_may_be_passed_over_by_an_add() {
     for (is_outbid, other_ms, expected) in [(true, 0, true), (false, 0, false), (true, 1, false)] {
         let add = op(0, Call::Add { by: 1, expires_ms: None }, written(6, Some(1)));
         let ops = [op(0, put(1), written(5, None)), add, op(other_ms, put(2), written(7, None))];
-        let (clocks, outbid) =
-            (ClockHistory::default(), BTreeSet::from_iter(is_outbid.then(|| version(5))));
+        let clocks = ClockHistory::default();
+        let outbid = BTreeSet::from_iter(is_outbid.then(|| version(5)));
         let verdict = Search::new(&ops, &clocks).with_outbid_writes(&outbid).run(MAX_STEPS);
         assert_eq!(verdict == Verdict::Linearizable, expected);
     }

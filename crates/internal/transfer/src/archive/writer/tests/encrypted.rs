@@ -18,7 +18,8 @@ fn error(archive: &mut Archive, at_s: u64) -> String {
 
 #[test]
 fn only_the_private_key_reads_the_contents_and_a_follower_needs_none() {
-    let ((recipients, identities), (_, other)) = (generate(), generate());
+    let (recipients, identities) = generate();
+    let (_, other) = generate();
     let fixture = encrypted(&recipients, 100..103);
     for path in fixture.files().values() {
         let bytes = fs::read(path).unwrap();
@@ -82,7 +83,8 @@ fn a_header_that_was_rewritten_with_valid_checksums_is_rejected() {
 
 #[test]
 fn new_keys_call_for_a_base_until_the_latest_second_needs_no_old_one() {
-    let ((old, old_identity), (new, new_identity)) = (generate(), generate());
+    let (old, old_identity) = generate();
+    let (new, new_identity) = generate();
     let fixture = encrypted(&old, 100..103);
     for (second, has_base) in [(103, false), (105, true)] {
         let mut writer = fixture.try_writer(0, &new).unwrap();

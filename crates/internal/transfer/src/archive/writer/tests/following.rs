@@ -15,7 +15,8 @@ use crate::archive::{
 
 /// The events of a follower that saves a batch, and is told to stop meanwhile.
 async fn events(writer: Writer, batch: &Batch, bases: &mut BaseHealth) -> Vec<FollowEvent> {
-    let (signal, mut events) = (pin!(ready(())), Vec::new());
+    let signal = pin!(ready(()));
+    let mut events = Vec::new();
     let mut notify = |event| events.push(event);
     let export = &mut RunningExport::<()>(None);
     drop(keep_saving(writer, batch, bases, export, &mut Stop::new(signal), &mut notify).await);
@@ -24,7 +25,8 @@ async fn events(writer: Writer, batch: &Batch, bases: &mut BaseHealth) -> Vec<Fo
 
 #[tokio::test]
 async fn a_base_that_the_store_rejects_is_failing_until_another_one_is_saved() {
-    let (fixture, mut bases) = (Fixture::new(), BaseHealth::default());
+    let fixture = Fixture::new();
+    let mut bases = BaseHealth::default();
     let base = Some(BaseBounds { since: at(1), end: at(1) });
     for is_failing in [true, false] {
         let mut writer = fixture.writer(0);
@@ -52,13 +54,16 @@ async fn a_follower_that_stops_during_an_outage_warns_of_its_unsaved_changes() {
 
 #[tokio::test]
 async fn an_export_continues_during_a_save_and_keeps_its_outcome() {
-    let (fixture, has_run) = (Fixture::new(), Cell::new(false));
+    let fixture = Fixture::new();
+    let has_run = Cell::new(false);
     let mut export = RunningExport(Some(Box::pin(async {
         has_run.set(true);
         Ok(7)
     })));
-    let (signal, batch) = (pin!(pending::<()>()), Batch { is_first: true, ..batch(9) });
-    let (bases, stop) = (&mut BaseHealth::default(), &mut Stop::new(signal));
+    let signal = pin!(pending::<()>());
+    let batch = Batch { is_first: true, ..batch(9) };
+    let bases = &mut BaseHealth::default();
+    let stop = &mut Stop::new(signal);
     let saved = keep_saving(fixture.writer(0), &batch, bases, &mut export, stop, &mut drop).await;
     assert!(saved.is_continue() && has_run.get());
     assert_eq!(export.0.unwrap().await.unwrap(), 7);

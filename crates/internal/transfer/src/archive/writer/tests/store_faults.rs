@@ -67,7 +67,8 @@ fn a_full_store_is_pruned_without_a_write() {
 #[test]
 fn a_base_is_kept_if_its_replacement_cannot_be_read_back() {
     let (fixture, newest) = with_two_bases();
-    let (mut writer, path) = (fixture.writer(1), &fixture.files()[&newest]);
+    let mut writer = fixture.writer(1);
+    let path = &fixture.files()[&newest];
     fs::write(path, vec![0; fs::read(path).unwrap().len()]).unwrap();
     save(&mut writer, 203..204);
     assert!(settle(&mut writer));
@@ -129,10 +130,12 @@ fn unreadable_files_are_pruned_only_if_they_are_known_to_be_of_the_same_cluster(
 #[test]
 fn pruning_waits_for_a_recovery() {
     let (fixture, _) = with_two_bases();
-    let (mut writer, store) = (fixture.writer(1), Arc::clone(&fixture.store));
+    let mut writer = fixture.writer(1);
+    let store = Arc::clone(&fixture.store);
     // The recovery begins while the new base is being read back.
     let answers = Arc::new(Mutex::new(vec![false, false, true, true, false]));
-    let (left, old_base) = (Arc::clone(&answers), fixture.files().into_keys().nth_back(1).unwrap());
+    let left = Arc::clone(&answers);
+    let old_base = fixture.files().into_keys().nth_back(1).unwrap();
     writer.upkeep = Upkeep::new(Arc::new(move || {
         let exists = store.size(&old_base.to_string()).unwrap().is_some();
         exists && left.lock().unwrap().pop().unwrap_or(false)
@@ -188,7 +191,8 @@ fn files_that_are_pruned_during_a_check_are_not_damage() {
     let fixture = Fixture::new();
     let mut writer = fixture.writer(1);
     save_base(&mut writer, 100);
-    let (mut verified, mut rehearsed) = (fixture.open(), fixture.open());
+    let mut verified = fixture.open();
+    let mut rehearsed = fixture.open();
     save_base(&mut writer, 200);
     save(&mut writer, 201..203);
     settle(&mut writer);
@@ -209,7 +213,8 @@ fn a_base_that_is_listed_but_lost_is_damage() {
 #[test]
 fn a_hidden_archive_is_not_reported_as_absent() {
     let (fixture, _) = with_two_bases();
-    let (archive, objects) = (fixture.open(), fixture.store.list().unwrap());
+    let archive = fixture.open();
+    let objects = fixture.store.list().unwrap();
     *fixture.store.unlisted.lock().unwrap() = objects.into_iter().map(|it| it.name).collect();
     fixture.store.is_remote.store(true, Ordering::Relaxed);
     assert!(archive.reopen().unwrap_err().with_cause().contains("MinIO"));

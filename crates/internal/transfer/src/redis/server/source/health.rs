@@ -29,7 +29,8 @@ pub(super) struct Health {
 impl Health {
     /// Waits while the server is a replica that is receiving its data, or has just lost its primary.
     pub(super) fn wait(server: &mut Server, report: &mut Report<'_>) -> Result<Self> {
-        let (mut retry, mut has_waited) = (Retry::start(PATIENCE, PAUSE), false);
+        let mut retry = Retry::start(PATIENCE, PAUSE);
+        let mut has_waited = false;
         let mut info = server.info(&SECTIONS)?;
         while let Some(waiting) = info.as_ref().filter(|info| info.is_cut_off()) {
             if waiting.number("master_sync_in_progress") > 0 {
@@ -75,7 +76,8 @@ impl Health {
                 "Redis has swapped databases or changed its role".into(),
             ));
         }
-        (self.info, self.checked_at) = (info, now());
+        self.info = info;
+        self.checked_at = now();
         Ok(())
     }
 

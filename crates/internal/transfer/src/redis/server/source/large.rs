@@ -110,14 +110,16 @@ impl Source {
         | (Ok(Some(Contents { value_type: ValueType::List, .. })), true) =
             (&elements, has_changed)
         {
-            (elements, has_changed) = (self.read_elements(key, Pace::AtOnce), false);
+            elements = self.read_elements(key, Pace::AtOnce);
+            has_changed = false;
         }
 
         let mut commands = self.commands(key);
         commands.pop(); // `DUMP`
         let sent_ms = clock.now_ms();
         let replies = self.server.request(Some(key.database), &commands)?;
-        let (time, ttl) = (&replies[0], &replies[1]);
+        let time = &replies[0];
+        let ttl = &replies[1];
         match elements {
             Err(Failure::Migration(error)) => Err(error),
             _ if *ttl == ABSENT => Ok(Ok(None)),

@@ -194,9 +194,10 @@ impl Reader<'_> {
         if error_code(&reply) == Some("NOPERM") {
             return Err(Failure::Key(format!("it may be {description}; allow {name}")));
         }
-        match reply.as_sequence().is_some_and(|ttls| ttls.iter().any(|it| number(it).is_some())) {
-            true => Err(Failure::Key(format!("Quorate cannot store {description}"))),
-            false => Ok(()),
+        if reply.as_sequence().is_some_and(|ttls| ttls.iter().any(|it| number(it).is_some())) {
+            Err(Failure::Key(format!("Quorate cannot store {description}")))
+        } else {
+            Ok(())
         }
     }
 }

@@ -50,7 +50,8 @@ impl Fields {
 impl Reader<'_> {
     /// Servers before Redis 7 lack some counters.
     pub(super) fn read_stream(&mut self, assembler: &mut Assembler) -> Step<()> {
-        let (key, mut header) = (self.key, StreamHeader::default());
+        let key = self.key;
+        let mut header = StreamHeader::default();
         for fields in self.rows(command("XINFO", &[b"GROUPS", &key.name]))?.into_iter().map(Fields)
         {
             let last_id = fields.id("last-delivered-id").ok_or_else(unexpected)?;
@@ -78,7 +79,8 @@ impl Reader<'_> {
             range.arg("COUNT").arg(stride.items());
             for row in rows(self.ask_part(range, &mut stride)?)? {
                 let [first, fields] = <[Value; 2]>::try_from(row).map_err(|_| unexpected())?;
-                let (id, fields) = (id(&first).ok_or_else(unexpected)?, strings(fields)?);
+                let id = id(&first).ok_or_else(unexpected)?;
+                let fields = strings(fields)?;
                 let entry = Entry { id, fields: &Entry::encode_fields(&fields) };
                 self.add(Item::Stream(StreamItem::Entry(entry)), assembler)?;
                 next = id.next().filter(|it| *it <= header.last_id);
@@ -121,7 +123,8 @@ impl Reader<'_> {
         let mut next = Some(StreamId::MIN);
         let mut stride = self.first_stride();
         while let Some(start) = next.take() {
-            let (now_ms, mut list) = (self.now_ms()?, command("XPENDING", &[&key.name, group]));
+            let now_ms = self.now_ms()?;
+            let mut list = command("XPENDING", &[&key.name, group]);
             let count = stride.items();
             list.arg(start.to_string()).arg("+").arg(count);
             let rows = rows(self.ask_part(list, &mut stride)?)?;
