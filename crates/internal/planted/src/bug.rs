@@ -308,8 +308,6 @@ bugs! {
         "A long poll returns the result of its second read, even if the key is unchanged and the wait is not over.";
     PollIgnoresExpiry, "poll-ignores-expiry",
         "A long poll does not read its key again when the value expires.";
-    UpdateAppliedTwice, "update-applied-twice",
-        "A coordinator that retries an update does not recognize its own record, and applies the update to it again.";
     ForwardedTwice, "forwarded-twice",
         "A node sends a forwarded write again when it loses the connection to the preferred coordinator.";
     RepliedBeforeDurable, "replied-before-durable",

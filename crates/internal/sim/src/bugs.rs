@@ -228,7 +228,6 @@ fn setting(bug: Bug) -> Setting {
         Bug::WatchIgnoresNewer => Setting::FastPath("polls"),
         Bug::PollEndsEarly => Setting::FastPath("polls"),
         Bug::PollIgnoresExpiry => Setting::FastPath("leases"),
-        Bug::UpdateAppliedTwice => Setting::Profile("updates"),
         Bug::ForwardedTwice => Setting::Profile("updates"),
         Bug::DeltaOnWrongBase => Setting::Profile("updates"),
         Bug::RepliedBeforeDurable => Setting::Profile("updates"),

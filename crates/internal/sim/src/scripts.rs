@@ -92,11 +92,19 @@ fn moves_records(request: &PeerRequest) -> bool {
     )
 }
 
-/// Whether a request belongs to the second (accept) phase of a vote on an epoch.
+/// Whether a request begins a round, or asks another node to run one.
+fn begins_round(request: &PeerRequest) -> bool {
+    matches!(
+        request,
+        PeerRequest::Forward(_) | PeerRequest::ForwardWithTicket(..) | PeerRequest::Prepare(_)
+    )
+}
+
 fn asks_for_progress(request: &PeerRequest) -> bool {
     matches!(request, PeerRequest::Layout(it) if matches!(it.body, Question::Progress))
 }
 
+/// Whether a request belongs to the second (accept) phase of a vote on an epoch.
 fn is_accept(request: &PeerRequest) -> bool {
     matches!(request, PeerRequest::Layout(it) if matches!(it.body, Question::Accept(..)))
 }

@@ -1,8 +1,6 @@
 //! Finds the earlier attempts of a write in the versions that the current record has [replaced](ReplicaRecord::over).
 //!
-//! Clusters below level 5 rely on this. From that level on, records list the results of operations instead.
-
-use quorate_planted::planted;
+//! The rounds of a node do not need this, because their records list the results of operations.
 
 use super::{Goal, ReplicaRecord, Swap};
 
@@ -31,8 +29,7 @@ impl<I, V: Clone + Ord, P> Swap<I, V, P> {
         let over = current.map(|it| &it.over[..]).unwrap_or_default();
         let attempt =
             |it: &V| self.perhaps.iter().chain(&self.refused).find(|(version, _)| version == it);
-        let mut own = at.into_iter().chain(name).chain(over).find_map(attempt).cloned();
-        planted!(UpdateAppliedTwice, own = None);
+        let own = at.into_iter().chain(name).chain(over).find_map(attempt).cloned();
         if let Some((_, name)) = own {
             return EarlierAttempts::TookEffect { name };
         }

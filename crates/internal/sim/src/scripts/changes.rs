@@ -1,10 +1,10 @@
 //! Rare schedules of reads, writes and hints while the layout changes.
 
 use quorate_layout::Layout;
-use quorate_node::{Operation, PeerRequest};
+use quorate_node::{NodeOptions, Operation, PeerRequest};
 use quorate_record::Key;
 
-use super::{Acks, Scripted, moves_records, plain_keys};
+use super::{Acks, Scripted, begins_round, moves_records, plain_keys};
 use crate::{Loss, layout, name};
 
 /// New owners respond to a read before they have received their data, and the layout change completes while the read
@@ -48,14 +48,13 @@ pub(crate) fn lost_node_reads(cluster: &mut Scripted) {
 
 /// Only one of the old owners has some acknowledged writes, and its anti-entropy exchanges are delayed.
 pub(crate) fn one_owner_has_the_writes(cluster: &mut Scripted) {
+    // A hint or a pending write would be a further copy.
+    cluster.configure(&NodeOptions { hint_max_bytes: 0, ..NodeOptions::default() });
     cluster.begin(3, 3);
     cluster.holds_back().base =
         |from, to, request| (from == 2 || to == 2) && moves_records(request);
     cluster.write_with_one_ack(2);
     cluster.wait_ms(50);
-    // Kill the node before it stores hints for the other owners.
-    cluster.world.end(2, Loss::Process);
-    cluster.world.start_all([2]);
     cluster.change(0, layout(3..6, 3), None);
     cluster.wait_ms(15_000);
 }
@@ -111,6 +110,8 @@ pub(crate) fn new_owner_has_the_hints(cluster: &mut Scripted) {
         !before.owns(&name(3), token) && !after.owns(&name(0), token)
     };
     let key = plain_keys().take(1_000).find(passes_on).expect("the node gains from each other one");
+    // The delivery of its pending write would make further copies.
+    cluster.holds_back().tagged = |from, _, request| from == 3 && begins_round(request);
     cluster.holds_back().base = |_, to, request| {
         (to != 0 || !matches!(request, PeerRequest::Put { .. })) && moves_records(request)
     };

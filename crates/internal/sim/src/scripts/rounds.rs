@@ -5,15 +5,16 @@ use std::time::Duration;
 use quorate_node::{
     Command, Consistency, PeerRequest, ReadCommand, Reply, UpdateCommand, WriteCommand,
 };
-use quorate_record::Key;
 
-use super::{Scripted, moves_records};
+use super::{Scripted, moves_records, plain_keys};
 
 /// An add joins a round after a newer atomic write was acknowledged. Only the round's coordinator stores its record, and a read
 /// that began earlier finds it there.
 pub(crate) fn add_joins_after_a_write(cluster: &mut Scripted) {
     cluster.begin(3, 0);
-    let key = || Key::new("counter").expect("a short key");
+    // The first node coordinates the key's rounds, and the second would take over.
+    let counter = plain_keys().find(|it| cluster.world.owners_of(it) == [0, 1, 2]).expect("a key");
+    let key = || counter.clone();
     let add = |by| Command::Update(UpdateCommand::add(key(), by));
 
     // The second node does not hear of the rounds, so its write does not become one.

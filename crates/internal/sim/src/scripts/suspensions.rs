@@ -78,13 +78,19 @@ pub(crate) fn hints_are_the_only_copies(cluster: &mut Scripted) {
     cluster.configure(&NodeOptions { hint_ttl: Duration::ZERO, ..NodeOptions::default() });
     cluster.begin(5, 0);
     cluster.world.end(ABSENT, Loss::Process);
-    cluster.part(&[0], &[1, 3, 4]);
+    cluster.part(&[0, 1], &[3, 4]);
     cluster.wait_ms(5_000);
-    cluster.write_with_one_ack(0);
+    let has_no_owner_here = |key: &Key| cluster.world.owners_of(key).iter().all(|it| *it >= ABSENT);
+    for key in Vec::from_iter(plain_keys().take(240).filter(has_no_owner_here)) {
+        let put = Operation::Put("value".into());
+        cluster.actors.plain.submit(&mut cluster.world, 1, key, put, super::Acks::Sloppy);
+    }
     cluster.wait_ms(500);
+    // The coordinator has the second hint of each write, and its pending write.
+    cluster.lose_disk(1);
     assert!(cluster.world.hints(0).iter().any(|hint| hint.target == name(ABSENT)));
     cluster.world.join_all();
-    cluster.wait_ms(3_000);
+    cluster.wait_ms(8_000);
     cluster.suspend();
     assert_eq!(cluster.world.hints(0), []);
     cluster.world.start_all([ABSENT]);

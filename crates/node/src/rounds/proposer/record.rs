@@ -223,6 +223,7 @@ fn stored_form(
         let absent = Version::buried(Timestamp::ZERO);
         attributes.name = Some(content.as_ref().map_or(absent, |it| it.version));
     }
+    planted!(ExpiryRenames, attributes.name.take_if(|name| *name == name.to_expired()));
     let mut lock = content.as_ref().and_then(Record::lock);
     planted!(RewriteDropsLock, lock.take_if(|_| is_rewrite));
     let results = match &mut swapping.purpose {

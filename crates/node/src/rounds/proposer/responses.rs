@@ -261,8 +261,7 @@ impl RunningSwap {
         if let Some(rest) = without_expired(&record) {
             return found(rest);
         }
-        let mut name = Some(record.name().to_expired());
-        planted!(ExpiryRenames, name = None);
+        let name = Some(record.name().to_expired());
         let results = results_of(Some(&record), Timestamp::ZERO);
         let payload = stored_results::tombstone(record.version, name, &results);
         let deleted = ReplicaRecord { name: None, is_held: false, payload, ..found(record) };

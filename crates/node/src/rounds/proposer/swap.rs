@@ -113,7 +113,6 @@ impl Proposer {
         let timeout = deadline.saturating_duration_since(now);
         let (goal, above) = match purpose {
             Purpose::Round(_) => (Goal::Round, None),
-
             Purpose::Settle { promise, .. } => (Goal::Settle, Some(promise)),
         };
         let jitter = quorate_ring::token(cx.id.as_ref()) ^ id;
