@@ -92,11 +92,11 @@ fn moves_records(request: &PeerRequest) -> bool {
     )
 }
 
-/// Whether a request begins a round, or asks another node to run one.
-fn begins_round(request: &PeerRequest) -> bool {
+/// Whether a request may be a step in the delivery of a pending write.
+fn delivers_pending_write(request: &PeerRequest) -> bool {
     matches!(
         request,
-        PeerRequest::Forward(_) | PeerRequest::ForwardWithTicket(..) | PeerRequest::Prepare(_)
+        PeerRequest::WriteBack { .. } | PeerRequest::Forward(_) | PeerRequest::Prepare(_)
     )
 }
 

@@ -4,7 +4,7 @@ use quorate_layout::Layout;
 use quorate_node::{NodeOptions, Operation, PeerRequest};
 use quorate_record::Key;
 
-use super::{Acks, Scripted, begins_round, moves_records, plain_keys};
+use super::{Acks, Scripted, delivers_pending_write, moves_records, plain_keys};
 use crate::{Loss, layout, name};
 
 /// New owners respond to a read before they have received their data, and the layout change completes while the read
@@ -111,7 +111,7 @@ pub(crate) fn new_owner_has_the_hints(cluster: &mut Scripted) {
     };
     let key = plain_keys().take(1_000).find(passes_on).expect("the node gains from each other one");
     // The delivery of its pending write would make further copies.
-    cluster.holds_back().tagged = |from, _, request| from == 3 && begins_round(request);
+    cluster.holds_back().tagged = |from, _, request| from == 3 && delivers_pending_write(request);
     cluster.holds_back().base = |_, to, request| {
         (to != 0 || !matches!(request, PeerRequest::Put { .. })) && moves_records(request)
     };

@@ -8,7 +8,7 @@ use quorate_node::{
 
 use super::{Scripted, moves_records, plain_keys};
 
-/// An add joins a round after a newer atomic write was acknowledged. Only the round's coordinator stores its record, and a read
+/// An add joins a round after a newer write was acknowledged. Only the round's coordinator stores its record, and a read
 /// that began earlier finds it there.
 pub(crate) fn add_joins_after_a_write(cluster: &mut Scripted) {
     cluster.begin(3, 0);
@@ -28,7 +28,10 @@ pub(crate) fn add_joins_after_a_write(cluster: &mut Scripted) {
         from == 2 && (matches!(request, PeerRequest::Get { .. }) || moves_records(request))
     };
     let read = submit(cluster, 2, Command::Read(ReadCommand::new(key())));
-    let reset = submit(cluster, 1, Command::Write(WriteCommand::new(key(), Some("0".into()))));
+    // An atomic write would leave a promise, which rejects the read's write-back anyway.
+    let mut reset = WriteCommand::new(key(), Some("0".into()));
+    reset.options.consistency = Some(Consistency::Plain);
+    let reset = cluster.world.submit(1, Command::Write(reset));
     assert!(matches!(cluster.reply_to(reset), Some(Reply::Written(_))));
     let late = submit(cluster, 0, add(1_000));
     cluster.holds_back().responses = |_, _| false;

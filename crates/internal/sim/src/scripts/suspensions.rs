@@ -7,7 +7,7 @@ use quorate_node::{Command, NodeOptions, Operation, Reply};
 use quorate_record::Key;
 
 use super::{Acks, Scripted, moves_records, plain_keys, without_grace};
-use crate::{Loss, name};
+use crate::{Loss, WorldOptions, name};
 
 /// The node that is suspended.
 pub(super) const ABSENT: usize = 2;
@@ -75,24 +75,28 @@ pub(crate) fn returning_node_is_ready_only_once_resumed(cluster: &mut Scripted) 
 
 /// Hints for the absent node are the only copies of some writes.
 pub(crate) fn hints_are_the_only_copies(cluster: &mut Scripted) {
-    cluster.configure(&NodeOptions { hint_ttl: Duration::ZERO, ..NodeOptions::default() });
+    // There is room for one hint, on the second node. A pending write would be a further copy.
+    let with_room = |hint_max_bytes| NodeOptions {
+        hint_ttl: Duration::ZERO,
+        hint_max_bytes,
+        ..NodeOptions::default()
+    };
+    cluster.configure(&with_room(15_000));
+    cluster.world.reconfigure(0, WorldOptions::default().files, with_room(0));
     cluster.begin(5, 0);
     cluster.world.end(ABSENT, Loss::Process);
     cluster.part(&[0, 1], &[3, 4]);
     cluster.wait_ms(5_000);
     let has_no_owner_here = |key: &Key| cluster.world.owners_of(key).iter().all(|it| *it >= ABSENT);
-    for key in Vec::from_iter(plain_keys().take(240).filter(has_no_owner_here)) {
-        let put = Operation::Put("value".into());
-        cluster.actors.plain.submit(&mut cluster.world, 1, key, put, super::Acks::Sloppy);
-    }
+    let key = plain_keys().take(240).find(has_no_owner_here).expect("a key");
+    let put = Operation::Put(vec![7; 10_000].into());
+    cluster.actors.plain.submit(&mut cluster.world, 0, key, put, super::Acks::One);
     cluster.wait_ms(500);
-    // The coordinator has the second hint of each write, and its pending write.
-    cluster.lose_disk(1);
-    assert!(cluster.world.hints(0).iter().any(|hint| hint.target == name(ABSENT)));
+    assert!(cluster.world.hints(1).iter().any(|hint| hint.target == name(ABSENT)));
     cluster.world.join_all();
-    cluster.wait_ms(8_000);
+    cluster.wait_ms(3_000);
     cluster.suspend();
-    assert_eq!(cluster.world.hints(0), []);
+    assert_eq!(cluster.world.hints(1), []);
     cluster.world.start_all([ABSENT]);
 }
 
