@@ -359,7 +359,7 @@ impl Client {
     /// for the next scheduled anti-entropy run.
     ///
     /// # Errors
-    /// [`ClientError`]; the call is not retried. Older versions of Quorate reject this request.
+    /// [`ClientError`]; the call is not retried.
     pub async fn compare_replicas(&self, addr: &str) -> Result<(), ClientError> {
         self.page(addr, Method::POST, "/admin/convergence", self.options.timeout).await.map(drop)
     }

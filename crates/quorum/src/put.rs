@@ -701,15 +701,13 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
 
     /// Whether the write may start another phase with a newer version.
     fn may_restamp(&self) -> bool {
-        planted!(AtomicHasManyVersions, return !self.is_last_round());
         !self.is_last_round() && (!self.atomic || self.is_certainly_not_stored())
     }
 
     /// Whether the current phase is the last one, regardless of the responses that are still
     /// pending.
     fn is_last_round(&self) -> bool {
-        let mut is_final = self.atomic && self.may_be_stored;
-        planted!(AtomicHasManyVersions, is_final = false);
+        let is_final = self.atomic && self.may_be_stored;
         self.clock_stuck || self.round.next().is_none() || is_final
     }
 

@@ -13,7 +13,7 @@ pub struct ClusterView {
     /// The setting `cluster` of `nodes.json`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The upgrade level; 0 from releases before 0.1.4.
+    /// The upgrade level. It is below 10, or missing, in release 0.1.
     pub level: u32,
     /// How long the cluster remembers a write with an idempotency key; `None` unless all of its nodes honor such keys.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -46,7 +46,7 @@ impl View<'_> {
         self.addresses_of(node).map(|it| it.for_peers().to_string())
     }
 
-    /// A node of an earlier release announces no addresses. If it has joined, it has only the one in the layout.
+    /// Until the announcement of a node that has joined arrives, only its address in the layout is known.
     fn addresses_of(&self, node: NodeId) -> Option<NodeAddresses> {
         self.handle.addresses_of(node).or_else(|| {
             let status = self.node.layout()?;

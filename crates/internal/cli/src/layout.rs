@@ -231,7 +231,7 @@ async fn get_layout(client: &Client, addr: &str) -> Result<LayoutView> {
     get_json(client, addr, "/admin/layout").await.map_err(|error| {
         let what = match error {
             ClientError::BadRequest { status: 404, .. } => format!(
-                "{addr} has no /admin/layout: it runs an earlier version, or serves operator requests at another address (admin_addr)"
+                "{addr} has no /admin/layout: it serves operator requests at another address (admin_addr)"
             ),
             _ => format!("cannot get the layout from {addr}"),
         };

@@ -1,6 +1,6 @@
 //! `quorate ok-to-stop`: checks whether every key keeps its quorums without some nodes.
 //!
-//! The command judges this itself, from pages that earlier releases also serve, because it must guard the upgrade from them.
+//! The command judges this itself, from the status pages of all members, so that it also works during a rolling upgrade.
 
 mod pre_stop;
 mod processes;

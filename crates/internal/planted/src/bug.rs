@@ -56,8 +56,6 @@ bugs! {
         "Anti-entropy compares all records with all nodes, and nodes store records that they do not own.";
     NoFirstPhase, "no-first-phase",
         "An atomic write does not query the versions of a majority first.";
-    AtomicHasManyVersions, "atomic-has-many-versions",
-        "An atomic write is retried with a higher version although a replica has already stored it.";
     NoWriteBack, "no-write-back",
         "An atomic read replies before a majority of the replicas has stored the newest version.";
     ClockForgetsCeiling, "clock-forgets-ceiling",

@@ -31,14 +31,14 @@ pub struct Facts {
     pub claims: Option<Vec<Claim>>,
     /// Another process that runs as the receiving node. If it is set, the sender rejects this connection.
     pub rival: Option<Process>,
-    /// The sender's levels; `None` from earlier releases.
+    /// The sender's levels.
     pub levels: Option<Levels>,
     /// The epoch of the messages that follow on this connection. It is 0 until the first facts set it.
     pub epoch: Option<u64>,
     /// The digest of the incarnations in the receiver's latest status, or 0 if there was none. The receiver may omit them from
     /// its next status if they are unchanged.
     pub known: Option<u64>,
-    /// The sender's wall clock, in milliseconds since the Unix epoch; `None` from earlier releases.
+    /// The sender's wall clock, in milliseconds since the Unix epoch.
     ///
     /// It precedes a status response. The response itself has the version time, which may be ahead.
     pub wall_ms: Option<u64>,
@@ -50,13 +50,13 @@ pub struct Facts {
     pub shortage: Shortage,
     /// The sender's round trip to a majority of the nodes. It is valid if `levels` is set.
     pub to_majority: Duration,
-    /// The state of the sender's disk and links, unless all is well. It is valid if `levels` shows support for level 7.
+    /// The state of the sender's disk and links, unless all is well.
     #[doc(hidden)]
     pub health: Option<Box<HealthReport>>,
-    /// What the sender knows for the sweeps of large collections; `None` from earlier releases.
+    /// What the sender knows for the sweeps of large collections.
     #[doc(hidden)]
     pub era: Option<Box<EraReport>>,
-    /// The sender's `max_transaction_bytes`; `None` from earlier releases.
+    /// The sender's `max_transaction_bytes`.
     #[doc(hidden)]
     pub max_transaction_bytes: Option<NonZeroU32>,
     /// How much longer the sender expects to work on a large transaction. Waiters leave it its locks for that time.

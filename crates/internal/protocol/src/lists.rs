@@ -63,7 +63,7 @@ pub struct KeyListEntry {
     /// Whether the key has a lock, whose transaction may have committed a write.
     #[doc(hidden)]
     pub is_locked: bool,
-    /// Whether the value may be the root of a tree. It is `true` for all entries of earlier releases.
+    /// Whether the value may be the root of a tree.
     #[doc(hidden)]
     pub may_be_root: bool,
 }

@@ -123,7 +123,7 @@ pub fn root_of(value: &Sibling) -> Option<Root> {
         .then(|| Root::decode(value.value.clone()).ok())?
 }
 
-/// Whether a record is a root or a key of the trees, or a journal that writes a root. The tools of earlier releases would misread it.
+/// Whether a record is a root or a key of the trees, or a journal that writes a root.
 #[must_use]
 pub fn is_part_of_tree(key: &Key, record: &Record) -> bool {
     let writes = journal_of(record).map(|it| it.writes).unwrap_or_default();

@@ -73,11 +73,11 @@ pub struct Usage {
     pub received_bytes: u64,
     /// The period that `received_bytes` covers, in milliseconds.
     pub since_ms: u64,
-    /// `None` if the node runs an earlier release, or if its driver reports no activity.
+    /// `None` if the driver of the node reports no activity.
     pub activity: Option<Activity>,
     /// The memory that the node's keys and hints take, in bytes.
     pub key_memory_bytes: u64,
-    /// The limit on `key_memory_bytes`; `None` if there is none, or if the node runs an earlier release.
+    /// The limit on `key_memory_bytes`; `None` if there is none.
     pub max_key_memory_bytes: Option<u64>,
     /// How full the node is. The usage of a peer leaves this out; see [`Node::shortage`](crate::Node::shortage).
     pub shortage: Shortage,

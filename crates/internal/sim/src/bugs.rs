@@ -109,7 +109,6 @@ fn setting(bug: Bug) -> Setting {
         Bug::CallIdReused => Setting::Profile("default"),
         Bug::PushToNonOwner => Setting::Profile("default"),
         Bug::NoFirstPhase => Setting::Profile("atomic"),
-        Bug::AtomicHasManyVersions => Setting::Profile("atomic"),
         Bug::NoWriteBack => Setting::Profile("atomic"),
         Bug::ClockForgetsCeiling => Setting::Profile("clock"),
         Bug::VersionReused => Setting::Profile("default"),

@@ -16,7 +16,7 @@ pub(super) fn put_operation(operation: &Operation, out: &mut Vec<u8>) {
         None => out.push(0),
         Some(watch) => put_watch(watch, out),
     }
-    // An operation ends its message, so earlier releases skip this field.
+    // An operation ends its message, so this field can be left out.
     if let token @ Some(_) = operation.token() {
         put_option(token.as_ref(), out, |token, out| out.extend(token.to_le_bytes()));
     }

@@ -101,7 +101,7 @@ fn the_bytes_are_frozen() {
 }
 
 #[test]
-fn activity_follows_the_usage_that_earlier_releases_read() {
+fn the_activity_is_an_optional_end_of_a_usage() {
     let activity = Activity { keys: 5, p99_us: 6, release: [7, 8, 9], ..Activity::default() };
     let response = |activity| {
         let body = PeerResponse::Usage(Usage::new(1, 2).with_activity(activity));

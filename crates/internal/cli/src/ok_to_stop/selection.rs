@@ -42,7 +42,7 @@ impl Selection {
             return Err(Usage(format!("no node has the host {host:?}; the cluster has {known}")));
         }
         let selected = addrs.iter().filter(|(id, addr)| self.includes(id, addr)).map(|it| it.0);
-        // Earlier releases do not report the address of every node.
+        // The address of a node may be unknown.
         let all = survey.members.keys().chain(&layout.joining).map(|id| (id, String::new()));
         let hosts = all.chain(addrs.iter().map(|(id, addr)| (*id, host_of(addr)))).collect();
         let named = self.ids.iter().flat_map(|name| processes::named(name, survey, &hosts));

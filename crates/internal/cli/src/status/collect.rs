@@ -59,7 +59,7 @@ pub(crate) async fn status(nodes: &Nodes) -> Result<Entries> {
     let merged = merge(&responses, &first_id);
     let mut merged = merged.with_context(|| format!("{} has stopped responding", given.addr))?;
     for (id, node) in &mut merged {
-        // Older nodes do not report it, and the `admin_addr` of others may be unreachable from here.
+        // The `admin_addr` of a node may be unreachable from here.
         let target = Target { id: Some(id.clone()), addr: node.status.addr.clone() };
         if !node.is_down
             && node.status.required_auth.is_none()

@@ -49,7 +49,7 @@ pub(super) struct LineWriter<'a, S> {
     /// The only Redis database to export.
     pub(super) database: Option<u8>,
     form: Form,
-    /// Whether batches return roots. Earlier releases reject that.
+    /// Whether batches return roots.
     reads_roots: bool,
     /// The number of keys per batch, which follows the size of the latest values.
     batch_keys: usize,
