@@ -59,7 +59,7 @@ fn encodable_variants() -> BTreeSet<String> {
         ("base_request_", "ListStamps Fetch"),
         ("base_response_", "Pong Status Floor Uncounted Put Found Version Merged Digests Overview"),
         ("base_response_", "Sketches Stamps Fetched Refused"),
-        ("tagged_request_", "RaiseLevel Promise PromiseToSettle WriteBack ListPromises ListKeys"),
+        ("tagged_request_", "RaiseLevel PromiseToSettle WriteBack ListPromises ListKeys"),
         ("tagged_request_", "Watch Usage Relay"),
         ("tagged_request_Layout", "Latest Learn Prepare Accept Votes Progress Join"),
         ("tagged_response_", "Uncounted Put Level Promised ConditionFailed Below Promises Keys"),

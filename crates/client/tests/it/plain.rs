@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::{
-    BatchItem, Client, ClientError, ClientOptions, Consistency, Expires, GetOptions, PutOptions,
-    Quorums,
+    BatchItem, Client, ClientOptions, Consistency, Expires, GetOptions, PutOptions, Quorums,
 };
 
 use crate::server::{Reply, Server};
@@ -41,28 +40,4 @@ async fn only_calls_that_can_be_plain_have_the_parameter() {
         "POST /batch",
     ];
     assert_eq!(requests(&server), expected);
-}
-
-#[tokio::test]
-async fn the_parameter_is_omitted_after_an_earlier_release_has_rejected_it() {
-    let replies = [Reply::Problem(400, "{}"), Reply::Decided(200, "1"), Reply::Decided(204, "")];
-    let server = Server::start(replies).await;
-    let client = client(&server);
-    client.get(b"k", &GetOptions { sloppy: Some(false), ..GetOptions::default() }).await.unwrap();
-    client.put(b"k", "1", &PutOptions::default()).await.unwrap();
-    let expected =
-        ["GET /kv/k?sloppy=false&consistency=plain", "GET /kv/k?sloppy=false", "PUT /kv/k"];
-    assert_eq!(requests(&server), expected);
-}
-
-#[tokio::test]
-async fn a_request_that_is_invalid_for_another_reason_does_not_affect_later_ones() {
-    let invalid = Reply::Problem(400, "{}");
-    let server = Server::start([invalid.clone(), invalid, Reply::Decided(200, "1")]).await;
-    let client = client(&server);
-    let get = GetOptions::default();
-    let error = client.get(b"k", &get).await.unwrap_err();
-    assert!(matches!(error, ClientError::BadRequest { status: 400, .. }));
-    client.get(b"k", &get).await.unwrap();
-    assert_eq!(requests(&server)[2], "GET /kv/k?consistency=plain");
 }

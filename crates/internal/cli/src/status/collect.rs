@@ -158,7 +158,11 @@ fn merge(responses: &Responses, first_id: &str) -> Option<Entries> {
                 let mut views = observers.clone().filter_map(|(_, it)| it.status.peers.get(id));
                 let is_down = !views.any(|view| view.state == Liveness::Up);
                 let addr = latest.peers.get(id).and_then(|peer| peer.addr.clone());
-                let status = NodeStatus { addr: addr.unwrap_or_default(), ..NodeStatus::default() };
+                let status = NodeStatus {
+                    addr: addr.unwrap_or_default(),
+                    member: true,
+                    ..NodeStatus::default()
+                };
                 Entry { status, is_down, error: error.to_string(), ..Entry::default() }
             }
             Ok(_) | Err(_) => continue,
@@ -208,7 +212,7 @@ mod tests {
         assert!(disagree(&responses));
         let nodes = merge(&responses, "n1").unwrap();
         assert_eq!(nodes.keys().collect::<Vec<_>>(), ["n1", "n3", "n4"]);
-        assert!(!nodes["n1"].status.member && nodes["n4"].is_down);
+        assert!(!nodes["n1"].status.member && nodes["n4"].is_down && nodes["n4"].status.member);
     }
 
     #[test]

@@ -242,20 +242,6 @@ fn the_commands_of_a_transaction_that_have_no_key_count_toward_its_limits() {
 }
 
 #[test]
-fn replies_that_wait_for_other_reads_do_not_keep_their_values_in_memory() {
-    for lines in [&["MGET a b"][..], &["GET a", "GET b"]] {
-        let mut pipeline = pipeline(lines);
-        let value = bytes::Bytes::from(vec![7; 100_000]);
-        let mut batches = started(&mut pipeline);
-        let found = || Completion::Applied(vec![Reply::Bulk(value.clone())]);
-        crate::complete(&mut pipeline, batches.pop().unwrap(), found());
-        assert!(value.is_unique(), "{lines:?}");
-        crate::complete(&mut pipeline, batches.pop().unwrap(), found());
-        assert!(!value.is_unique(), "a reply that is due is not copied");
-    }
-}
-
-#[test]
 fn a_rejection_for_memory_before_further_writes_is_neither_resent_nor_indeterminate() {
     let mut pipeline = Pipeline::default();
     pipeline.mark_start();

@@ -132,7 +132,8 @@ fn a_node_of_another_cluster_fails_the_check_although_a_rebuild_does_not() {
         "node n1 has another cluster fingerprint than node n2",
     ] {
         for (id, peer) in [("n1", "n2"), ("n2", "n1")] {
-            status["nodes"][id]["peers"][peer] = json!({ "state": "down", "last_error": error });
+            status["nodes"][id]["peers"][peer] =
+                json!({ "state": "down", "last_error": error, "last_error_code": "other_cluster" });
         }
         assert!(first_line(&status).starts_with("n2 is rejected for having the data"));
         let failure = format!("n2 is rejected by its peers: {error}");
@@ -174,7 +175,7 @@ fn only_a_node_that_is_down_for_long_is_a_failure() {
 #[test]
 fn keys_that_cannot_be_served_are_a_failure_unless_another_node_can_serve_them() {
     let mut status = one_down(1_000);
-    let summary = json!({ "level": "failing", "text": "Too few replicas. Start n2 or n3." });
+    let summary = json!({ "level": "failing", "text": "Too few replicas. Start n2 or n3.", "outage": "Too few replicas." });
     status["nodes"]["n1"]["summary"] = summary.clone();
     assert!(Report::new(&entries(&status)).failures().is_empty());
     status["nodes"]["n3"]["summary"] = summary;
@@ -234,7 +235,8 @@ fn an_outage_that_only_a_node_with_an_atomic_default_has_fails_the_check() {
     let mut status = one_down(1_000);
     let outage = "Too few replicas: no key can be written.";
     status["nodes"]["n3"]["atomic_by_default"] = true.into();
-    status["nodes"]["n3"]["summary"] = json!({ "level": "failing", "text": outage });
+    status["nodes"]["n3"]["summary"] =
+        json!({ "level": "failing", "text": outage, "outage": outage });
     let expected = format!("{outage} This applies to n3, whose default is atomic. Start n2.");
     assert_eq!(Report::new(&entries(&status)).failures(), [expected]);
 

@@ -213,7 +213,7 @@ fn each_size_limit_of_a_write_stops_its_announcement() {
     for (write, has_pages) in [
         ("SETRANGE d 100000000 x".to_owned(), false),
         (format!("HSET d f {half} g {half}"), false),
-        (format!("HSET d f {half}{half}"), true),
+        (format!("HSET d f {}", half.repeat(15)), true),
         (format!("HSET d{}", String::from_iter((0..20).map(|it| format!(" {it} {half}")))), true),
         (format!("EVAL GET_{} 0", "x".repeat(5_000)), false),
     ] {
