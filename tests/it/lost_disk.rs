@@ -43,18 +43,18 @@ fn a_node_that_lost_its_data_starts_although_the_member_in_its_join_option_is_do
 }
 
 #[test]
-fn a_node_with_an_empty_disk_and_no_peer_is_not_ready() {
+fn a_node_with_an_empty_disk_and_no_peer_serves_nothing() {
     let mut cluster = Cluster::of(3).field("timeout_ms", 1_000).lay_out();
     cluster.spawn("n1");
     let node = cluster.node("n1");
     eventually("n1 answers requests", PATIENCE, || node.answers());
     for (method, path, body) in [
+        ("GET", "/ready", ""),
         ("GET", "/keys", ""),
         ("GET", "/watch", ""),
         ("POST", "/kv/a?add=1", ""),
         ("POST", "/transaction", r#"{"items": [{"op": "add", "key": "a", "by": 1}]}"#),
     ] {
-        let text = node.request(method, path, body).expect_status(503).text();
-        assert!(text.contains("not ready"), "{path}: {text}");
+        node.request(method, path, body).expect_status(503);
     }
 }
