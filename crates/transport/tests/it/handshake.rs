@@ -82,7 +82,7 @@ async fn garbage_after_the_upgrade_ends_the_connection_with_a_reason() {
     let headers = format!("{UPGRADE}{}", PROTOCOL_8.replace("8-9", "1-9"));
     let (mut socket, answer) = answer_to(listener.addr, &request(&headers)).await;
     assert!(answer.starts_with("HTTP/1.1 101 Switching Protocols"), "{answer}");
-    assert!(answer.to_lowercase().contains("quorate-protocol: 4-4"), "{answer}");
+    assert!(answer.to_lowercase().contains("quorate-protocol: 5-5"), "{answer}");
     socket.write_all(b"GET /health HTTP/1.1\r\n\r\n").await.unwrap();
     let end = soon(listener.stream().await.serve(|incoming| panic!("{incoming:?}"))).await;
     assert!(matches!(end, StreamEnd::BadFrame(_)), "{end}");
