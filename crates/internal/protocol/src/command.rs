@@ -57,7 +57,7 @@ pub enum Command {
         /// The epoch of the change.
         on_epoch: u64,
     },
-    /// Refreshes [`Node::usages`](crate::Node::usages) from all peers. The reply is [`Reply::Done`](crate::Reply::Done).
+    /// Refreshes `Node::usages` from all peers. The reply is [`Reply::Done`](crate::Reply::Done).
     CollectUsage,
     /// Starts anti-entropy with every peer that is up and shares keys with this node. The reply is
     /// [`Reply::Comparing`](crate::Reply::Comparing).
@@ -100,7 +100,7 @@ pub enum Command {
     ReadHistory { node: Option<NodeId>, request: crate::HistoryRequest },
     /// Waits until the keys of a Redis client's blocking command have something for it. The reply is
     /// [`Reply::Waited`](crate::Reply::Waited), or that of a failed read. The sender ends the wait, or the turn that follows a
-    /// release, with [`Input::Cancel`](crate::Input::Cancel).
+    /// release, with `Input::Cancel`.
     #[doc(hidden)]
     Wait(quorate_redis::Wait),
     /// A write that takes effect once, however often it is sent.
@@ -247,7 +247,7 @@ pub struct ListCommand {
 }
 
 /// A request for the next changes of a prefix watch. The reply is [`Reply::Changes`](crate::Reply::Changes), which is empty if
-/// nothing has changed for a few seconds. [`Input::Cancel`](crate::Input::Cancel) ends the wait.
+/// nothing has changed for a few seconds. `Input::Cancel` ends the wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchCommand {
     /// The prefix of the keys. Internal keys are hidden as in a list.

@@ -8,7 +8,7 @@ pub struct Envelope {
     /// The sender's layout epoch. Most messages are valid only in the epoch in which they were
     /// sent.
     pub epoch: u64,
-    /// Cluster metadata, which the receiver reports as [`Input::Facts`](crate::Input::Facts). Only
+    /// Cluster metadata, which the receiver reports as `Input::Facts`. Only
     /// status messages carry it.
     pub facts: Option<Box<Facts>>,
     /// The trace of the client request that the message belongs to, for the receiver's log.

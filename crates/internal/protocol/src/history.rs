@@ -152,7 +152,7 @@ pub struct LogHold {
     pub until_ms: u64,
 }
 
-/// The result of [`StoreOp::ListOpenWork`](crate::StoreOp::ListOpenWork).
+/// The result of `StoreOp::ListOpenWork`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenWork {
     /// The token and the version of each lock.

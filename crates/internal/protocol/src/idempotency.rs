@@ -17,7 +17,7 @@ pub const MARKER_PREFIX: &[u8] = b"\xffquorate/idempotency/";
 /// The maximum length of an [`IdempotencyKey`], in bytes.
 const MAX_IDEMPOTENCY_KEY_BYTES: usize = 255;
 
-/// The values that [`RequestSettings::idempotency_ttl`](crate::RequestSettings::idempotency_ttl) can have.
+/// The values that `RequestSettings::idempotency_ttl` can have.
 pub const IDEMPOTENCY_TTLS: RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(30 * 24 * 3600);
 

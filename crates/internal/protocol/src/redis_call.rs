@@ -97,7 +97,7 @@ impl RedisCall {
     }
 
     /// The cheapest command that executes the operation. Its consistency is always atomic. `max_value_bytes` is the node's
-    /// [limit](crate::RequestSettings::max_value_bytes).
+    /// limit (`RequestSettings::max_value_bytes`).
     ///
     /// The caller must check the client's rights first. They apply to the key that the client has sent, not to the stored key.
     #[must_use]
@@ -314,10 +314,8 @@ impl RedisTransaction {
 }
 
 impl ReadReply {
-    /// The state that a Redis client's `WATCH` has seen with this atomic read. `since_ms` is [`Node::oldest_new_version_ms`] from
+    /// The state that a Redis client's `WATCH` has seen with this atomic read. `since_ms` is `Node::oldest_new_version_ms` from
     /// before the read.
-    ///
-    /// [`Node::oldest_new_version_ms`]: crate::Node::oldest_new_version_ms
     #[must_use]
     pub fn watch(&self, since_ms: u64) -> Watch {
         match &self.receipt.found {

@@ -78,7 +78,7 @@ pub enum Reply {
     #[doc(hidden)]
     ScriptsChanged { is_supported: bool },
     /// A request of a pipeline has not started, because its connection holds many replies. The pipeline submits it again in turn.
-    /// Also the reply to a command that goes [back to a neighbor](crate::Node::mark_for_neighbor).
+    /// Also the reply to a command that goes back to a neighbor (`Node::mark_for_neighbor`).
     #[doc(hidden)]
     Postponed,
     /// The end of a [`Command::Wait`](crate::Command::Wait).
@@ -267,7 +267,7 @@ pub enum Rejection {
     /// A long poll or a watch was ended because the node is stopping.
     #[error("this node is stopping; retry on another one")]
     Stopping,
-    /// A long poll, a watch or a read-only transaction was [cancelled](crate::Input::Cancel).
+    /// A long poll, a watch or a read-only transaction was cancelled (`Input::Cancel`).
     #[error("the request was cancelled")]
     Cancelled,
     /// The node cannot execute the command now.

@@ -13,7 +13,7 @@ pub const MAX_TRANSACTION_ITEMS: usize = 10_240;
 
 /// The maximum size of the writes of a transaction, and of the values that it returns. Each write counts with its key, its media
 /// type and 128 bytes. This is enough to move the largest value from one key to another. Redis transactions have
-/// [a limit of their own](crate::RequestSettings::max_transaction_bytes).
+/// a limit of their own (`RequestSettings::max_transaction_bytes`).
 pub const MAX_TRANSACTION_BYTES: usize = MAX_VALUE_BYTES + (4 << 10);
 
 /// The maximum size of the values that a transaction keeps in memory.

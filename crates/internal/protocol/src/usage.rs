@@ -79,7 +79,7 @@ pub struct Usage {
     pub key_memory_bytes: u64,
     /// The limit on `key_memory_bytes`; `None` if there is none.
     pub max_key_memory_bytes: Option<u64>,
-    /// How full the node is. The usage of a peer leaves this out; see [`Node::shortage`](crate::Node::shortage).
+    /// How full the node is. The usage of a peer leaves this out; see `Node::shortage`.
     pub shortage: Shortage,
     /// Identifies the file system, so that a shared disk is counted once; `None` if unknown.
     #[doc(hidden)]

@@ -23,7 +23,7 @@ export const onTokenChange = (listener, options) => tokenChanges.addEventListene
 
 /** A request that failed. `status` is 0 if there was no response, and `problem` is the body of the response. */
 export class RequestError extends Error {
-  constructor(status, problem = {}, headers = new Headers()) {
+  constructor(status, problem = {}) {
     super(status === 0 ? 'The node is not responding' : problem.detail ?? problem.title ?? `Status ${status}`);
     this.status = status;
     this.problem = problem;
@@ -52,7 +52,7 @@ export async function exchange(path, { allow = [], timeoutMs = TIMEOUT_MS, ...op
   const { status, headers } = response;
   if (status >= 400 && !allow.includes(status)) {
     const isProblem = data.length > 0 && headers.get('Content-Type')?.startsWith('application/problem+json');
-    throw new RequestError(status, isProblem ? parseJson(data) : {}, headers);
+    throw new RequestError(status, isProblem ? parseJson(data) : {});
   }
   return { request: { path, method: 'GET', headers: {}, ...options }, status, headers, data, ms: performance.now() - start };
 }
@@ -78,7 +78,7 @@ const attributes = (headers) => ({
 /** The result of a read that has found a collection of more than 1 MiB. It has `size` and `elements` instead of `data`. */
 function largeCollection({ status, headers, data }) {
   const problem = parseJson(data);
-  if (problem.reason !== 'large_collection') throw new RequestError(status, problem, headers);
+  if (problem.reason !== 'large_collection') throw new RequestError(status, problem);
   return { ...attributes(headers), type: problem.content_type, size: problem.bytes, elements: problem.elements };
 }
 
