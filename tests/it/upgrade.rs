@@ -96,7 +96,8 @@ fn a_cluster_that_is_killed_under_load_restarts_with_every_acknowledged_write() 
 /// The contents of the files directly in `dir`, which are all that a migration rewrites.
 fn small_files(dir: &Path) -> BTreeMap<OsString, Vec<u8>> {
     let entries = fs::read_dir(dir).unwrap().map(Result::unwrap);
-    let files = entries.filter(|entry| entry.path().is_file());
+    // Every process writes its id into the lock file.
+    let files = entries.filter(|entry| entry.path().is_file() && entry.file_name() != "LOCK");
     files.map(|file| (file.file_name(), fs::read(file.path()).unwrap())).collect()
 }
 

@@ -33,7 +33,7 @@ pub struct IdempotencyKey {
     marker: Key,
 }
 
-/// A write with an idempotency key. Its reply is that of the command, or [`Reply::Replayed`](crate::Reply::Replayed).
+/// A write with an idempotency key. Its reply is that of the command, or `Reply::Replayed`.
 #[derive(Clone, Debug)]
 pub struct IdempotentCommand {
     /// The key.

@@ -25,7 +25,7 @@ pub struct RedisCall {
     pub key: Key,
     /// The commands on that key.
     pub operation: Arc<Operation>,
-    /// Why the operation may not write, if it runs [as a read](Self::retry_as_read).
+    /// Why the operation may not write, if it runs as a read.
     pub no_space: Option<Box<NoSpace>>,
     /// The part of its command's deadline that earlier attempts have used.
     pub age_ms: u16,

@@ -56,7 +56,7 @@ pub enum Step {
         /// The [committed write](LockedWrite::record).
         write: Option<Record>,
     },
-    /// [Takes](Journal::take) a journal, and returns it.
+    /// Takes a journal, and returns it.
     Take,
     /// Commits the attempt that this state of the journal describes.
     Commit(JournalState),
@@ -67,7 +67,7 @@ pub enum Step {
         /// Its lock.
         lock: Lock,
     },
-    /// [Clears](Journal::clear) the writes of this attempt.
+    /// Clears the writes of this attempt.
     Clear(u64),
     /// Stores a pending write, unless the key has that write or a later one. The value keeps the version of the write.
     Deliver(Record),

@@ -54,6 +54,7 @@ pub struct ErrorReply {
     pub kind: ErrorKind,
 }
 
+#[doc(hidden)] // the page would copy the docs of `Bytes`, whose links do not work there
 impl Deref for ErrorReply {
     type Target = Bytes;
 

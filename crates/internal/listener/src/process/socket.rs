@@ -18,6 +18,7 @@ use crate::{protocol::Stream, stall::limit_received};
 
 /// Registers the socket of the stream `T` with the runtime that its connection has moved to. Otherwise the first thread would
 /// still poll it, and wake the other for each request.
+#[doc(hidden)] // its page would copy the docs of `AsyncWrite`, whose links do not work there
 pub struct MovableSocket<T> {
     stream: T,
     socket_of: fn(&mut T) -> &mut TcpStream,
