@@ -13,7 +13,7 @@ use std::{
 use quorate_tests::{
     Cluster, PATIENCE, earlier_release, eventually, eventually_some,
     resp::{Connection, words},
-    run,
+    run, run_in,
 };
 
 const IDS: [&str; 3] = ["n1", "n2", "n3"];
@@ -140,9 +140,29 @@ fn a_command_says_that_a_cluster_runs_the_earlier_release() {
     let Some(earlier) = earlier_release() else { return };
     let cluster = start_release(&earlier);
     let addr = cluster.node("n1").addr().to_string();
-    for command in ["status", "export"] {
-        let failed = run(&[command, "--node", &addr]);
+    for command in [&["status"][..], &["export"], &["ok-to-stop", "n1", "--wait"]] {
+        let failed = run(&[command, &["--node", &addr]].concat());
         assert_ne!(failed.code, Some(0), "{failed:?}");
         assert!(failed.stderr.contains("runs Quorate 0.1"), "{failed:?}");
+        assert!(!failed.stderr.contains("waiting"), "{failed:?}");
+    }
+}
+
+#[test]
+fn commands_pass_over_a_host_that_was_missed() {
+    let Some(earlier) = earlier_release() else { return };
+    let mut cluster = start_release(&earlier);
+    cluster.node("n1").put("cat", "meow").expect_status(204);
+    cluster.kill_all();
+    for id in ["n2", "n3"] {
+        set_program(&mut cluster, id, None);
+        cluster.spawn(id);
+    }
+    eventually("n2 and n3 are ready", PATIENCE, || cluster.running().all(|node| node.is_ready()));
+    cluster.spawn("n1");
+    eventually("n1 responds", PATIENCE, || cluster.node("n1").answers());
+    for (command, expected) in [(&["status"][..], "n1 "), (&["export", "--quick"], "meow")] {
+        let done = run_in(cluster.folder(), command, &[]);
+        assert!(done.code == Some(0) && done.stdout.contains(expected), "{done:?}");
     }
 }

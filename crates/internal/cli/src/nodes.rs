@@ -30,6 +30,7 @@ pub(crate) use self::{
     discovery::{
         Contact, Finder, Target, explained, has_local_admin_addr, is_wrong_listener, peers_of,
     },
+    one_cluster::Outdated,
     renewal::Renewal,
 };
 use crate::{

@@ -27,7 +27,7 @@ use self::{
 use crate::{
     Usage,
     args::OkToStopArgs,
-    nodes::{Nodes, block_on},
+    nodes::{Nodes, Outdated, block_on},
     terminal::{note, print},
 };
 
@@ -110,7 +110,9 @@ async fn check(nodes: &Nodes, selection: &Selection) -> Result<Verdict> {
 
 /// Whether waiting cannot help, as with an unknown id or a wrong token.
 fn is_permanent(error: &Error) -> bool {
-    error.is::<Usage>() || matches!(error.downcast_ref(), Some(ClientError::BadRequest { .. }))
+    error.is::<Usage>()
+        || error.is::<Outdated>()
+        || matches!(error.downcast_ref(), Some(ClientError::BadRequest { .. }))
 }
 
 fn indented(lines: &[String]) -> String {

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     Nodes, health_timeout, is_loopback, no_node_responds,
-    one_cluster::{OUTDATED, SPLIT, Vote},
+    one_cluster::{Outdated, SPLIT, Vote},
     unless_dead,
 };
 use crate::tls;
@@ -198,6 +198,7 @@ impl<'a> Finder<'a> {
 
     async fn search(&mut self, follows_peers: bool) -> Result<Contact> {
         let mut fallback = None::<Contact>;
+        let mut outdated = None;
         let mut failures = Vec::new();
         let mut tried = 0;
         while let Some(target) = self.targets.get(tried).cloned() {
@@ -215,7 +216,8 @@ impl<'a> Finder<'a> {
                     continue;
                 }
                 Ok(contact) if contact.status.level < Level::OLDEST.number() => {
-                    bail!("{} {OUTDATED}", target.addr);
+                    outdated.get_or_insert(Outdated(target.addr));
+                    continue;
                 }
                 Ok(contact) => contact,
                 Err(error) => {
@@ -235,7 +237,7 @@ impl<'a> Finder<'a> {
                 fallback = Some(contact);
             }
         }
-        fallback.ok_or_else(|| explained(&failures))
+        fallback.ok_or_else(|| outdated.map_or_else(|| explained(&failures), Error::from))
     }
 
     fn learn(&mut self, peer: Target) {

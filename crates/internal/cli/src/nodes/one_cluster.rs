@@ -11,10 +11,15 @@ use tokio::time::timeout;
 
 use super::{Nodes, health_timeout};
 
-pub(super) const OUTDATED: &str =
-    "runs Quorate 0.1; use the binary of that release, or upgrade the cluster (docs/upgrade.md)";
 pub(super) const SPLIT: &str = "the listed addresses belong to different clusters, of which none has most of them; \
     correct the list, or name a node with --node";
+
+/// The error for a cluster whose nodes, such as the one at this address, run a release that the commands no longer support.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0} runs Quorate 0.1; use the binary of that release, or upgrade the cluster (docs/upgrade.md)"
+)]
+pub(crate) struct Outdated(pub(super) String);
 
 /// The cluster ids that the listed addresses have reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,8 +70,12 @@ impl Nodes {
             !is_foreign
         });
         ensure!(!nodes.is_empty(), "no listed address belongs to the cluster {id}");
-        if let Some(node) = nodes.iter().find(|node| node.is_outdated) {
-            bail!("{} {OUTDATED}", node.addr);
+        // One host that was missed in the upgrade must not keep a command from the others.
+        let outdated = Vec::from_iter(nodes.extract_if(.., |node| node.is_outdated));
+        let has_current_node = nodes.iter().any(|node| node.cluster_id.is_some());
+        for node in outdated {
+            ensure!(has_current_node, Outdated(node.addr));
+            tracing::warn!("ignoring {}, which still runs Quorate 0.1", node.addr);
         }
         nodes.sort_by_key(|it| (!it.is_ready, it.cluster_id.is_none()));
         Self::new(nodes.into_iter().map(|it| it.addr).collect(), self.options())
