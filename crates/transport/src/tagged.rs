@@ -320,7 +320,7 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
             let count = u32::try_from(keys.len()).expect("a page is short");
             out.extend(count.to_le_bytes());
             keys.iter().for_each(|key| put_listed(key, out));
-            // The lists of indexes end the message, so they can be left out.
+            // The lists of indexes are optional, so they must come last in the message.
             put_indexes(keys, |it| it.is_locked && it.name.is_some(), out);
             if keys.iter().any(|it| !it.may_be_root) {
                 out.extend(ROOTS_FOLLOW.to_le_bytes());
@@ -514,7 +514,7 @@ fn put_usage(usage: &Usage, out: &mut Vec<u8>) {
     for number in [free_bytes, held_bytes, received_bytes, since_ms] {
         out.extend(number.to_le_bytes());
     }
-    // A usage ends its message, so these fields can be left out.
+    // These fields are optional, so a usage must come last in its message.
     if let Some(it) = &usage.activity {
         for number in [it.keys, it.tombstones, it.hints, it.uptime_ms] {
             out.extend(number.to_le_bytes());

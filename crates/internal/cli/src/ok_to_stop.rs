@@ -1,6 +1,6 @@
 //! `quorate ok-to-stop`: checks whether every key keeps its quorums without some nodes.
 //!
-//! The command judges this itself, from the status pages of all members, so that it also works during a rolling upgrade.
+//! The check runs in the command, on the status pages of all members, so it also works while they run different releases.
 
 mod pre_stop;
 mod processes;

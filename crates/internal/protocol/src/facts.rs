@@ -50,7 +50,7 @@ pub struct Facts {
     pub shortage: Shortage,
     /// The sender's round trip to a majority of the nodes. It is valid if `levels` is set.
     pub to_majority: Duration,
-    /// The state of the sender's disk and links, unless all is well.
+    /// The faults of the sender's disk and links; `None` if they are healthy.
     #[doc(hidden)]
     pub health: Option<Box<HealthReport>>,
     /// What the sender knows for the sweeps of large collections.

@@ -73,13 +73,13 @@ pub struct Usage {
     pub received_bytes: u64,
     /// The period that `received_bytes` covers, in milliseconds.
     pub since_ms: u64,
-    /// `None` if the driver of the node reports no activity.
+    /// The node's statistics; `None` if its driver reports none.
     pub activity: Option<Activity>,
     /// The memory that the node's keys and hints take, in bytes.
     pub key_memory_bytes: u64,
-    /// The limit on `key_memory_bytes`; `None` if there is none.
+    /// The limit on `key_memory_bytes`; `None` if it is unlimited.
     pub max_key_memory_bytes: Option<u64>,
-    /// How full the node is. The usage of a peer leaves this out; see `Node::shortage`.
+    /// How full the node is. This is not sent to peers; use `Node::shortage` to get a peer's.
     pub shortage: Shortage,
     /// Identifies the file system, so that a shared disk is counted once; `None` if unknown.
     #[doc(hidden)]

@@ -16,7 +16,7 @@ pub(super) fn put_operation(operation: &Operation, out: &mut Vec<u8>) {
         None => out.push(0),
         Some(watch) => put_watch(watch, out),
     }
-    // An operation ends its message, so this field can be left out.
+    // This field is optional, so an operation must come last in its message.
     if let token @ Some(_) = operation.token() {
         put_option(token.as_ref(), out, |token, out| out.extend(token.to_le_bytes()));
     }

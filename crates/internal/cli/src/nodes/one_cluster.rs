@@ -14,7 +14,7 @@ use super::{Nodes, health_timeout};
 pub(super) const SPLIT: &str = "the listed addresses belong to different clusters, of which none has most of them; \
     correct the list, or name a node with --node";
 
-/// The error for a cluster whose nodes, such as the one at this address, run a release that the commands no longer support.
+/// The node at this address runs release 0.1, which the commands do not support.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{0} runs Quorate 0.1; use the binary of that release, or upgrade the cluster (docs/upgrade.md)"
@@ -70,11 +70,13 @@ impl Nodes {
             !is_foreign
         });
         ensure!(!nodes.is_empty(), "no listed address belongs to the cluster {id}");
-        // One host that was missed in the upgrade must not keep a command from the others.
+        // Skip a node that was missed in the upgrade, as long as an upgraded one responds.
         let outdated = Vec::from_iter(nodes.extract_if(.., |node| node.is_outdated));
-        let has_current_node = nodes.iter().any(|node| node.cluster_id.is_some());
+        let has_upgraded_node = nodes.iter().any(|node| node.cluster_id.is_some());
+        if !has_upgraded_node && let Some(node) = outdated.first() {
+            bail!(Outdated(node.addr.clone()));
+        }
         for node in outdated {
-            ensure!(has_current_node, Outdated(node.addr));
             tracing::warn!("ignoring {}, which still runs Quorate 0.1", node.addr);
         }
         nodes.sort_by_key(|it| (!it.is_ready, it.cluster_id.is_none()));

@@ -59,7 +59,7 @@ pub(crate) async fn status(nodes: &Nodes) -> Result<Entries> {
     let merged = merge(&responses, &first_id);
     let mut merged = merged.with_context(|| format!("{} has stopped responding", given.addr))?;
     for (id, node) in &mut merged {
-        // The `admin_addr` of a node may be unreachable from here.
+        // If a node's `admin_addr` is unreachable, probe its client address to learn whether it requires tokens.
         let target = Target { id: Some(id.clone()), addr: node.status.addr.clone() };
         if !node.is_down
             && node.status.required_auth.is_none()

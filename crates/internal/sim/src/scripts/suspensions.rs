@@ -75,7 +75,7 @@ pub(crate) fn returning_node_is_ready_only_once_resumed(cluster: &mut Scripted) 
 
 /// Hints for the absent node are the only copies of some writes.
 pub(crate) fn hints_are_the_only_copies(cluster: &mut Scripted) {
-    // There is room for one hint, on the second node. A pending write would be a further copy.
+    // Leave room for only one hint, on the second node, so that no pending write can hold another copy.
     let with_room = |hint_max_bytes| NodeOptions {
         hint_ttl: Duration::ZERO,
         hint_max_bytes,
