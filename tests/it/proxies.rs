@@ -430,21 +430,25 @@ fn a_proxy_retries_reads_but_not_writes_after_a_lost_answer() {
         let dying = DyingNode::start();
         let nodes = addrs(&cluster);
         let proxy = kind.start(&[dying.addr, nodes[1], nodes[2]]);
+        // One kind of request at a time: in a mix, the proxy's rotation may never give that kind to the dying node.
+        eventually(&format!("{kind:?} sends it a read"), PATIENCE, || {
+            assert_eq!(proxy.call("GET", "/kv/cat", "").text(), "meow", "{kind:?}");
+            dying.has_seen("GET /kv/cat ")
+        });
         let mut attempts = 0;
-        eventually(&format!("{kind:?} sends it a read and a write"), PATIENCE, || {
+        eventually(&format!("{kind:?} sends it a write"), PATIENCE, || {
             attempts += 1;
             let key = format!("/kv/{kind:?}-{attempts}");
-            // The number of reads changes, so that the writes reach each node in turn.
-            for _ in 0..=attempts % 3 {
-                assert_eq!(proxy.call("GET", "/kv/cat", "").text(), "meow", "{kind:?}");
-            }
             let status = proxy.call("PUT", &key, "x").status;
             let was_lost = dying.has_seen(&format!("PUT {key} "));
             assert_eq!(status == 204, !was_lost, "{kind:?}: {status}");
             // If the proxy had retried the write, another node would have stored it.
             let expected = if was_lost { 404 } else { 200 };
             assert_eq!(cluster.node("n1").request("GET", &key, "").status, expected);
-
+            was_lost
+        });
+        eventually(&format!("{kind:?} sends it a batch"), PATIENCE, || {
+            attempts += 1;
             let key = format!("{kind:?}-batch-{attempts}");
             let batch = format!(r#"{{"items": [{{"op": "put", "key": "{key}", "value": ""}}]}}"#);
             let target = format!("/batch?timeout_ms={}", 20_000 + attempts);
@@ -452,7 +456,7 @@ fn a_proxy_retries_reads_but_not_writes_after_a_lost_answer() {
             let was_lost = dying.has_seen(&format!("POST {target} "));
             assert_eq!(status == 200, !was_lost, "{kind:?}: {status}");
             assert_eq!(cluster.node("n1").get(&key).status, if was_lost { 404 } else { 200 });
-            ["GET /kv/cat ", "PUT ", "POST "].iter().all(|line| dying.has_seen(line))
+            was_lost
         });
     }
 }
