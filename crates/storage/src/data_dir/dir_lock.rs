@@ -1,14 +1,9 @@
 //! An advisory lock that limits a data directory to one process at a time.
 
 use std::{
-    fs::{File, OpenOptions},
+    fs::{File, OpenOptions, TryLockError},
     io::{self, Read, Seek, Write},
     path::{Path, PathBuf},
-};
-
-use rustix::{
-    fs::{FlockOperation, flock},
-    io::Errno,
 };
 
 use crate::fs::create_private_dirs;
@@ -58,7 +53,7 @@ pub fn lock_dir(dir: &Path) -> Result<DirLock, LockError> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
     let mut file = options.open(dir.join("LOCK")).map_err(failed)?;
-    take(&mut file, FlockOperation::NonBlockingLockExclusive, dir)?;
+    file.try_lock().map_err(|error| lock_error(error, &mut file, dir))?;
     let mut sign = || {
         file.set_len(0)?;
         file.rewind()?;
@@ -85,19 +80,18 @@ pub fn lock_dir_unchanged(dir: &Path) -> Result<Option<DirLock>, LockError> {
     };
     // Use a shared lock: on NFS and SMB, `flock` is emulated with byte-range locks, and an exclusive one requires a
     // file that is open for writing (flock(2)).
-    take(&mut file, FlockOperation::NonBlockingLockShared, dir)?;
+    file.try_lock_shared().map_err(|error| lock_error(error, &mut file, dir))?;
     Ok(Some(DirLock { _file: file }))
 }
 
-fn take(file: &mut File, operation: FlockOperation, dir: &Path) -> Result<(), LockError> {
-    match flock(&*file, operation) {
-        Ok(()) => Ok(()),
-        // The file is already open, so `EACCES` also means that it is locked: byte-range locks may report either
-        // error.
-        Err(Errno::WOULDBLOCK | Errno::ACCESS) => {
-            Err(LockError::Held { dir: dir.to_path_buf(), holder: holder(file) })
+fn lock_error(error: TryLockError, file: &mut File, dir: &Path) -> LockError {
+    let dir = dir.to_path_buf();
+    match error {
+        // The file is already open, so `EACCES` also means that it is locked: byte-range locks may report either error.
+        TryLockError::Error(source) if source.kind() != io::ErrorKind::PermissionDenied => {
+            LockError::Io { dir, source }
         }
-        Err(errno) => Err(LockError::Io { dir: dir.to_path_buf(), source: errno.into() }),
+        _ => LockError::Held { dir, holder: holder(file) },
     }
 }
 
@@ -114,7 +108,7 @@ fn holder(file: &mut File) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::{assert_matches, fs};
 
     use super::*;
 
@@ -137,7 +131,7 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
         let held = lock_dir(dir.path()).unwrap();
         let refused = lock_dir_unchanged(dir.path()).unwrap_err();
-        assert!(matches!(refused, LockError::Held { .. }), "{refused}");
+        assert_matches!(refused, LockError::Held { .. });
         drop(held);
         let _looking = lock_dir_unchanged(dir.path()).unwrap().unwrap();
         lock_dir(dir.path()).unwrap_err();

@@ -1,14 +1,12 @@
 //! Keeps a second follower out of an archive, and a follower out of the directory below an unmounted volume.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File, OpenOptions, TryLockError},
     io::{self, ErrorKind},
     os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     time::Duration,
 };
-
-use rustix::fs::{FlockOperation, flock};
 
 use super::{Archive, ArchiveError, files::Name};
 use crate::{retry::Retry, store::LOCK_FILE};
@@ -29,12 +27,10 @@ impl DirectoryLock {
         let file =
             OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
         let file = file.map_err(ArchiveError::at(directory))?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(io::Error::from) {
+        match file.try_lock() {
             Ok(()) => Ok(Self { file, path }),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                Err(ArchiveError::Locked(directory.to_owned()))
-            }
-            Err(error) => Err(ArchiveError::at(directory)(error)),
+            Err(TryLockError::WouldBlock) => Err(ArchiveError::Locked(directory.to_owned())),
+            Err(TryLockError::Error(error)) => Err(ArchiveError::at(directory)(error)),
         }
     }
 

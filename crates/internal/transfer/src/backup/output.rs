@@ -7,7 +7,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rustix::fs::{FlockOperation, flock};
 use tempfile::TempPath;
 
 use crate::{
@@ -90,7 +89,7 @@ impl Output {
         let file = builder.prefix(".quorate-").suffix(".unfinished").tempfile_in(parent(&to));
         let (file, from) = file.with_context(|| format!("cannot write {name}"))?.into_parts();
         // `backup --keep` removes unfinished files without a lock. It also copes if locks are unsupported.
-        let _ = flock(&file, FlockOperation::NonBlockingLockExclusive);
+        let _ = file.try_lock();
         Ok(Self { file, name, rename: Some(Rename { from, to, may_replace }) })
     }
 
