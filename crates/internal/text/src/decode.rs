@@ -39,12 +39,12 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
             return Err(NotText::whole("is encoded as UTF-32"));
         }
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        [0xff, 0xfe, rest @ ..] => String::from_utf16le(rest).map_err(damaged_utf16)?,
+        [0xfe, 0xff, rest @ ..] => String::from_utf16be(rest).map_err(damaged_utf16)?,
         // UTF-16 without a byte order mark: the first character is ASCII, so one of its two bytes
         // is 0.
-        [1..=255, 0, ..] => utf16(bytes, u16::from_le_bytes)?,
-        [0, 1..=255, ..] => utf16(bytes, u16::from_be_bytes)?,
+        [1..=255, 0, ..] => String::from_utf16le(bytes).map_err(damaged_utf16)?,
+        [0, 1..=255, ..] => String::from_utf16be(bytes).map_err(damaged_utf16)?,
         _ => return utf8(bytes),
     };
     if text.contains('\0') { Err(damaged(None)) } else { Ok(text) }
@@ -66,11 +66,8 @@ fn utf8(bytes: &[u8]) -> Result<String, NotText> {
     Ok(text.strip_prefix('\u{feff}').unwrap_or(text).to_owned())
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
-    let (units, rest) = bytes.as_chunks();
-    let units: Vec<u16> = units.iter().map(|&bytes| unit(bytes)).collect();
-    let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-    text.ok_or_else(|| NotText::whole("is damaged UTF-16"))
+fn damaged_utf16(_: std::string::FromUtf16Error) -> NotText {
+    NotText::whole("is damaged UTF-16")
 }
 
 fn damaged(offset: Option<usize>) -> NotText {
