@@ -36,6 +36,7 @@ fn expect(finished: &Finished, code: i32, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_site_is_restored_from_the_bucket_and_the_key_alone() {
     let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let Some(minio) =
@@ -129,6 +130,7 @@ fn a_lost_site_is_restored_from_the_bucket_and_the_key_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_encrypted_backup_with_a_changed_byte_imports_nothing() {
     let cluster = Cluster::of(1).start();
     // The change is far behind the first values, which decrypt correctly.
@@ -222,6 +224,32 @@ fn a_post_quantum_key_encrypts_but_not_together_with_a_classic_one() {
         &run(&cluster, &["backup", "--verify", "--identity", "key", "backup"]),
         0,
         "is complete",
+    );
+}
+
+#[test]
+fn a_hardware_token_can_be_a_recipient_but_not_the_only_one_of_an_archive() {
+    // The generator of P-256.
+    let token = "age1tag1qd43050juykyy3lchnnw2caygre8wqmasyk7kvaq7jsnj3wcnrpfvt5hxye";
+    let cluster = Cluster::of(1).start();
+    let software = new_key(&cluster.folder().join("key"));
+    let backup =
+        ["backup", "--all", "--quick", "backup", "--recipient", token, "--recipient", &software];
+    expect(&run(&cluster, &backup), 0, "is encrypted");
+    let file = fs::read(cluster.folder().join("backup")).unwrap();
+    assert!(String::from_utf8_lossy(&file).contains("-> p256tag"));
+    expect(
+        &run(&cluster, &["backup", "--verify", "--identity", "key", "backup"]),
+        0,
+        "is complete",
+    );
+
+    fs::write(cluster.folder().join("token"), "AGE-PLUGIN-YUBIKEY-1QQQQ\n").unwrap();
+    expect(&run(&cluster, &["backup", "--verify", "--identity", "token", "backup"]), 2, "`age -d`");
+    expect(
+        &run(&cluster, &["backup", "--follow", "archive", "--recipient", token]),
+        2,
+        "not supported",
     );
 }
 

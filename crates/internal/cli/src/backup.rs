@@ -57,6 +57,7 @@ pub(crate) fn backup(args: &BackupArgs) -> Result<ExitCode> {
         .into());
     }
     if args.follow {
+        recipients.check_for_archive().map_err(|error| Usage(error.to_string()))?;
         return follow::run(args, recipients);
     }
     if args.all {

@@ -24,7 +24,8 @@ const INITIAL: &str = "\
 
 /// Rejects invalid options before anything is written.
 pub(super) fn check(args: &InitArgs) -> Result<(), Usage> {
-    Recipients::load(&args.recipient, &[]).map_err(|error| Usage(error.to_string()))?;
+    let recipients = Recipients::load(&args.recipient, &[]);
+    recipients.and_then(|it| it.check_for_archive()).map_err(|error| Usage(error.to_string()))?;
     let Some(url) = &args.archive else { return Ok(()) };
     check_location(Path::new(url)).map_err(|error| Usage(format!("--archive: {error}")))?;
     // The file has no way to quote these.

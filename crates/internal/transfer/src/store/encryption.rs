@@ -15,6 +15,8 @@ use super::invalid;
 
 /// The start of a private key.
 const SECRET: &str = "AGE-SECRET-KEY-";
+/// The start of the identity of a hardware token, or of another plugin of age.
+const PLUGIN: &str = "AGE-PLUGIN-";
 /// Headers name a recipient by the end of its key. The whole key would let anyone who can write to the store forge files.
 const HINT_CHARS: usize = 8;
 /// The points of small order, for which the shared secret is zero (RFC 7748 §6.1) and `age` panics. Each ends before the last
@@ -71,8 +73,9 @@ impl Recipients {
             PublicKey::parse(key.trim()).ok_or_else(|| {
                 if is_secret(key) {
                     "is a private key; `age-keygen -y` prints its public key"
-                } else {
-                    "is not a public key from `age-keygen`, which begins with age1"
+                } else if lower_case.starts_with("age1") {
+ "is mistyped, or needs a plugin; the supported kinds are those of `age-keygen`, and age1tag1... or age1tagpq1... for hardware tokens"
+ } else { "is not a public key from `age-keygen`, which begins with age1"
                 }
             })
         };
@@ -84,7 +87,7 @@ impl Recipients {
         }
         if all.iter().any(|it| it.is_post_quantum() != all[0].is_post_quantum()) {
             return Err(invalid(
-                "either all recipients must be post-quantum keys (age1pq1...), or none",
+                "either all recipients must be post-quantum keys (age1pq1... or age1tagpq1...), or none",
             ));
         }
         all.sort_by_cached_key(PublicKey::text);
@@ -96,6 +99,19 @@ impl Recipients {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Checks that an archive for these recipients can be restored.
+    ///
+    /// # Errors
+    /// If all are hardware tokens. Only `age` can use those, and it cannot read the changes in an archive.
+    pub fn check_for_archive(&self) -> io::Result<()> {
+        if !self.is_empty() && self.0.iter().all(PublicKey::is_hardware) {
+            return Err(invalid(
+                "restoring an archive with a hardware token is not supported; add a recipient from `age-keygen`",
+            ));
+        }
+        Ok(())
     }
 
     /// Begins an age file, or passes everything through if there are no recipients.
@@ -127,6 +143,8 @@ impl Identities {
             PrivateKey::parse(key).ok_or_else(|| {
                 if key.starts_with("age1") {
                     "is a public key, and decrypting needs the private one"
+                } else if key.starts_with(PLUGIN) {
+                    "needs a plugin; decrypt the backup with `age -d`, and use its output"
                 } else {
                     "is not a private key from `age-keygen`"
                 }

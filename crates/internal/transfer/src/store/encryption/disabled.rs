@@ -28,6 +28,11 @@ impl Recipients {
         true
     }
 
+    /// Always succeeds.
+    pub const fn check_for_archive(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Wraps `output`.
     pub fn encrypt<W: Write>(&self, output: W) -> io::Result<Encrypting<W>> {
         Ok(Encrypting(output))

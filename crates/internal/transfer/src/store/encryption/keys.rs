@@ -1,13 +1,15 @@
-//! The two kinds of keys from `age-keygen`: X25519, and with `-pq` its hybrid with ML-KEM-768.
+//! The keys from `age-keygen`, which are X25519 or with `-pq` its hybrid with ML-KEM-768, and the public keys of hardware tokens.
 
 #![expect(deprecated, reason = "`age-keygen` makes X25519 keys by default")]
 
-use age::{pq, x25519};
+use age::{pq, tag, tagpq, x25519};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum PublicKey {
     Classic(x25519::Recipient),
     PostQuantum(Box<pq::Recipient>),
+    Hardware(Box<tag::Recipient>),
+    PostQuantumHardware(Box<tagpq::Recipient>),
 }
 
 #[derive(Clone)]
@@ -19,17 +21,26 @@ pub(super) enum PrivateKey {
 impl PublicKey {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let classic = text.parse().ok().map(Self::Classic);
-        classic.or_else(|| Some(Self::PostQuantum(Box::new(text.parse().ok()?))))
+        classic
+            .or_else(|| Some(Self::PostQuantum(Box::new(text.parse().ok()?))))
+            .or_else(|| Some(Self::Hardware(Box::new(text.parse().ok()?))))
+            .or_else(|| Some(Self::PostQuantumHardware(Box::new(text.parse().ok()?))))
     }
 
     pub(super) const fn is_post_quantum(&self) -> bool {
-        matches!(self, Self::PostQuantum(_))
+        matches!(self, Self::PostQuantum(_) | Self::PostQuantumHardware(_))
+    }
+
+    pub(super) const fn is_hardware(&self) -> bool {
+        matches!(self, Self::Hardware(_) | Self::PostQuantumHardware(_))
     }
 
     pub(super) fn text(&self) -> String {
         match self {
             Self::Classic(key) => key.to_string(),
             Self::PostQuantum(key) => key.to_string(),
+            Self::Hardware(key) => key.to_string(),
+            Self::PostQuantumHardware(key) => key.to_string(),
         }
     }
 
@@ -37,6 +48,8 @@ impl PublicKey {
         match self {
             Self::Classic(key) => key,
             Self::PostQuantum(key) => &**key,
+            Self::Hardware(key) => &**key,
+            Self::PostQuantumHardware(key) => &**key,
         }
     }
 }
