@@ -1,33 +1,8 @@
 //! Less common ways to start `quorate serve`.
 
-use std::{fs, os::unix::fs::symlink};
+use std::fs;
 
-use quorate_tests::{Cluster, PATIENCE, eventually, free_ports, make_fifo, program, run_in};
-
-/// Starts a node that restarts itself with allocator options. The shell runs `command` with the node's arguments.
-fn name_of_small_node(command: &str) -> String {
-    let mut cluster = Cluster::of(1).field("max_memory_bytes", "512MiB").lay_out();
-    let script = format!(r#"exec {command} "$@""#);
-    cluster.launch_by("n1", vec!["sh".into(), "-c".into(), script]);
-    cluster.start_all();
-    let read = |name| fs::read(format!("/proc/{}/{name}", cluster.node("n1").pid())).unwrap();
-    assert!(String::from_utf8_lossy(&read("environ")).contains("MIMALLOC_PURGE_DELAY"));
-    String::from_utf8(read("comm")).unwrap()
-}
-
-#[test]
-fn a_small_node_keeps_the_name_of_its_link() {
-    let directory = tempfile::tempdir().unwrap();
-    let link = directory.path().join("store");
-    symlink(program(), &link).unwrap();
-    assert_eq!(name_of_small_node(&format!("'{}'", link.display())), "store\n");
-}
-
-#[test]
-fn a_small_node_starts_through_the_dynamic_loader() {
-    // For a static binary, the first word is empty.
-    name_of_small_node(r#"$(ldd "$0" | grep -o '/[^ ]*/ld-[^ ]*' | head -n 1) "$0""#);
-}
+use quorate_tests::{Cluster, PATIENCE, eventually, free_ports, make_fifo, run_in};
 
 #[test]
 fn the_nodes_of_a_process_share_a_piped_configuration() {

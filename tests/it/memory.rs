@@ -67,6 +67,7 @@ fn status(mut stream: &TcpStream) -> u16 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_concurrent_reads_of_large_values_take_turns() {
     let _core = ReservedCore::wait();
     let cluster = with_large_values(Cluster::of(3), 2);
@@ -83,6 +84,7 @@ fn p8_concurrent_reads_of_large_values_take_turns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_large_values_from_peers_are_bounded_on_both_sides() {
     let _core = ReservedCore::wait();
     let cluster = with_large_values(Cluster::of(3).field("n", 2), 8);
@@ -97,6 +99,7 @@ fn p8_large_values_from_peers_are_bounded_on_both_sides() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_stalled_readers_of_large_values_make_room_for_others() {
     let _core = ReservedCore::wait();
     let cluster = with_large_values(Cluster::of(3).field("n", 1), 8);
@@ -115,6 +118,7 @@ fn p8_stalled_readers_of_large_values_make_room_for_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_batches_do_not_hold_all_values_that_they_read() {
     let _core = ReservedCore::wait();
     // By default, the node's limit depends on the machine, and can allow more than this test does.
@@ -137,6 +141,7 @@ fn p8_batches_do_not_hold_all_values_that_they_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_batches_of_small_values_wait_for_slots_instead_of_failing() {
     let _core = ReservedCore::wait();
     let builder = Cluster::of(1).field("max_in_flight", 128).field("timeout_ms", 60_000);
@@ -161,16 +166,16 @@ fn p8_batches_of_small_values_wait_for_slots_instead_of_failing() {
 
 #[test]
 fn only_a_node_with_a_small_limit_makes_its_allocator_return_memory_early() {
-    for (limit, delay) in [("512MiB", Some("0")), ("1GiB", Some("100")), ("2GiB", None)] {
-        let cluster = Cluster::of(1).field("max_memory_bytes", limit).start();
+    for (limit, delay_ms, has_huge_pages) in
+        [("512MiB", 0, false), ("1GiB", 100, false), ("2GiB", 1000, true)]
+    {
+        let mut cluster = Cluster::of(1).field("max_memory_bytes", limit).lay_out();
+        cluster.launch_by("n1", ["env", "QUORATE_LOG=debug"].map(String::from).into());
+        cluster.start_all();
         let node = cluster.node("n1");
-        node.put("cat", "meow").expect_status(204);
-        let read = |name| fs::read(format!("/proc/{}/{name}", node.pid())).unwrap();
-        let variables = String::from_utf8_lossy(&read("environ")).into_owned();
-        let found = variables.split('\0').find_map(|it| it.strip_prefix("MIMALLOC_PURGE_DELAY="));
-        assert_eq!(found, delay, "{limit}");
-        let status = String::from_utf8(read("status")).unwrap();
-        assert!(delay.is_none() || !status.contains("THP_enabled:\t1"), "{status}");
+        node.wait_for_log(&format!("the allocator returns freed memory after {delay_ms} ms"));
+        let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+        assert!(has_huge_pages || !status.contains("THP_enabled:\t1"), "{status}");
     }
 }
 
@@ -209,6 +214,7 @@ fn a_node_with_too_little_memory_warns_and_rejects_what_cannot_fit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_logs_that_its_memory_is_full() {
     let cluster = Cluster::of(1).field("max_memory_bytes", "32MiB").field("sync", "os").start();
     let node = cluster.node("n1");

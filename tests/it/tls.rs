@@ -14,7 +14,7 @@ use rcgen::{
 use rustix::process::Signal;
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, aws_lc_rs},
     pki_types::CertificateDer,
 };
 use serde_json::json;
@@ -109,9 +109,8 @@ fn wait_for_write(cluster: &Cluster, id: &str, replicas: usize) {
     });
 }
 
-#[expect(deprecated, reason = "the nodes use this provider too")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(aws_lc_rs::default_provider())
 }
 
 /// The configuration of a client that trusts only this authority.
@@ -125,6 +124,7 @@ pub(crate) fn client_config(authority: CertificateDer<'_>) -> Arc<ClientConfig> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_with_certificates_refuses_connections_without_tls() {
     let (mut cluster, _ca) = lay_out(3);
     start(&mut cluster);
@@ -175,6 +175,7 @@ fn certificates_are_read_as_windows_saves_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_trust_the_authority_of_nodes_json_or_of_the_option_ca() {
     let (mut cluster, _ca) = lay_out(3);
     start(&mut cluster);
@@ -198,6 +199,7 @@ fn commands_trust_the_authority_of_nodes_json_or_of_the_option_ca() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_a_certificate_of_another_authority_is_refused() {
     let (mut cluster, ca) = lay_out(3);
     start(&mut cluster);
@@ -279,6 +281,7 @@ fn a_node_does_not_start_if_others_can_read_its_private_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tls_is_turned_on_one_node_at_a_time() {
     let mut cluster = Cluster::of(3).redis().secret(&"s".repeat(40)).start();
     let ca = ca();

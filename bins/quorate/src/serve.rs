@@ -42,11 +42,6 @@ pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
         overrides: args.overrides.clone().into(),
         is_to_join: args.join.is_some(),
     };
-    if let Some(limit_bytes) =
-        small_memory_limit(source.file.as_deref(), args.nodes_per_host, node_args.len())
-    {
-        allocator::configure_for_small_node(limit_bytes)?;
-    }
     let signals = Signals::handle(node_args.len())?;
     if args.exit_with_stdin {
         signals.stop_with_stdin()?;
@@ -57,6 +52,7 @@ pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
     let nodes: Vec<_> = node_args.into_iter().map(|it| (it, TokenFiles::watch(&source))).collect();
     // Loaded once for all nodes, because the file, or one that it names, may be a pipe.
     let config = source.load()?;
+    allocator::configure(small_memory_limit(&config, args.nodes_per_host, nodes.len()));
     match <[_; 1]>::try_from(nodes) {
         Ok([(node, tokens)]) => run_node(&node, &source, config, tokens, &signals)?,
         Err(nodes) => threads::run(nodes, &source, &config, &signals)?,

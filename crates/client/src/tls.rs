@@ -2,7 +2,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use quorate_text::pem;
 use rustls::{
-    ClientConfig, RootCertStore, client::Resumption, crypto::ring, pki_types::ServerName,
+    ClientConfig, RootCertStore, client::Resumption, crypto::aws_lc_rs, pki_types::ServerName,
     version::TLS13,
 };
 use tokio::net::TcpStream;
@@ -88,11 +88,10 @@ impl ClientTls {
         for cert in pem::certificates(authorities).map_err(|error| bad_authority(&error))? {
             roots.add(cert).map_err(|error| bad_authority(&error))?;
         }
-        #[expect(deprecated, reason = "the post-quantum provider needs a large C library")]
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
-            .expect("ring supports TLS 1.3")
+            .expect("the provider supports TLS 1.3")
             .with_root_certificates(roots);
         let mut config = match own {
             None => builder.with_no_client_auth(),

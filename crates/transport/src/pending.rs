@@ -3,7 +3,6 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::oneshot;
 
 /// Limits the number of concurrent handshakes with unauthenticated peers.
@@ -57,9 +56,7 @@ impl Pending {
 
 /// A nearly uniform random number in `0..end`. `end` must be small.
 fn random_below(end: usize) -> usize {
-    let mut bytes = [0; 4];
-    SystemRandom::new().fill(&mut bytes).expect("the system gives random bytes");
-    u32::from_le_bytes(bytes) as usize % end
+    getrandom::u32().expect("the system has random numbers") as usize % end
 }
 
 impl Place {

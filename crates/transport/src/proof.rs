@@ -3,12 +3,11 @@
 
 use std::{fmt, str::FromStr};
 
-use ring::{
+use aws_lc_rs::{
     aead::{AES_128_GCM, UnboundKey},
     digest::{SHA256, digest},
     hkdf::{HKDF_SHA256, Salt},
     hmac,
-    rand::{SecureRandom, SystemRandom},
 };
 
 use crate::{
@@ -73,7 +72,7 @@ impl HexBytes {
     /// If the system's random number generator fails.
     pub(crate) fn random() -> Self {
         let mut bytes = [0; PROOF_BYTES];
-        SystemRandom::new().fill(&mut bytes).expect("the system gives random bytes");
+        getrandom::fill(&mut bytes).expect("the system has random numbers");
         Self(bytes)
     }
 }

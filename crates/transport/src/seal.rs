@@ -4,8 +4,8 @@
 //!
 //! The tag is an AES-128 GMAC, which takes a third of the time of HMAC-SHA-256 for a small frame.
 
+use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use bytes::{Buf, Bytes, BytesMut};
-use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use crate::{
     FrameError,
@@ -164,7 +164,7 @@ fn stated(buffer: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use ring::aead::AES_128_GCM;
+    use aws_lc_rs::aead::AES_128_GCM;
 
     use super::*;
 

@@ -1,58 +1,43 @@
-//! Allocator options for nodes with a small memory limit (`docs/design/memory.md`).
+//! Makes the allocator return freed memory as early as the memory plan assumes (`docs/design/memory.md`).
 
-use std::{
-    env,
-    ffi::{OsStr, OsString},
-    fs,
-    os::unix::{ffi::OsStrExt, process::CommandExt},
-    process::Command,
+use std::{env, ffi::c_long};
+
+use mimalloc::sys::{
+    mi_option_allow_thp, mi_option_arena_purge_mult, mi_option_purge_delay, mi_option_t,
 };
-
-use anyhow::{Context, Result};
 
 /// Below this limit, the memory plan has no room for what large requests free in 100 ms, which can be over 100 MiB.
 const PURGE_AT_ONCE_BELOW_BYTES: u64 = 1 << 30;
 
-/// Carries the name of the process across `exec`, which would replace the name of a symbolic link with that of its target.
-const NAME_VARIABLE: &str = "RESTARTED_PROCESS_NAME";
-const NAME_FILE: &str = "/proc/thread-self/comm";
-
-/// Re-executes this process with the [`options`] in its environment, because mimalloc reads them before `main`.
+/// Sets the options of mimalloc. `small_limit_bytes` is the memory limit of each node, if it is too small for full buffers.
 ///
-/// Variables that are already set keep their values; if all are set, this does nothing. The caller must exit on an error,
-/// because a failed `exec` resets `SIGPIPE` to its default action.
-pub(super) fn configure_for_small_node(limit_bytes: u64) -> Result<()> {
-    if let Some(name) = env::var_os(NAME_VARIABLE) {
-        let _ = fs::write(NAME_FILE, name.as_bytes()); // the node works under any name
+/// By default, mimalloc keeps freed blocks for four seconds, in huge pages. With large requests, that can double resident memory.
+pub(super) fn configure(small_limit_bytes: Option<u64>) {
+    set_default("MIMALLOC_ARENA_PURGE_MULT", mi_option_arena_purge_mult, 1);
+    if let Some(limit_bytes) = small_limit_bytes {
+        configure_for_small_node(limit_bytes);
     }
-    let missing: Vec<_> =
-        options(limit_bytes).into_iter().filter(|(name, _)| env::var_os(name).is_none()).collect();
-    // `current_exe` fails if /proc is not mounted. The node then runs with the allocator's defaults.
-    let Some(binary) = env::current_exe().ok().filter(|_| !missing.is_empty()) else {
-        return Ok(());
-    };
-    let mut command = Command::new(binary);
-    let mut args = original_args().into_iter();
-    if let Ok(name) = fs::read(NAME_FILE) {
-        command.env(NAME_VARIABLE, OsStr::from_bytes(name.trim_ascii_end()));
-    }
-    let error = command.arg0(args.next().unwrap_or_default()).args(args).envs(missing).exec();
-    let options = options(limit_bytes).map(|(name, value)| format!("{name}={value}")).join(" and ");
-    Err(error).context(format!(
-        "cannot restart with the allocator options for a small memory limit; set {options}"
-    ))
+    let delay_ms = mimalloc::option_get(mi_option_purge_delay)
+        * mimalloc::option_get(mi_option_arena_purge_mult);
+    tracing::debug!("the allocator returns freed memory after {delay_ms} ms");
 }
 
-/// By default, mimalloc keeps freed blocks for a second, in huge pages. With large requests, that can double resident memory.
-const fn options(limit_bytes: u64) -> [(&'static str, &'static str); 2] {
-    let delay_ms = if limit_bytes < PURGE_AT_ONCE_BELOW_BYTES { "0" } else { "100" };
-    [("MIMALLOC_PURGE_DELAY", delay_ms), ("MIMALLOC_ALLOW_THP", "0")]
+fn configure_for_small_node(limit_bytes: u64) {
+    let delay_ms = if limit_bytes < PURGE_AT_ONCE_BELOW_BYTES { 0 } else { 100 };
+    set_default("MIMALLOC_PURGE_DELAY", mi_option_purge_delay, delay_ms);
+    set_default("MIMALLOC_ALLOW_THP", mi_option_allow_thp, 0);
+    // mimalloc makes this call itself only before `main`, and has already requested huge pages for its first arena.
+    #[cfg(target_os = "linux")]
+    if !mimalloc::option_is_enabled(mi_option_allow_thp)
+        && let Err(error) = rustix::thread::disable_transparent_huge_pages(true)
+    {
+        tracing::warn!("cannot disable transparent huge pages: {error}");
+    }
 }
 
-/// The arguments that belong to [`env::current_exe`]. If that is `ld.so`, they include its own, which it hides from `main`.
-fn original_args() -> Vec<OsString> {
-    match fs::read("/proc/self/cmdline").unwrap_or_default().strip_suffix(&[0]) {
-        Some(line) => line.split(|it| *it == 0).map(|it| OsStr::from_bytes(it).into()).collect(),
-        None => env::args_os().collect(),
+/// Sets an option, unless the operator has set its environment variable.
+fn set_default(variable: &str, option: mi_option_t, value: c_long) {
+    if env::var_os(variable).is_none() {
+        mimalloc::option_set(option, value);
     }
 }

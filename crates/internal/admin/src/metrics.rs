@@ -1,12 +1,9 @@
-//! The node's counters in the OpenMetrics text format, which Prometheus reads.
+//! The node's metrics for Prometheus.
 
 use std::{sync::atomic::AtomicU64, time::Duration};
 
 use prometheus_client::{
-    encoding::{
-        EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet,
-        text::{encode, encode_registry},
-    },
+    encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet},
     metrics::{
         MetricType,
         counter::Counter,
@@ -30,25 +27,24 @@ struct Peer {
     peer: String,
 }
 
-/// Renders the current value of every metric. No state is kept between scrapes.
-pub(crate) fn text(view: &View<'_>, host: &Host) -> String {
-    let mut registry = Registry::with_prefix("quorate");
-    counters(view, &mut registry);
-    gauges(view, &mut registry);
-    peers(view, &mut registry);
-    times(view, &mut registry);
+/// Collects the current value of every metric. No state is kept between scrapes.
+pub(crate) fn collect(view: &View<'_>, host: &Host) -> Registry {
+    let mut all = Registry::default();
+    process(view, host, all.sub_registry_with_prefix("process"));
+    let registry = all.sub_registry_with_prefix("quorate");
+    counters(view, registry);
+    gauges(view, registry);
+    peers(view, registry);
+    times(view, registry);
     let help = "Values that a key has after a write with a context";
     registry.register("siblings", help, Siblings(view.node.sibling_counts().clone()));
-    disk(host, &mut registry);
-    warnings(view, &mut registry);
-    view.environment.clients.events.register(&mut registry);
+    disk(host, registry);
+    warnings(view, registry);
+    view.environment.clients.events.register(registry);
     if let Some(redis) = &view.environment.redis {
-        redis.register(&mut registry);
+        redis.register(registry);
     }
-    let mut text = String::new();
-    encode_registry(&mut text, &process(view, host)).expect("writing into memory cannot fail");
-    encode(&mut text, &registry).expect("writing into memory cannot fail");
-    text
+    all
 }
 
 fn warnings(view: &View<'_>, registry: &mut Registry) {
@@ -327,12 +323,11 @@ fn disk(host: &Host, registry: &mut Registry) {
 }
 
 /// The standard `process_*` metrics, named as in the Prometheus client libraries.
-fn process(view: &View<'_>, host: &Host) -> Registry {
-    let mut registry = Registry::with_prefix("process");
-    add_known(&mut registry, "open_fds", "Number of open file descriptors", host.open_files);
-    add_known(&mut registry, "max_fds", "Limit of open file descriptors", host.max_open_files);
+fn process(view: &View<'_>, host: &Host, registry: &mut Registry) {
+    add_known(registry, "open_fds", "Number of open file descriptors", host.open_files);
+    add_known(registry, "max_fds", "Limit of open file descriptors", host.max_open_files);
     add_known(
-        &mut registry,
+        registry,
         "resident_memory_bytes",
         "Resident memory size in bytes",
         host.resident_bytes,
@@ -344,7 +339,6 @@ fn process(view: &View<'_>, host: &Host) -> Registry {
     let start: Gauge<f64, AtomicU64> = Gauge::default();
     start.set(Duration::from_millis(view.now.wall_ms).saturating_sub(uptime).as_secs_f64());
     registry.register("start_time_seconds", "Start time since the Unix epoch in seconds", start);
-    registry
 }
 
 fn add_known(registry: &mut Registry, name: &str, help: &str, value: Option<u64>) {
@@ -473,7 +467,8 @@ mod tests {
         let mut registry = Registry::default();
         registry.register("took_seconds", "How long", Seconds(vec![(Log { log: "hints" }, times)]));
         let mut text = String::new();
-        encode(&mut text, &registry).expect("writing into memory cannot fail");
+        prometheus_client::encoding::text::encode(&mut text, &registry)
+            .expect("writing into memory cannot fail");
         for (bound, count) in [("0.000128", 1), ("0.002048", 1), ("0.004096", 2), ("+Inf", 2)] {
             let line = format!("took_seconds_bucket{{le=\"{bound}\",log=\"hints\"}} {count}\n");
             assert!(text.contains(&line), "{text}");

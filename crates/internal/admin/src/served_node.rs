@@ -11,6 +11,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode, body::Incoming};
+use prometheus_client::registry::Registry;
 use quorate_client::internal as wire;
 use quorate_config::{ClusterConfig, resident_share};
 use quorate_http::{
@@ -406,9 +407,9 @@ impl NodeApi for ServedNode {
         self.view(|view| view.description(caller))
     }
 
-    fn metrics(&self) -> String {
+    fn metrics(&self) -> Registry {
         let host = Host::look(self.handle.data_dir().disk_space());
-        self.view(|view| metrics::text(view, &host))
+        self.view(|view| metrics::collect(view, &host))
     }
 
     fn ready(&self, requests: ReadyFor) -> Result<(), String> {

@@ -6,7 +6,7 @@ use super::{MIN_SECRET_CHARS, Secret};
 pub(super) const MAX_LIMIT: u64 = 1_000_000;
 
 /// The upper bound for durations: ten years.
-pub(super) const MAX_SPAN: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
+pub(super) const MAX_SPAN: Duration = Duration::from_hours(10 * 366 * 24);
 
 /// The maximum size of a token, in bytes.
 const MAX_TOKEN_BYTES: usize = 4096;
@@ -83,14 +83,14 @@ pub(super) fn check_script_time(limit: Duration) -> Result<Duration, String> {
 }
 
 pub(super) fn check_ae_interval(interval: Duration) -> Result<Duration, String> {
-    if (Duration::from_millis(10)..=Duration::from_secs(86_400)).contains(&interval) {
+    if (Duration::from_millis(10)..=Duration::from_hours(24)).contains(&interval) {
         return Ok(interval);
     }
     Err("must be 10 ms to 24 h; to disable anti-entropy, set anti_entropy to false".to_owned())
 }
 
 pub(super) fn check_skew(skew: Duration) -> Result<u64, String> {
-    if (Duration::from_millis(1)..=Duration::from_secs(3600)).contains(&skew) {
+    if (Duration::from_millis(1)..=Duration::from_hours(1)).contains(&skew) {
         return Ok(u64::try_from(skew.as_millis()).expect("an hour in milliseconds fits in a u64"));
     }
     Err("must be 1 ms to 1 h".to_owned())

@@ -10,7 +10,7 @@ use self::{
     available::{Available, available},
     plan::{MemoryPlan, PlanInput, SMALL_BELOW_BYTES},
 };
-use crate::{ClusterConfig, cluster::DEFAULT_MAX_CONNECTIONS, size, snapshot::ConfigSnapshot};
+use crate::{ClusterConfig, cluster::DEFAULT_MAX_CONNECTIONS, size};
 
 /// The configured limit, or else that of the process's cgroup, or its share of the machine; `None` for no limit.
 fn limit_bytes(config: &ClusterConfig) -> Option<u64> {
@@ -23,17 +23,14 @@ fn available_to(config: &ClusterConfig) -> Option<Available> {
     available(Path::new("/"), config.nodes_per_host.max(in_process), in_process)
 }
 
-/// The limit that nodes with this configuration file will have, if it is too small for full buffers. This reads no pipe, so the
-/// configuration and its secrets can still be loaded afterward.
+/// The limit that nodes with this configuration will have, if it is too small for full buffers.
 #[must_use]
 pub fn small_memory_limit(
-    file: Option<&Path>,
+    config: &ClusterConfig,
     nodes_per_host: NonZeroU16,
     nodes_per_process: usize,
 ) -> Option<u64> {
-    let mut config = ClusterConfig::new(Vec::new());
-    config.max_memory_bytes =
-        file.and_then(ConfigSnapshot::take).and_then(|it| it.max_memory_bytes());
+    let mut config = config.clone();
     config.nodes_per_host = nodes_per_host;
     config.set_nodes_per_process(nodes_per_process);
     limit_bytes(&config).filter(|bytes| *bytes < SMALL_BELOW_BYTES as u64)

@@ -7,7 +7,6 @@ use serde_json::Value;
 
 use super::{
     ClusterConfig, ConfigErrors, Overrides,
-    fields::{Bytes, Read},
     load::{self, Purpose},
 };
 
@@ -33,11 +32,6 @@ impl ConfigSnapshot {
         let tokens = lists.filter_map(|name| self.fields[name].as_array()).flatten();
         let names = tokens.map(|it| &it["file"]).chain([&self.fields["cluster_secret_file"]]);
         names.filter_map(Value::as_str).map(|name| self.directory().join(name)).collect()
-    }
-
-    /// `None` if the field is missing or is not a size.
-    pub(crate) fn max_memory_bytes(&self) -> Option<u64> {
-        Bytes::read(self.fields["max_memory_bytes"].clone()).ok().map(|Bytes(bytes)| bytes)
     }
 
     /// Loads the configuration with the current contents of those files, for a node whose credentials are `current`.

@@ -48,13 +48,13 @@ fn only_nodes_are_required_and_the_rest_has_defaults() {
     assert_eq!(config.nodes[2].addr, "127.0.0.1:9003".parse().unwrap());
     assert_eq!((config.vnodes, config.n, config.r, config.w, config.sloppy), (64, 3, 2, 2, true));
     assert_eq!(config.timeout, Duration::from_millis(800));
-    assert_eq!(config.hint_ttl, Duration::from_secs(10_800));
+    assert_eq!(config.hint_ttl, Duration::from_hours(3));
     assert_eq!(config.hint_max_bytes, 1_073_741_824);
     assert!(config.anti_entropy);
     assert_eq!(config.anti_entropy_interval, Duration::from_millis(1500));
     assert_eq!(config.anti_entropy_max_per_tick, 200);
     assert_eq!((config.sync, config.snapshot_interval), (SyncPolicy::Always, None));
-    assert_eq!(config.scrub_interval, Some(Duration::from_secs(604_800)));
+    assert_eq!(config.scrub_interval, Some(Duration::from_hours(7 * 24)));
     assert_eq!((config.max_value_bytes, config.max_in_flight), (8_388_608, 4096));
     assert_eq!((config.max_connections, config.max_clock_skew_ms), (4096, 10_000));
     assert_eq!(config.access, Access::default());

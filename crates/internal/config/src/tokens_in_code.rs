@@ -4,7 +4,6 @@ use std::path::Path;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use quorate_runtime::Access;
-use ring::rand::{SystemRandom, generate};
 
 use super::{
     ClusterConfig, ConfigErrors, Problem,
@@ -58,8 +57,8 @@ impl ClusterConfig {
     /// # Panics
     /// If the system has no random numbers.
     pub fn add_own_token(&mut self) {
-        let random = generate::<[u8; 32]>(&SystemRandom::new());
-        let bytes = random.expect("the system has random numbers").expose();
+        let mut bytes = [0; 32];
+        getrandom::fill(&mut bytes).expect("the system has random numbers");
         self.access.own_token = Some(STANDARD.encode(bytes));
     }
 }

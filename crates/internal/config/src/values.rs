@@ -78,29 +78,28 @@ pub(super) fn check_local(addr: &Address) -> Result<(), ValueError> {
     )))
 }
 
-/// Parses a duration: `1500ms`, `3s`, `5m`, `2h`, `7d`, or a plain number of seconds.
+/// Parses a duration: `1500ms`, `3s`, `5m`, `2h`, `7d`, `1h 30m`, or a plain number of seconds.
 ///
 /// # Errors
-/// If the text has another form, or the duration exceeds ten years.
+/// If the text has another form, or the duration exceeds ten years or has a fraction of a millisecond.
 pub fn parse_duration(text: &str) -> Result<Duration, ValueError> {
     parse_span(text).map(|(span, _)| span)
 }
 
 /// Parses a duration, and also returns whether it had a unit. A plain number means seconds.
 pub(super) fn parse_span(text: &str) -> Result<(Duration, bool), ValueError> {
-    let (number, unit) = split_unit(text);
-    let unit_ms = match unit {
-        "ms" => Some(1),
-        "s" | "" => Some(1_000),
-        "m" => Some(60_000),
-        "h" => Some(3_600_000),
-        "d" => Some(86_400_000),
-        _ => None,
+    const MAX_SPAN: Duration = Duration::from_hours(10 * 366 * 24);
+    let parsed = match text.trim_end().parse() {
+        Ok(seconds) => Some((Duration::from_secs(seconds), false)),
+        // humantime reads `5M` as five months, although the user may mean minutes.
+        Err(_) if text.contains('M') => None,
+        Err(_) => humantime::parse_duration(text).ok().map(|span| (span, true)),
     };
-    let ms = number.zip(unit_ms).and_then(|(number, unit_ms)| number.checked_mul(unit_ms));
-    let span = ms.filter(|&ms| ms <= 10 * 366 * 24 * 3_600_000).map(Duration::from_millis);
-    span.map(|span| (span, !unit.is_empty())).ok_or_else(|| {
-        ValueError(format!(
+    // Settings and requests count milliseconds, so `500us` would become 0.
+    let is_valid =
+        |span: Duration| span <= MAX_SPAN && span.subsec_nanos().is_multiple_of(1_000_000);
+    parsed.filter(|(span, _)| is_valid(*span)).ok_or_else(|| {
+ValueError(format!(
             "{text:?} is not a duration; use a value like 1500ms, 3s, 5m, 2h or 7d (a plain number means seconds)"
         ))
     })
@@ -137,13 +136,6 @@ fn multiply(number: &str, factor: u64) -> Option<u64> {
     let product = |digits: &str| digits.parse::<u128>().ok()?.checked_mul(factor.into());
     let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
     product(whole)?.checked_add(product(fraction)?.div_ceil(divisor))?.try_into().ok()
-}
-
-/// Splits `text` into a leading number and a unit. One space between them is allowed.
-fn split_unit(text: &str) -> (Option<u64>, &str) {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    (number.parse().ok(), unit.strip_prefix(' ').unwrap_or(unit))
 }
 
 impl FromStr for SyncPolicy {
@@ -218,10 +210,11 @@ mod tests {
         assert_eq!(parse_duration("3").unwrap(), Duration::from_secs(3));
         assert_eq!(parse_duration("3s").unwrap(), Duration::from_secs(3));
         assert_eq!(parse_duration("1500ms").unwrap(), Duration::from_millis(1500));
-        assert_eq!(parse_duration("5m").unwrap(), Duration::from_secs(300));
-        assert_eq!(parse_duration("2 h").unwrap(), Duration::from_secs(7200));
-        assert_eq!(parse_duration("7d").unwrap(), Duration::from_secs(604_800));
-        for bad in ["", "ms", "-1s", "1.5s", "3D", "3  s", "99999999999h", "١s"] {
+        assert_eq!(parse_duration("5m").unwrap(), Duration::from_mins(5));
+        assert_eq!(parse_duration("2 h").unwrap(), Duration::from_hours(2));
+        assert_eq!(parse_duration("7d").unwrap(), Duration::from_hours(7 * 24));
+        assert_eq!(parse_duration("1h 30m").unwrap(), parse_duration("1.5h").unwrap());
+        for bad in ["", "ms", "-1s", "1.5", "3D", "5M", "500us", "99999999999h", "١s"] {
             assert!(parse_duration(bad).is_err(), "{bad:?}");
         }
     }

@@ -141,6 +141,8 @@ fn compared(owners: &[NodeId], replicas: &[Replica]) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use quorate_record::{Timestamp, Version, Writer};
 
     use super::*;
@@ -161,6 +163,6 @@ mod tests {
     #[test]
     fn a_purge_horizon_is_not_shown_as_a_record() {
         let response = PeerResponse::Found(Some(Record::buried(Timestamp::from_bits(9))));
-        assert!(matches!(Replica::from(response), Replica::Empty));
+        assert_matches!(Replica::from(response), Replica::Empty);
     }
 }

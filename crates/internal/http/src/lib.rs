@@ -53,7 +53,7 @@ pub use watch::{event_id, parse_event_id};
 
 pub use self::{
     connection::{bare_socket, serve_node},
-    exposition::older_format,
+    exposition::metrics_text,
     json::ShownKey,
     listeners::ConnectionSources,
     node_api::NodeApi,

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode, body::Incoming};
+use prometheus_client::registry::Registry;
 use quorate_client::internal::FollowerReport;
 use quorate_listener::ClientContext;
 use quorate_node::{Command, Refusal, Rejection, RequestRules, internal::ReadyFor};
@@ -68,8 +69,8 @@ pub trait NodeApi: Send + Sync + 'static {
     /// This node's description for a node that looks for its cluster; `Null` if that is not supported.
     fn description(&self, caller: Option<NodeId>) -> Value;
 
-    /// All metrics in the Prometheus text format.
-    fn metrics(&self) -> String;
+    /// The current values of all metrics.
+    fn metrics(&self) -> Registry;
 
     /// Whether the node can serve these requests, or why not.
     fn ready(&self, requests: ReadyFor) -> Result<(), String>;

@@ -284,7 +284,7 @@ impl Service {
                 if self.node().is_changing_layout() {
                     operator::collect_usage(self).await; // for the bytes still to be moved
                 }
-                Ok(exposition::answer(self.node().metrics(), &parts.headers))
+                Ok(exposition::answer(&self.node().metrics(), &parts.headers))
             }
             Route::Page(DebugPage::Convergence) if parts.method == Method::POST => {
                 operator::compare(self, query).await

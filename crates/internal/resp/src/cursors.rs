@@ -12,7 +12,6 @@ use quorate_listener::Report;
 use quorate_node::{Expiry, WriteCommand};
 use quorate_record::Key;
 use quorate_redis::Reply;
-use ring::rand::{SystemRandom, generate};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -79,8 +78,7 @@ impl Cursors {
 
     /// Returns the cursor, which has 53 bits and is not 0.
     pub(super) async fn save(&self, position: &Position, store: &Store) -> u64 {
-        let random = generate(&SystemRandom::new()).expect("the system has a random generator");
-        let cursor = u64::from_le_bytes(random.expose()) >> 11 | 1 << 52;
+        let cursor = getrandom::u64().expect("the system has random numbers") >> 11 | 1 << 52;
         let mut write =
             WriteCommand::new(table_key(TABLE, &cursor.to_string()), Some(position.encode()));
         write.expiry = Some(Expiry::AfterMs(TTL_MS));

@@ -39,7 +39,7 @@ const REJECTED_HANDSHAKE: Duration = Duration::from_secs(1);
 /// Connections have no idle timeout, so only keepalive probes notice a client whose machine is gone. `TCP_USER_TIMEOUT` is not
 /// set, because it also ends the connection of a client that reads nothing while it sends a long pipeline.
 const KEEPALIVE: TcpKeepalive =
-    TcpKeepalive::new().with_time(Duration::from_secs(300)).with_interval(Duration::from_secs(10));
+    TcpKeepalive::new().with_time(Duration::from_mins(5)).with_interval(Duration::from_secs(10));
 
 const TOO_MANY_CLIENTS: &str = "max number of clients reached";
 const NO_TLS: &str = "this node has no TLS: use redis:// instead of rediss://";

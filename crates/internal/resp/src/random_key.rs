@@ -8,7 +8,6 @@ use quorate_node::MAX_LISTED;
 use quorate_record::Key;
 use quorate_redis::{Database, KeyRange, Reply};
 use quorate_runtime::Handle;
-use ring::rand::{SystemRandom, generate};
 use tokio::task::spawn_blocking;
 
 use super::{census::LEDGER_PREFIX, store::Store};
@@ -97,6 +96,5 @@ fn choose<T>(mut items: Vec<T>) -> Option<T> {
 }
 
 fn random() -> usize {
-    let random = generate(&SystemRandom::new()).expect("the system has a random generator");
-    usize::from_le_bytes(random.expose())
+    getrandom::u32().expect("the system has random numbers") as usize
 }

@@ -10,7 +10,6 @@ use quorate_redis::{
     RenameEvent, RenameTime, Reply, Source, Value, VersionedValue, Watch,
 };
 use quorate_runtime::now;
-use ring::rand::{SystemRandom, generate};
 use tokio::time::{Instant, sleep};
 
 use super::{Service, store::Store};
@@ -65,10 +64,8 @@ async fn step_by_step(from: Key, to: Key, store: &Store) -> Option<Reply> {
             RenameAction::Write { key, expected, value } => write(key, expected, value),
             RenameAction::DeleteSiblings { key, newest } => delete_siblings(key, newest),
             RenameAction::Pause => {
-                let random =
-                    generate(&SystemRandom::new()).expect("the system has a random generator");
-                let [part]: [u8; 1] = random.expose();
-                sleep(resumed.elapsed() * u32::from(part) / 128).await;
+                let part = getrandom::u32().expect("the system has random numbers") % 256;
+                sleep(resumed.elapsed() * part / 128).await;
                 resumed = Instant::now();
                 rename.handle(RenameEvent::Resumed, time());
                 continue;

@@ -9,7 +9,7 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
-    crypto::{ring, verify_tls13_signature_with_raw_key},
+    crypto::{aws_lc_rs, verify_tls13_signature_with_raw_key},
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
@@ -17,15 +17,14 @@ use x509_parser::{certificate::X509Certificate, parse_x509_certificate, x509::X5
 
 /// A configuration that trusts these certificates; `None` if none of them is usable.
 pub(crate) fn client_config(trusted: Vec<CertificateDer<'static>>) -> Option<Arc<ClientConfig>> {
-    #[expect(deprecated, reason = "the post-quantum provider needs a large C library")]
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(aws_lc_rs::default_provider());
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().cloned());
     let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
     let usual = usual.build().ok()?;
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .expect("ring supports TLS 1.2 and 1.3")
+        .expect("the provider supports TLS 1.2 and 1.3")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier { usual, trusted }))
         .with_no_client_auth();
@@ -105,8 +104,7 @@ impl ServerCertVerifier for Verifier {
         let Some(parsed) = self.trusted_v1(certificate) else {
             return self.usual.verify_tls13_signature(message, certificate, signature);
         };
-        #[expect(deprecated, reason = "the post-quantum provider needs a large C library")]
-        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
         verify_tls13_signature_with_raw_key(
             message,
             &parsed.public_key().raw.into(),

@@ -8,7 +8,7 @@ use quorate_client::{
     Client, ClientOptions, Token,
     internal::{LayoutPlan, LayoutView, from_json},
 };
-use quorate_http::{NodeApi, NodeChanges, older_format};
+use quorate_http::{NodeApi, NodeChanges, metrics_text};
 use quorate_layout::LayoutChange;
 use quorate_listener::{Operation, Outcome};
 use quorate_node::internal::ReadyFor;
@@ -34,7 +34,7 @@ impl EmbeddedHandle {
     /// The body of `GET /metrics`.
     #[must_use]
     pub fn metrics(&self) -> Option<String> {
-        Some(older_format(&self.with_served(ServedNode::metrics)?))
+        Some(metrics_text(&self.with_served(ServedNode::metrics)?))
     }
 
     /// Adds a request of the application to the latency histograms.

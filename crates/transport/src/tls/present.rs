@@ -15,7 +15,7 @@ use quorate_text::pem;
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     client::{Resumption, WebPkiServerVerifier, danger::ServerCertVerifier, verify_server_name},
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, DnsName, PrivateKeyDer, ServerName, UnixTime},
     server::{
         NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier,
@@ -228,8 +228,7 @@ impl Ends {
             let path = path.clone();
             move |problem| TlsError { file, path, problem }
         };
-        #[expect(deprecated, reason = "the post-quantum provider needs a large C library")]
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let authorities = certificates(ca).map_err(at(TlsFile::Ca, ca))?;
         let roots = Arc::new(roots(&authorities).map_err(at(TlsFile::Ca, ca))?);
         let chain = certificates(cert).map_err(at(TlsFile::Cert, cert))?;

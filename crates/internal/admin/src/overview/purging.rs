@@ -12,8 +12,8 @@ use crate::{held_hints, pages::View};
 /// Purging stops briefly whenever a node restarts.
 const MAX_STALL: Duration = Duration::from_secs(10);
 /// A round can take this long without a fault, if replicas have much to repair.
-const MAX_ROUND: Duration = Duration::from_secs(120);
-const MAX_FORECAST: Duration = Duration::from_secs(30 * 24 * 3_600);
+const MAX_ROUND: Duration = Duration::from_mins(2);
+const MAX_FORECAST: Duration = Duration::from_hours(30 * 24);
 
 /// The reason why purging has stopped or lags.
 pub(crate) struct PurgeObstacle {

@@ -5,10 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use aws_lc_rs::digest::{SHA256, digest};
 use quorate_client::internal::{Warning, WarningKind};
 use quorate_record::NodeId;
 use quorate_runtime::Access;
-use ring::digest::{SHA256, digest};
 use serde_json::json;
 
 use super::warnings::warning;

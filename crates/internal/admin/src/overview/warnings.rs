@@ -15,7 +15,7 @@ use crate::{layouts::listed, pages::View};
 /// A forwarded update that meets one conflict takes this many round trips.
 const ROUND_TRIPS_PER_TIMEOUT: u32 = 6;
 /// How long the warning about an unprotected write lasts.
-const UNPROTECTED_WARNING: Duration = Duration::from_secs(15 * 60);
+const UNPROTECTED_WARNING: Duration = Duration::from_mins(15);
 /// How long the warning about a request that is too large lasts. Workers and schedulers retry more often.
 const OVERSIZED_WARNING: Duration = Duration::from_secs(90);
 

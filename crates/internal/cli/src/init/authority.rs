@@ -1,24 +1,25 @@
 //! The cluster's certificate authority.
 
-use std::{collections::BTreeSet, fs, net::IpAddr};
+use std::{collections::BTreeSet, fs, net::IpAddr, time::SystemTime};
 
 use anyhow::{Context, Result, ensure};
+use jiff::{SignedDuration, Timestamp};
 use quorate_server::TlsFiles;
 use quorate_text::pem;
 use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints,
+    PKCS_ECDSA_P256_SHA256,
 };
-use time::{Duration, OffsetDateTime};
 
 use super::{
-    certificate::{self, Certificate, REPLACE_CA, now},
+    certificate::{self, Certificate, REPLACE_CA, date, days, now},
     directory::{Directory, random_bytes, random_token},
     hosts::{Hosts, Node},
     warn,
 };
 
-const CA_LIFETIME: Duration = Duration::days(3650);
+const CA_LIFETIME: SignedDuration = days(3650);
 const BROWSER_CA: &str = "browser-ca.crt";
 
 pub(super) struct Authority<'a> {
@@ -54,17 +55,17 @@ impl<'a> Authority<'a> {
             .max_by_key(Certificate::expiry)
             .with_context(|| format!("{} is not the key of {shown}", key_path.display()))?;
 
-        let start = certificate.fields().validity().not_before.to_datetime();
+        let start = certificate.start();
         let end = certificate.expiry();
         ensure!(
             start <= now()?,
             "the CA {shown} is not valid before {}; check the clock of this machine",
-            start.date()
+            date(start)
         );
         ensure!(
             now()? < end,
             "the CA {shown} expired on {}, unless the clock of this machine is wrong; {REPLACE_CA}",
-            end.date()
+            date(end)
         );
         let issuer = Issuer::from_ca_cert_der(certificate.der(), key)
             .with_context(|| format!("{shown} is invalid"))?;
@@ -72,13 +73,13 @@ impl<'a> Authority<'a> {
     }
 
     /// Writes a new key and certificate for each of `nodes`, unless any of them would be rejected.
-    pub(super) fn issue(&self, nodes: &[Node], hosts: &Hosts, days: u16) -> Result<()> {
-        let wanted = now()? + Duration::days(days.into());
+    pub(super) fn issue(&self, nodes: &[Node], hosts: &Hosts, valid_days: u16) -> Result<()> {
+        let wanted = now()? + days(valid_days);
         let expiry = wanted.min(self.certificate.expiry());
-        if wanted - expiry > Duration::DAY {
+        if wanted.duration_since(expiry) > days(1) {
             warn(&format!(
                 "the CA expires on {}, and the new certificates with it; {REPLACE_CA}",
-                expiry.date()
+                date(expiry)
             ));
         }
         let temporary = tempfile::tempdir_in(&self.directory.0)?;
@@ -106,7 +107,7 @@ impl<'a> Authority<'a> {
         &self,
         Node { id, host, .. }: &Node,
         hosts: &Hosts,
-        expiry: OffsetDateTime,
+        expiry: Timestamp,
     ) -> Result<(String, String)> {
         let names = [id, host]
             .into_iter()
@@ -119,7 +120,8 @@ impl<'a> Authority<'a> {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true; // Python requires it since 3.13
-        let key = KeyPair::generate()?;
+        // This key signs each handshake, which costs several times as much with P-384, the default.
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         Ok((params.signed_by(&key, &self.issuer)?.pem(), key.serialize_pem()))
     }
 
@@ -162,18 +164,18 @@ fn name_constraints(hosts: &Hosts) -> NameConstraints {
     NameConstraints { permitted_subtrees, excluded_subtrees }
 }
 
-fn ca_params(subject: &str, expiry: OffsetDateTime) -> Result<CertificateParams> {
+fn ca_params(subject: &str, expiry: Timestamp) -> Result<CertificateParams> {
     let mut params = params(subject, Vec::new(), expiry)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
 }
 
-fn params(subject: &str, names: Vec<String>, expiry: OffsetDateTime) -> Result<CertificateParams> {
+fn params(subject: &str, names: Vec<String>, expiry: Timestamp) -> Result<CertificateParams> {
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name.push(DnType::CommonName, subject);
     // The clocks of the hosts may be behind this one.
-    params.not_before = now()? - Duration::DAY;
-    params.not_after = expiry;
+    params.not_before = SystemTime::try_from(now()? - days(1))?.into();
+    params.not_after = SystemTime::try_from(expiry)?.into();
     Ok(params)
 }

@@ -4,6 +4,7 @@ use std::{fs, path::Path};
 
 use anyhow::{Context, Result, ensure};
 use base64::{Engine, prelude::BASE64_STANDARD};
+use jiff::{SignedDuration, Timestamp};
 use quorate_server::{Tls, TlsFiles};
 use quorate_text::pem;
 use rustls::{
@@ -11,14 +12,13 @@ use rustls::{
     pki_types::{CertificateDer, ServerName},
     server::ParsedCertificate,
 };
-use time::{Duration, OffsetDateTime};
-use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
+use x509_parser::{certificate::X509Certificate, parse_x509_certificate, time::ASN1Time};
 
 use super::hosts::{Hosts, Node};
 use crate::doctor::wall_ms;
 
 /// How long before a certificate expires there is a warning, as in `quorate status`.
-const WARN_AHEAD: Duration = Duration::weeks(3);
+const WARN_AHEAD: SignedDuration = days(21);
 
 pub(super) const REPLACE_CA: &str = "see \"Replace the CA\" in docs/operations/security.md";
 
@@ -45,8 +45,12 @@ impl Certificate {
         parse_x509_certificate(&self.0).expect("it was parsed before").1
     }
 
-    pub(super) fn expiry(&self) -> OffsetDateTime {
-        self.fields().validity().not_after.to_datetime()
+    pub(super) fn start(&self) -> Timestamp {
+        timestamp(self.fields().validity().not_before)
+    }
+
+    pub(super) fn expiry(&self) -> Timestamp {
+        timestamp(self.fields().validity().not_after)
     }
 
     /// The strict form of RFC 7468, which every program reads.
@@ -62,8 +66,22 @@ impl Certificate {
     }
 }
 
-pub(super) fn now() -> Result<OffsetDateTime> {
-    Ok(OffsetDateTime::from_unix_timestamp((wall_ms() / 1000).try_into()?)?)
+fn timestamp(time: ASN1Time) -> Timestamp {
+    // A certificate that never expires ends on 9999-12-31 (RFC 5280 §4.1.2.5), a day after the largest timestamp.
+    Timestamp::from_second(time.timestamp()).unwrap_or(Timestamp::MAX)
+}
+
+pub(super) fn now() -> Result<Timestamp> {
+    Ok(Timestamp::from_second((wall_ms() / 1000).try_into()?)?)
+}
+
+pub(super) const fn days(count: u16) -> SignedDuration {
+    SignedDuration::from_hours(24 * count as i64)
+}
+
+/// The date in UTC, for messages.
+pub(super) fn date(time: Timestamp) -> String {
+    time.strftime("%F").to_string()
 }
 
 /// Fails if the node would not start with these files, or if clients would reject its certificate for the node's host or a
@@ -80,7 +98,7 @@ pub(super) fn verify(files: &TlsFiles, node: &Node, hosts: &Hosts) -> Result<Vec
     let soon = now()? + WARN_AHEAD;
     if chain[0].expiry() < soon {
         let id = &node.id;
-        let date = chain[0].expiry().date();
+        let date = date(chain[0].expiry());
         warnings.push(format!("the certificate of {id} expires on {date}"));
     }
     // Nodes ignore the validity period of a CA, but OpenSSL and browsers do not.
@@ -88,7 +106,7 @@ pub(super) fn verify(files: &TlsFiles, node: &Node, hosts: &Hosts) -> Result<Vec
         chain.iter().any(|it| it.fields().issuer().as_raw() == ca.fields().subject().as_raw())
     };
     let ca_expiry = trusted.iter().filter(is_issuer).map(Certificate::expiry).max();
-    if let Some(date) = ca_expiry.filter(|expiry| *expiry < soon).map(OffsetDateTime::date) {
+    if let Some(date) = ca_expiry.filter(|expiry| *expiry < soon).map(date) {
         warnings.push(format!("the CA in tls/ca.crt is valid only until {date}; {REPLACE_CA}"));
     }
     Ok(warnings)

@@ -13,7 +13,6 @@ use quorate_server::{
     TlsFiles,
     config::{ClusterConfig, credentials_in_file},
 };
-use ring::rand::{SystemRandom, generate};
 use tempfile::NamedTempFile;
 
 use super::{
@@ -200,6 +199,7 @@ pub(super) fn random_token() -> Result<String> {
 }
 
 pub(super) fn random_bytes<const N: usize>() -> Result<[u8; N]> {
-    let bytes = generate(&SystemRandom::new());
-    Ok(bytes.map_err(|_| anyhow!("the system has no random numbers"))?.expose())
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).map_err(|_| anyhow!("the system has no random numbers"))?;
+    Ok(bytes)
 }

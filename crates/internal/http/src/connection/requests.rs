@@ -343,6 +343,8 @@ pub fn bare_socket(upgraded: Upgraded) -> Result<(TcpStream, Bytes), Upgraded> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures_util::{FutureExt, stream};
     use hyper::body::Frame;
 
@@ -359,7 +361,7 @@ mod tests {
                 until_drain(StreamBody::new(endless).boxed_unsync(), stopped, dismissed);
             assert!(events.frame().now_or_never().is_none());
             drop(if is_dismissed { dismiss } else { stop });
-            assert!(matches!(events.frame().now_or_never(), Some(None)));
+            assert_matches!(events.frame().now_or_never(), Some(None));
         }
     }
 

@@ -7,7 +7,6 @@ use hyper::{
     StatusCode,
     header::{CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY},
 };
-use ring::rand::{SystemRandom, generate};
 
 use super::{Answer, answer, problem::Problem};
 
@@ -52,8 +51,9 @@ const FILES: &[(&str, &str)] = files![
 ];
 
 pub(super) fn page() -> Answer {
-    let random = generate::<[u8; 18]>(&SystemRandom::new());
-    let nonce = BASE64_STANDARD.encode(random.expect("the system has random numbers").expose());
+    let mut random = [0; 18];
+    getrandom::fill(&mut random).expect("the system has random numbers");
+    let nonce = BASE64_STANDARD.encode(random);
     // `'self'` would also allow stored values, which have the same origin and any content type.
     // Imported modules inherit the nonce.
     let policy = format!(

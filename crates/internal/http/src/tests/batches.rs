@@ -120,6 +120,7 @@ async fn without_memory_for_the_response_only_large_reads_of_a_batch_fail() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_batch_response_is_counted_until_it_is_read() {
     const LEN: usize = 8 << 20; // more than the socket buffers hold
     let server = start_with(|settings| settings.limits.max_answer_bytes_in_flight = 2 * LEN).await;

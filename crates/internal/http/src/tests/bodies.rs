@@ -165,7 +165,7 @@ async fn bodies_share_a_limit_and_give_it_back() {
 async fn a_stalled_body_ends_when_it_holds_most_of_the_memory() {
     let server = start_with(|settings| {
         settings.limits.max_body_bytes_in_flight = 10;
-        let hour = Duration::from_secs(3_600);
+        let hour = Duration::from_hours(1);
         settings.limits.body_grace = hour;
         settings.limits.body_timeout = hour;
     })

@@ -380,7 +380,7 @@ async fn a_write_that_asks_for_more_than_a_write_is_refused() {
 
 /// So long a pause that a test ends before it.
 fn pausing_for_ever(settings: &mut HttpSettings) {
-    settings.limits.first_pause = Duration::from_secs(3_600);
+    settings.limits.first_pause = Duration::from_hours(1);
     settings.limits.longest_pause = settings.limits.first_pause;
 }
 

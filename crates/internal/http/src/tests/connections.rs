@@ -150,7 +150,7 @@ async fn slow_clients_beyond_the_limit_are_cut_off_for_a_probe() {
     let upload = "HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\nx";
     for beginning in [String::new(), format!("PUT /kv/a {upload}"), format!("GET /health {upload}")]
     {
-        let hour = Duration::from_secs(3600);
+        let hour = Duration::from_hours(1);
         let server = start_with(|settings| {
             settings.max_connections = 1;
             let HttpLimits { max_refusals, linger, head_timeout, body_grace, body_timeout, .. } =
@@ -202,7 +202,7 @@ async fn an_operator_beyond_the_limit_is_not_cut_off_until_its_response() {
 async fn a_new_connection_outlives_a_burst_of_later_ones() {
     let server = start_with(|settings| {
         settings.max_connections = 1;
-        settings.limits.linger = Duration::from_secs(3600);
+        settings.limits.linger = Duration::from_hours(1);
     })
     .await;
     let mut first = server.connect().await;
@@ -370,7 +370,7 @@ async fn a_socket_that_the_caller_has_kept_can_be_served_again() {
 
 #[tokio::test]
 async fn stopping_closes_a_connection_that_never_brings_a_request() {
-    let server = start_with(|settings| settings.limits.drain = Duration::from_secs(3600)).await;
+    let server = start_with(|settings| settings.limits.drain = Duration::from_hours(1)).await;
     let mut silent = server.connect().await;
     server.stop.send(()).unwrap();
     assert!(silent.ends().await);

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::{Method, Request, Response, StatusCode, body::Incoming, header::UPGRADE};
+use prometheus_client::{metrics::counter::ConstCounter, registry::Registry};
 use quorate_node::{
     Command, Level, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal, Rejection, Reply,
     RequestFailure, RequestRules, RequestSettings, WriteCommand, WriteReply, internal::ReadyFor,
@@ -250,8 +251,10 @@ impl NodeApi for Fake {
         self.not_ready.lock().unwrap().clone().map_or(Ok(()), Err)
     }
 
-    fn metrics(&self) -> String {
-        "quorate_keys 3\n".into()
+    fn metrics(&self) -> Registry {
+        let mut registry = Registry::default();
+        registry.register("writes", "Writes", ConstCounter::new(3_u64));
+        registry
     }
 
     fn snapshot(&self) -> oneshot::Receiver<Result<Value, String>> {

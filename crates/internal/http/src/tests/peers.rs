@@ -238,14 +238,15 @@ async fn a_node_that_will_stop_serves_requests_and_says_so() {
 async fn metrics_come_in_the_format_that_is_asked_for() {
     let server = start().await;
     let open_metrics = "application/openmetrics-text;version=1.0.0,text/plain;q=0.5,*/*;q=0.1";
-    for (accept, kind) in [
-        (open_metrics, "application/openmetrics-text; version=1.0.0; charset=utf-8"),
-        ("text/plain", "text/plain; version=0.0.4; charset=utf-8"),
-        ("text/html,*/*;q=0.8", "text/plain; version=0.0.4; charset=utf-8"),
+    for (accept, kind, name) in [
+        (open_metrics, "application/openmetrics-text; version=1.0.0; charset=utf-8", "writes"),
+        ("text/plain", "text/plain; version=0.0.4; charset=utf-8", "writes_total"),
+        ("text/html,*/*;q=0.8", "text/plain; version=0.0.4; charset=utf-8", "writes_total"),
     ] {
         let reply = server.call("GET /metrics", &format!("Accept: {accept}\r\n"), "").await;
         assert_eq!(reply.header("content-type"), kind);
-        assert_eq!(&reply.body[..], b"quorate_keys 3\n");
+        let text = String::from_utf8_lossy(&reply.body);
+        assert!(text.contains(&format!("# TYPE {name} counter\nwrites_total 3\n")), "{text}");
     }
 }
 

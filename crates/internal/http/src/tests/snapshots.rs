@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use quorate_node::{Command, ItemResult, Reply};
 use quorate_record::Record;
 use serde_json::{Value, json};
@@ -53,7 +55,7 @@ async fn one_read_is_a_snapshot_unless_it_is_sloppy() {
         let response = get(&server, "", 1).await;
         assert_eq!(response["snapshot"], !sloppy);
         assert_eq!(response["results"][0]["sloppy"] == true, sloppy);
-        assert!(matches!(take_commands(&server)[..], [Command::Read(_)]));
+        assert_matches!(take_commands(&server)[..], [Command::Read(_)]);
     }
 }
 

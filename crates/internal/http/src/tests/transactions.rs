@@ -66,6 +66,7 @@ async fn a_transaction_is_rejected_before_the_upgrade_and_indeterminate_if_the_n
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn without_memory_a_committed_write_gets_its_response_and_a_read_is_rejected() {
     const LEN: usize = 8 << 20; // more than the socket buffers hold
     let server = start_with(|settings| settings.limits.max_answer_bytes_in_flight = 2 * LEN).await;

@@ -12,6 +12,8 @@ pub(super) fn abort(session: &mut Session, host: &mut impl Host) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use quorate_redis::{Action, Reply, ServerInfo};
 
     use super::*;
@@ -62,6 +64,6 @@ mod tests {
             session.handle(command(line), &mut OpenHost);
         }
         abort(&mut session, &mut OpenHost);
-        assert!(matches!(session.handle(command("GET a"), &mut OpenHost), Action::Run(..)));
+        assert_matches!(session.handle(command("GET a"), &mut OpenHost), Action::Run(..));
     }
 }

@@ -6,7 +6,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File},
+    fs::{self, File, TryLockError},
     io::{self, Write},
     num::NonZeroUsize,
     path::{Path, PathBuf},
@@ -14,11 +14,7 @@ use std::{
     time::Duration,
 };
 
-use rustix::{
-    fs::{FlockOperation, flock},
-    io::Errno,
-};
-use time::UtcDateTime;
+use jiff::Timestamp;
 
 use super::{
     destination::{ENCRYPTED_SUFFIX, UPLOAD_ABANDONED_AFTER},
@@ -33,7 +29,7 @@ use crate::{
 const PATTERN: &str = "quorate-00000000T000000.000Z.jsonl";
 
 /// An unfinished file without a lock was abandoned if it has not been written for this long.
-const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
+const ABANDONED_AFTER: Duration = Duration::from_hours(1);
 
 /// A directory of backups, as it was before a new one began.
 pub struct Retention {
@@ -188,12 +184,8 @@ impl Retention {
 }
 
 fn name_at(unix_ms: u64) -> io::Result<String> {
-    let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000)
-        .map_err(io::Error::other)?;
-    let (year, month, day) = time.to_calendar_date();
-    let (hour, minute, second, ms) = time.as_hms_milli();
-    let date = format!("{year:04}{:02}{day:02}", u8::from(month));
-    Ok(format!("quorate-{date}T{hour:02}{minute:02}{second:02}.{ms:03}Z.jsonl"))
+    let time = Timestamp::from_millisecond(unix_ms.cast_signed()).map_err(io::Error::other)?;
+    Ok(time.strftime("quorate-%Y%m%dT%H%M%S%.3fZ.jsonl").to_string())
 }
 
 fn is_backup_name(name: &str) -> bool {
@@ -208,13 +200,13 @@ fn is_encrypted_name(name: &str) -> bool {
     })
 }
 
-/// Checks the age as well as the lock, because earlier releases and some network file systems have no locks.
+/// Checks the age as well as the lock, because some network file systems have no locks.
 fn remove_if_abandoned(path: &Path, directory: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     // The clock of a file server may differ from that of this machine.
     let now = tempfile::tempfile_in(directory)?.metadata()?.modified()?;
     if file.metadata()?.modified()? + ABANDONED_AFTER < now
-        && flock(&file, FlockOperation::NonBlockingLockShared) != Err(Errno::WOULDBLOCK)
+        && !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock))
     {
         fs::remove_file(path)?;
     }

@@ -11,8 +11,8 @@
 //! | `connector`, `http` | send one request |
 //! | `response`, `xml` | read a response |
 //!
-//! The `object_store` crate is not used: it has many more dependencies, and lacks profiles, clock correction and conditional
-//! completion of uploads.
+//! The `object_store` crate is not used: it lacks profiles, the correction of clocks and regions, and conditional completion of
+//! uploads. It also takes the page of a gateway for an empty listing, and its read timeout ends a slow upload.
 
 mod call;
 mod client;

@@ -12,7 +12,7 @@ use super::{response::Response, xml};
 /// How long a request is retried after its first failure.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// S3 may take minutes to complete an upload, or to list a prefix with many delete markers.
-pub(super) const SLOW_RESPONSE: Duration = Duration::from_secs(300);
+pub(super) const SLOW_RESPONSE: Duration = Duration::from_mins(5);
 const BRIEF_WAIT: Duration = Duration::from_secs(5);
 
 /// A request that has not been signed yet. Signing needs its parameters and headers in order.

@@ -22,7 +22,7 @@ use super::{
 };
 
 /// An instance has new credentials at least this long before the old ones expire.
-const RENEW_BEFORE: Duration = Duration::from_secs(300);
+const RENEW_BEFORE: Duration = Duration::from_mins(5);
 /// The pause after a failed renewal, while the old credentials are still in use.
 const RENEW_RETRY: Duration = Duration::from_secs(10);
 /// Off EC2, nothing responds at the address of the metadata service.

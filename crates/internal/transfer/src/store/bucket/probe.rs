@@ -22,7 +22,7 @@ const NAME: &str = ".quorate-test";
 const SMALL_BYTES: usize = 4 << 10;
 const RANGE: Range<usize> = 1_000..1_100;
 /// A test object of this age belongs to a process that was killed.
-const ABANDONED_AFTER: Duration = Duration::from_secs(600);
+const ABANDONED_AFTER: Duration = Duration::from_mins(10);
 const NO_CONDITIONS: &str = "the store does not support conditional writes, so make sure that only one follower uses this prefix";
 const NO_RANGES: &str = "the store or a proxy ignores the Range header, so large objects cannot be read; turn off the proxy's cache";
 

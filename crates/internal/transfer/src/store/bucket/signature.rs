@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, time::SystemTime};
 
+use aws_lc_rs::{digest, hmac};
 use hyper::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use ring::{digest, hmac};
 
 use super::{call::Call, credentials::Credentials};
 
