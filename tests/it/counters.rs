@@ -56,7 +56,7 @@ async fn batches_add_and_expire() {
     let cluster = Cluster::of(1).start();
     let options = ClientOptions { timeout: PATIENCE, ..ClientOptions::default() };
     let client = Client::new([cluster.node("n1").addr()], options).unwrap();
-    let hour = Expires::After(Duration::from_secs(3600));
+    let hour = Expires::After(Duration::from_hours(1));
     let put = &PutOptions::default();
     let counter = client.add(b"a", 1, hour, put).await.unwrap();
     assert!(counter.expires_ms.is_some());

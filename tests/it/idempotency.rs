@@ -1,6 +1,6 @@
 //! Idempotency keys through HTTP, the Rust client and the command line.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_client::{Client, ClientError, ClientOptions, Expires, PutOptions};
 use quorate_tests::{Cluster, Node, Reply, request_with, run};
@@ -200,12 +200,12 @@ async fn a_client_leaves_a_paused_node_and_its_write_counts_once() {
         cluster.pause(id);
         let added = client.add(b"text", 1, Expires::Never, options).await;
         cluster.resume(id);
-        assert!(matches!(added, Err(ClientError::BadRequest { status: 409, .. })), "{added:?}");
+        assert_matches!(added, Err(ClientError::BadRequest { status: 409, .. }));
     }
     let once = client.with_idempotency_key("last");
     for _ in 0..2 {
         assert_eq!(once.add(b"n", 1, Expires::Never, options).await.unwrap().value, 5);
     }
     let other = client.with_idempotency_key("last").delete(b"n", options).await;
-    assert!(matches!(other, Err(ClientError::BadRequest { status: 422, .. })), "{other:?}");
+    assert_matches!(other, Err(ClientError::BadRequest { status: 422, .. }));
 }

@@ -1,6 +1,7 @@
 //! The lock of the Rust client, against real nodes.
 
 use std::{
+    assert_matches,
     collections::BTreeSet,
     future::poll_fn,
     net::SocketAddr,
@@ -22,7 +23,7 @@ use tokio::{
 };
 
 /// A TTL that outlasts the test.
-const LONG: Duration = Duration::from_secs(600);
+const LONG: Duration = Duration::from_mins(10);
 
 fn client(addrs: impl IntoIterator<Item = SocketAddr>) -> Client {
     let options =
@@ -114,7 +115,7 @@ async fn the_lease_is_lost_while_the_cluster_is_unreachable() {
     cluster.nodes().iter().for_each(|node| cluster.resume(node.id()));
     let next = client.lock(b"lock", &options(LONG)).await.unwrap();
     assert!(next.token() > lock.token() && !lock.is_held());
-    assert!(matches!(lock.release().await, Err(LockError::Lost(_))));
+    assert_matches!(lock.release().await, Err(LockError::Lost(_)));
     assert_eq!(next.release().await, Ok(()), "the first holder has not deleted the key");
 }
 
@@ -133,7 +134,7 @@ async fn a_lock_survives_lost_responses_and_an_add_is_not_repeated() {
     assert_eq!(direct.get(b"lock", &atomic()).await, Ok(None));
 
     let added = client.add(b"n", 1, Expires::Never, &put).await;
-    assert!(matches!(added, Err(ClientError::Indeterminate { .. })), "{added:?}");
+    assert_matches!(added, Err(ClientError::Indeterminate { .. }));
     assert_eq!(direct.add(b"n", 0, Expires::Never, &put).await.unwrap().value, 1);
     assert!(cut.lock().unwrap().iter().eq(["DELETE", "PATCH", "POST", "PUT"]));
 }

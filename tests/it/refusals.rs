@@ -1,4 +1,4 @@
-use std::{fs, path::Path};
+use std::{assert_matches, fs, path::Path};
 
 use quorate_tests::{Cluster, Finished, free_ports, run};
 
@@ -9,7 +9,7 @@ fn refused(id: &str, config: &Path, data_dir: &Path, more: &[&str]) -> Finished 
     let data_dir = data_dir.to_str().unwrap();
     let args = ["serve", "--id", id, "--config", config, "--data-dir", data_dir];
     let finished = run(&[&args, more].concat());
-    assert!(matches!(finished.code, Some(1 | 2)), "{finished:?}");
+    assert_matches!(finished.code, Some(1 | 2), "{finished:?}");
     assert_eq!(finished.stdout, "", "the node did not start");
     finished
 }

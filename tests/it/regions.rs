@@ -1,5 +1,7 @@
 //! Zones and local quorums.
 
+use std::assert_matches;
+
 use quorate_client::{Client, ClientOptions, Conditional, PutOptions, Quorums};
 use quorate_tests::{Cluster, PATIENCE, eventually, run};
 
@@ -67,5 +69,5 @@ async fn a_local_client_uses_its_zone_and_keeps_conditional_writes_global() {
     let receipt = written.receipt;
     assert!(receipt.starts_with("w=1/1 acks=n3") && receipt.ends_with("quorum=local"), "{receipt}");
     let created = client.create(b"lock", "mine", &options).await.unwrap();
-    assert!(matches!(created, Conditional::Written(it) if it.receipt.ends_with("quorum=strict")));
+    assert_matches!(created, Conditional::Written(it) if it.receipt.ends_with("quorum=strict"));
 }

@@ -1,7 +1,7 @@
 //! Signals at any time between the start and the end of a node.
 
 use std::{
-    fs,
+    assert_matches, fs,
     path::PathBuf,
     process::{Command, Stdio},
 };
@@ -158,6 +158,6 @@ fn long_commands_stop_on_sigterm_as_process_one() {
             }
             parent.try_wait().unwrap().ok_or("it still runs")
         });
-        assert!(matches!(status.code(), Some(0 | 143)), "{line}: {status}");
+        assert_matches!(status.code(), Some(0 | 143), "{line}: {status}");
     }
 }

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::{eventually, free_ports, skip};
 
-const STARTED_WITHIN: Duration = Duration::from_secs(120);
+const STARTED_WITHIN: Duration = Duration::from_mins(2);
 
 /// A MinIO server on loopback, which is killed when it is dropped. It has the empty bucket `bucket`.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::{Minio, eventually, free_ports};
 
-const STARTED_WITHIN: Duration = Duration::from_secs(120);
+const STARTED_WITHIN: Duration = Duration::from_mins(2);
 /// Runs `weed` with the current directory as `/tmp`, where it opens sockets with fixed names. The mount may hide the binary.
 const WEED_WITH_PRIVATE_TMP: &str =
     r#"exec 3<"$(command -v weed)" && mount --bind . /tmp && cd /tmp && exec /proc/self/fd/3 "$@""#;

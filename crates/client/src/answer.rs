@@ -203,6 +203,8 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const AFTER: Duration = Duration::from_secs(2);
@@ -223,7 +225,7 @@ mod tests {
             assert!(failure.retriable);
             for body in [r#"{"outcome":"indeterminate"}"#, "{}", "", "Bad gateway"] {
                 let failure = failure_of(status, body, CallKind::Write);
-                assert!(matches!(failure.error, ClientError::Indeterminate { .. }), "{body}");
+                assert_matches!(failure.error, ClientError::Indeterminate { .. }, "{body}");
                 assert!(!failure.retriable);
             }
         }
@@ -273,7 +275,7 @@ mod tests {
     #[test]
     fn a_404_without_a_receipt_is_an_error() {
         let failure = failure_of(404, "<html>", CallKind::Read);
-        assert!(matches!(failure.error, ClientError::BadRequest { status: 404, .. }));
-        assert!(matches!(failure_of(302, "", CallKind::Read).error, ClientError::BadAnswer { .. }));
+        assert_matches!(failure.error, ClientError::BadRequest { status: 404, .. });
+        assert_matches!(failure_of(302, "", CallKind::Read).error, ClientError::BadAnswer { .. });
     }
 }

@@ -29,7 +29,7 @@ use crate::{
 /// confirm the new protocol level.
 pub(crate) const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for a backup. The node responds only after it has copied its whole store.
-const BACKUP_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const BACKUP_TIMEOUT: Duration = Duration::from_hours(24);
 /// The initial retry delay, before jitter.
 pub(crate) const MIN_BACKOFF: Duration = Duration::from_millis(10);
 pub(crate) const BACKOFF: Backoff = Backoff::new(MIN_BACKOFF, Duration::from_millis(500));
@@ -776,7 +776,7 @@ pub(crate) fn found(answer: &HttpAnswer) -> Result<Option<Found>, ClientError> {
 /// The instant that is `after` from now. The duration is capped, because adding [`Duration::MAX`]
 /// would overflow.
 pub(crate) fn instant_after(after: Duration) -> Instant {
-    const MAX_AFTER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+    const MAX_AFTER: Duration = Duration::from_hours(30 * 365 * 24);
     Instant::now() + after.min(MAX_AFTER)
 }
 

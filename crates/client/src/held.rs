@@ -71,6 +71,8 @@ fn held_key(held: &Value) -> Option<HeldKey> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -91,7 +93,7 @@ mod tests {
     #[test]
     fn something_else_is_no_list() {
         for body in [&b"<html>"[..], br#"{"keys": {"": {}}}"#, br#"{"keys": {"a": {}}}"#] {
-            assert!(matches!(keys(body), Err(ClientError::BadAnswer { .. })));
+            assert_matches!(keys(body), Err(ClientError::BadAnswer { .. }));
         }
     }
 }

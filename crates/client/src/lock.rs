@@ -24,7 +24,7 @@ pub use self::{
 use crate::{ClientError, client::instant_after, internal::unique_id};
 
 const MIN_TTL: Duration = Duration::from_millis(100);
-const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
+const MAX_TTL: Duration = Duration::from_hours(24);
 /// The maximum time that a node spends on a request.
 const MAX_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 

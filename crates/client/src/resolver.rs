@@ -86,6 +86,8 @@ fn start(authority: String) -> io::Result<Lookup> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
         net::TcpListener,
@@ -167,6 +169,6 @@ mod tests {
         let put = PutOptions::default();
         assert_eq!(client.delete(b"k", &put).await, Err(ClientError::TimedOut { after }));
         let error = Connection::new(addr, &options(after)).unwrap().delete(b"k", &put).await;
-        assert!(matches!(error, Err(ClientError::Unavailable { .. })), "{error:?}");
+        assert_matches!(error, Err(ClientError::Unavailable { .. }));
     }
 }

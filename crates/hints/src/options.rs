@@ -15,6 +15,6 @@ pub struct HintOptions {
 impl Default for HintOptions {
     /// A size limit of 1 GiB and a time to live of 3 hours.
     fn default() -> Self {
-        Self { max_bytes: 1 << 30, ttl: Duration::from_secs(3 * 60 * 60) }
+        Self { max_bytes: 1 << 30, ttl: Duration::from_hours(3) }
     }
 }

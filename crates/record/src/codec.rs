@@ -231,6 +231,8 @@ fn decode<'a, T: BorrowDecode<'a, ()>>(bytes: &'a [u8]) -> Result<T, DecodeError
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -327,7 +329,7 @@ mod tests {
             let mut bytes = Vec::new();
             encode(&form(key, value), &mut bytes);
             let refused = decode_record_view(&bytes).unwrap_err();
-            assert!(matches!(refused, DecodeError::BadField(_)), "{refused}");
+            assert_matches!(refused, DecodeError::BadField(_));
         }
     }
 

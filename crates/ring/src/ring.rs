@@ -419,6 +419,8 @@ pub(crate) fn number_zones<I>(nodes: &[RingNode<I>]) -> (Vec<u16>, usize) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn nodes(ids: &[&'static str]) -> Vec<RingNode<&'static str>> {
@@ -444,7 +446,7 @@ mod tests {
         assert_eq!(zone, RingError::ZoneLength { id: "a".into(), len_bytes: 0 });
         for weight in [0.0, -1.0, 100.1, f64::INFINITY, f64::NAN] {
             let found = refused(vec![RingNode::new("a").with_weight(weight)], 1, 1);
-            assert!(matches!(found, RingError::Weight { .. }), "{weight}: {found:?}");
+            assert_matches!(found, RingError::Weight { .. }, "{weight}: {found:?}");
         }
         let heavy = (0..11).map(|i| RingNode::new(i.to_string()).with_weight(100.0)).collect();
         let found = Ring::new(heavy, 4_096, 1).unwrap_err();

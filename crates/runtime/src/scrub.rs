@@ -172,7 +172,7 @@ fn share(token: u64) -> f64 {
 mod tests {
     use super::*;
 
-    const WEEK: Duration = Duration::from_secs(604_800);
+    const WEEK: Duration = Duration::from_hours(7 * 24);
 
     #[test]
     fn a_pass_is_due_when_there_was_none_for_so_long() {
@@ -191,7 +191,7 @@ mod tests {
         assert_eq!(step(0, WEEK), Duration::from_millis(250));
         assert_eq!(step(1 << 30, WEEK), Duration::from_millis(250), "a mebibyte a second");
         let steps = 1_u32 << 12; // steps per GiB
-        let hour = Duration::from_secs(3_600);
+        let hour = Duration::from_hours(1);
         assert!(step(1 << 34, hour) * steps * 16 <= hour / 2 + LOOK_EVERY);
         assert!(step(1 << 34, hour) * steps * 16 >= hour / 3);
         assert_eq!(pause(u64::MAX, 0, WEEK), LOOK_EVERY, "one huge record is no reason to rest");

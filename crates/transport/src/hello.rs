@@ -321,6 +321,8 @@ impl FromStr for Protocols {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn id(text: &str) -> NodeId {
@@ -377,7 +379,7 @@ mod tests {
         }
         for theirs in [2..=4, next..=next] {
             let hello = Hello { protocols: theirs, ..identity("n1").hello(id("n2")) };
-            assert!(matches!(check(&hello), Err(HandshakeError::NoCommonProtocol { .. })));
+            assert_matches!(check(&hello), Err(HandshakeError::NoCommonProtocol { .. }));
         }
     }
 

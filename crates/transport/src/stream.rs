@@ -423,6 +423,8 @@ async fn write(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use quorate_protocol::{PeerResponse, WireFormat};
     use quorate_record::{NodeId, Record, Timestamp, Version, Writer};
     use tokio::io::{DuplexStream, duplex};
@@ -496,7 +498,7 @@ mod tests {
         drop(there);
         let (got, end) = run(Stream::new(here, early, peer(), StreamOptions::default())).await;
         assert_eq!(got, (0..4).map(pong).collect::<Vec<_>>());
-        assert!(matches!(end, StreamEnd::ClosedByPeer), "{end}");
+        assert_matches!(end, StreamEnd::ClosedByPeer);
     }
 
     #[tokio::test]
@@ -520,7 +522,7 @@ mod tests {
         there.write_all(&frames(0..1)[..20]).await.unwrap();
         drop(there);
         let (_, end) = run(stream).await;
-        assert!(matches!(end, StreamEnd::CutOff), "{end}");
+        assert_matches!(end, StreamEnd::CutOff);
     }
 
     #[tokio::test]
@@ -530,7 +532,7 @@ mod tests {
         (0..3).for_each(|id| outbox.queue_message(&pong(id)).unwrap());
         outbox.close();
         let (_, end) = run(stream).await;
-        assert!(matches!(end, StreamEnd::ClosedHere), "{end}");
+        assert_matches!(end, StreamEnd::ClosedHere);
         let mut got = Vec::new();
         there.read_to_end(&mut got).await.unwrap();
         assert_eq!(got, frames(0..3));
@@ -541,7 +543,7 @@ mod tests {
         let (stream, _there) = stream(StreamOptions::default());
         let outbox = stream.outbox();
         let (_, end) = run(stream).await;
-        assert!(matches!(end, StreamEnd::Silent { after } if after.as_secs() == 10), "{end}");
+        assert_matches!(end, StreamEnd::Silent { after } if after.as_secs() == 10);
         assert_eq!(outbox.queue_message(&pong(0)), Err(crate::SendError::Closed));
     }
 
@@ -551,7 +553,7 @@ mod tests {
         let outbox = stream.outbox();
         (0..100).for_each(|id| outbox.queue_message(&pong(id)).unwrap());
         let (_, end) = run(stream).await;
-        assert!(matches!(end, StreamEnd::Stalled { after } if after.as_secs() == 5), "{end}");
+        assert_matches!(end, StreamEnd::Stalled { after } if after.as_secs() == 5);
         assert_eq!(outbox.queued_bytes(), 0);
     }
 }

@@ -47,7 +47,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 const MIN_FAULT_DURATION: Duration = Duration::from_secs(8);
 /// The faults end after this time for each required operation. On a slow machine, they could prevent all progress.
 const FAULTS_PER_OPERATION: Duration = Duration::from_millis(300);
-const LAYOUT_TIMEOUT: Duration = Duration::from_secs(120);
+const LAYOUT_TIMEOUT: Duration = Duration::from_mins(2);
 
 const DELETE_IF: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0";

@@ -13,7 +13,7 @@ use crate::Kind;
 const EQUAL_WITHIN: Duration = Duration::from_secs(30);
 
 /// The time within which a node that lost data must recover.
-pub(crate) const RECOVERED_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const RECOVERED_WITHIN: Duration = Duration::from_mins(2);
 
 /// The minimum success rate, in percent, among the requests that the faults allowed to succeed.
 const MIN_AVAILABLE: f64 = 99.0;

@@ -38,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long to wait for replicas to converge. This is longer than the limit in the report, so that a run that misses
 /// the limit still shows the actual time.
-const EQUAL_TIMEOUT: Duration = Duration::from_secs(120);
+const EQUAL_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The options of a run.
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ pub struct Options {
 impl Default for Options {
     /// Three minutes of all faults.
     fn default() -> Self {
-        let time = Duration::from_secs(180);
+        let time = Duration::from_mins(3);
         Self { kind: Kind::All, time, seed: 1, keys: 0, namespaces: false, stop: Arc::default() }
     }
 }

@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_client::{
     AddressError, Client, ClientError, ClientOptions, Conditional, Found, GetOptions, PutOptions,
@@ -81,10 +81,7 @@ async fn a_read_distinguishes_a_value_an_empty_value_and_an_absent_key() {
     assert_eq!(client.get(b"cat", &options).await, Ok(Some(found(""))));
     assert_eq!(client.get(b"cat", &options).await, Ok(None));
     let not_a_node = client.get(b"cat", &options).await;
-    assert!(
-        matches!(not_a_node, Err(ClientError::BadRequest { status: 404, .. })),
-        "{not_a_node:?}"
-    );
+    assert_matches!(not_a_node, Err(ClientError::BadRequest { status: 404, .. }));
     assert_eq!(server.connections(), 1, "the connection is reused");
 }
 
@@ -118,10 +115,10 @@ async fn invalid_keys_and_values_are_not_sent() {
     let client = client(&server);
     for key in [vec![], vec![0; 1025]] {
         let refused = client.get(&key, &GetOptions::default()).await;
-        assert!(matches!(refused, Err(ClientError::BadKey(_))), "{refused:?}");
+        assert_matches!(refused, Err(ClientError::BadKey(_)));
     }
     let refused = client.put(b"k", vec![0; 8 * 1024 * 1024 + 1], &PutOptions::default()).await;
-    assert!(matches!(refused, Err(ClientError::TooLarge { .. })), "{refused:?}");
+    assert_matches!(refused, Err(ClientError::TooLarge { .. }));
     assert!(server.asked().is_empty());
     let without_nodes = Client::new(Vec::<String>::new(), ClientOptions::default());
     assert_eq!(without_nodes.err(), Some(AddressError::None));

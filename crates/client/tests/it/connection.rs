@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_client::{ClientError, ClientOptions, Connection, GetOptions, PutOptions};
 
@@ -26,9 +26,9 @@ async fn failed_calls_are_not_retried() {
     let server = Server::start([rejected, Reply::Break, Reply::Decided(204, "")]).await;
     let mut connection = connection(&server);
     let outcome = connection.put(b"k", "v", &PutOptions::default()).await;
-    assert!(matches!(outcome, Err(ClientError::Rejected { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(ClientError::Rejected { .. }));
     let outcome = connection.put(b"k", "v", &PutOptions::default()).await;
-    assert!(matches!(outcome, Err(ClientError::Indeterminate { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(ClientError::Indeterminate { .. }));
     assert!(!connection.is_open());
     connection.delete(b"k", &PutOptions::default()).await.unwrap();
     assert_eq!(
@@ -54,7 +54,7 @@ async fn a_call_without_an_answer_times_out_and_closes_the_connection() {
     let options = ClientOptions { timeout: after, ..ClientOptions::default() };
     let mut connection = Connection::new(&server.addr.to_string(), &options).unwrap();
     let outcome = connection.put(b"k", "v", &PutOptions::default()).await;
-    assert!(matches!(outcome, Err(ClientError::Indeterminate { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(ClientError::Indeterminate { .. }));
     let outcome = connection.get(b"k", &GetOptions::default()).await;
     assert_eq!(outcome, Err(ClientError::TimedOut { after }));
     assert!(!connection.is_open());

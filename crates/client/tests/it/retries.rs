@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_client::{Acks, Change, Client, ClientError, ClientOptions, GetOptions, PutOptions};
 
@@ -96,7 +96,7 @@ async fn durations_that_overflow_the_clock_are_accepted() {
     let options = ClientOptions { timeout: Duration::from_secs(1), ..ClientOptions::default() };
     let client = Client::new([server.addr], options).unwrap();
     let refused = client.put(b"k", "v", &PUT).await;
-    assert!(matches!(refused, Err(ClientError::Rejected { .. })), "{refused:?}");
+    assert_matches!(refused, Err(ClientError::Rejected { .. }));
     let longest = PutOptions { timeout: Some(Duration::MAX), ..PUT };
     client.put(b"k", "v", &longest).await.unwrap();
 }
@@ -119,7 +119,7 @@ async fn after_a_timeout_a_write_is_indeterminate_and_a_read_has_timed_out() {
     let options = ClientOptions { timeout: after, ..ClientOptions::default() };
     let client = Client::new([server.addr], options).unwrap();
     let outcome = client.put(b"k", "v", &PUT).await;
-    assert!(matches!(outcome, Err(ClientError::Indeterminate { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(ClientError::Indeterminate { .. }));
     assert_eq!(client.get(b"k", &GET).await, Err(ClientError::TimedOut { after }));
 }
 
@@ -155,7 +155,7 @@ async fn calls_after_an_indeterminate_write_go_to_the_next_node() {
         let second = Server::start(vec![Reply::Decided(204, ""); 2]).await;
         let client = Client::new([first.addr, second.addr], options()).unwrap();
         let outcome = client.put(b"k", "v", &PUT).await;
-        assert!(matches!(outcome, Err(ClientError::Indeterminate { .. })), "{outcome:?}");
+        assert_matches!(outcome, Err(ClientError::Indeterminate { .. }));
         let long = PutOptions { timeout: Some(Duration::from_secs(30)), ..PUT };
         client.put(b"k", "v", &long).await.unwrap();
         client.put(b"k", "v", &long).await.unwrap();
@@ -169,7 +169,7 @@ async fn after_a_bad_request_calls_stay_with_the_node() {
     let second = Server::start([]).await;
     let client = Client::new([first.addr, second.addr], long_timeout()).unwrap();
     let outcome = client.put(b"k", "v", &PUT).await;
-    assert!(matches!(outcome, Err(ClientError::BadRequest { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(ClientError::BadRequest { .. }));
     client.put(b"k", "v", &PUT).await.unwrap();
     assert_eq!((first.asked().len(), second.asked().len()), (2, 0));
 }
@@ -189,7 +189,7 @@ async fn a_wait_leaves_an_unresponsive_node_and_continues_for_the_remaining_time
     let second = Server::start([Reply::Decided(200, "meow")]).await;
     let client = Client::fixed([first.addr, second.addr], long_timeout()).unwrap();
     let change = client.wait_for_change(b"k", None, Duration::from_secs(4)).await.unwrap();
-    assert!(matches!(change, Change::Found(_)), "{change:?}");
+    assert_matches!(change, Change::Found(_));
     let wait_ms = |server: &Server| -> u64 {
         server.asked()[0].0.strip_prefix("GET /kv/k?wait_ms=").unwrap().parse().unwrap()
     };
@@ -201,7 +201,7 @@ async fn a_wait_during_which_the_node_became_unresponsive_fails() {
     let server = Server::start([Reply::Decided(404, ""), Reply::Hang, Reply::Hang]).await;
     let client = Client::fixed([server.addr], long_timeout()).unwrap();
     let outcome = client.wait_for_change(b"k", None, Duration::from_secs(4)).await;
-    assert!(matches!(outcome, Err(ClientError::TimedOut { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(ClientError::TimedOut { .. }));
 }
 
 #[tokio::test]
@@ -209,5 +209,5 @@ async fn a_wait_is_not_retried_after_its_timeout() {
     let server = Server::start([Reply::Hang, Reply::Decided(200, "meow")]).await;
     let client = Client::fixed([server.addr; 2], long_timeout()).unwrap();
     let outcome = client.wait_for_change(b"k", None, Duration::from_millis(100)).await;
-    assert!(matches!(outcome, Err(ClientError::TimedOut { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(ClientError::TimedOut { .. }));
 }

@@ -1,6 +1,6 @@
 //! Reading siblings, and the retries of writes with a context.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_client::{
     CausalContext, Client, ClientError, ClientOptions, Content, GetOptions, PutOptions, Written,
@@ -46,7 +46,7 @@ async fn a_read_returns_no_value_one_value_or_several() {
     assert_eq!((&a.value[..], a.expires_ms), (&b"a"[..], Some(7)));
     assert_eq!((&b.value[..], b.media_type.unwrap().as_str()), (&b"b"[..], "a/b"));
     let malformed = client.get_siblings(b"k", &options).await;
-    assert!(matches!(malformed, Err(ClientError::BadAnswer { .. })), "{malformed:?}");
+    assert_matches!(malformed, Err(ClientError::BadAnswer { .. }));
 }
 
 #[tokio::test]
@@ -86,7 +86,7 @@ async fn a_single_write_with_a_context_is_not_resent() {
     let none = CausalContext::default();
     let options = PutOptions::default();
     let unknown = client.put_with_context(b"k", &none, "a", &options).await;
-    assert!(matches!(unknown, Err(ClientError::Indeterminate { .. })), "{unknown:?}");
+    assert_matches!(unknown, Err(ClientError::Indeterminate { .. }));
     let full = client.put_with_context(b"k", &none, "a", &options).await;
     assert!(full.unwrap_err().is_too_many_siblings());
 }

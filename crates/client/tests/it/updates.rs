@@ -1,6 +1,6 @@
 //! Adds and expires.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_client::{
     BatchItem, Client, ClientError, ClientOptions, Conditional, Expires, PutOptions,
@@ -66,7 +66,7 @@ async fn responses_of_other_servers_are_errors() {
     let client = client(&server);
     let put = PutOptions::default();
     let expired = client.expire(b"k", MINUTE, &put).await;
-    assert!(matches!(expired, Err(ClientError::BadRequest { status: 404, .. })), "{expired:?}");
+    assert_matches!(expired, Err(ClientError::BadRequest { status: 404, .. }));
     let added = client.add(b"k", 1, MINUTE, &put).await;
-    assert!(matches!(added, Err(ClientError::BadAnswer { .. })), "{added:?}");
+    assert_matches!(added, Err(ClientError::BadAnswer { .. }));
 }

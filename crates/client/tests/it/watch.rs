@@ -1,6 +1,6 @@
 //! Prefix watches.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_client::{Client, ClientError, ClientOptions, WatchError, WatchEvent, WatchStream};
 use tokio::time::{advance, pause, resume, timeout};
@@ -98,7 +98,7 @@ async fn an_outage_is_reported_and_retried_but_a_rejection_ends_the_stream() {
     let mut events = client.watch(b"").await.unwrap();
     expect(&mut events, &["Retrying @p1", "Retrying @p1", "Retrying @p1", "Progress @p2"]).await;
     let error = events.next().await.unwrap().unwrap_err();
-    assert!(matches!(error, WatchError::Failed(ClientError::BadRequest { status: 401, .. })));
+    assert_matches!(error, WatchError::Failed(ClientError::BadRequest { status: 401, .. }));
     assert_eq!((events.next().await, events.position().unwrap().as_str()), (None, "p2"));
 }
 
@@ -139,7 +139,7 @@ async fn nodes_without_watches_are_skipped_or_named_in_the_error() {
     assert_eq!(error, ClientError::BadRequest { status: 501, detail: detail.clone() }.into());
     let client = Client::fixed([old.addr, unused_addr().await], ClientOptions::default()).unwrap();
     let error = client.watch(b"").await.unwrap_err();
-    assert!(matches!(error, WatchError::Failed(ClientError::Unavailable { .. })));
+    assert_matches!(error, WatchError::Failed(ClientError::Unavailable { .. }));
     assert!(error.to_string().contains(&detail), "{error}");
 }
 

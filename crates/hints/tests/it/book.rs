@@ -1,6 +1,9 @@
 //! Tests of single steps of a hint book.
 
-use std::time::{Duration, Instant};
+use std::{
+    assert_matches,
+    time::{Duration, Instant},
+};
 
 use quorate_hints::HintAction::{Answer, Deliver, Dropped, Forget, Persist};
 use quorate_hints::{
@@ -189,7 +192,7 @@ fn a_hint_whose_write_failed_is_removed() {
     driver.persist(false);
     assert_eq!(driver.book.stats(1), HintStats::default());
     assert_eq!(driver.book.oldest_version(), None);
-    assert!(matches!(driver.offer(required("n2", "a", 1)), Offer::Keep { .. }));
+    assert_matches!(driver.offer(required("n2", "a", 1)), Offer::Keep { .. });
 }
 
 #[test]
@@ -254,7 +257,7 @@ fn an_older_hint_is_superseded_by_the_stored_one() {
 fn a_newer_hint_replaces_the_stored_one_when_it_is_durable() {
     let mut driver = driver(9);
     driver.keep([required("n2", "a", 1)]);
-    assert!(matches!(driver.offer(required("n2", "a", 5)), Offer::Keep { .. }));
+    assert_matches!(driver.offer(required("n2", "a", 5)), Offer::Keep { .. });
     assert_eq!(driver.book.stats(0).count, 1);
     driver.persist(true);
     assert_eq!((driver.held(), driver.book.stats(0).count), (vec![required("n2", "a", 5)], 1));
@@ -344,7 +347,7 @@ fn required_hints_beyond_the_limit_on_waiting_offers_are_refused() {
     let [c, d] = ["c", "d"].map(|name| driver.book.offer(required("n3", name, 2), driver.now));
     driver.serve();
     let answer = |offer| driver.answers.iter().find(|(it, _)| *it == offer).map(|(_, it)| *it);
-    assert!(matches!(answer(c), Some(Offer::Keep { .. })));
+    assert_matches!(answer(c), Some(Offer::Keep { .. }));
     assert_eq!(answer(d), Some(Offer::Refused(HintRefusal::Full)));
     assert_eq!(driver.book.awaiting_space(), 0);
 }
@@ -372,7 +375,7 @@ fn a_best_effort_hint_evicts_no_other() {
 fn pending_hints_count_toward_the_limit() {
     let mut driver = driver(2);
     for name in ["a", "b"] {
-        assert!(matches!(driver.offer(required("n2", name, 1)), Offer::Keep { .. }));
+        assert_matches!(driver.offer(required("n2", name, 1)), Offer::Keep { .. });
     }
     assert_eq!(driver.offer(required("n2", "c", 1)), Offer::Refused(HintRefusal::Full));
 }
@@ -416,7 +419,7 @@ fn a_ttl_of_zero_disables_best_effort_hints_only() {
     let mut driver = Driver::new(HintOptions { ttl: Duration::ZERO, ..HintOptions::default() });
     let off = Offer::Refused(HintRefusal::SwitchedOff);
     assert_eq!(driver.offer(best_effort("n2", "a", 1)), off);
-    assert!(matches!(driver.offer(required("n2", "a", 1)), Offer::Keep { .. }));
+    assert_matches!(driver.offer(required("n2", "a", 1)), Offer::Keep { .. });
 }
 
 #[test]

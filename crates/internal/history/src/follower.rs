@@ -50,7 +50,7 @@ impl FollowerOptions {
             pass_interval: Duration::from_secs(1),
             file_interval: Duration::from_secs(5),
             file_bytes: 16 << 20,
-            base_interval: Duration::from_secs(24 * 3_600),
+            base_interval: Duration::from_hours(24),
             export_retry: Duration::from_secs(15),
             hold: MAX_LOG_HOLD,
         }

@@ -40,7 +40,7 @@ pub struct Percentile {
 
 impl Latencies {
     /// Longer latencies are clamped to this.
-    pub(crate) const MAX: Duration = Duration::from_secs(3600);
+    pub(crate) const MAX: Duration = Duration::from_hours(1);
 
     pub(crate) fn new() -> Self {
         let longest = Self::MAX.as_secs() * 1_000_000;

@@ -9,7 +9,7 @@ use crate::{Pace, Workload};
 pub const MAX_PREFIX_BYTES: usize = 1_000;
 /// The maximum duration of the measurement, and separately of the warm-up. Memory use grows with
 /// the duration.
-pub const MAX_RUN: Duration = Duration::from_secs(24 * 3600);
+pub const MAX_RUN: Duration = Duration::from_hours(24);
 /// The maximum number of connections.
 pub const MAX_CONNECTIONS: usize = 65_536;
 /// The minimum rate of an open loop, in operations per second.

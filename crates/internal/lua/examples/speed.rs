@@ -9,7 +9,7 @@ mod frame;
 #[path = "../../redis/tests/it/differential/server.rs"]
 mod server;
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use bytes::Bytes;
 use quorate_lua::{Luau, ScriptLimits};
@@ -103,7 +103,7 @@ fn own_seconds(engine: &Luau, eval: &[Bytes]) -> f64 {
     environment.scripts = Some(engine);
     let start = cpu_time();
     let replies = operation.apply(None, &environment).unwrap().replies;
-    assert!(matches!(replies[..], [Reply::Array(_)]), "{replies:?}");
+    assert_matches!(replies[..], [Reply::Array(_)], "{replies:?}");
     (cpu_time() - start).as_secs_f64()
 }
 

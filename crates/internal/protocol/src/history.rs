@@ -11,7 +11,7 @@ pub use self::codec::{HistoryRecords, put_history_record};
 use crate::LogCursor;
 
 /// The longest time for which a node keeps its log for a follower that has stopped reading.
-pub const MAX_LOG_HOLD: Duration = Duration::from_secs(3_600);
+pub const MAX_LOG_HOLD: Duration = Duration::from_hours(1);
 
 /// A request of a follower to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,10 +19,10 @@ const MAX_IDEMPOTENCY_KEY_BYTES: usize = 255;
 
 /// The values that `RequestSettings::idempotency_ttl` can have.
 pub const IDEMPOTENCY_TTLS: RangeInclusive<Duration> =
-    Duration::from_secs(10)..=Duration::from_secs(30 * 24 * 3600);
+    Duration::from_secs(10)..=Duration::from_hours(30 * 24);
 
 /// The default of that setting.
-pub const DEFAULT_IDEMPOTENCY_TTL: Duration = Duration::from_secs(10 * 60);
+pub const DEFAULT_IDEMPOTENCY_TTL: Duration = Duration::from_mins(10);
 
 /// The name of the option in a [`Rejection::Invalid`], which is that of the HTTP header.
 pub const IDEMPOTENCY_OPTION: &str = "quorate-idempotency-key";

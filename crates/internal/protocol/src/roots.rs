@@ -47,7 +47,7 @@ impl TreeSettings {
         page_out_bytes: 1 << 10,
         whole_scan_bytes: 72 << 10,
         sweep_delay: Duration::from_secs(2),
-        survey_interval: Duration::from_secs(600),
+        survey_interval: Duration::from_mins(10),
     };
 }
 

@@ -16,7 +16,7 @@ use crate::{operation::live, roots::sole_root};
 /// The prefix of staging keys.
 pub const STAGING_PREFIX: &[u8] = b"\xffquorate/staging/";
 /// The collection of an interrupted tool disappears after this time.
-pub const STAGING_TTL: Duration = Duration::from_secs(120);
+pub const STAGING_TTL: Duration = Duration::from_mins(2);
 
 /// A part for the end of a staged collection.
 #[derive(Clone, Debug, PartialEq, Eq)]

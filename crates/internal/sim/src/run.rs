@@ -53,7 +53,7 @@ impl RunReport {
 }
 
 /// Clients stop after this much virtual time, even if operations are left.
-const LONGEST: Duration = Duration::from_secs(180);
+const LONGEST: Duration = Duration::from_mins(3);
 /// The limit for runs whose layout changes, in which the audit makes virtual time expensive.
 const LONGEST_WITH_CHANGES: Duration = Duration::from_secs(12);
 

@@ -143,7 +143,7 @@ impl Scenario {
         }
         if profile.hints_alone {
             scenario.node.anti_entropy_interval = None;
-            scenario.node.hint_ttl = Duration::from_secs(10_800);
+            scenario.node.hint_ttl = Duration::from_hours(3);
             scenario.node.hint_max_bytes = 1 << 30;
         }
         let mut families: BTreeMap<Family, bool> = BTreeMap::new();

@@ -259,7 +259,7 @@ async fn read_flat_values(
 
 #[cfg(test)]
 mod tests {
-    use std::{future::ready, sync::Arc};
+    use std::{assert_matches, future::ready, sync::Arc};
 
     use tokio::sync::Semaphore;
 
@@ -320,7 +320,7 @@ mod tests {
             calls += 1;
             ready(Err::<(), _>(TransferError::Ledger(String::new())))
         };
-        assert!(matches!(at_most(2, 0..10, call).await, Err(TransferError::Ledger(_))));
+        assert_matches!(at_most(2, 0..10, call).await, Err(TransferError::Ledger(_)));
         assert_eq!(calls, 2);
     }
 

@@ -97,7 +97,7 @@ impl Node {
     /// /// Replaces n1 with n4, which has been started with `Config::join`.
     /// async fn replace(node: &Node) -> Result<(), LayoutError> {
     ///     node.change_layout(&LayoutChange::new().add_node("n4").remove_node("n1")).await?;
-    ///     let layout = node.wait_for_layout(Duration::from_secs(3600)).await?;
+    ///     let layout = node.wait_for_layout(Duration::from_hours(1)).await?;
     ///     assert!(layout.nodes.iter().any(|member| member.id.as_str() == "n4"));
     ///     Ok(())
     /// }

@@ -1,6 +1,6 @@
 //! Batches of independent items.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_kv::{
     BatchItem, BatchOutcome, CausalContext, Config, Expires, Node, NodeError, PutOptions,
@@ -15,7 +15,7 @@ async fn each_item_has_its_own_result() {
         node.put(key, "old").await.unwrap();
     }
     let taken = node.put("taken", "old").await.unwrap();
-    let at = Expires::After(Duration::from_secs(3600));
+    let at = Expires::After(Duration::from_hours(1));
     let items = [
         BatchItem::get(b"read"),
         BatchItem::get(b"absent"),
@@ -33,16 +33,13 @@ async fn each_item_has_its_own_result() {
     ];
     let results = node.batch(items, &options).await.unwrap();
     use BatchOutcome::{Absent, Added, Found, Refused, Written};
-    assert!(
-        matches!(&results[..], [
+    assert_matches!(&results[..], [
             Ok(Found(read)), Ok(Absent), Ok(Written(_)), Ok(Written(_)), Ok(Refused { current }),
             Ok(Added(counter)), Err(NodeError::NotUpdated(_)), Ok(Refused { current: None }),
             Ok(Written(expiring)), Ok(Absent), Ok(Written(_)),
             Err(NodeError::BadRequest(_)), Err(NodeError::Key(_)),
         ] if read.found.value == "old" && *current == Some(taken) && counter.value == 7
-            && expiring.expires_ms.is_some()),
-        "{results:#?}"
-    );
+            && expiring.expires_ms.is_some(), "{results:#?}");
     assert_eq!(node.get("new").await.unwrap().unwrap(), "value");
     assert_eq!(node.get("deleted").await.unwrap(), None);
     assert_eq!(node.get("taken").await.unwrap().unwrap(), "old");
@@ -57,7 +54,7 @@ async fn a_batch_with_too_many_items_or_a_repeated_key_writes_nothing() {
     let put = |number: u32| BatchItem::put(number.to_string().as_bytes(), "value");
     for numbers in [Vec::from_iter(0..257), vec![0, 1, 1]] {
         let result = node.batch(numbers.into_iter().map(put), &options).await;
-        assert!(matches!(result, Err(NodeError::BadRequest(_))));
+        assert_matches!(result, Err(NodeError::BadRequest(_)));
     }
     assert_eq!(node.get("0").await.unwrap(), None);
     assert!(node.batch([], &options).await.unwrap().is_empty());

@@ -1,6 +1,6 @@
 //! Clusters of embedded nodes in one process.
 
-use std::{path::Path, time::Duration};
+use std::{assert_matches, path::Path, time::Duration};
 
 use quorate_client::{Client, ClientOptions, Token};
 use quorate_kv::{
@@ -60,7 +60,7 @@ async fn a_new_cluster_serves_all_requests_before_its_last_node_has_started() {
         first.create("lock", "n1", &options)
     );
     let version = written(created);
-    assert!(matches!(change.unwrap(), Change::Found(found) if found.version == version));
+    assert_matches!(change.unwrap(), Change::Found(found) if found.version == version);
     let taken = Conditional::Refused { current: Some(version) };
     assert_eq!(second.create("lock", "n2", &options).await.unwrap(), taken);
 
@@ -70,11 +70,11 @@ async fn a_new_cluster_serves_all_requests_before_its_last_node_has_started() {
 
     let timeout = Some(Duration::from_millis(300));
     let all = GetOptions { r: Some(Replicas::All), timeout, ..GetOptions::default() };
-    assert!(matches!(first.get_content("lock", &all).await, Err(NodeError::Unavailable(_))));
+    assert_matches!(first.get_content("lock", &all).await, Err(NodeError::Unavailable(_)));
     let timeout = Some(Duration::from_secs(2));
     let everywhere = PutOptions { wait_for_owners: true, timeout, ..options };
     let lacking = first.put_content("cat", "meow", &everywhere).await;
-    assert!(matches!(lacking, Err(NodeError::Lacking { owners, .. }) if owners.len() == 1));
+    assert_matches!(lacking, Err(NodeError::Lacking { owners, .. }) if owners.len() == 1);
 }
 
 #[tokio::test]
@@ -110,7 +110,7 @@ async fn nodes_join_and_requests_follow_the_new_layout() {
     third.stop().await.unwrap();
     let brief = PutOptions { timeout: Some(Duration::from_millis(500)), ..PutOptions::default() };
     let error = first.put_content("bird", "tweet", &brief).await.unwrap_err();
-    assert!(matches!(error, NodeError::Unavailable(_) | NodeError::Indeterminate(_)));
+    assert_matches!(error, NodeError::Unavailable(_) | NodeError::Indeterminate(_));
     let quorum = PutOptions { consistency: Some(Consistency::Quorum), ..PutOptions::default() };
     first.put_content("bird", "tweet", &quorum).await.unwrap();
 
@@ -127,11 +127,11 @@ async fn joining_fails_without_a_member_the_secret_or_a_new_id() {
     let addrs = free_addrs();
     let join = async |config| Node::start(dir.path().join("new"), config).await.err().unwrap();
     let config = |id| Config::join(id, &addrs[1], &addrs[0]);
-    assert!(matches!(join(config("n2").with_secret(SECRET)).await, StartError::Join { .. }));
+    assert_matches!(join(config("n2").with_secret(SECRET)).await, StartError::Join { .. });
 
     let _first = start(dir.path(), "n1", founder("n1", &addrs[..1])).await;
-    assert!(matches!(join(config("n2")).await, StartError::Join { .. }));
-    assert!(matches!(join(config("n1").with_secret(SECRET)).await, StartError::Config(_)));
+    assert_matches!(join(config("n2")).await, StartError::Join { .. });
+    assert_matches!(join(config("n1").with_secret(SECRET)).await, StartError::Config(_));
     let new = config("n2").with_secret(SECRET).new_cluster();
-    assert!(matches!(join(new).await, StartError::Config(_)));
+    assert_matches!(join(new).await, StartError::Config(_));
 }

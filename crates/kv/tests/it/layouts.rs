@@ -1,6 +1,6 @@
 //! Layout changes through the methods of a node.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_kv::{Config, Layout, LayoutChange, LayoutError};
 use tokio::time::{sleep, timeout};
@@ -65,7 +65,7 @@ async fn a_change_that_waits_for_a_stopped_node_times_out_and_is_aborted() {
     let begun =
         first.change_layout(&LayoutChange::new().remove_node("n3").with_n(2)).await.unwrap();
     assert_eq!(begun.next_nodes.unwrap().len(), 2);
-    assert!(matches!(first.wait_for_layout(Duration::ZERO).await, Err(LayoutError::TimedOut(_))));
+    assert_matches!(first.wait_for_layout(Duration::ZERO).await, Err(LayoutError::TimedOut(_)));
     let aborted = first.abort_layout_change().await.unwrap();
     assert_eq!((ids(&aborted), aborted.n), (IDS.to_vec(), 3));
 }
@@ -84,8 +84,8 @@ async fn an_invalid_change_is_rejected_with_its_reason() {
         (LayoutChange::new().with_weight("n1", 2.0).on_epoch(7), "epoch 7"),
     ] {
         let error = node.change_layout(&change).await.unwrap_err();
-        assert!(matches!(&error, LayoutError::Rejected(text) if text.contains(reason)), "{error}");
+        assert_matches!(&error, LayoutError::Rejected(text) if text.contains(reason));
     }
-    assert!(matches!(node.abort_layout_change().await, Err(LayoutError::Rejected(_))));
+    assert_matches!(node.abort_layout_change().await, Err(LayoutError::Rejected(_)));
     assert_eq!(node.layout().unwrap().epoch, before);
 }

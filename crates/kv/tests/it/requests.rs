@@ -1,6 +1,6 @@
 //! The requests of a single node.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_kv::{
     Change, Conditional, Config, Consistency, Content, GetOptions, Key, Node, NodeError,
@@ -129,7 +129,7 @@ async fn invalid_requests_fail_with_their_cause() {
         assert!(cause(node.put_content("a", content, &default).await.unwrap_err()).contains(part));
     }
     let large = node.put("a", vec![0; (8 << 20) + 1]).await;
-    assert!(matches!(large, Err(NodeError::ValueTooLong { .. })));
-    assert!(matches!(node.get("").await, Err(NodeError::Key(_))));
+    assert_matches!(large, Err(NodeError::ValueTooLong { .. }));
+    assert_matches!(node.get("").await, Err(NodeError::Key(_)));
     assert_eq!(node.get("a").await.unwrap(), None);
 }

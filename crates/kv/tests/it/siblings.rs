@@ -1,6 +1,6 @@
 //! Siblings on a single node.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_kv::{CausalContext, Content, GetOptions, Node, NodeError, PutOptions};
 
@@ -31,7 +31,7 @@ async fn a_write_with_a_context_replaces_only_what_it_has_read() {
     assert_eq!(values(&node).await, ["b"]);
     let expiring = Content::new("c").with_ttl(Duration::from_secs(60));
     let rejected = node.put_with_context("k", &a, expiring, &put).await;
-    assert!(matches!(rejected, Err(NodeError::BadRequest(_))), "{rejected:?}");
+    assert_matches!(rejected, Err(NodeError::BadRequest(_)));
 }
 
 #[tokio::test]
@@ -43,7 +43,7 @@ async fn a_merge_replaces_all_values_of_a_full_key() {
         node.put_with_context("k", &none, "a", &put).await.unwrap();
     }
     let full = node.put_with_context("k", &none, "a", &put).await;
-    assert!(matches!(full, Err(NodeError::TooManySiblings(_))), "{full:?}");
+    assert_matches!(full, Err(NodeError::TooManySiblings(_)));
 
     let failed = node.merge("k", &put, |_| Err(NodeError::BadRequest("no".into()))).await;
     assert_eq!(failed.unwrap_err().to_string(), "no");

@@ -1,4 +1,4 @@
-use std::{collections::BTreeMap, fs, thread};
+use std::{assert_matches, collections::BTreeMap, fs, thread};
 
 use quorate_kv::{OpenError, Store, StoreError};
 
@@ -69,11 +69,11 @@ fn a_folder_that_is_in_use_or_belongs_to_a_node_is_refused() {
 fn keys_and_values_beyond_the_limits_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
-    assert!(matches!(store.put("", "x"), Err(StoreError::Key(_))));
-    assert!(matches!(store.get([0; 1025]), Err(StoreError::Key(_))));
+    assert_matches!(store.put("", "x"), Err(StoreError::Key(_)));
+    assert_matches!(store.get([0; 1025]), Err(StoreError::Key(_)));
     let large = vec![1; 8 << 20];
     store.put("large", &large).unwrap();
     assert_eq!(store.get("large").unwrap().unwrap(), large);
     let larger = vec![1; (8 << 20) + 1];
-    assert!(matches!(store.put("large", &larger), Err(StoreError::ValueTooLong { .. })));
+    assert_matches!(store.put("large", &larger), Err(StoreError::ValueTooLong { .. }));
 }

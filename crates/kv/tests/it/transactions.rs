@@ -1,10 +1,10 @@
 //! Transactions on a single node.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
 use quorate_kv::{Config, Content, Expires, Node, PutOptions, TransactionError, TransactionItem};
 
-const LONG: Duration = Duration::from_secs(600);
+const LONG: Duration = Duration::from_mins(10);
 
 #[tokio::test]
 async fn items_run_in_order_and_a_failed_one_undoes_the_others() {
@@ -19,7 +19,7 @@ async fn items_run_in_order_and_a_failed_one_undoes_the_others() {
     assert!(results[3].expires_ms.is_some() && results[3].media_type.is_some());
 
     let failed = node.transaction([add(b"n"), add(b"text")], put).await;
-    assert!(matches!(failed, Err(TransactionError::ItemFailed { index: 1, .. })), "{failed:?}");
+    assert_matches!(failed, Err(TransactionError::ItemFailed { index: 1, .. }));
     let items = [add(b"n"), TransactionItem::check(b"text").if_absent()];
     let Err(TransactionError::ConditionFailed { index: 1, current }) =
         node.transaction(items, put).await
@@ -61,7 +61,7 @@ async fn a_write_with_an_idempotency_key_counts_once() {
     for _ in 0..2 {
         assert_eq!(once.add("n", 1, Expires::Never, put).await.unwrap().value, 1);
     }
-    assert!(matches!(once.delete("n").await, Err(quorate_kv::NodeError::BadRequest(_))));
+    assert_matches!(once.delete("n").await, Err(quorate_kv::NodeError::BadRequest(_)));
     for sum in [2, 3] {
         assert_eq!(node.add("n", 1, Expires::Never, put).await.unwrap().value, sum);
     }

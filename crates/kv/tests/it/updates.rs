@@ -1,6 +1,6 @@
 //! Counters, expiry and locks on a single node.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_kv::{
     Conditional, Config, Expires, GetOptions, LeaseLost, LockError, LockOptions, Node, NodeError,
@@ -9,7 +9,7 @@ use quorate_kv::{
 
 use crate::requests::written;
 
-const LONG: Duration = Duration::from_secs(600);
+const LONG: Duration = Duration::from_mins(10);
 
 #[tokio::test]
 async fn counters_keep_their_expiry_until_it_is_changed() {
@@ -30,9 +30,9 @@ async fn counters_keep_their_expiry_until_it_is_changed() {
     assert_eq!(node.expire("n", Expires::Never, put).await.unwrap().unwrap().expires_ms, None);
 
     let overflow = node.add("n", i64::MIN, Expires::Never, put).await;
-    assert!(matches!(overflow, Err(NodeError::NotUpdated(UpdateError::Overflow))), "{overflow:?}");
+    assert_matches!(overflow, Err(NodeError::NotUpdated(UpdateError::Overflow)));
     let no_ttl = node.add("n", 1, Expires::After(Duration::ZERO), put).await;
-    assert!(matches!(no_ttl, Err(NodeError::BadRequest(_))), "{no_ttl:?}");
+    assert_matches!(no_ttl, Err(NodeError::BadRequest(_)));
 }
 
 #[tokio::test]
@@ -42,7 +42,7 @@ async fn a_lock_passes_to_the_next_holder_when_it_is_released_or_dropped() {
     let options = LockOptions::default().with_ttl(2 * LONG).with_timeout(LONG);
     let first = node.lock("lock", &options).await.unwrap();
     let taken = node.lock("lock", &options.with_timeout(Duration::ZERO)).await;
-    assert!(matches!(taken, Err(LockError::TimedOut)), "{taken:?}");
+    assert_matches!(taken, Err(LockError::TimedOut));
 
     let token = first.token();
     let (second, released) = tokio::join!(node.lock("lock", &options), first.release());
@@ -53,9 +53,9 @@ async fn a_lock_passes_to_the_next_holder_when_it_is_released_or_dropped() {
     node.lock("lock", &options).await.unwrap().release().await.unwrap();
 
     let no_key = node.lock("", &options).await;
-    assert!(matches!(no_key, Err(LockError::Failed(NodeError::Key(_)))), "{no_key:?}");
+    assert_matches!(no_key, Err(LockError::Failed(NodeError::Key(_))));
     let no_ttl = node.lock("lock", &options.with_ttl(Duration::ZERO)).await;
-    assert!(matches!(no_ttl, Err(LockError::InvalidTtl { .. })), "{no_ttl:?}");
+    assert_matches!(no_ttl, Err(LockError::InvalidTtl { .. }));
 }
 
 #[tokio::test]
@@ -65,11 +65,11 @@ async fn a_lock_does_not_keep_its_node_running_and_loses_its_lease() {
     let options = LockOptions::default().with_ttl(Duration::from_secs(1));
     let lock = node.lock("lock", &options).await.unwrap();
     node.stop().await.unwrap();
-    assert!(matches!(lock.lost().await, LeaseLost::NotRenewed { .. }));
+    assert_matches!(lock.lost().await, LeaseLost::NotRenewed { .. });
 
     let node = Node::start(&dir, Config::single()).await.unwrap();
     assert!(node.lock("lock", &options).await.unwrap().token() > lock.token());
-    assert!(matches!(lock.release().await, Err(LockError::Lost(_))));
+    assert_matches!(lock.release().await, Err(LockError::Lost(_)));
 }
 
 #[tokio::test]
@@ -84,13 +84,13 @@ async fn bounds_apply_alone_in_a_batch_and_in_a_transaction() {
     let items = |by| [BatchItem::add_within(b"n", by, bounds, Expires::Never)];
     assert_eq!(add(1).await.unwrap(), AddOutcome::Absent);
     let absent = node.transaction(items(1), put).await;
-    assert!(matches!(absent, Err(TransactionError::ConditionFailed { .. })), "{absent:?}");
+    assert_matches!(absent, Err(TransactionError::ConditionFailed { .. }));
 
     node.add("n", 5, Expires::Never, put).await.unwrap();
     assert_eq!(add(-6).await.unwrap(), AddOutcome::BelowMinimum);
     let below = node.transaction(items(-6), put).await;
-    assert!(matches!(below, Err(TransactionError::OutOfBounds { index: 0, .. })), "{below:?}");
+    assert_matches!(below, Err(TransactionError::OutOfBounds { index: 0, .. }));
     let above = node.batch(items(5), put).await.unwrap().remove(0);
-    assert!(matches!(above, Err(NodeError::NotUpdated(UpdateError::AboveMaximum))), "{above:?}");
-    assert!(matches!(add(4).await.unwrap(), AddOutcome::Added(it) if it.value == 9));
+    assert_matches!(above, Err(NodeError::NotUpdated(UpdateError::AboveMaximum)));
+    assert_matches!(add(4).await.unwrap(), AddOutcome::Added(it) if it.value == 9);
 }

@@ -135,7 +135,7 @@ impl RequestSettings {
             timeout: Duration::from_millis(800),
             timeout_follows_distance: false,
             max_value_bytes: MAX_VALUE_BYTES,
-            watch_retention: Duration::from_secs(7 * 60),
+            watch_retention: Duration::from_mins(7),
             runs_scripts: false,
             script_time_limit: Duration::ZERO,
             collection_record_bytes: 32 << 10,

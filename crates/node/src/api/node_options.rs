@@ -57,7 +57,7 @@ impl Default for NodeOptions {
             write_quorum: 2,
             write_grace: Duration::from_millis(2_600),
             read_repair: Repair::Async,
-            hint_ttl: Duration::from_secs(10_800),
+            hint_ttl: Duration::from_hours(3),
             hint_max_bytes: 1 << 30,
             anti_entropy_interval: Some(Duration::from_millis(1_500)),
             anti_entropy_max_per_tick: 200,

@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// it also applies after each start.
 const FORGET_AFTER: Duration = Duration::from_secs(5);
 /// The same delay in the first epoch. Nothing has moved then, unless the node has lost its layout and must still learn it.
-const FORGET_LATE: Duration = Duration::from_secs(3_600);
+const FORGET_LATE: Duration = Duration::from_hours(1);
 /// The delay before a failed adoption of promises is retried.
 const LIST_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// The delay before a failed removal of records is retried.

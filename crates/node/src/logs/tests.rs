@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use bytes::Bytes;
 use quorate_quorum::Failure;
@@ -218,7 +218,7 @@ fn a_replica_waits_at_the_end_of_its_log_until_it_stores_a_key_with_the_prefix()
     reads.stored(&key("cat"), &mut surroundings.context());
     assert_eq!(surroundings.stores().len(), 1);
     reads.page_read(id, Ok(page(&[("cat", 1)]).page), bounds, &mut surroundings.context());
-    assert!(matches!(surroundings.responses()[..], [PeerResponse::Log(_)]));
+    assert_matches!(surroundings.responses()[..], [PeerResponse::Log(_)]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Commands that involve several parts of one node. The tests play its store and its peers.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use bytes::Bytes;
 use quorate_layout::{Epoch, EpochState, Layout, LayoutNode};
@@ -232,7 +232,7 @@ fn a_poll_ends_when_the_value_expires() {
     case.command(1, Command::Write(WriteCommand { expiry, ..write(Some("meow")) }));
     case.sync();
     let expires_ms = Some(START_MS + 300);
-    assert!(matches!(case.reply(1), Some(Reply::Written(it)) if it.expires_ms == expires_ms));
+    assert_matches!(case.reply(1), Some(Reply::Written(it)) if it.expires_ms == expires_ms);
     case.command(2, poll(Condition::Present, LONG));
     case.pass(MS * 250);
     assert_eq!(case.reply(2), None);
@@ -289,9 +289,9 @@ fn a_node_with_all_limits_at_zero_serves_reads_writes_and_lists() {
     case.sync();
     case.command(2, Command::Read(read()));
     case.command(3, list(LONG));
-    assert!(matches!(case.reply(1), Some(Reply::Written(_))));
+    assert_matches!(case.reply(1), Some(Reply::Written(_)));
     assert_eq!(case.found(2), case.stored.as_ref());
-    assert!(matches!(case.reply(3), Some(Reply::Listed(list)) if list.is_complete));
+    assert_matches!(case.reply(3), Some(Reply::Listed(list)) if list.is_complete);
 }
 
 #[test]
@@ -360,7 +360,7 @@ fn a_command_that_needs_a_ready_cluster_is_not_attempted_before_the_first_quorum
 
     let expiry = Some(Expiry::AfterMs(0));
     case.command(2, Command::Write(WriteCommand { options, expiry, ..write(Some("meow")) }));
-    assert!(matches!(case.reply(2), Some(Reply::Rejected(Rejection::Invalid { .. }))));
+    assert_matches!(case.reply(2), Some(Reply::Rejected(Rejection::Invalid { .. })));
     let options = RequestOptions { r: Some(Replicas::Count(1)), ..options };
     case.command(3, Command::Read(ReadCommand { options, ..read() }));
     assert_eq!(case.found(3), None, "a read does not need the write quorum");
@@ -398,7 +398,7 @@ fn the_requests_of_a_traced_command_carry_its_trace() {
     });
     let traced: Vec<_> = traced.collect();
     let is_read = |it: &PeerMessage| matches!(it, PeerMessage::Request { body, .. } if body.is_read_or_write());
-    assert!(matches!(traced[..], [(trace, message)] if trace.number() == 7 && is_read(message)));
+    assert_matches!(traced[..], [(trace, message)] if trace.number() == 7 && is_read(message));
 }
 
 #[test]
@@ -448,7 +448,7 @@ fn a_node_that_leaves_the_cluster_serves_its_queued_requests_and_rejects_new_one
     while !case.syncing.is_empty() {
         case.sync();
     }
-    assert!(matches!(case.reply(last), Some(Reply::Written(_))), "{:?}", case.reply(last));
+    assert_matches!(case.reply(last), Some(Reply::Written(_)), "{:?}", case.reply(last));
 }
 
 /// The initial epoch of a cluster that has only n2, and the epoch that starts to add n1.

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// How long a lost page is reported after it has last failed a request.
-const LOSS_REPORT: Duration = Duration::from_secs(3_600);
+const LOSS_REPORT: Duration = Duration::from_hours(1);
 
 impl Node {
     /// The counts of pages and flushes since the start, and the size of the cache.

@@ -242,6 +242,8 @@ fn unshared_bytes(kind: TopicKind, name: &Bytes) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const MAX_BYTES: usize = 32 << 20;
@@ -262,10 +264,10 @@ mod tests {
     fn the_connection_or_token_that_holds_the_memory_is_rejected_and_others_are_not() {
         let mut subscribers = Subscribers::default();
         for id in [1, 2] {
-            assert!(matches!(fill(&mut subscribers, id, Some(7)), (1_000.., "connection")));
+            assert_matches!(fill(&mut subscribers, id, Some(7)), (1_000.., "connection"));
         }
         assert_eq!(fill(&mut subscribers, 3, Some(7)), (0, "token"));
-        assert!(matches!(fill(&mut subscribers, 3, Some(8)), (1_000.., "connection")));
+        assert_matches!(fill(&mut subscribers, 3, Some(8)), (1_000.., "connection"));
         let known = [Bytes::from(format!("{:<1000}", 0))];
         assert_eq!(
             subscribers.check_room(1, Some(7), TopicKind::Channel, &known, MAX_BYTES),

@@ -34,7 +34,7 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 /// A node that takes longer to report holds the horizon back until the next round.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A round whose exchanges take longer is restarted, because more can be purged by then.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(600);
+const ROUND_TIMEOUT: Duration = Duration::from_mins(10);
 /// The time from one batch of tombstones to the next. It lets the driver serve requests in between.
 const PAUSE: Duration = Duration::from_millis(1);
 
@@ -380,6 +380,8 @@ fn grace_ms(cx: &Context<'_>) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::testing::{MS, START_MS, Surroundings, id};
 
@@ -390,7 +392,7 @@ mod tests {
         surroundings.pass(MS * 60_000);
         assert!(purge.is_due(surroundings.now.instant));
         purge.begin(true, &mut surroundings.context());
-        assert!(matches!(surroundings.store_requests()[..], [StoreOp::CountPurgeable { .. }]));
+        assert_matches!(surroundings.store_requests()[..], [StoreOp::CountPurgeable { .. }]);
         purge.counted(1, Timestamp::ZERO, &mut surroundings.context());
         let asked: Vec<NodeId> = surroundings.requests().into_iter().map(|(to, _)| to).collect();
         assert_eq!(asked, ["n1", "n2", "n3"].map(id));
@@ -448,11 +450,11 @@ mod tests {
         let failure = Err(Failure::Unknown);
         purge.reported(round, id("n2"), failure, zero, none, &mut surroundings.context());
         assert_eq!(purge.delay(), Some(PurgeDelay::NoReport(id("n2"))));
-        assert!(matches!(purge.step, Step::Idle));
+        assert_matches!(purge.step, Step::Idle);
         let (mut purge, round) = reporting(&mut surroundings);
         purge.give_up(surroundings.now.instant);
         assert_eq!(report(&mut purge, round, "n2", 5, &mut surroundings), None);
-        assert!(matches!(purge.step, Step::Idle));
+        assert_matches!(purge.step, Step::Idle);
     }
 
     #[test]

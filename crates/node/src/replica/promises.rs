@@ -227,6 +227,8 @@ pub(crate) fn write_back(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use quorate_quorum::Condition;
 
     use super::*;
@@ -268,7 +270,7 @@ mod tests {
         let absent = PeerResponse::Found(None);
         condition_read(request, absent, VOTES, &mut surroundings.context());
         let stores = surroundings.stores();
-        assert!(matches!(&stores[..], [(StoreOp::Promise { .. }, _)]), "{stores:?}");
+        assert_matches!(&stores[..], [(StoreOp::Promise { .. }, _)], "{stores:?}");
     }
 
     #[test]

@@ -134,6 +134,8 @@ impl Decisions {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use quorate_record::internal::JournalId;
 
     use super::*;
@@ -158,7 +160,7 @@ mod tests {
             decisions.forget_unused(now + RETENTION);
             assert_eq!(decisions.loaded(holder, decision), [1, 2]);
         }
-        assert!(matches!(release(&mut decisions, 3), Release::Unlock(_)));
+        assert_matches!(release(&mut decisions, 3), Release::Unlock(_));
         decisions.forget_unused(now + RETENTION);
         assert!(!decisions.has_no_write(holder, &key("a")));
     }

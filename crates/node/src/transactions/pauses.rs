@@ -47,7 +47,7 @@ mod tests {
     use super::*;
     use crate::testing::origin;
 
-    const TTL: Duration = Duration::from_secs(600);
+    const TTL: Duration = Duration::from_mins(10);
 
     #[test]
     fn requests_are_doubted_only_just_after_a_long_pause_by_either_clock() {

@@ -343,7 +343,7 @@ mod tests {
         ] {
             cx.pages.era = era;
             survey.hurry_if_era_is_new(cx);
-            assert_eq!(survey.delay(Duration::from_secs(600), false).as_secs(), expected_s);
+            assert_eq!(survey.delay(Duration::from_mins(10), false).as_secs(), expected_s);
             survey.complete(Completion::Timer, &mut reviews, &mut io, cx);
             survey.complete(marker, &mut reviews, &mut io, cx);
         }

@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::Reply;
 use quorate_record::NodeId;
@@ -74,7 +74,7 @@ fn a_write_that_fails_is_answered_as_ever() {
     world.kill(id(2));
     world.kill(id(3));
     let request = world.begin_put_to_owners(id(1), "cat", "meow");
-    assert!(matches!(world.answer_to(request), Reply::WriteFailed { .. }));
+    assert_matches!(world.answer_to(request), Reply::WriteFailed { .. });
     world.run(Duration::from_secs(2));
     assert_eq!(world.node(id(1)).open_requests(), 0);
 }

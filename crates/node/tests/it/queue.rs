@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::{NodeOptions, Refusal, Rejection, Reply};
 
@@ -28,7 +28,7 @@ fn begin(world: &mut World, count: usize) -> Vec<u64> {
 fn assert_overloaded(world: &mut World, request: u64) {
     assert!(world.is_answered(request));
     let reply = world.answer_to(request);
-    assert!(matches!(reply, Reply::Rejected(Rejection::Refused(Refusal::Overloaded))), "{reply:?}");
+    assert_matches!(reply, Reply::Rejected(Rejection::Refused(Refusal::Overloaded)));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::{NodeOptions, Refusal, Reply};
 use quorate_record::{Record, Timestamp, Version, Writer};
@@ -23,7 +23,7 @@ fn p7_a_damaged_record_that_is_read_comes_back_at_once() {
     world.damage(id(2), key("cat"));
     // The coordinator asks the others. The replica requests the record by itself.
     let reply = world.get(id(2), "cat", quorum(false));
-    assert!(matches!(reply, Reply::Read(read) if read.receipt.found.is_some()));
+    assert_matches!(reply, Reply::Read(read) if read.receipt.found.is_some());
     world.run(Duration::from_millis(20));
     assert!(!world.is_damaged(id(2), &key("cat")));
     assert_eq!((heals(&world, 1), heals(&world, 2), heals(&world, 3)), (0, 1, 0));

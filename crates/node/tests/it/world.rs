@@ -1,6 +1,7 @@
 //! A small cluster in one thread: perfect disks, virtual time, links that a test may cut.
 
 use std::{
+    assert_matches,
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::{Duration, Instant},
 };
@@ -117,7 +118,7 @@ impl World {
         world.run(Duration::from_secs(10));
         let reply =
             world.get(id(1), "key", Quorum::new(99, 99, 99, false).expect("it is consistent"));
-        assert!(matches!(reply, Reply::Rejected(_)));
+        assert_matches!(reply, Reply::Rejected(_));
         world
     }
 

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::PutAction::{KeepHint, Reply, Restamp};
 use super::Round::{Asking, First, Fourth, Second, Third};
 use super::*;
@@ -626,7 +628,7 @@ fn after_a_version_query_a_concurrent_newer_write_counts_as_an_ack() {
     let mut case = Case { put: case.put.after_version_query(), ..case };
     assert_eq!(case.on(stored("a")), []);
     let actions = case.on(superseded("b", VERSION + 1));
-    assert!(matches!(&actions[..], [Reply(Ok(receipt))] if receipt.acks == ["a", "b"]));
+    assert_matches!(&actions[..], [Reply(Ok(receipt))] if receipt.acks == ["a", "b"]);
 }
 
 #[test]
@@ -676,7 +678,7 @@ fn a_replica_that_is_down_gets_a_hint_of_an_atomic_write() {
     assert_eq!(case.on(PutEvent::Restamped { version: 31 }), sends);
     assert_eq!(case.on(stored_second("f")), [], "a fallback does not count");
     assert_eq!(case.on(stored_second("a")), []);
-    assert!(matches!(case.on(stored_second("b"))[..], [Reply(Ok(_))]));
+    assert_matches!(case.on(stored_second("b"))[..], [Reply(Ok(_))]);
 }
 
 #[test]
@@ -743,7 +745,7 @@ fn a_write_that_one_replica_rejects_briefly_waits_for_the_others() {
         assert_eq!(case.on(below("b", First, 20)), [case.timer(round_trip * 3 / 2)]);
         case
     };
-    assert!(matches!(rejected().on(stored("c"))[0], Reply(Ok(_))));
+    assert_matches!(rejected().on(stored("c"))[0], Reply(Ok(_)));
     assert_eq!(rejected().on(below("c", First, 21))[0], Restamp { above: 21 });
     assert_eq!(rejected().fire_at(round_trip * 3 / 2)[0], Restamp { above: 20 });
 }
@@ -876,7 +878,7 @@ fn an_unresponsive_fallback_for_a_recovering_replica_is_replaced() {
     let late = PATIENCE + PATIENCE / 2;
     assert_eq!(case.fire_at(PATIENCE), [case.timer(late)]);
     assert_eq!(case.fire_at(late), [send_hint("e", "a", First), case.timer(TIMEOUT)]);
-    assert!(matches!(case.on(stored("e"))[..], [Reply(Ok(_))]));
+    assert_matches!(case.on(stored("e"))[..], [Reply(Ok(_))]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-use std::collections::BTreeSet;
+use std::{assert_matches, collections::BTreeSet};
 
 use proptest::{prelude::*, sample::Index};
 
@@ -160,7 +160,7 @@ fn a_full_list_keeps_the_results_of_a_process_that_is_cut_off() {
         if (4..=16).contains(&round) {
             assert_eq!(verdict, Verdict::Unknown, "round {round}");
         } else {
-            assert!(matches!(verdict, Verdict::Applied(_)), "round {round}: {verdict:?}");
+            assert_matches!(verdict, Verdict::Applied(_), "round {round}: {verdict:?}");
         }
     }
     let mut never_applied = cut_off.issue(KEY);
@@ -183,7 +183,7 @@ fn an_overwritten_atomic_write_keeps_its_version_while_the_list_covers_its_lost_
     let judge = |since| {
         ResultList::<u32, Version, ()>::new(since, Some((since, 'a'))).judge(&ticket, &[], 9)
     };
-    assert!(matches!(judge(6), Verdict::Applied(StoredResult { round: 5, .. })));
+    assert_matches!(judge(6), Verdict::Applied(StoredResult { round: 5, .. }));
     assert_eq!(judge(7), Verdict::Overwritten);
 }
 
@@ -195,7 +195,7 @@ fn only_a_write_at_or_after_its_version_completes_an_atomic_write() {
     };
     assert_eq!(judge(3, Some((3, 'c')), 4), Verdict::Wait);
     assert_eq!(judge(5, Some((5, 'a')), 9), Verdict::Apply);
-    assert!(matches!(judge(5, Some((5, 'b')), 9), Verdict::Applied(StoredResult { round: 5, .. })));
+    assert_matches!(judge(5, Some((5, 'b')), 9), Verdict::Applied(StoredResult { round: 5, .. }));
     assert_eq!(judge(6, None, 9), Verdict::Unknown, "a purge is not a write");
 }
 

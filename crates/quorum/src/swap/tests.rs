@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::{decision::FIRST_WAIT, resend::MIN_RESEND_WAIT, *};
 
 const TIMEOUT: Duration = Duration::from_millis(800);
@@ -174,7 +176,7 @@ fn what_replaced_a_refused_write_tells_whether_that_took_effect() {
         assert!(took_effect, "{actions:?}");
     }
     for over in [vec![4], vec![15, 4]] {
-        assert!(matches!(&after(over)[0], SwapAction::Write { .. }), "it was passed over");
+        assert_matches!(&after(over)[0], SwapAction::Write { .. }, "it was passed over");
     }
     for unknown in [vec![], vec![15], vec![20, 15]] {
         let actions = after(unknown);
@@ -336,7 +338,7 @@ fn a_majority_that_disagrees_about_the_condition_is_asked_again_before_the_deadl
     let mut swap = start(Condition::Absent, now);
     handle(&mut swap, [promised(1, 1, None), holds(2, held(4, "here"))], now);
     swap.handle(SwapEvent::TimerFired, now + TIMEOUT / 2);
-    assert!(matches!(actions(&mut swap)[..], [SwapAction::Issue { .. }]));
+    assert_matches!(actions(&mut swap)[..], [SwapAction::Issue { .. }]);
 }
 
 #[test]

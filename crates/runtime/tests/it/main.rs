@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that fails panics")]
 
+use std::assert_matches;
+
 use std::{
     future::poll_fn,
     path::Path,
@@ -80,7 +82,7 @@ async fn a_long_poll_ends_when_it_is_dropped_or_the_node_stops() {
     let poll = open_poll(&handle).await;
     handle.announce_stop();
     assert_eq!(poll.await, Ok(Rejection::Stopping.into()));
-    assert!(matches!(handle.execute(&Principal::client(), write()).await, Ok(Reply::Written(_))));
+    assert_matches!(handle.execute(&Principal::client(), write()).await, Ok(Reply::Written(_)));
 
     runtime.stop().await.unwrap();
     assert_eq!(handle.execute(&Principal::client(), write()).await, Err(Stopped));
@@ -104,7 +106,7 @@ async fn a_mailbox_gets_one_reply_for_each_tag_also_when_the_node_stops() {
     mailbox.execute(0, Box::new(write()));
     mailbox.execute(1, Box::new(Command::CompareReplicas));
     let replies = receive(2).await;
-    assert!(matches!(replies[0].1.as_deref(), Ok(Reply::Written(_))));
+    assert_matches!(replies[0].1.as_deref(), Ok(Reply::Written(_)));
     assert_eq!(replies[1], (1, Ok(Box::new(Rejection::Forbidden.into()))));
 
     // More reads than fit in one batch.
@@ -145,7 +147,7 @@ async fn large_reads_get_memory_in_the_order_in_which_they_arrived() {
         let pending: Vec<_> = reads.map(|read| execute(Command::Read(read))).collect();
         for reply in pending {
             let reply = reply.await.unwrap();
-            assert!(matches!(reply, Reply::Read(_)), "{reply:?}");
+            assert_matches!(reply, Reply::Read(_));
         }
     }
 }

@@ -17,7 +17,7 @@ use quorate_server::{Ended, ServeConfig, ServeError, config::ClusterConfig, run}
 use quorate_transport::{Resolver, Resolving};
 use tokio::{sync::oneshot, time::Instant};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 
 /// A name server: where each name leads at present.
 #[derive(Default)]

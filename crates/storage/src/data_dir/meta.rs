@@ -256,6 +256,8 @@ impl Bad {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::fault::{Crash, Fault, FaultFs, FaultKind};
 
@@ -326,7 +328,7 @@ mod tests {
         let crc = checksum(0, text.as_bytes());
         fs.tamper(&file(), |bytes| *bytes = format!("{text}crc32 {crc:08x}\n").into()).unwrap();
         let error = open(&fs, meta("n1", 7, 1)).unwrap_err();
-        assert!(matches!(error, MetaError::Version { found: 4, supported: 3, .. }), "{error}");
+        assert_matches!(error, MetaError::Version { found: 4, supported: 3, .. });
     }
 
     #[test]
@@ -335,16 +337,18 @@ mod tests {
         for bit in 0..(whole.len() - 1) * 8 {
             let fs = created();
             fs.tamper(&file(), |bytes| bytes[bit / 8] ^= 1 << (bit % 8)).unwrap();
-            assert!(
-                matches!(open(&fs, meta("n1", 7, 1)), Err(MetaError::Damaged { .. })),
+            assert_matches!(
+                open(&fs, meta("n1", 7, 1)),
+                Err(MetaError::Damaged { .. }),
                 "bit {bit}"
             );
         }
         for len in 0..whole.len() - 1 {
             let fs = created();
             fs.tamper(&file(), |bytes| bytes.truncate(len)).unwrap();
-            assert!(
-                matches!(open(&fs, meta("n1", 7, 1)), Err(MetaError::Damaged { .. })),
+            assert_matches!(
+                open(&fs, meta("n1", 7, 1)),
+                Err(MetaError::Damaged { .. }),
                 "{len} bytes"
             );
         }
@@ -355,7 +359,7 @@ mod tests {
         let fs = FaultFs::new();
         fs.create_dir_all(&Path::new(DIR).join("log")).unwrap();
         fs.create(&Path::new(DIR).join("log/0000000000000001.qlog")).unwrap();
-        assert!(matches!(open(&fs, meta("n1", 7, 1)), Err(MetaError::Missing { .. })));
+        assert_matches!(open(&fs, meta("n1", 7, 1)), Err(MetaError::Missing { .. }));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::{assert_matches, collections::BTreeMap};
 
 use quorate_record::{Timestamp, Writer};
 
@@ -231,7 +231,7 @@ fn a_removal_that_cannot_be_written_is_done_in_its_turn() {
     assert!(log.poisoned().is_some());
     remove(&log, &hint(1, 5));
     assert_eq!(log.stats().hints, 0);
-    assert!(matches!(log.add(2, &hint(3, 1)), Err(LogError::Poisoned { .. })));
+    assert_matches!(log.add(2, &hint(3, 1)), Err(LogError::Poisoned { .. }));
 }
 
 #[test]

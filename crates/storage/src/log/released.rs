@@ -251,6 +251,8 @@ fn read_record(file: &dyn File, offset: u64) -> io::Result<Option<Result<(u64, R
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::fault::{Fault, FaultFs, FaultKind};
 
@@ -353,7 +355,7 @@ mod tests {
         };
         fs.tamper("/released".as_ref(), other).unwrap();
         let error = ReleasedFile::open(&fs, DIR.as_ref()).err().unwrap();
-        assert!(matches!(error, OpenError::Version { found: 99, .. }), "{error}");
+        assert_matches!(error, OpenError::Version { found: 99, .. });
     }
 
     #[test]

@@ -1,4 +1,5 @@
 use std::{
+    assert_matches,
     collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicU64, Ordering},
 };
@@ -227,7 +228,7 @@ fn an_answer_that_rests_on_a_write_fails_with_it() {
     fs.set_fault(None);
     assert_eq!(completions(&store), [(1, None), (2, None)]);
     assert_eq!(get(&store, 1), Some(record(1)));
-    assert!(matches!(store.apply(3, key(1), record(6)), Err(LogError::Poisoned { .. })));
+    assert_matches!(store.apply(3, key(1), record(6)), Err(LogError::Poisoned { .. }));
     // Records that are already durable are still acknowledged.
     store.apply(4, key(1), record(1)).unwrap();
     assert_eq!(completions(&store), [(4, Some(Applied::Stored))]);
@@ -258,7 +259,7 @@ fn a_full_disk_fails_what_does_not_fit_until_there_is_room() {
 fn a_value_above_the_limit_is_refused_before_anything_is_promised() {
     let (_, store) = store();
     let large = Record::live(version(1), vec![0; 2000]);
-    assert!(matches!(store.apply(1, key(1), large), Err(LogError::TooLarge { .. })));
+    assert_matches!(store.apply(1, key(1), large), Err(LogError::TooLarge { .. }));
     turn(&store);
     assert_eq!(completions(&store), []);
     put(&store, 1, 2);

@@ -1,6 +1,6 @@
 //! Large frames are written without zeros ahead of them, and are as safe as small ones.
 
-use std::{path::Path, sync::Arc, thread};
+use std::{assert_matches, path::Path, sync::Arc, thread};
 
 use quorate_storage::{
     Drive, Log, LogError, LogOptions, RealFs,
@@ -54,7 +54,7 @@ fn a_large_frame_that_does_not_fit_is_rejected_without_a_trace() {
     let (log, _) = open(&fs);
     log.append(1, b"first").unwrap();
     fs.set_capacity(Some(fs.used_bytes() + (100 << 10)));
-    assert!(matches!(log.append(1, &vec![1; LARGE_BYTES]), Err(LogError::NoSpace)));
+    assert_matches!(log.append(1, &vec![1; LARGE_BYTES]), Err(LogError::NoSpace));
     log.append(1, b"later").unwrap();
     assert_eq!(open(&fs.crash(Crash::Nothing)).1, [b"first", b"later"]);
 }

@@ -1,7 +1,7 @@
 //! Operations that fail: no acknowledgement without a durable frame, and no trust after a failed write or sync.
 
-use std::path::Path;
 use std::time::Duration;
+use std::{assert_matches, path::Path};
 
 use quorate_storage::fault::{Crash, Fault, FaultFs, FaultKind};
 use quorate_storage::{LogError, LogOptions};
@@ -95,9 +95,9 @@ fn a_failed_frame_write_or_sync_poisons_the_log_until_it_is_reopened() {
             submit(&log, 4..=6);
             let last = log.submit(kind_of(7), &payload(7)).unwrap();
             let before = fs.syncs();
-            assert!(matches!(log.wait(last), Err(LogError::Poisoned { .. })), "{kind:?} {skip}");
-            assert!(matches!(log.submit(1, b"later"), Err(LogError::Poisoned { .. })));
-            assert!(matches!(log.sync(), Err(LogError::Poisoned { .. })));
+            assert_matches!(log.wait(last), Err(LogError::Poisoned { .. }), "{kind:?} {skip}");
+            assert_matches!(log.submit(1, b"later"), Err(LogError::Poisoned { .. }));
+            assert_matches!(log.sync(), Err(LogError::Poisoned { .. }));
             assert!(log.poisoned().is_some());
             drop(log);
             assert_eq!(fs.syncs(), before, "a failed sync is not asked for again");
@@ -219,7 +219,7 @@ fn a_length_that_a_failed_sync_lost_is_set_again_before_the_file_becomes_a_segme
     // The file is created, lengthened and synced.
     let at = fs.operations() + 2;
     fs.set_fault(Some(Fault { at, kind: FaultKind::Io, sticky: false, seed: 0 }));
-    assert!(matches!(log.append(1, b"refused"), Err(LogError::Poisoned { .. })));
+    assert_matches!(log.append(1, b"refused"), Err(LogError::Poisoned { .. }));
     drop(log);
     let spare = Path::new(DIR).join("spare-1.qspare");
     assert_eq!(fs.contents(&spare).unwrap().len(), 4096, "the length is seen");

@@ -1,9 +1,9 @@
 //! A disk that runs full fails what does not fit, breaks nothing, and is used again when there is room.
 
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{assert_matches, io::ErrorKind};
 
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, Writer};
 use quorate_storage::fault::{Allocation, Crash, Fault, FaultFs, FaultKind};
@@ -28,9 +28,9 @@ fn what_does_not_fit_fails_without_poisoning_and_fits_again_when_space_is_back()
         }
         assert!(last < 1000, "the disk never ran full");
     };
-    assert!(matches!(error, LogError::NoSpace), "{error}");
+    assert_matches!(error, LogError::NoSpace);
     for _ in 0..3 {
-        assert!(matches!(log.append(1, &[0; 600]), Err(LogError::NoSpace)));
+        assert_matches!(log.append(1, &[0; 600]), Err(LogError::NoSpace));
     }
     assert!(log.poisoned().is_none());
     fs.set_capacity(None);
@@ -118,7 +118,7 @@ fn a_reopened_full_disk_serves_what_it_has() {
             Err(error) => break error,
         }
     };
-    assert!(matches!(error, LogError::NoSpace), "{error}");
+    assert_matches!(error, LogError::NoSpace);
     fs.set_capacity(None);
     append(&opened.log, [last + 1]);
 }
@@ -228,7 +228,7 @@ fn writes_that_a_full_sync_refused_are_not_acknowledged_by_the_next_one() {
     for ticket in tickets {
         // Not `NoSpace`, which says that nothing was written: after a restart they would be found.
         let outcome = log.wait(ticket);
-        assert!(matches!(&outcome, Err(error @ LogError::Poisoned { .. }) if is_full(error)));
+        assert_matches!(&outcome, Err(error @ LogError::Poisoned { .. }) if is_full(error));
     }
     assert!(log.poisoned().is_none());
     assert_eq!(log.stats().last_seq, 3);
@@ -251,11 +251,11 @@ fn acknowledged_writes_that_the_kernel_dropped_after_a_full_sync_end_the_log() {
     log.sync().unwrap();
     log.append(1, b"dropped").unwrap();
     no_space(&fs, 0, false);
-    assert!(matches!(log.sync(), Err(LogError::NoSpace)));
-    assert!(matches!(log.append(1, b"refused"), Err(LogError::NoSpace)));
+    assert_matches!(log.sync(), Err(LogError::NoSpace));
+    assert_matches!(log.append(1, b"refused"), Err(LogError::NoSpace));
     let segment = &segments(&fs)[0];
     fs.tamper(segment, |bytes| bytes[512 + 32..].fill(0)).unwrap();
-    assert!(matches!(log.sync(), Err(LogError::Poisoned { .. })));
+    assert_matches!(log.sync(), Err(LogError::Poisoned { .. }));
     assert!(log.poisoned().is_some());
 }
 
@@ -281,7 +281,7 @@ fn holes_in_a_recycled_segment_are_filled_before_frames_are_written_there() {
             log.append(1, &[8; 9000]).expect("the recycled segment has room for it");
         }
         let refused = (0..10).find_map(|_| log.append(1, &[9; 500]).err());
-        assert!(matches!(refused, Some(LogError::NoSpace)), "{refused:?}");
+        assert_matches!(refused, Some(LogError::NoSpace));
         fs.set_capacity(None);
         log.append(1, &[9; 500]).unwrap();
     }

@@ -1,8 +1,8 @@
 //! When submissions are settled, what is refused at once, and that any mix of sizes and batches reads back.
 
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use std::{assert_matches, path::Path};
 
 use proptest::prelude::*;
 use quorate_storage::fault::{Crash, FaultFs};
@@ -59,15 +59,15 @@ fn the_operating_system_decides_unless_asked() {
 fn what_is_too_large_or_too_much_is_refused_at_once() {
     let fs = FaultFs::new();
     let log = open(&fs, &LogOptions { queue_bytes: 1000, ..small() }).log;
-    assert!(matches!(
+    assert_matches!(
         log.submit(1, &[0; 4097]),
         Err(LogError::TooLarge { bytes: 4097, limit_bytes: 4096 })
-    ));
+    );
     let too_large = log.submit_with(1, 0, |buf| buf.resize(buf.len() + 5000, 1));
-    assert!(matches!(too_large, Err(LogError::TooLarge { bytes: 5000, .. })));
+    assert_matches!(too_large, Err(LogError::TooLarge { bytes: 5000, .. }));
     // One always fits, whatever its size.
     log.submit(1, &[0; 4096]).unwrap();
-    assert!(matches!(log.submit(1, &[0; 10]), Err(LogError::Busy { queued_bytes: 4120 })));
+    assert_matches!(log.submit(1, &[0; 10]), Err(LogError::Busy { queued_bytes: 4120 }));
     log.turn(Duration::ZERO);
     log.submit(1, &[0; 10]).unwrap();
     assert_eq!(log.stats().queued_bytes, 40);

@@ -1,8 +1,8 @@
 //! Frames read where they lie, while the log goes on.
 
-use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::{assert_matches, io};
 
 use quorate_storage::fault::FaultFs;
 use quorate_storage::{Damage, Log, LogAddress, LogOptions, Progress, ReadError, WrittenFrame};
@@ -64,7 +64,7 @@ fn a_changed_frame_is_damaged_and_nothing_else_is() {
         };
         fs.tamper(path, flip).unwrap();
         let error = reads(&log, 2, damaged).unwrap_err();
-        assert!(matches!(error, ReadError::Damaged), "bit {bit}: {error}");
+        assert_matches!(error, ReadError::Damaged, "bit {bit}: {error}");
         reads(&log, 1, &frames[0]).unwrap();
         reads(&log, 3, &frames[2]).unwrap();
         fs.tamper(path, flip).unwrap();
@@ -79,13 +79,13 @@ fn a_place_or_a_size_that_no_frame_has_is_damaged_and_costs_no_memory() {
     for bytes in [0, 8, 23, 24, first.bytes - 8, first.bytes + 8, u32::MAX] {
         let mut buf = Vec::new();
         let error = log.read(first.place, bytes, &mut buf).unwrap_err();
-        assert!(matches!(error, ReadError::Damaged), "{bytes} bytes: {error}");
+        assert_matches!(error, ReadError::Damaged, "{bytes} bytes: {error}");
         assert!(buf.capacity() <= 8192, "{bytes} bytes");
     }
     for offset in [0, 8, 520, 5632, 1 << 40] {
         let place = LogAddress { segment: 1, offset };
         let error = log.read(place, first.bytes, &mut Vec::new()).unwrap_err();
-        assert!(matches!(error, ReadError::Damaged), "at {offset}: {error}");
+        assert_matches!(error, ReadError::Damaged, "at {offset}: {error}");
     }
     let place = LogAddress { segment: 2, ..first.place };
     assert!(log.read(place, first.bytes, &mut Vec::new()).is_err(), "the segment counts");

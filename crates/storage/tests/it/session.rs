@@ -1,11 +1,11 @@
 //! A store in use until the power fails, and a ledger of what was written and promised.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use std::{assert_matches, collections::BTreeMap};
 
 use quorate_record::{Digest, Key, NodeId, Record, Timestamp, Version, Writer};
 use quorate_storage::fault::FaultFs;
@@ -307,7 +307,7 @@ pub(crate) fn check_backups(fs: &FaultFs, options: &StoreOptions, ledger: &Ledge
             Ok(Restored { taken_ms, .. }) => taken_ms,
             Err(error) => {
                 assert!(!is_done, "{} cannot be restored: {error}", from.display());
-                assert!(matches!(error, BackupError::NoBackup(_)), "{error}");
+                assert_matches!(error, BackupError::NoBackup(_));
                 continue;
             }
         };

@@ -1,4 +1,4 @@
-use std::ops::RangeInclusive;
+use std::{assert_matches, ops::RangeInclusive};
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -259,7 +259,7 @@ fn an_answer_that_does_not_count_is_one_answer() {
 fn no_more_buckets_are_asked_for_than_there_are() {
     let groups = vec![vec![0; MAX_BUCKETS / 2 + 1]; 2];
     let refused = decoded(encoded(&request(PeerRequest::Sketches { groups })));
-    assert!(matches!(refused, Err(DecodeError::TooMany { count: 4098, .. })), "{refused:?}");
+    assert_matches!(refused, Err(DecodeError::TooMany { count: 4098, .. }));
 }
 
 #[test]

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use bytes::{Bytes, BytesMut};
 use quorate_protocol::{PeerRequest, PeerResponse};
 use quorate_record::{NodeId, Record, Timestamp, Version, Writer};
@@ -94,7 +96,7 @@ async fn a_message_above_the_limit_needs_the_queue_for_itself() {
     assert_eq!(outbox.queue_message(&large(1000)), full);
     assert_eq!(taken(&outbox).await, [1]);
     assert_eq!(outbox.queue_message(&large(1000)), Ok(()));
-    assert!(matches!(outbox.queue_message(&pong(2)), Err(SendError::Full { .. })));
+    assert_matches!(outbox.queue_message(&pong(2)), Err(SendError::Full { .. }));
 }
 
 #[tokio::test]
@@ -204,7 +206,7 @@ fn a_small_message_gets_through_where_a_large_one_does_not() {
         }
     };
     assert_eq!(outbox.queue_message(&found(1)), Ok(()));
-    assert!(matches!(outbox.queue_message(&found(2)), Err(SendError::Full { .. })));
+    assert_matches!(outbox.queue_message(&found(2)), Err(SendError::Full { .. }));
     let refusal = PeerResponse::Refused(quorate_protocol::Refusal::Overloaded);
     assert_eq!(
         outbox.queue_message(&PeerMessage::Response {
@@ -276,7 +278,7 @@ async fn one_oversized_message_enters_a_busy_queue_and_does_not_shut_out_others(
     outbox.queue_message(&pong(2)).unwrap();
     let batch = outbox.take().await.unwrap();
     assert!(!outbox.has_room(9 << 20));
-    assert!(matches!(outbox.queue_message(&oversized), Err(SendError::Full { .. })));
+    assert_matches!(outbox.queue_message(&oversized), Err(SendError::Full { .. }));
     outbox.queue_message(&pong(3)).unwrap();
 
     let mut buffer = BytesMut::from(&batch[PONG_BYTES..]);

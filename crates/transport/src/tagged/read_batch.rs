@@ -106,7 +106,7 @@ fn read_list<T>(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::{assert_matches, time::Duration};
 
     use bytes::Bytes;
     use quorate_protocol::{PeerMessage, PeerRequest, PeerResponse, WireFormat};
@@ -181,7 +181,7 @@ mod tests {
             );
             assert_eq!(decode(&bytes), Some(Ok(message)));
             for len in 1..bytes.len() {
-                assert!(matches!(decode(&bytes.slice(..len)), Some(Err(_))), "{len}");
+                assert_matches!(decode(&bytes.slice(..len)), Some(Err(_)), "{len}");
             }
         }
     }
@@ -193,7 +193,7 @@ mod tests {
             request(&[Wanted::Version; MAX_BATCHED_READS + 1]),
             response(vec![LookupResult::Record(large)]),
         ] {
-            assert!(matches!(decode(&encoded(&message)), Some(Err(_))));
+            assert_matches!(decode(&encoded(&message)), Some(Err(_)));
         }
     }
 }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use quorate_protocol::{SiblingOverflow, SiblingWrite};
 use quorate_record::{CausalContext, MediaType, NodeId, Writer};
 
@@ -75,7 +77,7 @@ fn messages_are_read_back_and_refused_when_cut() {
         let bytes = encoded(&message);
         assert_eq!(decode(&bytes), Some(Ok(message)));
         for len in 1..bytes.len() {
-            assert!(matches!(decode(&bytes.slice(..len)), Some(Err(_))), "{len}");
+            assert_matches!(decode(&bytes.slice(..len)), Some(Err(_)), "{len}");
         }
     }
     assert_eq!(decode(&Bytes::from_static(b"\x81")), None, "a message");
@@ -173,11 +175,11 @@ fn what_later_versions_add_is_unknown_or_skipped() {
         let kind_at = if bytes[0] == REQUEST { 17 } else { 13 };
         bytes[kind_at + 1] = 0x77;
         let unknown = decode(&bytes.into()).unwrap().unwrap();
-        assert!(matches!(
+        assert_matches!(
             unknown,
             PeerMessage::Request { body: PeerRequest::Unknown, .. }
                 | PeerMessage::Response { body: PeerResponse::Unknown, .. }
-        ));
+        );
     }
 }
 
@@ -204,8 +206,7 @@ fn the_messages_of_writes_with_a_context_have_fixed_bytes() {
         let hex: String = bytes[header_bytes..].iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, expected.replace(' ', ""));
         assert_eq!(decode(&bytes), Some(Ok(message)));
-        (1..bytes.len())
-            .for_each(|len| assert!(matches!(decode(&bytes.slice(..len)), Some(Err(_)))));
+        (1..bytes.len()).for_each(|len| assert_matches!(decode(&bytes.slice(..len)), Some(Err(_))));
     }
 }
 

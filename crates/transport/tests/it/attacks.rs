@@ -1,6 +1,6 @@
 //! Attempts of a program on the network that does not know the secret. Each is refused.
 
-use std::net::SocketAddr;
+use std::{assert_matches, net::SocketAddr};
 
 use bytes::BytesMut;
 use hyper::{server::conn::http1, service::service_fn};
@@ -79,7 +79,7 @@ async fn the_secret_of_another_cluster_is_refused_on_both_sides() {
     assert!(is_wrong_proof(&error), "{error}");
     assert!(error.to_string().contains("node n2 proves none of the cluster secrets of node n1"));
     let failure = listener.failure().await;
-    assert!(matches!(failure, AcceptError::NoProof(_)), "{failure}");
+    assert_matches!(failure, AcceptError::NoProof(_));
 }
 
 #[tokio::test]
@@ -187,7 +187,7 @@ async fn a_reflected_proof_is_refused() {
     let (mut socket, answer) = answer_to(listener.addr, &asks_for_a_proof()).await;
     socket.write_all(&bytes(header(&answer, "quorate-proof"))).await.unwrap();
     let failure = listener.failure().await;
-    assert!(matches!(failure, AcceptError::WrongProof), "{failure}");
+    assert_matches!(failure, AcceptError::WrongProof);
 }
 
 #[tokio::test]
@@ -244,7 +244,7 @@ async fn a_replayed_handshake_is_refused() {
     let (mut socket, _) = answer_to(listener.addr, &head).await;
     let _ = socket.write_all(&sent).await; // it may be closed on the way
     let failure = listener.failure().await;
-    assert!(matches!(failure, AcceptError::WrongProof), "{failure}");
+    assert_matches!(failure, AcceptError::WrongProof);
 }
 
 #[tokio::test]
@@ -255,7 +255,7 @@ async fn frames_without_a_proof_are_no_messages() {
     (0..8).for_each(|id| encode_peer_frame(&pong(id), &mut frames).unwrap());
     socket.write_all(&frames).await.unwrap();
     let failure = listener.failure().await;
-    assert!(matches!(failure, AcceptError::WrongProof), "{failure}");
+    assert_matches!(failure, AcceptError::WrongProof);
     let mut rest = BytesMut::new();
     while soon(socket.read_buf(&mut rest)).await.is_ok_and(|len| len > 0) {}
     assert!(rest.is_empty(), "an unknown program gets no details");
@@ -338,7 +338,7 @@ async fn strangers_that_hold_on_to_handshakes_do_not_keep_a_peer_out() {
         strangers.push(answer_to(listener.addr, &asks_for_a_proof()).await.0);
     }
     let failure = listener.failure().await;
-    assert!(matches!(failure, AcceptError::Crowded), "{failure}");
+    assert_matches!(failure, AcceptError::Crowded);
     dial_n2(listener.addr, &knows(A)).await.unwrap();
 }
 
@@ -361,5 +361,5 @@ async fn a_stranger_that_says_nothing_is_given_up_on() {
     here.write_all(asks_for_a_proof().as_bytes()).await.unwrap();
     here.write_all(&[0; 31]).await.unwrap();
     let end = end.recv().await.unwrap();
-    assert!(matches!(end, Some(AcceptError::TimedOut { after }) if after.as_secs() == 3));
+    assert_matches!(end, Some(AcceptError::TimedOut { after }) if after.as_secs() == 3);
 }

@@ -1,4 +1,4 @@
-use std::net::SocketAddr;
+use std::{assert_matches, net::SocketAddr};
 
 use quorate_transport::{
     Accepted, DialError, Identity, Protocol, STREAM_PATH, StreamEnd, StreamOptions, Trust, dial,
@@ -85,7 +85,7 @@ async fn garbage_after_the_upgrade_ends_the_connection_with_a_reason() {
     assert!(answer.to_lowercase().contains("quorate-protocol: 5-5"), "{answer}");
     socket.write_all(b"GET /health HTTP/1.1\r\n\r\n").await.unwrap();
     let end = soon(listener.stream().await.serve(|incoming| panic!("{incoming:?}"))).await;
-    assert!(matches!(end, StreamEnd::BadFrame(_)), "{end}");
+    assert_matches!(end, StreamEnd::BadFrame(_));
     assert!(end.to_string().starts_with("the peer sent garbage: a frame of"), "{end}");
     let mut rest = Vec::new();
     // Reset or closed, as what was left unread decides; either way it is over.
@@ -106,7 +106,7 @@ async fn a_listener_that_is_no_node_is_reported() {
     let trust = Trust::default();
     let dialling = dial(addr, id("n2"), &me, &trust, StreamOptions::default());
     let (_, stream) = soon(async { tokio::join!(stranger, dialling) }).await;
-    assert!(matches!(stream.err(), Some(DialError::Http { .. })));
+    assert_matches!(stream.err(), Some(DialError::Http { .. }));
 }
 
 #[tokio::test]
@@ -114,5 +114,5 @@ async fn other_machines_are_not_dialled_without_a_secret() {
     let addr = "192.0.2.1:9001".parse().unwrap();
     let refused =
         dial(addr, id("n2"), &identity("n1"), &Trust::default(), StreamOptions::default()).await;
-    assert!(matches!(refused.err(), Some(DialError::NotLoopback(_))));
+    assert_matches!(refused.err(), Some(DialError::NotLoopback(_)));
 }

@@ -1,8 +1,11 @@
 //! Processes that introduce themselves, and peers of older versions that do not.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    assert_matches,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use quorate_protocol::{Claim, ClusterId, Facts, Instance, Process};
@@ -130,7 +133,7 @@ async fn a_refused_process_is_told_of_the_other_one() {
     accepted.outbox().try_send_facts(&refusal).unwrap();
     accepted.outbox().close();
     accepted.serve(|_| {}).await;
-    assert!(matches!(pair.next().await, Event::Admitted(_)));
+    assert_matches!(pair.next().await, Event::Admitted(_));
     assert_eq!(pair.next().await, Event::Facts(refusal));
     let Event::Unreachable(reason) = pair.next().await else { panic!() };
     assert!(reason.contains("another process runs as node n1 at 127.0.0.1:9001"), "{reason}");
@@ -143,7 +146,7 @@ async fn a_node_does_not_use_a_connection_to_a_process_that_it_refuses() {
     let accepted = pair.n2.stream().await;
     accepted.outbox().try_send_facts(&facts(1)).unwrap();
     tokio::spawn(accepted.serve(|_| {}));
-    assert!(matches!(pair.next().await, Event::Admitted(_)));
+    assert_matches!(pair.next().await, Event::Admitted(_));
     assert_eq!(pair.next().await, Event::Facts(facts(1)));
     let Event::Unreachable(reason) = pair.next().await else { panic!() };
     assert!(reason.contains("another process runs as node n2"), "{reason}");

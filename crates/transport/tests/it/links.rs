@@ -1,4 +1,4 @@
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{assert_matches, net::SocketAddr, sync::Arc, time::Duration};
 
 use quorate_protocol::PeerMessage;
 use quorate_record::NodeId;
@@ -92,7 +92,7 @@ async fn a_request_without_an_answer_is_not_repeated_on_the_next_connection() {
             tokio::spawn(stream.serve(move |incoming| asked.send(messages_of(incoming)).unwrap()));
         assert_eq!(soon(requests.recv()).await, Some(vec![ping(number)]));
         serving.abort();
-        assert!(matches!(next(&mut events).await, Event::Lost { .. }));
+        assert_matches!(next(&mut events).await, Event::Lost { .. });
     }
 }
 
@@ -132,10 +132,10 @@ async fn a_link_dials_early_when_its_peer_is_known_to_be_up() {
     let acceptor = Acceptor::new(other, [id("n1")], Trust::default(), StreamOptions::default());
     let listener = Listener::start(acceptor).await;
     let (mut dialer, mut events) = dialer();
-    dialer.options.longest_wait = Duration::from_secs(3_600);
+    dialer.options.longest_wait = Duration::from_hours(1);
     let link = dialer.link(id("n2"), listener.addr.into());
     for _ in 0..16 {
-        assert!(matches!(next(&mut events).await, Event::Unreachable { .. }));
+        assert_matches!(next(&mut events).await, Event::Unreachable { .. });
         link.note_peer_is_up();
     }
 }
@@ -162,7 +162,7 @@ async fn a_stopped_link_ends_its_connection_and_says_nothing_more() {
     let stream = listener.stream().await;
     soon(link.stop()).await;
     let end = soon(stream.serve(|_| {})).await;
-    assert!(matches!(end, StreamEnd::ClosedByPeer), "{end}");
+    assert_matches!(end, StreamEnd::ClosedByPeer);
     assert_eq!(soon(events.recv()).await, None);
 }
 
@@ -181,7 +181,7 @@ async fn each_peer_has_its_own_link() {
     assert!(links.get(id("n4")).is_none());
     links.get(id("n2")).unwrap().send(&ping(1).into()).unwrap();
     drop(n2.stream().await);
-    assert!(matches!(next(&mut events).await, Event::Lost { peer, .. } if peer == id("n2")));
+    assert_matches!(next(&mut events).await, Event::Lost { peer, .. } if peer == id("n2"));
     assert!(links.get(id("n3")).unwrap().is_connected());
     assert_eq!(links.iter().map(|link| link.peer()).collect::<Vec<_>>(), [id("n2"), id("n3")]);
     soon(links.stop()).await;

@@ -1,5 +1,7 @@
 //! Peers that share a secret.
 
+use std::assert_matches;
+
 use quorate_protocol::PeerMessage;
 use quorate_transport::{Secrets, Stream, StreamEnd, StreamOptions, Trust, dial};
 
@@ -87,13 +89,13 @@ async fn a_stream_closed_on_purpose_ends_with_a_farewell_and_a_cut_one_without()
     let here = listener.stream().await;
     closes.outbox().close();
     let (end, _) = soon(async { tokio::join!(here.serve(|_| {}), closes.serve(|_| {})) }).await;
-    assert!(matches!(end, StreamEnd::ClosedByPeer), "{end}");
+    assert_matches!(end, StreamEnd::ClosedByPeer);
 
     let dies = dialled(listener.addr).await;
     let here = listener.stream().await;
     drop(dies);
     let end = soon(here.serve(|_| {})).await;
-    assert!(matches!(end, StreamEnd::NoFarewell), "{end}");
+    assert_matches!(end, StreamEnd::NoFarewell);
 }
 
 #[tokio::test]

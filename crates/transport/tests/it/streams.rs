@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_protocol::{PeerMessage, PeerResponse};
 use quorate_record::{Record, Timestamp, Version, Writer};
@@ -83,8 +83,8 @@ async fn the_largest_value_passes() {
         tokio::join!(here.serve(|_| {}), there.serve(|incoming| got.extend(messages_of(incoming))))
     })
     .await;
-    assert!(matches!(sent, StreamEnd::ClosedHere), "{sent}");
-    assert!(matches!(received, StreamEnd::ClosedByPeer), "{received}");
+    assert_matches!(sent, StreamEnd::ClosedHere);
+    assert_matches!(received, StreamEnd::ClosedByPeer);
     assert!(got == [message, pong(2)]);
 }
 
@@ -109,9 +109,9 @@ async fn a_peer_that_reads_nothing_fills_the_outbox_and_is_given_up_on() {
         }
     })
     .await;
-    assert!(matches!(full, SendError::Full { .. }), "{full}");
+    assert_matches!(full, SendError::Full { .. });
     assert!(outbox.queued_bytes() <= 64 * 1024);
     let end = soon(running).await.unwrap();
-    assert!(matches!(end, StreamEnd::Stalled { .. }), "{end}");
+    assert_matches!(end, StreamEnd::Stalled { .. });
     assert_eq!(outbox.send(&envelope), Err(SendError::Closed));
 }

@@ -10,7 +10,7 @@ use crate::{FOUNDERS, load::Load};
 /// Enough values that each layout change takes more than 20 s under client load.
 const VALUES: usize = 2_000_000;
 const DELETED: usize = 200;
-const MAX_CHANGE: Duration = Duration::from_secs(300);
+const MAX_CHANGE: Duration = Duration::from_mins(5);
 
 /// The step of a layout change at which a node is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 const ALL: RangeInclusive<u64> = 0..=u64::MAX;
@@ -169,7 +171,7 @@ fn a_span_with_an_incomplete_listing_is_divided() {
         remote: Listing { items: vec![], complete: false },
     });
     let actions = actions(&mut exchange);
-    assert!(matches!(&actions[..], [ExchangeAction::Digests { spans }] if spans.len() == 16));
+    assert_matches!(&actions[..], [ExchangeAction::Digests { spans }] if spans.len() == 16);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// How long to wait for a cluster that is being deployed together with the import.
-const CLUSTER_PATIENCE: Duration = Duration::from_secs(600);
+const CLUSTER_PATIENCE: Duration = Duration::from_mins(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The remedy for an import that has stopped after it began to write.

@@ -1,4 +1,4 @@
-use std::{future::pending, time::Duration};
+use std::{assert_matches, future::pending, time::Duration};
 
 use quorate_load::{
     Arrivals, LoadError, LoadReport, Mix, Pace, Phase, Plan, PlanError, Requests, Workload, run,
@@ -108,7 +108,7 @@ async fn failures_are_counted_by_kind() {
 async fn keys_that_cannot_be_loaded_end_the_run() {
     let server = Server::start(Fault::Refuses).await;
     let outcome = run(&plan(&server, Mix::Put), pending(), |_| {}).await;
-    assert!(matches!(outcome, Err(LoadError::Loading { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(LoadError::Loading { .. }));
 }
 
 #[tokio::test]
@@ -129,7 +129,7 @@ async fn an_unreachable_node_is_skipped_unless_it_is_the_only_one() {
     assert_eq!((report.total.failed, server.connections()), (0, 4));
     let plan = Plan { nodes: vec![unused_addr], ..plan(&server, Mix::A) };
     let outcome = run(&plan, pending(), |_| {}).await;
-    assert!(matches!(outcome, Err(LoadError::NobodyReached { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(LoadError::NobodyReached { .. }));
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn an_invalid_plan_is_refused() {
     let server = Server::start(Fault::None).await;
     let plan = Plan { nodes: vec![], ..plan(&server, Mix::A) };
     let outcome = run(&plan, pending(), |_| {}).await;
-    assert!(matches!(outcome, Err(LoadError::Plan(PlanError::NoNode))), "{outcome:?}");
+    assert_matches!(outcome, Err(LoadError::Plan(PlanError::NoNode)));
     assert_eq!(server.requests(), 0);
 }
 

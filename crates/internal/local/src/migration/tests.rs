@@ -1,4 +1,4 @@
-use std::{sync::Arc, time::Instant};
+use std::{assert_matches, sync::Arc, time::Instant};
 
 use quorate_layout::{Layout, LayoutNode};
 use quorate_node::{Instance, Now, Process};
@@ -106,7 +106,7 @@ fn a_crash_at_any_step_leaves_a_directory_that_migrates() {
                 assert_eq!(started.node.level(), Level::OLDEST, "{case}");
                 assert_eq!(pending_writes(&started), expected, "{case}");
                 assert_eq!(Meta::version(&fs, dir()), Some(CURRENT_META), "{case}");
-                assert!(matches!(stored_layout(&fs), Stored::State(_)), "{case}");
+                assert_matches!(stored_layout(&fs), Stored::State(_), "{case}");
                 assert_eq!(awaits_migration(&fs, dir()).unwrap(), None, "{case}");
             }
         }

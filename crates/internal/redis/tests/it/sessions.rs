@@ -1,6 +1,6 @@
 //! Rights, databases, `WATCH` and scripts, as a session decides them.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use bytes::Bytes;
 use quorate_redis::{
@@ -127,7 +127,7 @@ fn exec_fails_if_the_token_has_lost_a_right_since_the_commands_were_queued() {
         session.handle(Command::new(words(line)), &mut tokens);
     }
     let action = session.handle(Command::new(words("EXEC")), &mut Tokens(Some("reader".into())));
-    assert!(matches!(action, Action::Reply(Reply::Error(text)) if text.starts_with(b"NOPERM")));
+    assert_matches!(action, Action::Reply(Reply::Error(text)) if text.starts_with(b"NOPERM"));
 }
 
 #[test]

@@ -618,6 +618,8 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn op(start_us: u64, end_us: u64, call: Call, outcome: Told) -> Op {
@@ -634,7 +636,7 @@ mod tests {
         let mut ops: Vec<Op> = (1..=6).map(write).collect();
         ops.push(op(10, 11, Call::Read, Told::Done { value: 7 }));
         assert_eq!(Search::new(&ops).run(20), Verdict::Abandoned);
-        assert!(matches!(verdict(&ops), Verdict::Broken(_)));
+        assert_matches!(verdict(&ops), Verdict::Broken(_));
     }
 
     /// Tries every order, without the shortcuts of [`Search`].
@@ -697,13 +699,13 @@ mod tests {
         let done = |value| Told::Done { value };
         let first = op(0, 5, swap(ABSENT, 1), done(1));
         let second = op(3, 9, swap(ABSENT, 2), done(2));
-        assert!(matches!(verdict(&[first.clone(), second.clone()]), Verdict::Broken(_)));
+        assert_matches!(verdict(&[first.clone(), second.clone()]), Verdict::Broken(_));
         let delete = op(2, 7, Call::Write { value: ABSENT }, Told::Unknown);
         assert_eq!(verdict(&[first.clone(), second, delete]), Verdict::Linearizable);
         let refused = op(6, 9, swap(ABSENT, 2), Told::Refused { found: Found::Value(1) });
         assert_eq!(verdict(&[first.clone(), refused]), Verdict::Linearizable);
         let wrong = op(6, 9, swap(ABSENT, 2), Told::Refused { found: Found::Value(ABSENT) });
-        assert!(matches!(verdict(&[first, wrong]), Verdict::Broken(_)));
+        assert_matches!(verdict(&[first, wrong]), Verdict::Broken(_));
     }
 
     #[test]
@@ -713,6 +715,6 @@ mod tests {
         let mut ops = vec![write, read(5, ABSENT), read(7, 1)];
         assert_eq!(verdict(&ops), Verdict::Linearizable);
         ops.push(read(9, ABSENT));
-        assert!(matches!(verdict(&ops), Verdict::Broken(_)));
+        assert_matches!(verdict(&ops), Verdict::Broken(_));
     }
 }

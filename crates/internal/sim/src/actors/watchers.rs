@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// How long a watcher may take to catch up after the replicas have converged.
-const CATCH_UP: Duration = Duration::from_secs(120);
+const CATCH_UP: Duration = Duration::from_mins(2);
 
 /// The watchers of a run. The default has none.
 #[derive(Default)]
@@ -158,7 +158,7 @@ impl Watchers {
             }
         };
         let watchers = PREFIXES.into_iter().enumerate().map(watcher).collect();
-        let is_retained = retention > Duration::from_secs(300);
+        let is_retained = retention > Duration::from_mins(5);
         Self { watchers, is_active: true, is_retained }
     }
 

@@ -33,7 +33,7 @@ impl Nemesis {
 
     /// Takes a node down for days. The others serve requests for a few seconds at the start, in the middle and at the end.
     pub(super) fn begin_long_outage(&mut self, node: usize, world: &mut World) {
-        const DAY: Duration = Duration::from_secs(24 * 3_600);
+        const DAY: Duration = Duration::from_hours(24);
         const BUSY: Duration = Duration::from_secs(4);
         self.broken_down.insert(node);
         world.end(node, self.any_loss());

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// How long a cluster may take to converge after the last fault.
-const MAX_SETTLING: Duration = Duration::from_secs(120);
+const MAX_SETTLING: Duration = Duration::from_mins(2);
 /// By this time after the last change, nodes have begun to remove the records that they no longer own.
 const UNTIL_CLEANUP: Duration = Duration::from_secs(7);
 const CHECK_EVERY: Duration = Duration::from_millis(100);

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// How long tombstones may remain after the last fault. Versions can be seconds ahead of the clocks.
-const FORGOTTEN_WITHIN: Duration = Duration::from_secs(120);
+const FORGOTTEN_WITHIN: Duration = Duration::from_mins(2);
 
 /// How long hints may take to be delivered after the last fault. A rejected hint is retried within 30 s.
 const HINTS_WITHIN: Duration = Duration::from_secs(40);

@@ -1,6 +1,6 @@
 //! Contended transactions with the default timeout, on three nodes that are far apart.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{assert_matches, collections::BTreeMap, time::Duration};
 
 use quorate_node::{Command, ItemAction, Reply, TransactionCommand, TransactionItem};
 use quorate_record::Key;
@@ -23,7 +23,7 @@ pub(super) fn transfers_between_regions(cluster: &mut Scripted) {
             let reply = cluster.reply_to(request);
             ended += 1;
             if cluster.world.is_running(node) {
-                assert!(matches!(reply, Some(Reply::Committed(_))), "transfer {ended}: {reply:?}");
+                assert_matches!(reply, Some(Reply::Committed(_)), "transfer {ended}: {reply:?}");
                 open.extend((ended < 6 * CLIENTS).then(|| submit(cluster, node)));
             }
             if ended == 3 * CLIENTS {

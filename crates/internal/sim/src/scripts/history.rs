@@ -1,6 +1,6 @@
 //! Rare schedules in which a follower could list a second although it lacks a write, or a part of a transaction.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::{Command, PeerRequest, ReadCommand, Reply, WriteCommand};
 use quorate_record::Key;
@@ -160,6 +160,6 @@ pub(super) fn write(key: &Key, bytes: usize, is_sloppy: bool) -> Command {
 
 /// Writes through the first node, and returns the time of the reply.
 pub(super) fn acknowledge(cluster: &mut Scripted, write: Command) -> u64 {
-    assert!(matches!(cluster.execute(0, write), Some(Reply::Written(_))), "the write fails");
+    assert_matches!(cluster.execute(0, write), Some(Reply::Written(_)), "the write fails");
     cluster.world.true_ms()
 }

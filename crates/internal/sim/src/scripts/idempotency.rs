@@ -1,6 +1,6 @@
 //! Writes with an idempotency key at the edges that random clients do not reach.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::{
     Command, Expiry, ItemAction, ListCommand, ReadCommand, Rejection, Reply, TransactionItem,
@@ -70,10 +70,10 @@ pub(crate) fn marker_is_hidden_and_expires(cluster: &mut Scripted) {
     }
     let marker = IdempotencyKey::new(0, b"a").expect("it is short").marker().clone();
     let reply = cluster.execute(0, Command::Write(WriteCommand::new(marker, None)));
-    assert!(matches!(reply, Some(Reply::Rejected(Rejection::Invalid { .. }))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::Rejected(Rejection::Invalid { .. })));
     cluster.wait_ms(4_000);
     let reply = cluster.execute(0, write);
-    assert!(matches!(reply, Some(Reply::Written(_))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::Written(_)));
 }
 
 /// A copy waits in a paused node until the marker of its retry has expired.
@@ -110,7 +110,7 @@ pub(crate) fn marker_meets_full_memory(cluster: &mut Scripted) {
     let first = cluster.execute(0, add("a"));
     cluster.fill_memory();
     let reply = cluster.execute(0, add("b"));
-    assert!(matches!(reply, Some(Reply::Rejected(Rejection::NoSpace(_)))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::Rejected(Rejection::NoSpace(_))));
     let marker = IdempotencyKey::new(0, b"b").expect("it is short").marker().clone();
     assert!((0..3).all(|node| cluster.world.version(node, &marker).is_none()));
     let reply = cluster.execute(0, Command::Read(ReadCommand::new(key())));
@@ -118,7 +118,7 @@ pub(crate) fn marker_meets_full_memory(cluster: &mut Scripted) {
     assert_eq!(read.receipt.found.and_then(|it| it.value), Some("1".into()));
     assert_eq!(cluster.execute(0, add("a")), replay_of(first));
     let deleted = cluster.execute(0, named("c", put(None)));
-    assert!(matches!(deleted, Some(Reply::Written(_))), "{deleted:?}");
+    assert_matches!(deleted, Some(Reply::Written(_)));
     assert_eq!(cluster.execute(1, named("c", put(None))), replay_of(deleted));
 }
 
@@ -129,6 +129,6 @@ pub(crate) fn response_is_too_large_for_a_marker(cluster: &mut Scripted) {
     let put = TransactionItem::new(key(), ItemAction::Put { value, media_type: None });
     let get = TransactionItem::new(key(), ItemAction::Get);
     let reply = cluster.execute(0, named("a", transaction([put, get.clone(), get])));
-    assert!(matches!(reply, Some(Reply::Rejected(Rejection::ResponseTooLarge { .. }))));
+    assert_matches!(reply, Some(Reply::Rejected(Rejection::ResponseTooLarge { .. })));
     assert!(is_sum(cluster.execute(0, add("a")).as_ref(), "1"));
 }

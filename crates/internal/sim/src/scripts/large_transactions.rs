@@ -1,6 +1,6 @@
 //! Transactions with many keys. The first of three nodes runs them.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::{Command, ItemAction, Reply, TransactionCommand, TransactionItem};
 use quorate_record::{Key, Record};
@@ -88,11 +88,11 @@ fn large_transaction_is_slow(cluster: &mut Scripted) {
     cluster.begin(3, 0);
     let items = || Vec::from_iter(keys(1_025).map(|key| put(&key)));
     let reply = cluster.execute(0, within(2 * TIMEOUT, items()));
-    assert!(matches!(reply, Some(Reply::WriteFailed { .. })), "{reply:?}");
+    assert_matches!(reply, Some(Reply::WriteFailed { .. }));
     cluster.wait_ms(2_000);
     let began = cluster.world.now();
     let reply = cluster.execute(0, Command::Transaction(TransactionCommand::new(items())));
-    assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::Committed(_)));
     assert!(cluster.world.now() > began + 5 * TIMEOUT, "its size alone has given it enough time");
     cluster.wait_ms(5_000);
 }
@@ -148,7 +148,7 @@ fn large_attempts_use_up_their_share(cluster: &mut Scripted) {
     };
     for request in keys(20).map(submit).collect::<Vec<_>>() {
         let reply = cluster.reply_to(request);
-        assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+        assert_matches!(reply, Some(Reply::Committed(_)));
     }
     cluster.world.holds_back = None;
     cluster.wait_ms(5_000);
@@ -177,10 +177,7 @@ pub(super) fn timeout_names_a_conflict(cluster: &mut Scripted) {
     for item in [get, put] {
         let items = keys(20).map(|key| item(&key)).collect();
         let reply = cluster.execute(1, within(Duration::from_millis(25), items));
-        assert!(
-            matches!(&reply, Some(Reply::WriteFailed { failure, .. }) if failure.is_contended()),
-            "{reply:?}"
-        );
+        assert_matches!(&reply, Some(Reply::WriteFailed { failure, .. }) if failure.is_contended());
     }
 }
 

@@ -2,6 +2,8 @@
 //! acknowledges a write alone, and a
 //! round of the other two owners then stores the key again.
 
+use std::assert_matches;
+
 use quorate_node::{
     Command, Condition, Expiry, ItemAction, PeerRequest, ReadCommand, Replicas, Reply,
     TransactionCommand, TransactionItem, UpdateCommand, WriteCommand,
@@ -52,9 +54,9 @@ pub(crate) fn write_lacks_a_majority(cluster: &mut Scripted) {
     let owners = begin_with_fallbacks(cluster);
     owners[1..].iter().for_each(|owner| isolate(cluster, *owner));
     let reply = cluster.execute(owners[0], Command::Write(write("atomic")));
-    assert!(matches!(reply, Some(Reply::WriteFailed { .. })), "{reply:?}");
+    assert_matches!(reply, Some(Reply::WriteFailed { .. }));
     let reply = cluster.execute(owners[0], Command::Read(ReadCommand::new(key())));
-    assert!(matches!(reply, Some(Reply::ReadFailed(_))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::ReadFailed(_)));
     let mut plain = write("plain");
     plain.options.sloppy = Some(true);
     put(cluster, owners[0], plain);
@@ -116,7 +118,7 @@ pub(crate) fn transaction_follows_an_unseen_write(cluster: &mut Scripted) {
     let item =
         TransactionItem::new(key(), ItemAction::Put { value: "later".into(), media_type: None });
     let reply = cluster.execute(1, Command::Transaction(TransactionCommand::new(vec![item])));
-    assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::Committed(_)));
     check_ends_with(cluster, "later");
 }
 
@@ -218,7 +220,7 @@ pub(crate) fn write_meets_an_old_lock(cluster: &mut Scripted) {
     cluster.wait_ms(50);
     assert!((0..3).all(|node| cluster.world.record(node, &key()).is_some_and(|it| it.is_locked())));
     cluster.world.holds_back = None;
-    assert!(matches!(cluster.reply_to(request), Some(Reply::Written(_))));
+    assert_matches!(cluster.reply_to(request), Some(Reply::Written(_)));
 }
 
 /// A failed update stores an earlier delete again, which only one of its two owners has.
@@ -338,8 +340,9 @@ pub(crate) fn hot_key_has_short_timeouts(cluster: &mut Scripted) {
         }
         for request in requests {
             let reply = cluster.reply_to(request);
-            assert!(
-                matches!(reply, Some(Reply::Written(_) | Reply::Read(_))),
+            assert_matches!(
+                reply,
+                Some(Reply::Written(_) | Reply::Read(_)),
                 "{timeout_ms} ms: {reply:?}"
             );
         }
@@ -387,7 +390,7 @@ fn failing_transaction() -> Command {
 
 fn lock_and_fail(cluster: &mut Scripted) {
     let reply = cluster.execute(1, failing_transaction());
-    assert!(matches!(reply, Some(Reply::ItemFailed { .. })), "{reply:?}");
+    assert_matches!(reply, Some(Reply::ItemFailed { .. }));
     cluster.wait_ms(100);
     assert!(cluster.world.version(1, &key()) > cluster.world.version(0, &key()), "it has no lock");
 }
@@ -419,7 +422,7 @@ fn expiring() -> WriteCommand {
 
 fn put(cluster: &mut Scripted, node: usize, write: WriteCommand) {
     let reply = cluster.execute(node, Command::Write(write));
-    assert!(matches!(reply, Some(Reply::Written(_))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::Written(_)));
 }
 
 fn read(cluster: &mut Scripted) -> Option<bytes::Bytes> {

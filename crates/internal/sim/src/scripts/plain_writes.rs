@@ -1,5 +1,7 @@
 //! Keys that get only unconditional atomic writes after an update.
 
+use std::assert_matches;
+
 use quorate_node::{Command, Reply, UpdateCommand, WriteCommand};
 use quorate_record::Key;
 
@@ -18,7 +20,7 @@ pub(crate) fn hot_key_leaves_its_rounds(cluster: &mut Scripted) {
             for (node, request) in &mut open {
                 let result = request.map(|it| cluster.world.take_result(it));
                 if let Some(Some(result)) = &result {
-                    assert!(matches!(result.reply, Ok(Reply::Written(_))), "{result:?}");
+                    assert_matches!(result.reply, Ok(Reply::Written(_)), "{result:?}");
                 }
                 if !matches!(result, Some(None)) {
                     *request = Some(cluster.world.submit(*node, set()));
@@ -37,7 +39,7 @@ pub(crate) fn slow_key_leaves_its_rounds(cluster: &mut Scripted) {
         for node in 0..NODES {
             // The first write of an idle node would run in a round, because it has to wait for the clock ceiling.
             cluster.execute(node, Command::Write(WriteCommand::new(key(1), None)));
-            assert!(matches!(cluster.execute(node, set()), Some(Reply::Written(_))));
+            assert_matches!(cluster.execute(node, set()), Some(Reply::Written(_)));
             cluster.wait_ms(1_200);
         }
     });

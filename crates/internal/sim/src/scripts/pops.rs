@@ -1,6 +1,6 @@
 //! Rare schedules of pops.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_node::{PeerRequest, RedisCall, RedisReply, Reply, RequestOptions, internal::Sender};
@@ -22,7 +22,7 @@ pub(crate) fn node_hangs_during_pops(cluster: &mut Scripted) {
         let preferred = cluster.world.owners_of(&key)[0];
         let elements = Vec::from_iter((0..POPS).map(|it| format!("{it:0element_bytes$}")));
         let push = submit(cluster, preferred, &key, &format!("RPUSH {key} {}", elements.join(" ")));
-        assert!(matches!(cluster.reply_to(push), Some(Reply::Redis(_))));
+        assert_matches!(cluster.reply_to(push), Some(Reply::Redis(_)));
 
         let others = (0..retries::NODES).filter(|it| *it != preferred).cycle().take(POPS);
         let pops =
@@ -50,7 +50,7 @@ pub(crate) fn push_overtakes_a_watch(cluster: &mut Scripted) {
     let node = (0..retries::NODES).find(|it| !owners.contains(it)).expect("there are more nodes");
     let execute = |cluster: &mut Scripted, line| {
         let request = submit(cluster, owners[0], &key, line);
-        assert!(matches!(cluster.reply_to(request), Some(Reply::Redis(_))));
+        assert_matches!(cluster.reply_to(request), Some(Reply::Redis(_)));
         cluster.world.run_for(20 * MS);
     };
     let join = |cluster: &mut Scripted, keys, is_blocked| {

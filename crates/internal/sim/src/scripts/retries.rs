@@ -265,6 +265,8 @@ pub(crate) fn replica_hangs_without_hedge_budget(cluster: &mut Scripted) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use bytes::Bytes;
     use quorate_redis::Completion;
 
@@ -402,7 +404,7 @@ mod tests {
         assert!(record.results().is_none(), "the key has not left its rounds");
         cluster.world.pause(0, 1_000 * MS);
         let reply = cluster.execute(sender, Call::Add.command(&key));
-        assert!(matches!(reply, Some(Reply::Updated(_))), "{reply:?}");
+        assert_matches!(reply, Some(Reply::Updated(_)));
         cluster.world.holds_back = None;
         cluster.wait_ms(2_000);
         assert_eq!(value(cluster, &key), Some(51));

@@ -1,6 +1,6 @@
 //! Rare schedules of updates that share a round.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::{
     Command, Consistency, PeerRequest, ReadCommand, Reply, UpdateCommand, WriteCommand,
@@ -32,7 +32,7 @@ pub(crate) fn add_joins_after_a_write(cluster: &mut Scripted) {
     let mut reset = WriteCommand::new(key(), Some("0".into()));
     reset.options.consistency = Some(Consistency::Plain);
     let reset = cluster.world.submit(1, Command::Write(reset));
-    assert!(matches!(cluster.reply_to(reset), Some(Reply::Written(_))));
+    assert_matches!(cluster.reply_to(reset), Some(Reply::Written(_)));
     let late = submit(cluster, 0, add(1_000));
     cluster.holds_back().responses = |_, _| false;
     cluster.holds_back().tagged = |from, _, _| from == 0;

@@ -1,6 +1,6 @@
 //! Clients with default settings on nodes that are 20 ms apart, while keys are hot and other nodes or links are faulty.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::{
     Command, Consistency, ItemAction, NotReady, ReadCommand, Rejection, Reply, TransactionCommand,
@@ -129,7 +129,7 @@ fn reader_locks_all_keys(round_trip_ms: u64, pause: Duration) -> bool {
         world.step();
         has_locked |= is_locked(&world, &keys[23]);
         if let Some(result) = world.take_result(request) {
-            assert!(matches!(result.reply, Ok(Reply::Committed(_))), "{result:?}");
+            assert_matches!(result.reply, Ok(Reply::Committed(_)), "{result:?}");
             return has_locked;
         }
     }
@@ -264,7 +264,7 @@ fn lose_journal(is_due: fn(&Record) -> bool) -> Option<Reply> {
 #[test]
 fn an_attempt_leaves_a_journal_that_loses_its_majority_before_the_commit() {
     let reply = lose_journal(Record::is_locked);
-    assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::Committed(_)));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Schedules in which expired values or new keys take up space.
 
+use std::assert_matches;
+
 use quorate_node::{Command, Expiry, Reply, WriteCommand};
 use quorate_record::Key;
 
@@ -87,13 +89,13 @@ pub(crate) fn transactions_meet_full_memory(cluster: &mut Scripted) {
     cluster.execute(0, transaction([put(&key(0))]));
     let new = key(cluster.fill_memory());
     let reply = cluster.execute(0, transaction([put(&key(1)), put(&key(2))]));
-    assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::Committed(_)));
     let is_written = |(stored, it): &(Key, quorate_record::Record)| {
         *stored == key(1) && it.name().is_of_transaction()
     };
     assert!((0..3).any(|node| cluster.world.records(node).iter().any(is_written)));
     let reply = cluster.execute(0, transaction([put(&key(1)), put(&new)]));
-    assert!(matches!(reply, Some(Reply::Rejected(_))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::Rejected(_)));
     assert!((0..3).all(|node| cluster.world.version(node, &new).is_none()));
 }
 
@@ -119,9 +121,9 @@ pub(crate) fn purging_wins_over_a_watch(cluster: &mut Scripted) {
     cluster.world.config.max_key_memory_bytes = Some(20_000);
     cluster.begin(3, 0);
     let request = cluster.world.submit(0, Command::Watch(WatchCommand::new("".into())));
-    assert!(matches!(cluster.reply_to(request), Some(Reply::Changes(_))));
+    assert_matches!(cluster.reply_to(request), Some(Reply::Changes(_)));
     let deleted = key(1_000);
-    assert!(matches!(cluster.write(WriteCommand::new(deleted.clone(), None)), Reply::Written(_)));
+    assert_matches!(cluster.write(WriteCommand::new(deleted.clone(), None)), Reply::Written(_));
     cluster.wait_ms(10_000);
     assert!(cluster.world.version(0, &deleted).is_some());
     let now = cluster.world.now_at(0);
@@ -150,7 +152,7 @@ impl Scripted {
     fn write_expiring(&mut self, number: usize) {
         let mut write = WriteCommand::new(key(number), Some(vec![7; 1_000].into()));
         write.expiry = Some(Expiry::AfterMs(1_000));
-        assert!(matches!(self.write(write), Reply::Written(_)));
+        assert_matches!(self.write(write), Reply::Written(_));
         self.wait_ms(100);
     }
 }

@@ -1,6 +1,6 @@
 //! Schedules in which a member is suspended while it has something that the others need, or must not get.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_layout::{ChangeError, Suspension};
 use quorate_node::{Command, NodeOptions, Operation, Reply};
@@ -50,7 +50,7 @@ pub(crate) fn fence_fails_a_write(cluster: &mut Scripted) {
     let request = cluster.world.submit(0, Command::Write(write));
     cluster.wait_ms(5);
     assert_eq!(cluster.propose_suspension(ABSENT), Ok(()));
-    assert!(matches!(cluster.reply_to(request), Some(Reply::WriteFailed { .. })));
+    assert_matches!(cluster.reply_to(request), Some(Reply::WriteFailed { .. }));
 
     let lines = cluster.world.trace().lines();
     let place = |text: &str| lines.iter().position(|it| it.contains(text)).expect(text);

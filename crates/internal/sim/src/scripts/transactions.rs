@@ -1,6 +1,6 @@
 //! Rare schedules of transactions. The first of five nodes runs them, on an *early* key and on a *late* one whose steps it cannot send.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::{
     Command, Condition, Expiry, ItemAction, ItemResult, PeerRequest, ReadCommand, Reply,
@@ -175,7 +175,7 @@ pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
     cluster.part(&[0], &[1, 2]);
     let mut write = WriteCommand::new(quiet.clone(), Some("1".into()));
     write.options.w = Some(Replicas::Count(1));
-    assert!(matches!(cluster.execute(0, Command::Write(write)), Some(Reply::Written(_))));
+    assert_matches!(cluster.execute(0, Command::Write(write)), Some(Reply::Written(_)));
     cluster.wait_ms(3_000);
     let mut reads = Vec::new();
     for count in 0..400 {
@@ -241,7 +241,7 @@ pub(crate) fn reader_waits_for_a_slow_transaction(cluster: &mut Scripted) {
         wait_ms(cluster, 200);
     }
     let reply = cluster.reply_to(request);
-    assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::Committed(_)));
 }
 
 /// One of two keys always has a value. Each read of a transaction finds its key absent, after the tombstone has been purged.
@@ -290,7 +290,7 @@ pub(crate) fn clocks_go_back_after_an_expiry(cluster: &mut Scripted) {
     wait_ms(cluster, 220);
     cluster.world.holds_back = None;
     let reply = cluster.reply_to(request);
-    assert!(matches!(reply, Some(Reply::ItemFailed { .. })), "{reply:?}");
+    assert_matches!(reply, Some(Reply::ItemFailed { .. }));
     (0..5).for_each(|node| cluster.world.step_clock(node, -4_000_000));
     wait_ms(cluster, 3_000);
     if found(cluster.execute(1, transaction([get(&keys.early)]))) == [true] {
@@ -412,7 +412,7 @@ pub(crate) fn attempts_are_used_up(cluster: &mut Scripted) {
     };
     for request in keys.chunks(2).map(submit).collect::<Vec<_>>() {
         let reply = cluster.reply_to(request);
-        assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+        assert_matches!(reply, Some(Reply::Committed(_)));
     }
     cluster.world.start_all([2]);
 }
@@ -435,11 +435,11 @@ pub(crate) fn script_finds_the_key_of_an_older_transaction(cluster: &mut Scripte
     cluster.world.holds_back = None;
     for request in [first, older, script] {
         let reply = cluster.reply_to(request);
-        assert!(matches!(reply, Some(Reply::Committed(_) | Reply::Redis(_))), "{reply:?}");
+        assert_matches!(reply, Some(Reply::Committed(_) | Reply::Redis(_)));
     }
     let reply = cluster.execute(0, transaction([get(&keys.late)]));
     let Some(Reply::Committed(results)) = reply else { panic!("the read fails: {reply:?}") };
-    assert!(matches!(&results[0], ItemResult::Found { value, .. } if value == "2"), "{results:?}");
+    assert_matches!(&results[0], ItemResult::Found { value, .. } if value == "2", "{results:?}");
 }
 
 /// A reader releases one lock of an attempt that waits for another. The attempt starts again without trying its commit.
@@ -456,7 +456,7 @@ pub(crate) fn pass_finds_a_released_lock(cluster: &mut Scripted) {
     assert_eq!(cluster.world.node(0).map(|it| it.transaction_counters().aborted), Some(1));
     cluster.world.holds_back = None;
     let reply = cluster.reply_to(request);
-    assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+    assert_matches!(reply, Some(Reply::Committed(_)));
     check_whole(cluster, &keys);
 }
 

@@ -1,6 +1,6 @@
 //! Rare schedules of flushes and sweeps. The lists are in tiny pages, and the invariant `pages` checks them.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::{
     Command, Consistency, ItemAction, NodeOptions, PeerRequest, ReadCommand, RedisReply, Reply,
@@ -29,7 +29,7 @@ use crate::{
 
 /// Intervals of surveys.
 pub(super) const OFTEN: Duration = Duration::from_millis(200);
-pub(super) const NEVER: Duration = Duration::from_secs(36_000);
+pub(super) const NEVER: Duration = Duration::from_hours(10);
 /// The nodes divide the trees by random ids, so it takes several for a certain node to survey one.
 pub(super) const TREES: usize = 10;
 
@@ -48,7 +48,7 @@ pub(crate) fn pages_are_swept_during_requests(cluster: &mut Scripted) {
         cluster.world.run_for(Duration::from_millis(20));
         let mut delete = WriteCommand::new(key.clone(), None);
         delete.options.consistency = Some(Consistency::Plain);
-        assert!(matches!(cluster.execute(1, Command::Write(delete)), Some(Reply::Written(_))));
+        assert_matches!(cluster.execute(1, Command::Write(delete)), Some(Reply::Written(_)));
         cluster.world.run_for(3 * OFTEN);
         cluster.world.holds_back = None;
         let reply = cluster.reply_to(request);

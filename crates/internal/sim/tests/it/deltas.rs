@@ -1,6 +1,6 @@
 //! Small updates of a large value travel as deltas, and reach the owners that lack the base too.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::{Command, Expiry, NodeOptions, Reply, Update, UpdateCommand, WriteCommand};
 use quorate_record::Key;
@@ -30,7 +30,7 @@ fn execute(world: &mut World, node: usize, command: Command) {
     world.submit(node, command);
     world.run_until_answered();
     let reply = world.take_results().pop().unwrap().reply;
-    assert!(matches!(reply, Ok(Reply::Written(_) | Reply::Updated(_))), "{reply:?}");
+    assert_matches!(reply, Ok(Reply::Written(_) | Reply::Updated(_)));
 }
 
 fn extend_expiry(world: &mut World, node: usize) {

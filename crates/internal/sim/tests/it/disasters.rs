@@ -1,6 +1,6 @@
 //! Failures from which a cluster recovers only with the help of an operator.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_layout::LayoutChange;
 use quorate_node::{
@@ -35,7 +35,7 @@ fn cluster(seed: u64) -> World {
         let mut write = WriteCommand::new(key(number), Some("value".into()));
         write.options.w = Some(Replicas::All);
         let reply = execute(&mut world, 0, Command::Write(write));
-        assert!(matches!(reply, Reply::Written(_)), "{reply:?}");
+        assert_matches!(reply, Reply::Written(_));
     }
     world
 }
@@ -44,14 +44,14 @@ fn cluster(seed: u64) -> World {
 fn fail_updates(world: &mut World) {
     for number in 0..KEYS {
         let reply = execute(world, 0, Command::Update(UpdateCommand::add(key(number), 1)));
-        assert!(matches!(reply, Reply::WriteFailed { .. }), "{reply:?}");
+        assert_matches!(reply, Reply::WriteFailed { .. });
     }
 }
 
 fn assert_serves_all_keys(world: &mut World, node: usize) {
     for number in 0..KEYS {
         let reply = execute(world, node, Command::Read(ReadCommand::new(key(number))));
-        assert!(matches!(&reply, Reply::Read(read) if read.receipt.found.is_some()), "{reply:?}");
+        assert_matches!(&reply, Reply::Read(read) if read.receipt.found.is_some());
     }
     assert_eq!(world.broken(), [""; 0]);
 }

@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_node::{Command, Replicas, Reply, WriteCommand};
 use quorate_record::Key;
@@ -42,7 +42,7 @@ fn a_reply_after_its_deadline_is_a_violation() {
     let deadline = Deadline::after(Duration::from_millis(100));
     world.submit_with_deadline(0, Command::Write(write(3)), deadline);
     world.run_until_answered();
-    assert!(matches!(world.broken(), [what] if what.starts_with("[answers]")));
+    assert_matches!(world.broken(), [what] if what.starts_with("[answers]"));
 }
 
 #[test]

@@ -22,7 +22,7 @@ use crate::store::Store;
 const PREFIX: &str = ".quorate-restore-";
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 /// An object of this age belongs to a restore that was killed. This allows for the clock of a file server.
-const ABANDONED_AFTER: Duration = Duration::from_secs(900);
+const ABANDONED_AFTER: Duration = Duration::from_mins(15);
 
 /// Postpones the pruning of an archive until it is dropped.
 pub struct FileHold(Option<(Sender<()>, JoinHandle<()>)>);

@@ -17,7 +17,7 @@ use crate::{
 pub(super) const ENCRYPTED_SUFFIX: &str = ".age";
 
 /// An upload that began this long ago belongs to a backup that was killed.
-pub(super) const UPLOAD_ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3_600);
+pub(super) const UPLOAD_ABANDONED_AFTER: Duration = Duration::from_hours(24);
 
 /// Dropping it without [`finish`](Self::finish) leaves no file or object.
 pub struct BackupDestination {

@@ -185,6 +185,8 @@ async fn snapshot(
 #[cfg(test)]
 mod tests {
 
+    use std::assert_matches;
+
     use bytes::Bytes;
     use quorate_record::NodeId;
 
@@ -235,11 +237,11 @@ mod tests {
     async fn only_a_quick_backup_can_have_parts_of_transactions() {
         assert_eq!(back_up(true, 1_000).await.unwrap().at_s, None);
         let result = back_up(false, 1_000).await;
-        assert!(matches!(result, Err(BackupError::Inconsistent(_))), "{result:?}");
+        assert_matches!(result, Err(BackupError::Inconsistent(_)));
     }
 
     #[tokio::test]
     async fn a_full_output_is_not_an_error_of_the_cluster() {
-        assert!(matches!(back_up(true, 50).await, Err(BackupError::Output(_))));
+        assert_matches!(back_up(true, 50).await, Err(BackupError::Output(_)));
     }
 }

@@ -232,6 +232,8 @@ impl<'de, F: FnMut(Record)> Visitor<'de> for Records<F> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn entries(reference: Reference) -> Vec<(String, Option<String>)> {
@@ -295,7 +297,7 @@ mod tests {
         let error = reference.add_folder(folder(&[snapshot]).path()).unwrap_err();
         assert!(error.to_string().contains(snapshot.0), "{error}");
         reference.add_folder(folder(&[snapshot, ("kv_n1.wal", "")]).path()).unwrap();
-        assert!(matches!(reference.left_out(), [message] if message.contains(snapshot.0)));
+        assert_matches!(reference.left_out(), [message] if message.contains(snapshot.0));
         assert_eq!(entries(reference), []);
     }
 

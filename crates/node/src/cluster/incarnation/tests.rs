@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use super::*;
 use crate::{
@@ -68,7 +68,7 @@ fn a_rejected_status_request_is_not_held_and_is_repeated_while_a_response_waits(
     surroundings.store_requests();
 
     incarnations.repeat_status_request(id("n2"), &mut surroundings.context());
-    assert!(matches!(surroundings.store_requests()[..], [StoreOp::LastSequence]));
+    assert_matches!(surroundings.store_requests()[..], [StoreOp::LastSequence]);
     surroundings.context().drop_call(call);
     incarnations.repeat_status_request(id("n2"), &mut surroundings.context());
     assert!(surroundings.store_requests().is_empty());

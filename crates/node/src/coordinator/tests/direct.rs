@@ -1,6 +1,6 @@
 //! Reads and unconditional writes.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_quorum::{Condition, Quorum};
 use quorate_record::{Record, Timestamp};
@@ -118,7 +118,7 @@ fn a_write_goes_to_all_owners_and_is_answered_after_two_acknowledgements() {
         reports(&mut coordinator),
         [Report::Succeeded { took: MS * 3 }, Report::Left { request: 7 }]
     );
-    assert!(matches!(reply(&mut surroundings), Some(Reply::Written(_))));
+    assert_matches!(reply(&mut surroundings), Some(Reply::Written(_)));
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn peers_are_asked_once_the_own_record_is_known_and_need_not_send_the_same() {
     let mut surroundings = Surroundings::new(3);
     let mut coordinator = start(&mut surroundings, request(Action::Read));
     let requests = surroundings.requests();
-    assert!(matches!(requests[..], [(to, PeerRequest::Get { known: None, .. })] if to == id("n1")));
+    assert_matches!(requests[..], [(to, PeerRequest::Get { known: None, .. })] if to == id("n1"));
 
     let read = only(coordinator.direct.read_ids());
     let own = record(0);
@@ -249,7 +249,7 @@ fn answers_that_no_longer_count_are_replaced() {
     assert_eq!(reply(&mut surroundings), None, "only n1 counts");
     let cx = &mut surroundings.context();
     coordinator.write_responded(write, id("n3"), Round::First, stored(), cx);
-    assert!(matches!(reply(&mut surroundings), Some(Reply::Written(_))));
+    assert_matches!(reply(&mut surroundings), Some(Reply::Written(_)));
 }
 
 fn atomic(action: Action) -> KeyRequest {
@@ -433,7 +433,7 @@ fn a_read_from_the_fast_path_goes_on_whichever_replica_it_has_contacted() {
                 pending.extend(surroundings.requests().into_iter().map(|(to, _)| to));
             }
         }
-        assert!(matches!(surroundings.replies()[..], [(1, Reply::Read(_))]));
+        assert_matches!(surroundings.replies()[..], [(1, Reply::Read(_))]);
     }
 }
 
@@ -452,11 +452,9 @@ fn a_read_retries_a_congested_replica_although_it_has_seen_no_large_value() {
     coordinator.respond(waiter(), other, Err(Failure::Unknown), &mut surroundings.context());
 
     coordinator.fire(Timer::Direct(DirectTimer::ReadAgain(read)), &mut surroundings.context());
-    assert!(
-        matches!(surroundings.requests()[..], [(to, PeerRequest::Get { .. })] if to == congested)
-    );
+    assert_matches!(surroundings.requests()[..], [(to, PeerRequest::Get { .. })] if to == congested);
     coordinator.respond(waiter(), congested, Ok(found), &mut surroundings.context());
-    assert!(matches!(reply(&mut surroundings), Some(Reply::Read(_))));
+    assert_matches!(reply(&mut surroundings), Some(Reply::Read(_)));
 }
 
 #[test]
@@ -509,7 +507,7 @@ fn a_plain_write_overtakes_rounds_whose_versions_are_ahead_of_the_time() {
                 break;
             }
         }
-        assert!(matches!(reply(&mut surroundings), Some(Reply::Written(_))), "{rounds_per_phase}");
+        assert_matches!(reply(&mut surroundings), Some(Reply::Written(_)), "{rounds_per_phase}");
     }
 }
 
@@ -530,6 +528,6 @@ fn a_write_without_a_majority_waits_until_a_node_holds_it_as_a_pending_write() {
     assert_eq!((to, hint_for), (id("n1"), Some(NodeId::of_pending_writes())));
     let waiter = Waiter::Direct(DirectCall::PendingWrite { id: write });
     coordinator.respond(waiter, to, stored(), &mut surroundings.context());
-    assert!(matches!(reply(&mut surroundings), Some(Reply::Written(_))));
+    assert_matches!(reply(&mut surroundings), Some(Reply::Written(_)));
     assert_eq!(coordinator.pending_write_counts(surroundings.now.instant).unprotected, 0);
 }

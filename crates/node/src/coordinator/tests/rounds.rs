@@ -1,6 +1,6 @@
 //! Tests of the queues, and of the forwarding that leads to them.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_quorum::{Condition, Outcome, Quorum};
 use quorate_record::{CausalContext, Key, Record, SiblingSet, Timestamp, Version};
@@ -263,7 +263,7 @@ fn a_full_queue_rejects_operations() {
     for request in [1, 2, 4] {
         case.promise(None);
         case.store();
-        assert!(matches!(case.surroundings.replies()[..], [(it, _)] if it == request));
+        assert_matches!(case.surroundings.replies()[..], [(it, _)] if it == request);
     }
     assert!(case.is_idle());
 }
@@ -356,7 +356,7 @@ fn a_node_that_stops_finishes_the_operations_of_its_peers_first() {
     assert!(is_needed(&case));
     case.promise(None);
     case.store();
-    assert!(matches!(case.surroundings.responses()[..], [PeerResponse::Forwarded(_)]));
+    assert_matches!(case.surroundings.responses()[..], [PeerResponse::Forwarded(_)]);
     assert!(is_needed(&case), "the response has not been sent yet");
     case.surroundings.pass(100 * MS);
     assert!(!is_needed(&case));
@@ -383,7 +383,7 @@ fn a_preferred_coordinator_returns_the_operations_that_it_should_not_run() {
 fn a_coordinator_that_cannot_persist_its_clock_ceiling_rejects_further_operations() {
     let mut case = Case::preferred();
     let add = KeyAction::Update(Update::Add(1));
-    case.surroundings.pass(Duration::from_secs(3_600));
+    case.surroundings.pass(Duration::from_hours(1));
     for _ in 0..2 {
         assert_eq!(case.serve(add.clone(), u64::MAX), []);
         case.begin_round();

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::{
     request::TimeoutScale,
@@ -33,18 +35,16 @@ fn events(newest: Record, r: usize, is_step: bool, outcome: &PutOutcome) -> Vec<
 #[test]
 fn only_a_read_of_more_than_a_majority_delivers_the_plain_write_that_its_round_may_miss() {
     let promised = PutOutcome::Below(record(3).version.timestamp);
-    assert!(matches!(events(record(2), 2, false, &promised)[..], [Event::NeedsRound(..)]));
-    assert!(matches!(
-        &events(record(2), 3, false, &promised)[..],
+    assert_matches!(events(record(2), 2, false, &promised)[..], [Event::NeedsRound(..)]);
+    assert_matches!(&events(record(2), 3, false, &promised)[..],
         [Event::NeedsRound(first, _), Event::NeedsRound(..)]
-            if first.operation.step() == Some(&Step::Deliver(record(2)))
-    ));
+            if first.operation.step() == Some(&Step::Deliver(record(2))));
 }
 
 #[test]
 fn a_step_continues_in_a_round_if_a_full_disk_rejects_its_write_back() {
     let full = PutOutcome::Refused(Refusal::DiskFull);
-    assert!(matches!(events(record(2), 2, true, &full)[..], [Event::NeedsRound(..)]));
+    assert_matches!(events(record(2), 2, true, &full)[..], [Event::NeedsRound(..)]);
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_plain_delete_that_is_overwritten_starts_no_round_which_could_hide_other_wri
     let newer = PutOutcome::Superseded(record(3).version);
     assert!(events(Record::tombstone(version), 3, false, &newer).is_empty());
     let of_round = Record::tombstone(version.to_atomic());
-    assert!(matches!(events(of_round, 3, false, &newer)[..], [Event::NeedsRound(..)]));
+    assert_matches!(events(of_round, 3, false, &newer)[..], [Event::NeedsRound(..)]);
 }
 
 #[test]

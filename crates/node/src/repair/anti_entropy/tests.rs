@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use quorate_record::Digest;
 
 use super::*;
@@ -40,7 +42,7 @@ fn exchanges_begin_in_their_turn_or_when_another_part_needs_one() {
     assert_eq!(begin(&mut anti_entropy, NONE, &mut surroundings), []);
     surroundings.pass(MS * 60_000);
     let begun = begin(&mut anti_entropy, NONE, &mut surroundings);
-    assert!(matches!(begun[..], [(peer, _)] if peer == id("n3")), "one at a time with each");
+    assert_matches!(begun[..], [(peer, _)] if peer == id("n3"), "one at a time with each");
 }
 
 #[test]
@@ -49,14 +51,14 @@ fn an_exchange_between_equal_replicas_ends_after_one_question() {
     let (mut anti_entropy, exchange) = exchange(&mut surroundings);
     assert_eq!(anti_entropy.run(&mut surroundings.context()), None);
     let requests = surroundings.store_requests();
-    assert!(matches!(requests[..], [StoreOp::Digests { .. }]), "{requests:?}");
+    assert_matches!(requests[..], [StoreOp::Digests { .. }], "{requests:?}");
 
     let whole = Digest::default();
     let digests = Ok(PeerResponse::Digests(vec![whole]));
     let cx = &mut surroundings.context();
     anti_entropy.answered(exchange, Question::Local, digests, cx);
     let requests = surroundings.requests();
-    assert!(matches!(requests[..], [(to, PeerRequest::Overview { .. })] if to == id("n2")));
+    assert_matches!(requests[..], [(to, PeerRequest::Overview { .. })] if to == id("n2"));
 
     let overview = quorate_antientropy::Overview { whole, short: Vec::new() };
     let cx = &mut surroundings.context();

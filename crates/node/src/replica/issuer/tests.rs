@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use bytes::Bytes;
 use quorate_quorum::Quorum;
 
@@ -233,7 +235,7 @@ fn a_key_is_read_again_if_the_purge_horizon_rose_during_the_read() {
     let mut case = Case::new();
     case.add("milk");
     case.issuer.run(|_, _| VOTING, &mut case.surroundings.context());
-    assert!(matches!(case.surroundings.store_requests()[..], [StoreOp::Get { .. }]));
+    assert_matches!(case.surroundings.store_requests()[..], [StoreOp::Get { .. }]);
     case.status.purge_horizon = Timestamp::from_wall_ms(START_MS - 1);
     let outdated = PeerResponse::Found(None);
     let cx = &mut case.surroundings.context();

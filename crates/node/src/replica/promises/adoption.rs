@@ -167,6 +167,8 @@ impl Adoptions {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::{
         Refusal,
@@ -226,9 +228,7 @@ mod tests {
             let page = (0..count).map(|token| (token, key("a"), version(1))).collect();
             page_read(origin, page, &mut surroundings.context());
             let responses = surroundings.responses();
-            assert!(
-                matches!(responses[..], [PeerResponse::Promises { next, .. }] if next == expected)
-            );
+            assert_matches!(responses[..], [PeerResponse::Promises { next, .. }] if next == expected);
         }
         assert_eq!(surroundings.times_full(Capacity::PromisesPerPage), 1);
     }

@@ -1,4 +1,4 @@
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
 use bytes::Bytes;
 use quorate_quorum::{Outcome, PutError};
@@ -135,10 +135,10 @@ fn a_set_succeeds_without_knowing_its_version() {
         Completion::Applied(vec![RedisReply::OK])
     );
     let error = PutError::TooFewReplicas { needed: 2, acked: 2, outcome: Outcome::Indeterminate };
-    assert!(matches!(
+    assert_matches!(
         complete(crate::RequestFailure::new(error, None, true)),
         Completion::Unknown(_)
-    ));
+    );
 }
 
 /// Every script runs its arguments as a command.

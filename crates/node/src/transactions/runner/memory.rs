@@ -342,7 +342,7 @@ impl Runner {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::{assert_matches, sync::Arc};
 
     use quorate_redis::{Command, Database, MultiOperation, Rights};
 
@@ -421,7 +421,7 @@ mod tests {
         large.restart(2, *body, bytes, cx);
         assert_eq!(large.poll_ready(cx), None);
         large.replied(1, Some(0), cx);
-        assert!(matches!(large.poll_ready(cx), Some((2, _))));
+        assert_matches!(large.poll_ready(cx), Some((2, _)));
         assert_eq!(cx.memory.used_bytes(Share::Writes), 8 << 20);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-const MAX_WAIT: Duration = Duration::from_secs(120);
+const MAX_WAIT: Duration = Duration::from_mins(2);
 /// Writes wait for the flush of a full root. It is replaced after this part of their timeout, so that they still succeed.
 const FULL_ROOT_DIVISOR: u32 = 4;
 

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use quorate_quorum::{GetError, GetReceipt};
 use quorate_redis::{Change, Command, Demand, Environment, Plan, ValueType};
 
@@ -203,7 +205,7 @@ fn a_new_epoch_moves_the_watches_to_its_owners() {
     let old = lines.watch(1);
     lines.waiters.epoch += 1;
     let steps = lines.steps();
-    assert!(matches!(steps[..], [LineStep::EndWatch { id }, LineStep::Watch { .. }] if id == old));
+    assert_matches!(steps[..], [LineStep::EndWatch { id }, LineStep::Watch { .. }] if id == old);
 }
 
 #[test]

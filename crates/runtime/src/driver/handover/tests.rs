@@ -1,4 +1,4 @@
-use std::path::Path;
+use std::{assert_matches, path::Path};
 
 use quorate_layout::{Layout, LayoutNode};
 use quorate_local::{LocalOptions, StartConfig};
@@ -29,7 +29,7 @@ async fn a_node_learns_the_size_of_a_value_from_the_owner_that_declines_its_read
     let key = Key::new("cat").unwrap();
     let write = Command::Write(WriteCommand::new(key.clone(), Some(vec![7; 1 << 20].into())));
     let written = owner.handle().execute(&Principal::client(), write).await;
-    assert!(matches!(written, Ok(Reply::Written(_))));
+    assert_matches!(written, Ok(Reply::Written(_)));
 
     let (client, reply) = oneshot::channel();
     let work = Work::Read(key.clone(), RequestOptions::default());

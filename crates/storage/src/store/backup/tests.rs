@@ -1,4 +1,4 @@
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, Writer};
 
@@ -142,7 +142,7 @@ fn a_backup_that_fails_gives_its_room_back_and_can_be_made_again() {
     for room in [0, 4 << 10, 20 << 10, 40 << 10] {
         fs.set_capacity(Some(used_bytes + room));
         let error = store.backup(TO.as_ref(), meta(), 1).unwrap_err();
-        assert!(matches!(error, BackupError::Io { .. }), "{error}");
+        assert_matches!(error, BackupError::Io { .. });
         assert_eq!(fs.used_bytes(), used_bytes, "{room} bytes were free");
     }
     fs.set_capacity(None);
@@ -184,10 +184,10 @@ fn a_folder_with_something_in_it_is_refused() {
     let (fs, store) = filled();
     store.backup(TO.as_ref(), meta(), 1).unwrap();
     let again = store.backup(TO.as_ref(), meta(), 1).unwrap_err();
-    assert!(matches!(again, BackupError::NotEmpty(_)), "{again}");
+    assert_matches!(again, BackupError::NotEmpty(_));
     restored(&fs).unwrap();
     let again = restored(&fs).unwrap_err();
-    assert!(matches!(again, BackupError::NotEmpty(_)), "{again}");
+    assert_matches!(again, BackupError::NotEmpty(_));
 }
 
 #[test]
@@ -205,6 +205,6 @@ fn the_manifest_is_frozen_and_names_no_file_elsewhere() {
         create_dir_durably(&fs, TO.as_ref()).unwrap();
         manifest(name).write(&fs, TO.as_ref()).unwrap();
         let error = Manifest::read(&fs, TO.as_ref()).err().unwrap();
-        assert!(matches!(error, BackupError::Damaged { .. }), "{name}: {error}");
+        assert_matches!(error, BackupError::Damaged { .. }, "{name}: {error}");
     }
 }

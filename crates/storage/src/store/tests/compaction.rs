@@ -1,5 +1,7 @@
 //! Tests of compaction, and of reads and writes during it.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -100,7 +102,7 @@ fn what_compaction_cannot_read_is_damaged_and_the_rest_is_kept() {
         assert!(get(&store, number).is_some());
     }
     for number in bad {
-        assert!(matches!(store.get(&key(number)), Err(ReadError::Damaged)));
+        assert_matches!(store.get(&key(number)), Err(ReadError::Damaged));
     }
     // Their segments are kept, so that a full replay reports the loss.
     let crashed = fs.crash(Crash::Nothing);
@@ -108,7 +110,7 @@ fn what_compaction_cannot_read_is_damaged_and_the_rest_is_kept() {
     assert!(open(&crashed).1.corrupt_frames() >= 2);
     store.snapshot().unwrap();
     let (store, _) = open(&fs.crash(Crash::Nothing));
-    assert!(matches!(store.get(&key(8)), Err(ReadError::Damaged)));
+    assert_matches!(store.get(&key(8)), Err(ReadError::Damaged));
     assert_eq!(store.scan(None, usize::MAX).unwrap().damaged, 2);
     // Once the records are rewritten, their old segments can be removed.
     bad.iter().for_each(|&number| put(&store, number, number + 1));
@@ -145,7 +147,7 @@ fn what_is_kept_in_memory_is_what_is_on_disk() {
     damage(&fs, &store, 8);
     assert_eq!(get(&store, 8), Some(record(9)));
     assert_eq!(store.scrub(None, u64::MAX).unwrap().damaged, 1);
-    assert!(matches!(store.get(&key(8)), Err(ReadError::Damaged)));
+    assert_matches!(store.get(&key(8)), Err(ReadError::Damaged));
     drop(store);
     fs.remove(&snapshots(&fs)[0]).unwrap();
     assert_eq!(reads(&open().unwrap().0), 39, "all but the damaged one");

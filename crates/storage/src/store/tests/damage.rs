@@ -1,5 +1,7 @@
 //! Tests that damage is detected, reported, and repaired by a copy from another replica.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -10,8 +12,8 @@ fn a_damaged_record_is_never_absent_and_an_equal_one_mends_it() {
     damage(&fs, &store, 3);
     assert_eq!(store.digest(0..=u64::MAX), digest, "it is not found before it is read");
     assert_eq!(store.intact_version(&key(3)).unwrap(), Some(version(3)));
-    assert!(matches!(store.get(&key(3)), Err(ReadError::Damaged)));
-    assert!(matches!(store.intact_version(&key(3)), Err(ReadError::Damaged)));
+    assert_matches!(store.get(&key(3)), Err(ReadError::Damaged));
+    assert_matches!(store.intact_version(&key(3)), Err(ReadError::Damaged));
     assert_eq!((store.stats().damaged, store.digest(0..=u64::MAX).count), (1, 4));
     assert_eq!(store.list(&[0..=u64::MAX], 9).0.len(), 4);
     let scanned = store.scan(None, 9).unwrap();

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 fn promising() -> (FaultFs, Store) {
@@ -143,7 +145,7 @@ fn a_full_table_rejects_new_keys_but_not_adopted_promises() {
     store.set_max_promises(1);
     assert_eq!(promise(&store, 1, 10), Some(Applied::Stored));
     let rejected = store.promise(0, &key(2), &version(10), Timestamp::ZERO);
-    assert!(matches!(rejected, Err(LogError::Busy { .. })), "{rejected:?}");
+    assert_matches!(rejected, Err(LogError::Busy { .. }));
     assert_eq!(promise(&store, 1, 11), Some(Applied::Stored), "the key has a promise already");
     store.adopt_promise(0, &key(2), &version(10)).unwrap();
     turn(&store);

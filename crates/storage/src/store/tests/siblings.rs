@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use quorate_record::{CausalContext, MAX_VALUE_BYTES, SiblingSet};
 
 use super::*;
@@ -115,7 +117,7 @@ fn a_damaged_set_is_replaced_only_by_itself_or_by_a_repair() {
     for repairs in [false, true] {
         damage(&fs, &store, 1);
         assert_eq!(apply(&store, set("b", 10)), None);
-        assert!(matches!(store.get(&key(1)), Err(ReadError::Damaged)));
+        assert_matches!(store.get(&key(1)), Err(ReadError::Damaged));
         if repairs {
             store.repair(0, &key(1), &set("b", 8)).unwrap()
         } else {

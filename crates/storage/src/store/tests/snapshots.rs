@@ -1,5 +1,7 @@
 //! Tests of the contents of snapshots, and of recovery without one.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -20,9 +22,9 @@ fn a_snapshot_that_does_not_fit_leaves_everything_as_it_was() {
     let (fs, store) = store();
     (1..60).for_each(|timestamp| put(&store, timestamp, timestamp));
     fs.set_capacity(Some(fs.used_bytes()));
-    assert!(matches!(store.snapshot(), Err(SnapshotError::NoSpace)));
+    assert_matches!(store.snapshot(), Err(SnapshotError::NoSpace));
     let used = fs.used_bytes();
-    assert!(matches!(store.snapshot(), Err(SnapshotError::NoSpace)));
+    assert_matches!(store.snapshot(), Err(SnapshotError::NoSpace));
     assert_eq!(fs.used_bytes(), used);
     fs.set_capacity(None);
     assert_eq!(store.snapshot().unwrap().records, 59);
@@ -145,7 +147,7 @@ fn a_snapshot_of_another_version_is_refused() {
     })
     .unwrap();
     let error = Store::open(Arc::new(fs), DIR.as_ref(), &options(), Box::new(|| {})).err().unwrap();
-    assert!(matches!(error, OpenError::Version { found: 9, supported: 5, .. }), "{error}");
+    assert_matches!(error, OpenError::Version { found: 9, supported: 5, .. });
 }
 
 #[test]
@@ -160,12 +162,12 @@ fn a_snapshot_cut_anywhere_or_with_any_bit_flipped_is_never_believed() {
     };
     assert_eq!(read(&whole).unwrap(), info);
     for len in 0..whole.len() {
-        assert!(matches!(read(&whole[..len]), Err(BadSnapshot::Damaged { .. })), "{len} bytes");
+        assert_matches!(read(&whole[..len]), Err(BadSnapshot::Damaged { .. }), "{len} bytes");
     }
     for bit in 0..whole.len() * 8 {
         let mut bytes = whole.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        assert!(matches!(read(&bytes), Err(BadSnapshot::Damaged { .. })), "bit {bit}");
+        assert_matches!(read(&bytes), Err(BadSnapshot::Damaged { .. }), "bit {bit}");
     }
     assert!(read(&[&whole[..], &[0]].concat()).is_err());
 }

@@ -1,5 +1,7 @@
 //! Tests of notes, the purge horizon, and the purging of tombstones.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -28,7 +30,7 @@ fn the_latest_notes_come_back_from_log_and_snapshot_and_survive_compaction() {
 fn notes_that_are_too_long_are_refused() {
     let (_, store) = store();
     let error = store.keep_notes(0, Timestamp::ZERO, &[0; MAX_NOTES_BYTES + 1]).unwrap_err();
-    assert!(matches!(error, LogError::TooLarge { .. }), "{error}");
+    assert_matches!(error, LogError::TooLarge { .. });
 }
 
 #[test]
@@ -137,7 +139,7 @@ fn compaction_waits_for_a_delete_in_flight_instead_of_copying_its_value() {
 fn a_record_that_is_forgotten_while_compaction_copies_it_stays_forgotten() {
     let (fs, store) = about_to_copy();
     let steps = [(); 2].map(|()| store.compact(2048).unwrap());
-    assert!(matches!(steps[1], Step::Moved { bytes: 1.. }));
+    assert_matches!(steps[1], Step::Moved { bytes: 1.. });
     let token = store.token(&key(1));
     assert!(store.forget(&[token..=token], 10).unwrap());
     assert_eq!(get(&open(&fs.crash(Crash::Nothing)).0, 1), None);

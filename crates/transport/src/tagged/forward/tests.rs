@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use bytes::Bytes;
 use quorate_protocol::{Condition, PeerMessage, PeerRequest, PeerResponse, Refusal, WireFormat};
 use quorate_record::{Key, Record, Version};
@@ -75,7 +77,7 @@ fn decoding_inverts_encoding_and_a_truncated_message_is_an_error() {
     for message in messages() {
         let bytes = encoded(&message);
         for len in 1..bytes.len() {
-            assert!(matches!(decode(&bytes.slice(..len)), Some(Err(_))), "{message:?} {len}");
+            assert_matches!(decode(&bytes.slice(..len)), Some(Err(_)), "{message:?} {len}");
         }
         assert_eq!(decode(&bytes), Some(Ok(message)));
     }

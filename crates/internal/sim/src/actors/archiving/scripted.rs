@@ -11,7 +11,7 @@ impl Archiving {
     /// Starts a follower that saves after every pass, takes one base, and has no faults of its own.
     pub(crate) fn begin_script(&mut self, world: &mut World) {
         self.options.file_interval = Duration::ZERO;
-        self.options.base_interval = Duration::from_secs(3_600);
+        self.options.base_interval = Duration::from_hours(1);
         self.archive = Archive::new(None, |_| true);
         self.delays = Some(BTreeMap::new());
         self.may_have_gaps = false;

@@ -26,9 +26,9 @@ use crate::{
 };
 
 /// The delay before packing or pruning is retried after a failure, or while a restore is reading from the bucket.
-const PACK_RETRY: Duration = Duration::from_secs(120);
+const PACK_RETRY: Duration = Duration::from_mins(2);
 /// Files that could not be deleted, as under an object lock, are tried again at this interval.
-const DELETE_RETRY: Duration = Duration::from_secs(3_600);
+const DELETE_RETRY: Duration = Duration::from_hours(1);
 /// Change files are deleted in groups of this size. After a few failures, the rest of a group is not tried.
 const GROUP_FILES: usize = 256;
 const MAX_FAILURES_PER_GROUP: usize = 3;

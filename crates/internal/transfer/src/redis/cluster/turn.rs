@@ -143,7 +143,7 @@ mod tests {
         let mut context = Context::from_waker(Waker::noop());
         let mut write = pin!(lease.wait());
         assert!(write.as_mut().poll(&mut context).is_pending());
-        valid_until.send_replace(now() + Duration::from_secs(3600));
+        valid_until.send_replace(now() + Duration::from_hours(1));
         assert!(write.poll(&mut context).is_ready());
     }
 }

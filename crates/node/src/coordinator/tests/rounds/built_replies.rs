@@ -1,5 +1,7 @@
 //! Rounds whose scripts build large replies.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use quorate_redis::{Reply as RedisReply, Script, ScriptEngine};
 
@@ -81,7 +83,7 @@ fn a_large_reply_is_reserved_before_its_write_and_a_small_one_needs_no_room() {
         let held = case.surroundings.context().memory.held_bytes((Share::Values, 1));
         assert_eq!(held >= Some(bytes), is_large);
         case.store();
-        assert!(matches!(&case.surroundings.replies()[..], [(1, it)] if it.value_bytes() >= bytes));
+        assert_matches!(&case.surroundings.replies()[..], [(1, it)] if it.value_bytes() >= bytes);
     }
 }
 

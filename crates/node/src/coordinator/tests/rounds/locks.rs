@@ -1,5 +1,7 @@
 //! Tests of locking and unlocking a key, and of waiting for its lock.
 
+use std::assert_matches;
+
 use quorate_record::internal::{JournalId, LockHolder};
 
 use super::*;
@@ -81,7 +83,7 @@ fn a_forwarded_operation_stops_waiting_for_a_lock_once_the_read_of_its_key_is_ov
     assert_eq!(returned_after(&mut case, TIMEOUT / 8), 0, "the owners have no open request");
     case.call(|it, cx| {
         it.locked_key_changed(&key, cx);
-        assert!(matches!(it.transactions.poll_event(), Some(Event::Step(_))));
+        assert_matches!(it.transactions.poll_event(), Some(Event::Step(_)));
     });
     assert_eq!(returned_after(&mut case, TIMEOUT / 8 - MS), 0);
     assert_eq!(returned_after(&mut case, MS), 1);

@@ -1,5 +1,7 @@
 //! Rounds with the operations of Redis clients.
 
+use std::assert_matches;
+
 use quorate_quorum::GetError;
 use quorate_redis::{Command, Completion, Reply as RedisReply};
 
@@ -56,7 +58,7 @@ fn siblings_can_be_deleted_but_not_edited() {
         let mut case = Case::preferred();
         case.run(1, lines);
         case.promise(siblings());
-        assert!(matches!(case.completions()[..], [Completion::Aborted(_)]), "{lines}");
+        assert_matches!(case.completions()[..], [Completion::Aborted(_)], "{lines}");
     }
 }
 
@@ -123,7 +125,7 @@ fn a_congested_connection_does_not_reject_an_operation_that_was_applied() {
     case.call(|it, cx| it.proposer.reject_forwarded(1, cx));
     assert_eq!(case.surroundings.responses(), [PeerResponse::Declined]);
     case.store();
-    assert!(matches!(case.surroundings.responses()[..], [PeerResponse::Forwarded(_)]));
+    assert_matches!(case.surroundings.responses()[..], [PeerResponse::Forwarded(_)]);
     assert!(case.is_idle());
 }
 

@@ -1,5 +1,7 @@
 //! Tests of forwarded operations that race with an atomic write, which replaces the results in the key's record.
 
+use std::assert_matches;
+
 use quorate_quorum::internal::{Ticket, Tickets};
 
 use super::*;
@@ -302,7 +304,7 @@ fn an_atomic_write_joins_the_queue_while_an_operation_of_its_key_is_forwarded() 
     case.add(1);
     case.put(2, "meow");
     let requests = case.surroundings.requests();
-    assert!(matches!(requests[..], [_, (_, PeerRequest::ForwardWithTicket(..))]), "{requests:?}");
+    assert_matches!(requests[..], [_, (_, PeerRequest::ForwardWithTicket(..))], "{requests:?}");
 }
 
 #[test]

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::archive::{FileHold, files::ChangeFile, inventory::Reader, pack::NewPack};
 
@@ -26,7 +28,7 @@ fn a_follower_saves_during_a_listing_and_then_notices_a_missing_file() {
     while !writer.presence.as_ref().unwrap().is_finished() {
         thread::yield_now();
     }
-    assert!(matches!(writer.save(&batch(205)), Err(SaveError::Changed(path)) if path == lost));
+    assert_matches!(writer.save(&batch(205)), Err(SaveError::Changed(path)) if path == lost);
 }
 
 #[test]
@@ -55,7 +57,7 @@ fn a_full_store_is_pruned_without_a_write() {
     let (fixture, _) = with_two_bases();
     let mut writer = fixture.writer(1);
     fixture.store.is_full.store(true, Ordering::Relaxed);
-    assert!(matches!(writer.save(&batch(203)), Err(SaveError::Failed(_))));
+    assert_matches!(writer.save(&batch(203)), Err(SaveError::Failed(_)));
     settle(&mut writer);
     assert_eq!(fixture.count("base"), 1);
     fixture.store.is_full.store(false, Ordering::Relaxed);
