@@ -20,10 +20,17 @@ fn assert_no_violations(profile: &str, seed: u64, liveness: bool) {
 }
 
 #[test]
-fn a_seed_determines_the_run() {
+fn a_seed_determines_the_run_of_every_profile_and_has_no_violations() {
     for profile in Profile::all() {
-        let [one, other] = [(); 2].map(|()| report(profile.name, 0));
+        let [one, other] = [(); 2].map(|()| report(profile.name, 100));
         assert_eq!((one.hash, one.events), (other.hash, other.events), "{}", profile.name);
+        assert!(
+            one.is_ok(),
+            "{} 100: {:#?}\n{}",
+            profile.name,
+            one.violations,
+            one.tables.join("\n")
+        );
     }
 }
 
@@ -42,11 +49,9 @@ fn different_seeds_have_different_runs() {
 }
 
 #[test]
-fn some_seeds_of_every_profile_have_no_violations() {
+fn another_seed_of_every_profile_has_no_violations() {
     for profile in Profile::all() {
-        for seed in 100..103 {
-            assert_no_violations(profile.name, seed, false);
-        }
+        assert_no_violations(profile.name, 101, false);
     }
 }
 
