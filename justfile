@@ -77,7 +77,7 @@ demo-bank:
 demo-regions:
     scripts/demo-regions
 
-# Run all tests, or those of a crate, of real clusters or of the simulator (CRATE, cluster, sim)
+# Run both tiers of tests, or those of a crate, real clusters, the second tier or the simulator (CRATE, cluster, slow, sim)
 test *args:
     scripts/test "$@"
 
@@ -89,7 +89,7 @@ bench *args:
 sim *args:
     scripts/sim "$@"
 
-# Fuzz the decoders and parsers: all targets or one, for a given number of runs
+# Fuzz the decoders and parsers: all targets or one, for a given number of seconds
 fuzz *args:
     scripts/check/fuzz "$@"
 

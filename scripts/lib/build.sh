@@ -148,10 +148,6 @@ use_ci_build_options() {
     export CARGO_PROFILE_SIM_CODEGEN_UNITS=${CARGO_PROFILE_SIM_CODEGEN_UNITS:-1}
 }
 
-# Selects the packages whose tests run neither a cluster of real nodes nor a simulated one.
-# shellcheck disable=SC2034
-packages_without_clusters=(--workspace --exclude quorate-tests --exclude quorate-torture --exclude 'quorate-sim*')
-
 # Selects the simulator. All commands use the same features, so that it is built once.
 # shellcheck disable=SC2034
 simulator_packages=(--package quorate-simulator --package quorate-sim --features 'buggify,planted-bugs')

@@ -6,6 +6,7 @@ fn anti_entropy_only() -> Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p2_a_replica_that_was_down_gets_all_writes_by_anti_entropy() {
     let mut cluster = anti_entropy_only();
     cluster.kill("n3");

@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 use crate::{durability::tear, import::quorate};
 
 /// The first base needs two write grace periods and several passes.
-const ARCHIVED_WITHIN: Duration = Duration::from_secs(120);
+const ARCHIVED_WITHIN: Duration = Duration::from_mins(2);
 
 /// A follower that writes to `archive` in the cluster's directory, and is killed when it is dropped.
 pub(crate) struct Follower(Child);
@@ -163,6 +163,7 @@ fn each_second_is_restored_across_kills_of_the_follower_and_of_a_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn torn_writes_on_a_majority_leave_no_gap() {
     let mut cluster = Cluster::of(3).brief_write_grace().start();
     let follower = Follower::start(&cluster);
@@ -190,6 +191,7 @@ fn torn_writes_on_a_majority_leave_no_gap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_later_restore_removes_a_value_that_has_expired_and_warns_that_deletes_are_not_applied() {
     let cluster = Cluster::of(1).brief_write_grace().start();
     let node = cluster.node("n1");
@@ -240,6 +242,7 @@ fn a_later_restore_removes_a_value_that_has_expired_and_warns_that_deletes_are_n
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restarted_follower_reports_no_second_of_a_lost_cluster_to_a_new_one() {
     let mut cluster = Cluster::of(1).brief_write_grace().start();
     let follower = Follower::start(&cluster);
@@ -259,6 +262,7 @@ fn a_restarted_follower_reports_no_second_of_a_lost_cluster_to_a_new_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn undo_takes_back_one_window_of_one_database_and_lists_conflicts() {
     let cluster = Cluster::of(1).redis().brief_write_grace().start();
     let _follower = Follower::start(&cluster);
@@ -312,6 +316,7 @@ fn undo_takes_back_one_window_of_one_database_and_lists_conflicts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn undo_lists_a_renewed_key_after_its_first_expiry_and_continues_past_a_value_that_is_too_large() {
     let mut cluster = Cluster::of(1).brief_write_grace().start();
     let follower = Follower::start(&cluster);
@@ -347,6 +352,7 @@ fn undo_lists_a_renewed_key_after_its_first_expiry_and_continues_past_a_value_th
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_beside_transfers_has_their_total_even_without_a_temporary_directory() {
     const ACCOUNTS: u64 = 400;
     let cluster = Cluster::of(3).brief_write_grace().start();
@@ -366,9 +372,11 @@ fn a_backup_beside_transfers_has_their_total_even_without_a_temporary_directory(
     let is_done = AtomicBool::new(false);
     let finished = thread::scope(|scope| {
         scope.spawn(|| {
-            (0..)
-                .take_while(|_| !is_done.load(Ordering::Relaxed))
-                .for_each(|it| _ = transfer(7 * it, 13 * it + 1))
+            (0..).take_while(|_| !is_done.load(Ordering::Relaxed)).for_each(|it| {
+                transfer(7 * it, 13 * it + 1);
+                // Many transfers still overlap the backup, and other tests get the CPU.
+                thread::sleep(Duration::from_millis(20));
+            })
         });
         let finished =
             run_in(cluster.folder(), &["backup", "--all", "backup"], &[("TMPDIR", "missing")]);
@@ -385,6 +393,7 @@ fn a_backup_beside_transfers_has_their_total_even_without_a_temporary_directory(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_a_follower_issues_no_version_ahead_of_its_clock_after_a_quick_restart() {
     let mut cluster = Cluster::of(1).brief_write_grace().start();
     let _follower = Follower::start(&cluster);
@@ -412,6 +421,7 @@ fn check_versions_after_restarts(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_picks_up_a_replaced_token() {
     let mut cluster = Cluster::of(1)
         .brief_write_grace()
@@ -432,6 +442,7 @@ fn a_follower_picks_up_a_replaced_token() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_undo_that_cannot_take_its_lock_changes_nothing() {
     let tokens = json!(["all", {"token": "shop", "key_prefix": "shop/"}]);
     let builder = Cluster::of(1).brief_write_grace().field("client_auth", "token");

@@ -36,6 +36,7 @@ pub(crate) fn report(node: &Node, complete_s: impl std::fmt::Display) -> u16 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_nodes_warn_of_a_stalled_archive_until_its_follower_is_retired() {
     let mut cluster = Cluster::of(2).field("max_backup_age_s", 3600).start();
     let n1 = cluster.node("n1");
@@ -80,6 +81,7 @@ fn all_nodes_warn_of_a_stalled_archive_until_its_follower_is_retired() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_saved_time_in_the_future_causes_a_warning_until_a_follower_reports() {
     // The first base waits for the write grace period, which is twice the timeout.
     let mut cluster = Cluster::of(1).field("timeout_ms", 1000).start();
@@ -120,6 +122,7 @@ fn a_follower_without_a_base_causes_a_warning_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failing_base_fails_the_check_on_all_nodes_until_its_follower_has_a_new_one() {
     let cluster = Cluster::of(2).start();
     let n1 = cluster.node("n1");
@@ -138,6 +141,7 @@ fn a_failing_base_fails_the_check_on_all_nodes_until_its_follower_has_a_new_one(
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_archive_is_watched_until_it_is_retired() {
     let cluster = Cluster::of(2).start();
     let n1 = cluster.node("n1");

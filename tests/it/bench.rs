@@ -37,6 +37,7 @@ fn faultless(finished: &Finished) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_on_conditions_are_measured_and_refused_ones_counted() {
     let cluster = Cluster::of(3).start();
     let options = ["--mix", "f", "--load", "--conditions", "--distribution", "uniform"];
@@ -49,6 +50,7 @@ fn writes_on_conditions_are_measured_and_refused_ones_counted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_closed_loop_measures_a_cluster() {
     let cluster = Cluster::of(3).start();
     let html = cluster.folder().join("report.html");
@@ -63,6 +65,7 @@ fn a_closed_loop_measures_a_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_mix_measures_a_cluster_in_an_open_loop() {
     let cluster = Cluster::of(3).start();
     faultless(&bench(&cluster, &["--mix", "put", "--load"]));
@@ -72,6 +75,7 @@ fn each_mix_measures_a_cluster_in_an_open_loop() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_report_is_printed_although_the_html_file_cannot_be_written() {
     let cluster = Cluster::of(1).start();
     let finished = bench(&cluster, &["--load", "--html", "nowhere/report.html"]);

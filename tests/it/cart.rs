@@ -146,6 +146,7 @@ fn inject_faults(cluster: &mut Cluster, network: &Network, progress: &Progress, 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cart_keeps_every_acknowledged_item_through_kills_pauses_and_partitions() {
     let seconds = env::var("QUORATE_CART_SECONDS").map_or(0, |text| text.parse().unwrap());
     let mut cluster = Cluster::of(NODES.len()).lay_out();

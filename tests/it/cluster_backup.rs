@@ -17,7 +17,7 @@ use crate::{
 };
 
 fn cluster_with_a_value() -> Cluster {
-    let cluster = Cluster::of(1).start();
+    let cluster = Cluster::of(1).brief_write_grace().start();
     cluster.node("n1").put("cat", "meow").expect_status(204);
     cluster
 }
@@ -28,6 +28,7 @@ pub(crate) fn values_in(backup: &str) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_are_private_and_a_failure_leaves_the_previous_one() {
     let mut cluster = cluster_with_a_value();
     let directory = cluster.folder().join("out");
@@ -51,6 +52,7 @@ fn files_are_private_and_a_failure_leaves_the_previous_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_changed_value_in_a_kept_backup_is_neither_verified_nor_imported() {
     let cluster = Cluster::of(1).brief_write_grace().start();
     cluster.node("n1").put("cat", "meow").expect_status(204);
@@ -83,6 +85,7 @@ fn a_changed_value_in_a_kept_backup_is_neither_verified_nor_imported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_without_a_label_is_rejected_if_truncated_and_needs_accept_if_edited() {
     let cluster = cluster_with_a_value();
     let original = quorate(&cluster, &["backup", "--all", "--quick", "-"]);
@@ -222,6 +225,7 @@ fn a_broken_pipe_fails_a_backup_but_not_an_export() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_finds_all_keys_with_tls_tokens_and_separate_addresses_after_layout_changes() {
     const TOKEN: &str = "client-0123456789abcdef0123456789abcdef";
     const OPERATOR: &str = "operator-0123456789abcdef0123456789abcdef";
@@ -310,6 +314,7 @@ fn clusters_that_share_a_directory_prune_only_their_own_backups() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_that_could_have_parts_of_transactions_needs_quick() {
     let mut cluster = Cluster::of(6).brief_write_grace().lay_out();
     let config = fs::read(cluster.folder().join("nodes.json")).unwrap();
@@ -341,6 +346,7 @@ fn a_backup_that_could_have_parts_of_transactions_needs_quick() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_has_whole_transactions_of_its_prefix_and_is_rejected_if_truncated() {
     let cluster = Cluster::of(3).brief_write_grace().start();
     let node = cluster.node("n1");
@@ -368,6 +374,7 @@ fn an_export_has_whole_transactions_of_its_prefix_and_is_rejected_if_truncated()
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_without_room_to_sort_fails() {
     let cluster = Cluster::of(1).brief_write_grace().start();
     // These do not fit into the memory of the sort.

@@ -127,7 +127,8 @@ fn a_cluster_serves_requests_and_ctrl_c_ends_all_nodes() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+#[ignore = "slow"]
+#[cfg(target_os = "linux")]
 fn a_node_is_added_and_removed_and_the_present_ones_start_again() {
     let mut cluster = ClusterProcess::start();
     let addrs = cluster.addrs;

@@ -1,4 +1,5 @@
 use std::{
+    assert_matches,
     io::Write,
     process::{Command, Stdio},
     time::Duration,
@@ -46,6 +47,7 @@ fn the_environment_can_name_the_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_option_config_beats_a_variable_with_the_nodes_of_another_cluster() {
     let production = Cluster::of(1).start();
     let mut staging = Cluster::of(1).start();
@@ -74,7 +76,7 @@ fn the_option_config_beats_a_variable_with_the_nodes_of_another_cluster() {
         "bench --secs 100ms --keys 1",
     ] {
         let done = quorate(&format!("{line} --config FILE"), &[]);
-        assert!(matches!(done.code, Some(1 | 2)), "{line}: {done:?}");
+        assert_matches!(done.code, Some(1 | 2), "{line}: {done:?}");
     }
     let probe = quorate("probe --config FILE --ca missing.crt", &[]);
     assert!(probe.code == Some(2) && probe.stderr.contains("--node"), "{probe:?}");

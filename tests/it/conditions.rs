@@ -27,6 +27,7 @@ fn step(node: &Node) -> Option<bool> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p6_no_step_of_a_counter_is_lost_while_nodes_are_killed() {
     let mut cluster = Cluster::of(3).flag("--new-cluster").start();
     let done = AtomicU64::new(1);
@@ -65,6 +66,7 @@ fn p6_no_step_of_a_counter_is_lost_while_nodes_are_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_two_of_three_nodes_create_more_keys_than_their_promise_tables_hold() {
     const LIMIT: usize = 1_024;
     let mut cluster = Cluster::of(3).field("max_promises", LIMIT).flag("--new-cluster").start();
@@ -98,7 +100,7 @@ fn p8_two_of_three_nodes_create_more_keys_than_their_promise_tables_hold() {
 /// Prints its figures. QUORATE_BIN should name an optimised program.
 #[test]
 #[ignore = "takes half a minute, and measures"]
-fn eight_clients_of_three_nodes_count_without_loss_and_seldom_in_doubt() {
+fn manual_eight_clients_of_three_nodes_count_without_loss_and_seldom_in_doubt() {
     const TIME: Duration = Duration::from_secs(30);
     let cluster = Cluster::of(3).flag("--new-cluster").start();
     eventually("the cluster counts", PATIENCE, || step(cluster.node("n1")) == Some(true));

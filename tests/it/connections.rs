@@ -104,6 +104,7 @@ fn p8_busy_connections_starve_no_probes_or_peers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_busy_connections_starve_no_probes_or_peers_with_tls() {
     let builder = Cluster::of(3).flag("--new-cluster").field("max_connections", 8);
     let (mut cluster, _ca) = tls::lay_out_with(builder);

@@ -62,6 +62,7 @@ fn converge_reports_why_replicas_are_not_equal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_write_with_wait_owners_names_the_owners_that_lack_it_after_a_timeout() {
     let mut cluster = Cluster::of(3).start();
     let reply = cluster.node("n1").request("PUT", "/kv/cat?wait=owners&w=1", "meow");

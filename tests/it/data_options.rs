@@ -127,6 +127,7 @@ fn conditions_take_an_etag_with_or_without_quotes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn list_values_prints_one_line_per_key_whatever_the_values_are() {
     let cluster = Cluster::of(1).start();
     let node = cluster.node("n1");

@@ -56,8 +56,9 @@ impl Drop for Running {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_tries_all_addresses_of_the_option_node() {
-    let cluster = Cluster::of(2).start();
+    let cluster = Cluster::of(2).brief_write_grace().start();
     let dead: Vec<_> = free_ports(5).iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let dead = dead.join(", ");
     let live = cluster.node("n1").addr().to_string();
@@ -104,6 +105,7 @@ fn gone_reaches_every_node_that_is_given() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiting_for_a_change_continues_at_another_node() {
     let mut cluster = crate::expiry::cluster(4);
     cluster.kill("n3"); // so that the change does not end

@@ -64,6 +64,7 @@ fn doctor_finds_no_problems_in_intact_data_and_changes_no_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn doctor_names_each_damaged_file_and_copies_the_other_records() {
     let cluster = stopped_node();
     let dir = cluster.node("n1").data_dir();

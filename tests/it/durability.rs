@@ -9,6 +9,7 @@ use std::{
 use quorate_tests::{Cluster, Node, PATIENCE, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn p1_acknowledged_writes_survive_a_crash_of_all_nodes_under_load() {
     let mut cluster = Cluster::of(3).start();
     let stop = AtomicBool::new(false);
@@ -53,6 +54,7 @@ fn p1_acknowledged_writes_survive_a_crash_of_all_nodes_under_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p7_a_node_truncates_a_torn_record_at_the_end_of_its_log() {
     let mut cluster = Cluster::of(1).start();
     for i in 0..100 {
@@ -90,6 +92,7 @@ pub(crate) fn tear(node: &Node) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_largest_value_survives_a_restart_and_a_larger_one_is_refused() {
     let mut cluster = Cluster::of(3).start();
     let largest: Vec<u8> = (0..8 << 20).map(|i: u32| i.to_le_bytes()[i as usize % 3]).collect();

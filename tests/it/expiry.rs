@@ -30,6 +30,7 @@ fn a_value_expires_at_the_same_time_on_all_nodes_and_its_key_is_free_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn expired_values_leave_the_index_of_every_node() {
     let cluster = cluster(3);
     for number in 0..50 {
@@ -45,6 +46,7 @@ fn expired_values_leave_the_index_of_every_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_purge_keeps_values_that_have_not_expired_while_versions_are_ahead_of_the_clocks() {
     let mut cluster = cluster(3);
     let now_ms =

@@ -69,6 +69,7 @@ fn fill(node: &Node, value: &[u8]) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_a_full_disk_can_be_emptied() {
     let Ok(disk) = SmallDisk::mount(96).inspect_err(|reason| eprintln!("SKIPPED: {reason}")) else {
         return;
@@ -110,6 +111,7 @@ fn p8_a_full_disk_can_be_emptied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn workers_drain_a_full_disk_that_rejects_producers() {
     // The third disk has no reserve left when the others become full.
     let disks = Result::<Vec<_>, _>::from_iter([128, 128, 64].map(SmallDisk::mount));
@@ -149,6 +151,7 @@ fn workers_drain_a_full_disk_that_rejects_producers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_records_that_workers_replace_do_not_use_up_their_reserve() {
     let Ok(disk) = SmallDisk::mount(96).inspect_err(|reason| eprintln!("SKIPPED: {reason}")) else {
         return;
@@ -165,6 +168,7 @@ fn the_records_that_workers_replace_do_not_use_up_their_reserve() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn trimming_a_large_list_frees_space_after_workers_have_used_up_their_reserve() {
     let Ok(disk) = SmallDisk::mount(96).inspect_err(|reason| eprintln!("SKIPPED: {reason}")) else {
         return;
@@ -210,6 +214,7 @@ fn transactions_finish_when_another_application_takes_the_reserve() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_a_full_cluster_scans_on_every_node_and_renames() {
     let Ok(disk) = SmallDisk::mount(128).inspect_err(|reason| eprintln!("SKIPPED: {reason}"))
     else {

@@ -95,6 +95,7 @@ fn adopt_grow_and_shrink(cluster: &mut Cluster, serve: impl Fn()) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn six_nodes_adopt_groups_grow_to_nine_and_shrink_and_no_request_fails() {
     let mut cluster = transactions::start(Cluster::of(6));
     for key in 0..OLD_KEYS {
@@ -143,6 +144,7 @@ fn a_transaction_on_one_group_commits_while_the_other_is_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_has_each_key_once_if_a_node_of_each_group_fails_meanwhile() {
     let mut cluster = start_grouped();
     // Each node has two pages of keys. The lines of the first pages exceed a pipe's buffer, so the export waits there.
@@ -170,6 +172,7 @@ fn an_export_has_each_key_once_if_a_node_of_each_group_fails_meanwhile() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_client_keeps_to_one_member_of_each_group() {
     let cluster = start_grouped();
     let client = client(&cluster);
@@ -185,6 +188,7 @@ fn the_client_keeps_to_one_member_of_each_group() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_follow_the_configured_groups() {
     let mut cluster = start_grouped();
     let check = |args: &[&str]| run_in(cluster.folder(), &[&["ok-to-stop"], args].concat(), &[]);
@@ -206,6 +210,7 @@ fn commands_follow_the_configured_groups() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_forced_change_regroups_the_remaining_nodes() {
     let mut cluster = start_grouped();
     let keys = || (0..20).map(|it| format!("k{it}"));

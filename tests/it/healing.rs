@@ -96,6 +96,7 @@ fn p7_a_record_found_damaged_at_the_start_is_repaired_without_a_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p7_a_scrub_finds_damaged_records_which_are_repaired_without_a_read() {
     let cluster =
         Cluster::of(3).option("--anti-entropy", "false").field("scrub_interval_s", 1).start();
@@ -145,6 +146,7 @@ fn p7_a_restart_does_not_start_a_scrub_before_its_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p7_the_lost_records_of_a_damaged_segment_are_restored_from_other_replicas() {
     let mut cluster = Cluster::of(3)
         .option("--anti-entropy-interval", "100ms")

@@ -19,6 +19,7 @@ fn targets(cluster: &Cluster, holder: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p9_a_killed_replica_gets_missed_writes_within_five_seconds_of_its_restart() {
     let mut cluster = hints_only().start();
     cluster.kill("n2");

@@ -216,6 +216,7 @@ fn overwrite_leaves_a_key_alone_whose_newest_entry_has_expired() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_that_race_with_an_import_are_kept() {
     let cluster = crate::expiry::cluster(1);
     let node = cluster.node("n1");
@@ -376,6 +377,7 @@ fn a_node_backup_is_named_as_the_cause() {
 
 /// Fails if the node and `quorate-transfer`, which each define the two prefixes, disagree on one.
 #[tokio::test]
+#[ignore = "slow"]
 async fn internal_keys_are_hidden_and_only_the_reserved_ones_are_backed_up() {
     let cluster = crate::expiry::cluster(3);
     let node = cluster.node("n1");

@@ -123,6 +123,7 @@ fn p1_a_node_with_an_old_copy_of_its_data_starts_a_new_incarnation_and_recovers(
 }
 
 #[test]
+#[ignore = "slow"]
 fn p3_tombstones_are_purged_only_when_all_nodes_are_up() {
     let mut cluster = three_nodes();
     for i in 0..50 {

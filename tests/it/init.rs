@@ -57,6 +57,7 @@ fn mistakes_write_nothing_and_an_existing_directory_is_kept() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_certificate_that_expires_soon_causes_a_warning_until_it_is_renewed() {
     let tls = json!({"cert": "cluster/{id}/tls/{id}.crt", "key": "cluster/{id}/tls/{id}.key", "ca": "cluster/tls/ca.crt"});
     let mut cluster = Cluster::of(1).field("tls", tls).lay_out();
@@ -176,6 +177,7 @@ fn no_certificate_is_handed_out_that_would_be_rejected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn edited_files_are_read_as_nodes_read_them_and_other_programs_get_plain_ones() {
     let files = Files::new("db1 --proxy lb");
     let ca = files.read("tls/ca.crt");
@@ -249,6 +251,7 @@ fn node_fields(files: &Files, name: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_on_one_host_have_their_own_ports_and_share_its_zone_and_memory() {
     let files = Files::new("a=db1 fd00::2 --nodes-per-host 2 --proxy lb");
     assert_eq!(node_fields(&files, "id"), ["a-1", "a-2", "n2-1", "n2-2"]);
@@ -282,6 +285,7 @@ fn nodes_on_one_host_have_their_own_ports_and_share_its_zone_and_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_cluster_of_six_nodes_has_groups_unless_a_zone_is_too_small() {
     let groups = |args| node_fields(&Files::new(args), "group");
     assert_eq!(groups("db1 db2 db3 --nodes-per-host 2"), ["g1", "g2", "g1", "g2", "g1", "g2"]);
@@ -289,6 +293,7 @@ fn a_new_cluster_of_six_nodes_has_groups_unless_a_zone_is_too_small() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sloppy_writes_stay_on_only_with_groups_across_three_zones() {
     assert!(Files::new("db1 db2 --nodes-per-host 3").read("nodes.json").contains("sloppy"));
     let files = Files::new("db1 db2 db3 --nodes-per-host 2");
@@ -297,6 +302,7 @@ fn sloppy_writes_stay_on_only_with_groups_across_three_zones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn zones_are_named_by_host_or_in_order_and_stay_text() {
     let [_, files] = ["{copies},\"$(b)", "n2=\"$(b),DB1={copies}"].map(|zones| {
         let files = Files::new(&format!("db1 db2 --zone {zones}"));
@@ -311,6 +317,7 @@ fn zones_are_named_by_host_or_in_order_and_stay_text() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_host_gets_further_nodes_but_never_the_id_of_a_removed_one() {
     let files = Files::new("db1 db2");
     files.expect_failure("add db1", "--nodes-per-host above 1");
@@ -335,6 +342,7 @@ fn a_host_gets_further_nodes_but_never_the_id_of_a_removed_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_added_node_stops_joining_once_the_configuration_lists_it() {
     let files = Files::new("db1 db2 db3");
     files.init("add db4");
@@ -394,6 +402,7 @@ fn install_changes_the_processes_only_if_the_binary_and_the_cluster_allow_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_nodes_of_a_shared_process_join_through_another_host() {
     Files::new("db1 --nodes-per-host 2")
         .expect_failure("add db1 --nodes-per-host 3", "through another process");
@@ -434,6 +443,7 @@ fn the_units_wait_for_the_disk_of_a_node_and_sort_backups_on_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn git_ignores_the_directory_unless_it_has_other_rules() {
     let files = Files::new("db1");
     assert!(files.read(".gitignore").ends_with("\n*\n"));
@@ -446,6 +456,7 @@ fn git_ignores_the_directory_unless_it_has_other_rules() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_new_cluster_with_an_atomic_default_suspends_nodes() {
     for (consistency, is_set) in [("atomic", true), ("default", false), ("plain", false)] {
         let directory = tempfile::tempdir().unwrap();

@@ -45,6 +45,7 @@ fn slashes_and_dot_segments_in_keys_are_not_normalized() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn values_may_have_any_bytes_up_to_the_size_limit() {
     let cluster = Cluster::of(3).start();
     for len in [0, 1, 100, 65_536, 1 << 20, (8 << 20) - 1, 8 << 20] {

@@ -48,6 +48,7 @@ fn summary(reply: &Frame) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn later_replies_of_a_pipeline_do_not_take_the_memory_that_its_second_step_needs() {
     const VALUE_BYTES: usize = 7 * MIB;
     const KEYS: usize = 20;
@@ -67,6 +68,7 @@ fn later_replies_of_a_pipeline_do_not_take_the_memory_that_its_second_step_needs
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_coordinator_reads_large_values_that_it_does_not_store_while_a_node_hangs() {
     const VALUE_BYTES: usize = 2 * MIB;
     let _core = ReservedCore::wait();
@@ -91,6 +93,7 @@ fn a_coordinator_reads_large_values_that_it_does_not_store_while_a_node_hangs() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pipeline_that_updates_many_large_values_succeeds() {
     const KEYS: usize = 64;
     let _core = ReservedCore::wait();
@@ -105,6 +108,7 @@ fn a_pipeline_that_updates_many_large_values_succeeds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_puts_of_large_values_succeed() {
     let _core = ReservedCore::wait();
     let cluster = cluster_of(3, 512).start();
@@ -115,6 +119,7 @@ fn concurrent_puts_of_large_values_succeed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_scripts_that_each_read_several_large_values_succeed() {
     const CLIENTS: usize = 6;
     const VALUE_BYTES: usize = 4 * MIB;

@@ -79,6 +79,7 @@ pub(crate) fn wait_until_ready_to_join(node: &Node, id: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_join_leave_and_are_replaced_and_no_request_fails() {
     let mut cluster = Cluster::of(3).start();
     for i in 0..DELETED {
@@ -160,6 +161,7 @@ fn nodes_join_leave_and_are_replaced_and_no_request_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_leaves_completes_the_requests_that_it_began() {
     const CLIENTS: usize = 16;
     let cluster = crate::expiry::cluster(4);
@@ -262,6 +264,7 @@ fn a_lost_majority_is_given_up_by_force() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_copies_and_quorums_of_a_cluster_change_while_it_runs() {
     let cluster = Cluster::of(4).start();
     let node = cluster.node("n1");
@@ -300,6 +303,7 @@ fn a_node_that_lost_its_vote_is_filled_again_before_it_counts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_aborted_change_can_be_repeated_and_a_removed_node_names_those_that_are_left() {
     let mut cluster = Cluster::of(3).start();
     cluster.node("n1").put("cat", "meow").expect_status(204);
@@ -377,6 +381,7 @@ fn a_cluster_outlives_the_nodes_that_it_began_with() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_nodes_count_in_quorums_before_they_are_filled() {
     let mut cluster = crate::expiry::cluster(3);
     for id in ["n4", "n5"] {
@@ -483,6 +488,7 @@ fn a_script_may_repeat_its_change_and_the_layout_shows_weights_and_zones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_restart_just_after_a_change_still_remove_the_keys_that_have_moved() {
     const KEYS: u64 = 200;
     let mut cluster = Cluster::of(3).start();

@@ -38,6 +38,7 @@ fn send_slowly(cluster: &Cluster, start: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_connections_that_send_too_slowly_are_closed() {
     let cluster = Cluster::of(1).start();
     let host = cluster.node("n1").addr();

@@ -107,6 +107,7 @@ fn what_makes_no_sense_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_prefix_is_deleted_once_the_number_of_keys_is_accepted() {
     let cluster = cluster(3);
     (0..300).for_each(|number| {

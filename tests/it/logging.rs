@@ -82,6 +82,7 @@ fn a_node_works_with_its_stderr_on_a_full_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_works_if_its_stderr_is_not_read_and_later_logs_how_many_lines_it_dropped() {
     let _core = ReservedCore::wait();
     let folder = tempfile::tempdir().unwrap();

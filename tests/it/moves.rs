@@ -54,6 +54,7 @@ fn announced(cluster: &Cluster, at: &str, id: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_joined_node_and_a_founder_move_without_a_change_on_their_peers() {
     let mut cluster = grown(&["n4"]);
     cluster.stop("n4");
@@ -81,6 +82,7 @@ fn a_joined_node_and_a_founder_move_without_a_change_on_their_peers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_members_move_at_once_after_the_founders_have_left() {
     let ids = ["n4", "n5", "n6"];
     let mut cluster = grown(&ids);
@@ -171,6 +173,7 @@ fn a_joined_node_has_separate_addresses_and_joins_through_a_peer_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_with_the_current_members_is_accepted_also_with_an_empty_disk() {
     let ids = ["n2", "n3", "n4"];
     let mut cluster = grown(&["n4"]);

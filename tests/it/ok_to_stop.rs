@@ -93,6 +93,7 @@ fn a_host_with_the_majority_of_a_key_causes_a_warning_and_cannot_be_spared() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_is_checked_with_the_others_of_its_process() {
     let cluster = Cluster::of(6).nodes_per_process(2).start();
     await_ok(&cluster, "n1");
@@ -114,6 +115,7 @@ fn assert_gives_up(hook: thread::JoinHandle<Finished>, reason: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hooks_take_turns_unless_the_whole_cluster_is_being_stopped() {
     let mut cluster = Cluster::of(3).start();
     // Announcements need a cluster that has enabled expiry.
@@ -163,6 +165,7 @@ fn a_node_whose_data_directory_is_deleted_does_not_count() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_reports_that_an_earlier_segment_is_deleted_and_gets_its_records_after_a_restart() {
     let mut cluster = Cluster::of(3).flag("--timeout=30s").start();
     await_ok(&cluster, "n2");
@@ -206,6 +209,7 @@ fn a_node_whose_log_has_failed_does_not_count() {
 }
 
 #[test]
+#[ignore = "slow"]
 #[cfg(target_os = "linux")]
 fn an_idle_node_reports_that_its_disk_rejects_writes() {
     let cluster = Cluster::of(3).start();
@@ -253,6 +257,7 @@ pub(crate) fn assert_ends_despite_hung_disk(mut cluster: Cluster, id: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_node_with_a_hung_disk_does_not_count_and_can_be_stopped() {
     let cluster = Cluster::of(3).start();
     await_ok(&cluster, "n2");

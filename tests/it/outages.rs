@@ -39,6 +39,7 @@ fn after_failed_updates() -> Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_forced_change_finishes_after_updates_have_failed() {
     let mut cluster = after_failed_updates();
     for id in ["n4", "n5"] {
@@ -64,6 +65,7 @@ fn a_rebuild_without_a_gone_node_finishes_after_updates_have_failed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_node_of_a_grown_cluster_rejoins_after_it_loses_its_disk() {
     let mut cluster = Cluster::of(1).start();
     write_keys(cluster.node("n1"));
@@ -99,6 +101,7 @@ fn the_first_node_of_a_grown_cluster_rejoins_after_it_loses_its_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_serve_while_most_keys_have_a_quorum_even_after_a_restart() {
     let mut cluster = Cluster::of(6).redis().start();
     cluster.kill("n5");

@@ -38,7 +38,8 @@ fn listed() -> BTreeSet<String> {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
+#[ignore = "slow"]
+#[cfg(target_os = "linux")]
 fn no_command_panics_if_its_output_is_closed_or_on_a_full_disk() {
     let cluster = Cluster::of(1).start();
     cluster.node("n1").put("cat", "meow").expect_status(204);

@@ -27,6 +27,7 @@ fn holders(cluster: &Cluster, key: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_key_is_stored_by_exactly_its_three_owners() {
     let cluster = five_nodes();
     let keys: Vec<_> = (0..100).map(|i| format!("key-{i}")).collect();

@@ -41,6 +41,7 @@ fn a_running_node_is_declared_lost_only_if_that_is_accepted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_that_grows_from_one_node_gets_more_copies() {
     let mut cluster = crate::expiry::cluster(1);
     for (id, copies) in [("n2", 2), ("n3", 3), ("n4", 3)] {

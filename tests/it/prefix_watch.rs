@@ -131,6 +131,7 @@ fn events_describe_the_writes_and_deletes_under_the_prefix() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_position_survives_restarts_and_an_owner_that_is_down() {
     let mut cluster = cluster(3);
     cluster.kill("n3");
@@ -159,6 +160,7 @@ fn a_position_of_another_cluster_is_gone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watcher_that_keeps_moving_sees_the_last_change_of_10_000_keys_while_a_node_joins() {
     const KEYS: usize = 10_000;
     let mut cluster = cluster(3);
@@ -226,6 +228,7 @@ fn a_watcher_that_keeps_moving_sees_the_last_change_of_10_000_keys_while_a_node_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_that_stops_reading_does_not_hold_up_writes_and_can_catch_up() {
     let cluster = cluster(1);
     let node = cluster.node("n1");

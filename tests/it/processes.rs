@@ -113,6 +113,7 @@ fn until_renewed(node: &Node, above: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_recovers_from_an_old_copy_that_ran_in_place_of_a_stopped_node() {
     let mut cluster = Cluster::of(3).start();
     cluster.node("n1").put("cat", "old").expect_status(204);

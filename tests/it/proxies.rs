@@ -186,6 +186,7 @@ fn operations() -> Vec<Operation> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_proxy_forwards_every_client_route_and_no_other() {
     let cluster = Cluster::of(3).start();
     let batch = r#"{"items": [{"op": "put", "key": "dog", "value": "d29vZg=="}]}"#;
@@ -238,6 +239,7 @@ fn a_proxy_forwards_every_client_route_and_no_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_proxy_forwards_the_largest_requests_conditions_and_long_polls() {
     let cluster = Cluster::of(3).start();
     for kind in installed() {
@@ -269,6 +271,7 @@ fn a_proxy_forwards_the_largest_requests_conditions_and_long_polls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_proxy_forwards_all_keys_and_no_paths_of_peers_or_operators() {
     let cluster = Cluster::of(3).start();
     for kind in installed() {
@@ -373,6 +376,7 @@ fn a_proxy_with_default_settings_serves_only_clients_with_tokens() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_request_fails_while_nodes_behind_a_proxy_are_restarted_one_by_one() {
     for kind in installed() {
         let mut cluster = Cluster::of(3).field("shutdown_delay_s", 3).start();
@@ -406,6 +410,7 @@ fn a_proxy_sends_no_requests_to_a_node_that_is_shutting_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_read_fails_when_a_node_behind_a_proxy_is_killed() {
     for kind in installed() {
         let mut cluster = Cluster::of(3).start();
@@ -423,6 +428,7 @@ fn no_read_fails_when_a_node_behind_a_proxy_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_proxy_retries_reads_but_not_writes_after_a_lost_answer() {
     for kind in installed() {
         let cluster = Cluster::of(3).start();
@@ -500,6 +506,8 @@ impl Load {
                             failures.lock().unwrap().extend(failed);
                         }
                         *done.lock().unwrap() += 1;
+                        // Leaves the CPU to other tests while a node waits for its shutdown delay.
+                        tokio::time::sleep(Duration::from_millis(10)).await;
                     }
                 });
             })

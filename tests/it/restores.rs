@@ -66,6 +66,7 @@ fn wait_for_reason(cluster: &Cluster, id: &str, reason: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_is_restored_at_new_addresses_and_never_dials_the_old_ones() {
     let ids = ["n1", "n2", "n3", "n4", "n5"];
     let mut cluster = grown(&ids[3..]);
@@ -102,6 +103,7 @@ fn a_cluster_is_restored_at_new_addresses_and_never_dials_the_old_ones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backups_of_different_epochs_restore_unless_too_many_lack_keys() {
     let mut cluster = grown(&["n4", "n5"]);
     write_keys(&cluster);
@@ -128,6 +130,7 @@ fn backups_of_different_epochs_restore_unless_too_many_lack_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_from_before_a_change_catches_up_in_a_running_cluster() {
     let mut cluster = Cluster::of(3).start();
     back_up(&cluster, "n2", "monday");
@@ -145,6 +148,7 @@ fn a_backup_from_before_a_change_catches_up_in_a_running_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_restored_from_another_cluster_does_not_join() {
     let [mut production, staging] = [(); 2].map(|()| Cluster::of(3).start());
     for (cluster, value) in [(&production, "production"), (&staging, "staging")] {
@@ -216,6 +220,7 @@ fn a_backup_of_a_one_node_cluster_does_not_start_as_a_member_of_a_larger_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_only_restored_member_restarts_after_the_others_are_given_up() {
     let mut cluster = Cluster::of(3).start();
     write_keys(&cluster);
@@ -239,6 +244,7 @@ fn the_only_restored_member_restarts_after_the_others_are_given_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_empty_founder_and_a_restored_node_rejoin_the_intact_member() {
     let mut cluster = Cluster::of(1).start();
     write_keys(&cluster);
@@ -340,6 +346,7 @@ fn a_replaced_directory_that_is_moved_back_keeps_its_incarnation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_resumes_after_all_directories_were_replaced() {
     let ids = ["n1", "n2", "n3", "n4"];
     let mut cluster = grown(&ids[3..]);

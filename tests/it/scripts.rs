@@ -13,6 +13,7 @@ fn smoke(cluster: &Cluster) -> Output {
 }
 
 #[test]
+#[ignore = "slow"]
 fn smoke_fails_if_a_node_is_down() {
     let mut cluster = Cluster::of(3).start();
     let output = smoke(&cluster);

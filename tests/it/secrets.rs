@@ -134,6 +134,7 @@ fn a_node_with_a_wrong_secret_is_refused_and_both_nodes_log_the_reason() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_secret_can_be_replaced_by_a_rolling_restart() {
     let mut cluster = Cluster::of(3).secret(A).start();
     for step in [format!("{A} {B}"), format!("{B} {A}"), B.to_owned()] {
@@ -416,6 +417,7 @@ fn a_public_client_address_needs_tokens_or_an_explicit_choice() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missing_token_file_fails_the_check_but_does_not_block_a_revocation() {
     let mut cluster = Cluster::of(1)
         .field("client_tokens", json!([{ "file": "reports" }, { "file": "shop" }]))

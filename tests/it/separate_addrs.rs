@@ -3,24 +3,27 @@
 use quorate_tests::{Cluster, rerun_with_separate_addrs, run};
 
 #[test]
+#[ignore = "slow"]
 fn data_and_status() {
     rerun_with_separate_addrs(&["commands::", "bench::", "lists::", "waits::", "status::"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn converge_and_gone() {
     rerun_with_separate_addrs(&["convergence::", "incarnations::recovery_does_not_wait"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn layout_changes() {
     rerun_with_separate_addrs(&["layout::", "plans::", "discovery::"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_export_and_import() {
-    // That test chooses its own addresses and credentials.
-    rerun_with_separate_addrs(&["backup::", "transfer::", "--skip=tls_tokens_and_separate"]);
+    rerun_with_separate_addrs(&["backup::", "transfer::"]);
 }
 
 #[test]

@@ -100,6 +100,7 @@ fn send(http: &TcpStream, request: &str, body: &str) -> Reply {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_address_serves_all_groups_on_all_threads() {
     let mut cluster = three_hosts().start();
     let host = &cluster.nodes()[..PER_HOST];
@@ -228,6 +229,7 @@ fn large_values_stay_with_their_connection_and_a_removed_node_gives_up_its_conne
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hung_disk_neither_closes_moved_connections_nor_keeps_the_process_alive() {
     let cluster = pair().start();
     let keys = keys_of(cluster.nodes());
@@ -308,6 +310,7 @@ fn a_node_that_cannot_start_ends_its_process() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_host_stalls_neither_clients_nor_the_archive_nor_purging() {
     let mut cluster = three_hosts().brief_write_grace().start();
     keys_of(&cluster.nodes()[PER_HOST..2 * PER_HOST]);

@@ -153,7 +153,7 @@ fn invalid_requests_and_writes_beyond_the_limits_change_nothing() {
     }
     let metrics = node.request("GET", "/metrics", "").text();
     assert!(metrics.contains("quorate_sibling_rejections_total 2\n"), "{metrics}");
-    for (bound, count) in [("1.0", 5), ("2.0", 6), ("32.0", 36)] {
+    for (bound, count) in [("1", 5), ("2", 6), ("32", 36)] {
         let line = format!("quorate_siblings_bucket{{le=\"{bound}\"}} {count}\n");
         assert!(metrics.contains(&line), "{line}{metrics}");
     }

@@ -17,6 +17,7 @@ fn get(node: &Node, keys: &[&str]) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_gets_of_a_batch_never_see_half_of_a_transfer() {
     let cluster = start(Cluster::of(3));
     let stop = AtomicBool::new(false);

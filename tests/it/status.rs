@@ -22,6 +22,7 @@ fn a_paused_node_is_down_in_the_summary_and_in_the_table() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn joining_leaving_and_removed_nodes_are_told_apart() {
     let mut cluster = crate::expiry::cluster(3);
     cluster.start_to_join("n4");
@@ -44,6 +45,7 @@ fn joining_leaving_and_removed_nodes_are_told_apart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removed_node_names_the_nodes_that_it_waits_for() {
     let mut cluster = crate::expiry::cluster(4);
     let change = ["layout", "change", "--yes", "--remove", "n4"];

@@ -30,6 +30,7 @@ fn assert_n3_is_rebuilt(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p3_a_suspended_node_returns_without_the_keys_that_were_purged() {
     let mut cluster = Cluster::of(3).start();
     let addr = cluster.node("n1").addr().to_string();
@@ -60,6 +61,7 @@ fn a_node_is_suspended_automatically_and_returns_while_another_is_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rebuild_names_the_suspended_node_whose_vote_it_needs() {
     let mut cluster = Cluster::of(3).field("suspend_after_s", 3).start();
     delete_without_n3(&mut cluster);

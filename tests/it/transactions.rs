@@ -97,6 +97,7 @@ fn a_token_must_allow_every_item() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transactions_work_up_to_their_limits_and_write_nothing_beyond_them() {
     let cluster = start(Cluster::of(1).redis());
     let node = &cluster.nodes()[0];
@@ -115,6 +116,7 @@ fn transactions_work_up_to_their_limits_and_write_nothing_beyond_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_transfers_keep_the_total_and_top_names_the_contended_key() {
     let cluster = start(Cluster::of(3));
     let options = ClientOptions { timeout: PATIENCE, ..ClientOptions::default() };
@@ -239,6 +241,7 @@ fn unfinished(node: &Node) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_after_a_crash_waits_for_unfinished_transactions() {
     let cluster = crash_during_transactions();
     let file = cluster.folder().join("backup");
@@ -266,6 +269,7 @@ fn a_restore_stops_beside_transactions_that_stay_unfinished() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_delete_by_prefix_after_a_crash_deletes_locked_keys() {
     let cluster = crash_during_transactions();
     let node = cluster.node("n1");
@@ -280,6 +284,7 @@ fn a_delete_by_prefix_after_a_crash_deletes_locked_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_after_a_crash_contains_only_whole_transactions() {
     let cluster = crash_during_transactions();
     let addr = cluster.node("n1").addr().to_string();

@@ -14,6 +14,7 @@ fn quorate(cluster: &Cluster, args: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn values_move_into_a_cluster_of_another_size_and_a_second_import_changes_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("all.jsonl");
@@ -113,6 +114,7 @@ fn a_mini_dynamo_directory_with_an_unreadable_record_is_imported_only_if_that_is
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_of_all_nodes_is_restored_into_another_layout_and_a_cut_one_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("monday");
@@ -166,6 +168,7 @@ fn types_and_expiries_are_the_same_after_a_compact_export_and_a_cut_one_is_notic
 }
 
 #[test]
+#[ignore = "slow"]
 fn values_that_are_too_long_for_one_batch_move_as_well() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("all");

@@ -1,6 +1,7 @@
 //! Atomic updates, and the queue of a hot key.
 
 use std::{
+    assert_matches,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
     thread,
 };
@@ -135,6 +136,7 @@ fn counters_and_leases_work_through_every_node() {
 
 /// One of the four nodes does not own the key.
 #[test]
+#[ignore = "slow"]
 fn p13_concurrent_writers_of_one_key_succeed_with_increasing_versions() {
     const STEPS: usize = 25;
     let cluster = cluster(4);
@@ -163,7 +165,7 @@ fn p13_concurrent_writers_of_one_key_succeed_with_increasing_versions() {
                 for _ in 0..STEPS {
                     let condition = if_match(&get(node, "hot").expect_status(200));
                     let reply = put(node, "hot", &[&condition], "0");
-                    assert!(matches!(reply.status, 204 | 412), "{}", reply.text());
+                    assert_matches!(reply.status, 204 | 412, "{}", reply.text());
                 }
             });
         }
@@ -220,6 +222,7 @@ fn p13_a_counter_survives_the_loss_of_its_preferred_coordinator() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn atomic_writes_to_all_owners_race_with_updates_without_errors() {
     let cluster = cluster(3);
     thread::scope(|scope| {

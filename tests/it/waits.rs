@@ -1,4 +1,4 @@
-use std::{sync::mpsc, thread, time::Duration};
+use std::{assert_matches, sync::mpsc, thread, time::Duration};
 
 use quorate_tests::{Cluster, PATIENCE, Reply, ReservedCore, eventually, now, request_with, run};
 
@@ -55,6 +55,7 @@ fn a_read_that_waits_ends_when_the_value_expires_and_when_the_time_is_over() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_small_node_limits_its_polls_and_sends_a_large_value_to_all_of_them() {
     const MAX_POLLS: usize = 192;
     const VALUE_BYTES: usize = 1 << 20;
@@ -86,6 +87,7 @@ fn a_small_node_limits_its_polls_and_sends_a_large_value_to_all_of_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_polls_of_a_key_share_one_copy_of_its_large_siblings() {
     const MAX_POLLS: usize = 192;
     let _core = ReservedCore::wait();
@@ -130,7 +132,7 @@ fn a_node_stops_although_requests_wait() {
     });
     thread::sleep(Duration::from_millis(100));
     cluster.stop("n1");
-    assert!(matches!(waiting.join().unwrap(), Ok(503) | Err(_)));
+    assert_matches!(waiting.join().unwrap(), Ok(503) | Err(_));
 }
 
 #[test]

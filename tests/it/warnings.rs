@@ -38,6 +38,7 @@ pub(crate) fn await_no_warning(node: &Node, kind: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_nodes_warn_of_a_change_until_it_is_applied_everywhere() {
     let mut cluster = Cluster::of(2).field("n", 1).field("r", 1).field("w", 1).start();
     await_warning(cluster.node("n1"), "few_copies", "Add a third node");
@@ -80,6 +81,7 @@ fn all_nodes_remember_the_last_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_that_only_one_node_accepts_causes_a_warning() {
     let cluster = Cluster::of(2).secret("a-secret-of-32-characters-or-more").start();
     set_field(&cluster, "monitoring_tokens", json!(["3f9a1c7e5b2d48606e1f0a9b8c7d6e5f"]));

@@ -113,6 +113,7 @@ fn follow(seed: &Node) -> mpsc::Receiver<WatchEvent> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_stays_current_through_kills_a_join_and_a_restart_of_all_nodes() {
     let mut cluster = cluster(3);
     drop(Watch::start(&cluster, &[], || None));
@@ -231,6 +232,7 @@ fn the_command_ends_when_its_output_is_closed_or_on_a_full_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_command_uses_tls_and_tokens_also_at_discovered_nodes() {
     const TOKEN: &str = "keys-of-the-app-only";
     let tokens = json!([{"token": TOKEN, "key_prefix": "app/"}]);

@@ -16,7 +16,7 @@ const VARIABLE: &str = "QUORATE_TEST_SEPARATE_ADDRS";
 /// The client address and the `nodes.json` of each node that was created while [`VARIABLE`] is set.
 static CONFIGS: Mutex<Vec<(String, PathBuf)>> = Mutex::new(Vec::new());
 
-/// Runs the tests of this binary whose names contain one of `filters` in a new process, in which every cluster has
+/// Runs the first-tier tests of this binary whose names contain one of `filters` in a new process, in which every cluster has
 /// separate addresses. Commands that name a node by its client address get the cluster's `nodes.json`.
 ///
 /// # Panics

@@ -105,6 +105,7 @@ fn write_credentials(dir: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_instances_share_their_links_and_survive_the_loss_of_one() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path();

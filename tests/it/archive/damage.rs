@@ -7,6 +7,7 @@ use quorate_tests::{Cluster, copy_folder, remove_folder, root};
 use super::{Follower, exported, next_second, run, spans, wait_for_archive};
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_file_is_named_by_every_command_and_nothing_is_imported() {
     let cluster = Cluster::of(1).brief_write_grace().start();
     cluster.node("n1").put("old", "1").expect_status(204);
@@ -63,6 +64,7 @@ fn a_damaged_file_is_named_by_every_command_and_nothing_is_imported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_that_loses_its_directory_starts_an_archive_that_can_share_a_copy_with_the_old_one() {
     let cluster = Cluster::of(1).brief_write_grace().start();
     cluster.node("n1").put("k", "old").expect_status(204);
@@ -102,6 +104,7 @@ fn an_archive_of_format_1_is_restored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn latest_is_not_restored_across_a_gap_unless_that_is_accepted() {
     // With W=1, one lost disk can have had the only copy of a write.
     let mut cluster = Cluster::of(2).field("w", 1).field("r", 2).brief_write_grace().start();

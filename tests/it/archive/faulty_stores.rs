@@ -111,6 +111,7 @@ impl Bucket {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_adapts_to_its_store_and_overwrites_nothing() {
     for (fault, warnings) in [
         (Fault::None, 0),
@@ -177,6 +178,7 @@ fn environment(server: &Server) -> [(&str, &str); 5] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_old_backup_is_deleted_only_after_the_new_one_was_read_back() {
     let cluster = Cluster::of(1).start();
     let (server, bucket) = Bucket::start(Fault::None);

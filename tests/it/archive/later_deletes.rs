@@ -15,21 +15,25 @@ use super::{ARCHIVED_WITHIN, Follower, next_second, run, wait_for_archive};
 use crate::redis::metric;
 
 #[test]
+#[ignore = "slow"]
 fn undo_keeps_the_deletes_that_clients_make_while_it_runs_without_a_follower() {
     delete_during_undo(Trouble::FollowerStops);
 }
 
 #[test]
+#[ignore = "slow"]
 fn undo_finds_purged_deletes_in_the_archive_before_it_writes() {
     delete_during_undo(Trouble::Purge);
 }
 
 #[test]
+#[ignore = "slow"]
 fn undo_leaves_the_keys_whose_deletes_neither_the_cluster_nor_the_archive_would_show() {
     delete_during_undo(Trouble::PurgeWithoutFollower);
 }
 
 #[test]
+#[ignore = "slow"]
 fn undo_restores_absent_keys_only_once_a_stopped_follower_has_caught_up() {
     let cluster = Cluster::of(1).brief_write_grace().start();
     let follower = Follower::start(&cluster);
@@ -68,6 +72,7 @@ fn undo_restores_absent_keys_only_once_a_stopped_follower_has_caught_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn undo_without_a_follower_predicts_unconfirmed_keys_and_restores_them_on_request() {
     let cluster = Cluster::of(1).redis().brief_write_grace().start();
     let follower = Follower::start(&cluster);
@@ -105,6 +110,7 @@ fn undo_without_a_follower_predicts_unconfirmed_keys_and_restores_them_on_reques
 }
 
 #[test]
+#[ignore = "slow"]
 fn undo_restores_deleted_keys_while_a_node_is_low_on_memory() {
     let builder = Cluster::of(1).field("max_memory_bytes", "32MiB").field("sync", "os");
     let cluster = builder.field("anti_entropy_interval_ms", 200).brief_write_grace().start();
@@ -116,12 +122,13 @@ fn undo_restores_deleted_keys_while_a_node_is_low_on_memory() {
     let from = next_second().to_string();
     keys.iter().for_each(|key| _ = node.delete(key).expect_status(204));
     let to = next_second().to_string();
+    let max_bytes = metric(node, "quorate_key_memory_max_bytes");
     let is_low = |batch: u32| {
-        let put = |index| json!({"op": "put", "key": format!("{batch}:{index:0500}"), "value": ""});
+        let put =
+            |index| json!({"op": "put", "key": format!("{batch}:{index:01000}"), "value": ""});
         let body = json!({ "items": (0..64).map(put).collect::<Vec<_>>() }).to_string();
         node.request("POST", "/batch?consistency=plain", body).expect_status(200);
-        metric(node, "quorate_key_memory_bytes") * 100
-            > metric(node, "quorate_key_memory_max_bytes") * 83
+        metric(node, "quorate_key_memory_bytes") * 100 > max_bytes * 83
     };
     assert!((0..4_000).any(is_low));
     eventually("the node is low", ARCHIVED_WITHIN, || {

@@ -245,7 +245,7 @@ fn a_hardware_token_can_be_a_recipient_but_not_the_only_one_of_an_archive() {
     );
 
     fs::write(cluster.folder().join("token"), "AGE-PLUGIN-YUBIKEY-1QQQQ\n").unwrap();
-    expect(&run(&cluster, &["backup", "--verify", "--identity", "token", "backup"]), 2, "`age -d`");
+    expect(&run(&cluster, &["backup", "--verify", "--identity", "token", "backup"]), 1, "`age -d`");
     expect(
         &run(&cluster, &["backup", "--follow", "archive", "--recipient", token]),
         2,

@@ -213,6 +213,7 @@ fn complete(responses: &[&str], is_stored: bool) -> (Server, Arc<dyn Store>, Opt
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_begins_a_new_upload_after_a_conflict() {
     let cluster = Cluster::of(1).start();
     let mut uploads = 0;

@@ -73,6 +73,7 @@ fn a_directory_is_a_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bucket_with_an_object_lock_is_a_store() {
     let Some(minio) = Minio::start(None) else { return };
     let endpoint = format!("http://{}", minio.addr());
@@ -87,7 +88,7 @@ fn a_bucket_with_an_object_lock_is_a_store() {
     create.headers_mut().insert(header, "true");
     retain.query_mut().insert("object-lock", "");
     for (action, body) in [(create, ""), (retain, rule)] {
-        let url = action.sign(Duration::from_secs(600));
+        let url = action.sign(Duration::from_mins(10));
         let header = format!("{header}: true");
         let headers = if body.is_empty() { vec![&*header] } else { Vec::new() };
         eventually("the bucket is set up", 4 * PATIENCE, || {
@@ -134,7 +135,7 @@ fn new_store(server: &S3Server) -> Arc<dyn Store> {
     let (key, secret) = Minio::CREDENTIALS;
     let bucket =
         Bucket::new(endpoint.parse().unwrap(), UrlStyle::Path, "bucket", "us-east-1").unwrap();
-    let url = bucket.create_bucket(&Credentials::new(key, secret)).sign(Duration::from_secs(600));
+    let url = bucket.create_bucket(&Credentials::new(key, secret)).sign(Duration::from_mins(10));
     eventually("the bucket is created", 4 * PATIENCE, || {
         request_with(server.addr(), "PUT", &url.as_str()[endpoint.len()..], &[], b"")
             .is_ok_and(|it| it.status == 200)
@@ -158,14 +159,14 @@ fn new_store(server: &S3Server) -> Arc<dyn Store> {
 
 #[test]
 #[ignore = "needs SeaweedFS; run `.ci/run stores`"]
-fn seaweedfs_is_a_store() {
+fn manual_seaweedfs_is_a_store() {
     let server = S3Server::seaweedfs();
     check(&new_store(&server), true);
 }
 
 #[test]
 #[ignore = "needs rclone; run `.ci/run stores`"]
-fn rclone_is_a_store() {
+fn manual_rclone_is_a_store() {
     let server = S3Server::rclone();
     check(&new_store(&server), false);
 }

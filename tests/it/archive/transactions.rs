@@ -30,6 +30,7 @@ fn state(cluster: &Cluster, prefix: &str) -> String {
 
 /// The cases have their own prefixes, and share an archive because each one takes some seconds.
 #[test]
+#[ignore = "slow"]
 fn undo_takes_back_whole_transactions_and_exactly_the_window() {
     let cluster = Cluster::of(1).redis().brief_write_grace().start();
     let _follower = Follower::start(&cluster);

@@ -12,6 +12,7 @@ use super::{ARCHIVED_WITHIN, Follower, next_second, run, spans, wait_for_archive
 use crate::full_disk::SmallDisk;
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_waits_for_its_volume_and_loses_no_second() {
     let Ok(disk) = SmallDisk::mount(1).inspect_err(|why| eprintln!("skipped: {why}")) else {
         return;

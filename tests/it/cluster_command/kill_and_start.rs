@@ -78,6 +78,7 @@ fn a_node_that_cannot_start_is_reported_and_the_cluster_keeps_running() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_was_started_by_hand_can_be_killed_but_remove_does_not_claim_to_stop_it() {
     let cluster = ClusterProcess::start();
     cluster.expect("kill n2", 0, "was killed");

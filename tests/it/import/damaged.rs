@@ -12,6 +12,7 @@ fn line(key: &str, type_name: &str, value: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_collection_of_any_type_is_rejected_also_by_a_dry_run() {
     let cluster = cluster_of(1).start();
     let mut redis = cluster.node("n1").redis();

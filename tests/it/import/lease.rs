@@ -14,6 +14,7 @@ use super::{finish, import, line, quorate, spawn};
 const BACKUP: &[&str] = &["backup", "--all", "--quick", "--keep", "1", "backups"];
 
 #[test]
+#[ignore = "slow"]
 fn an_import_that_blocks_for_longer_than_its_lease_keeps_backups_and_other_imports_out() {
     let cluster = crate::expiry::cluster(1);
     let node = cluster.node("n1");

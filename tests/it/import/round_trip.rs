@@ -217,6 +217,7 @@ async fn round_trip(items: Vec<Item>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn extreme_contents_survive_each_kind_of_export_and_import() {
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     // Each case starts two clusters, and a failure names its key, so shrinking is not worth its time.

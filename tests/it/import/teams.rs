@@ -68,6 +68,7 @@ fn assert_fails(finished: &Finished, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_team_moves_its_prefix_to_another_cluster() {
     let from = start(Cluster::of(3).separate_addrs());
     let to = start(Cluster::of(1));
@@ -124,6 +125,7 @@ fn an_import_waits_for_those_of_its_team_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_export_of_a_team_has_whole_transactions() {
     const ACCOUNTS: usize = 50;
     let cluster = start(Cluster::of(1));
@@ -147,6 +149,7 @@ fn the_export_of_a_team_has_whole_transactions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_export_of_a_team_misses_no_key_that_exists_only_briefly() {
     let cluster = start(Cluster::of(1));
     let add = |key: &str, by: i64| json!({"op": "add", "key": key, "by": by});
@@ -176,6 +179,7 @@ fn the_export_of_a_team_misses_no_key_that_exists_only_briefly() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_beyond_one_transaction_names_quick() {
     let cluster = start(Cluster::of(1));
     let large = "x".repeat(1 << 20);

@@ -7,6 +7,7 @@ use serde_json::json;
 use super::Files;
 
 #[test]
+#[ignore = "slow"]
 fn a_new_host_takes_over_the_zone_weights_options_and_backups_of_the_first() {
     let files = Files::new("db1 db2 db3 --nodes-per-host 2 --zone a,b,c");
     files.edit_json("nodes.json", |it| it["nodes"][1]["weight"] = json!(2));
@@ -35,12 +36,14 @@ fn a_new_host_takes_over_the_zone_weights_options_and_backups_of_the_first() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_machine_at_the_old_address_needs_no_layout_change() {
     let steps = Files::new("db1 db2 db3").init("replace db1 db1").stdout;
     assert!(steps.contains("n1/install") && !steps.contains("layout"), "{steps}");
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_proxy_has_its_own_configuration_and_can_be_replaced() {
     let files = Files::new("db1 --proxy 10.0.0.10,10.0.0.11");
     files.expect_failure("replace db1 db2", "`quorate init db2 --dir DIR`");
@@ -62,6 +65,7 @@ fn each_proxy_has_its_own_configuration_and_can_be_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_redis_url_has_the_name_of_all_proxies() {
     let files = Files::new("db1 --proxy lb1,lb2");
     files.expect_failure("update --proxy-name kv.test", "init renew");
@@ -102,6 +106,7 @@ fn the_hosts_get_options_that_systemd_reads_and_back_up_to_the_bucket() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn correcting_a_mistyped_replacement_takes_out_the_original_host() {
     let files = Files::new("db1 db2 db3 --zone a,b,c");
     files.init("replace db1 typo1");
@@ -111,6 +116,7 @@ fn correcting_a_mistyped_replacement_takes_out_the_original_host() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_replacement_of_a_wrong_host_is_undone_by_its_reverse() {
     let files = Files::new(
         "10.0.0.1 10.0.0.2 10.0.0.3 --nodes-per-host 2 --proxy 10.0.0.2 --proxy-port 9000 --proxy-redis-port 6378",
@@ -128,6 +134,7 @@ fn the_replacement_of_a_wrong_host_is_undone_by_its_reverse() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn undoing_a_replacement_leaves_the_proxy_that_the_new_host_had_before() {
     let files =
         Files::new("db1 db2 db3 --proxy 10.0.0.4 --proxy-port 9000 --proxy-redis-port 6378");

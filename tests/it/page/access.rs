@@ -17,6 +17,7 @@ fn enter_token(console: &mut Console, field: &str, token: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_console_works_with_tls_and_tokens_and_never_needs_the_secret() {
     let cluster = Cluster::of(3)
         .field("cluster_secret", SECRET)
@@ -57,6 +58,7 @@ fn the_console_works_with_tls_and_tokens_and_never_needs_the_secret() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_token_is_judged_alone_and_can_be_replaced_or_forgotten() {
     let limited = json!({ "token": READER, "key_prefix": "shop/" });
     let cluster = Cluster::of(1)

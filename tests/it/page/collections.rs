@@ -26,6 +26,7 @@ impl Console {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_collections_are_shown_in_pages_while_they_change() {
     let cluster = Cluster::of(1).redis().field("timeout_ms", 5_000).start();
     let node = cluster.node("n1");
@@ -166,6 +167,7 @@ fn a_stream_shows_why_its_group_is_stuck(console: &mut Console, redis: &mut Conn
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limited_token_sees_only_its_own_collections_under_a_path_prefix() {
     let reader = json!({ "token": "shop", "key_prefix": "shop/", "read_only": true });
     let cluster = Cluster::of(1)

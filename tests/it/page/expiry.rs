@@ -29,6 +29,7 @@ fn has_expiry(node: &Node, key: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_edit_writes_no_content_that_the_user_has_left_alone() {
     let cluster = Cluster::of(1).redis().field("timeout_ms", 5_000).start();
     let node = cluster.node("n1");

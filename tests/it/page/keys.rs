@@ -15,6 +15,7 @@ fn put_with(node: &Node, path: &str, header: &str, value: impl AsRef<[u8]>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_are_browsed_and_shown_without_being_interpreted() {
     let cluster = expiry::cluster(1);
     let node = cluster.node("n1");
@@ -212,6 +213,7 @@ fn siblings_are_resolved(console: &mut Console, node: &Node) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_edit_keeps_a_sibling_that_only_an_unreachable_owner_has() {
     let mut cluster = siblings::start(Cluster::of(3));
     let origin = format!("http://{}", cluster.node("n1").addr());

@@ -11,6 +11,7 @@ fn row(id: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_overview_follows_a_node_that_dies_one_that_joins_and_the_death_of_its_own() {
     let mut cluster = Cluster::of(3).field("max_memory_bytes", 1 << 30).start();
     let origin = format!("http://{}", cluster.node("n1").addr());

@@ -7,6 +7,7 @@ use super::Console;
 use crate::redis::top::{OPERATOR_TOKEN, cluster_with_hidden_load};
 
 #[test]
+#[ignore = "slow"]
 fn top_names_the_hot_key_the_large_hash_and_the_slow_script_with_their_clients() {
     let (cluster, mut send_load) = cluster_with_hidden_load();
     send_load();
@@ -35,6 +36,7 @@ fn top_names_the_hot_key_the_large_hash_and_the_slow_script_with_their_clients()
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_operator_finds_the_load_and_a_client_the_keys_of_another_database() {
     let operator = "o".repeat(32);
     let cluster = Cluster::of(1)
@@ -72,6 +74,7 @@ fn an_operator_finds_the_load_and_a_client_the_keys_of_another_database() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_collection_shows_its_size_and_is_deleted_only_after_a_warning() {
     let cluster = Cluster::of(1).redis().field("timeout_ms", 5_000).start();
     let mut redis = cluster.node("n1").redis();

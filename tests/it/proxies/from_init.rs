@@ -121,6 +121,7 @@ fn clients_are_served_while_all_hosts_are_too_slow_for_the_usual_checks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_sees_the_addresses_of_clients_and_still_serves_them_without_trusting_the_proxy() {
     if !installed().contains(&Kind::HaProxy) {
         return;

@@ -81,6 +81,7 @@ fn a_cut_off_node_closes_connections_instead_of_failing_their_commands() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_without_a_majority_gets_its_error_from_a_node_that_serves_others() {
     let mut cluster = cluster_of(5).field("timeout_ms", 800).start();
     cluster.kill("n4");

@@ -34,6 +34,7 @@ fn contents(node: &Node) -> Vec<Frame> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn values_of_every_type_in_every_database_survive_a_backup_and_an_import() {
     let source = cluster_of(1).brief_write_grace().start();
     let target = cluster_of(1).start();

@@ -31,6 +31,7 @@ pub(super) fn block(node: &Node, lines: &str) -> Connection {
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiters_get_the_elements_that_are_pushed_through_other_nodes() {
     let cluster = cluster_of(3).start();
     let node = cluster.node("n1");
@@ -172,6 +173,7 @@ fn work(nodes: [SocketAddr; 2]) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_planned_stop_closes_the_connections_of_workers_and_loses_no_element() {
     const WORKERS: usize = 4;
     const JOBS: usize = 120;
@@ -194,6 +196,7 @@ fn a_planned_stop_closes_the_connections_of_workers_and_loses_no_element() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_nodes_of_one_process_serve_waiters_for_all_keys() {
     let cluster = cluster_of(6).nodes_per_process(2).start();
     let node = cluster.node("n1");

@@ -16,6 +16,7 @@ fn small_nodes(count: usize) -> Builder {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_clients_that_do_not_read_the_replies_of_scripts_are_disconnected_within_the_memory_limit() {
     let _core = ReservedCore::wait();
     for (name, keys) in [("EVAL", "1 a#"), ("EVAL_RO", "1 a#"), ("EVAL", "0"), ("EVAL", "2 a b")] {
@@ -46,6 +47,7 @@ fn p8_clients_that_do_not_read_the_replies_of_scripts_are_disconnected_within_th
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_that_reads_gets_more_replies_than_fit_at_once_and_each_script_writes_once() {
     const COUNT: usize = 30;
     let _core = ReservedCore::wait();

@@ -27,6 +27,7 @@ fn walk(node: &Node, query: &str, name: &str) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_pages_of_small_and_large_collections_have_each_element_once() {
     let cluster = Cluster::of(3).redis().field("timeout_ms", 5_000).start();
     let node = cluster.node("n1");

@@ -40,6 +40,7 @@ fn cluster_with_queue() -> Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_list_survives_a_crash_of_all_nodes() {
     let mut cluster = cluster_with_queue();
     cluster.kill_all();
@@ -59,6 +60,7 @@ fn a_large_list_survives_a_crash_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_pages_of_a_list_are_deleted_with_its_elements() {
     let cluster = cluster_with_queue();
     let node = cluster.node("n3");
@@ -81,6 +83,7 @@ fn a_large_list_is_renamed_and_replaced_although_transactions_are_split() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_push_waits_for_the_flush_of_the_previous_one() {
     let cluster = cluster_of(1).field("timeout_ms", 10_000).start();
     let mut redis = cluster.node("n1").redis();

@@ -10,6 +10,7 @@ use super::{cluster_of, commands, metric};
 use crate::import::quorate;
 
 #[test]
+#[ignore = "slow"]
 fn all_nodes_serve_the_same_keys_cursors_and_scripts() {
     let mut cluster = cluster_of(3).start();
     metrics_count_connections_and_commands(&cluster);

@@ -35,6 +35,7 @@ fn commands_run_although_their_client_has_closed_the_connection() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pipeline_with_more_replies_than_the_limit_completes_or_is_rejected() {
     let cluster = cluster_of(1).start();
     let node = cluster.node("n1");
@@ -114,6 +115,7 @@ fn a_stopping_node_replies_to_the_first_command_of_a_new_connection() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_stays_cut_off_closes_its_connections() {
     let mut cluster = cluster_of(2).start();
     let redis = cluster.node("n1").redis();

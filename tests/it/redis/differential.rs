@@ -188,6 +188,7 @@ fn normalize(requests: &[Request], replies: &mut [Frame]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pipelines_get_the_same_replies_as_from_redis_in_both_protocol_versions() {
     let Some(server) = Server::start().map(RefCell::new) else { return };
     let cluster = cluster_of(3).field("redis_allow_flush", true).start();

@@ -134,6 +134,7 @@ fn lose_leaf(cluster: &mut Cluster) {
 
 /// BullMQ does this to the delayed jobs that are due, before each fetch.
 #[test]
+#[ignore = "slow"]
 fn a_script_changes_more_small_hashes_than_a_transaction_can_read_or_write_whole() {
     let cluster = cluster(3).start();
     let mut redis = cluster.node("n1").redis();

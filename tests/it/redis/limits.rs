@@ -41,6 +41,7 @@ fn stall(node: &Node) -> Connection {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_that_exceeds_a_limit_does_not_affect_the_others() {
     let _core = ReservedCore::wait();
     let cluster = start();
@@ -78,6 +79,7 @@ fn an_oversized_set_fails_alone_when_it_is_combined_with_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_clients_that_stall_are_disconnected() {
     let cluster = start();
     let node = cluster.node("n1");

@@ -14,6 +14,7 @@ fn start() -> Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_short_commands_on_large_values_succeed_within_the_memory_limit() {
     let _core = ReservedCore::wait();
     let cluster = start();
@@ -32,6 +33,7 @@ fn p8_short_commands_on_large_values_succeed_within_the_memory_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn later_replies_of_a_pipeline_do_not_take_the_memory_that_its_first_read_needs() {
     const VALUE_BYTES: usize = 7 << 20;
     let _core = ReservedCore::wait();
@@ -82,6 +84,7 @@ fn a_pool_of_clients_can_count_the_keys_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p8_stuck_subscribers_are_disconnected_and_logged_while_other_clients_continue() {
     let _core = ReservedCore::wait();
     let cluster = start();
@@ -119,6 +122,7 @@ fn subscribers_without_a_backlog_get_more_large_messages_than_their_share_holds(
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_rest_of_a_pipeline_that_does_not_fit_is_rejected_and_its_writes_are_not_repeated() {
     let _core = ReservedCore::wait();
     let cluster = start();
@@ -174,6 +178,7 @@ fn stalled_uploads_make_room_for_others_and_get_an_error_that_allows_a_retry() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow"]
 fn p8_many_replies_of_small_values_stay_within_the_memory_limit() {
     let _core = ReservedCore::wait();
     let cluster = start();
@@ -197,6 +202,7 @@ fn p8_many_replies_of_small_values_stay_within_the_memory_limit() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow"]
 fn p8_commands_that_follow_a_rejected_one_stay_within_the_memory_limit() {
     let _core = ReservedCore::wait();
     // With a short timeout, many of the writes are rejected. Their connections then search the rest for further writes.

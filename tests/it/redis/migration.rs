@@ -22,6 +22,7 @@ fn copy(command: &[&str], cluster: &Cluster, other: &Cluster) -> Finished {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_types_and_databases_move_in_and_out_with_their_expiries() {
     let [source, cluster, target] = [1, 3, 1].map(|nodes| cluster_of(nodes).start());
     let mut original = source.node("n1").redis();
@@ -52,7 +53,7 @@ fn all_types_and_databases_move_in_and_out_with_their_expiries() {
 
 #[test]
 fn a_key_that_does_not_fit_is_named_and_the_others_are_copied() {
-    let cluster = cluster_of(1).start();
+    let cluster = cluster_of(1).brief_write_grace().start();
     let target = cluster_of(1).field("max_value_bytes", 5).start();
     cluster.node("n1").redis().expect("MSET small 1 large 123456", "+OK");
     let copied = copy(&["export"], &cluster, &target);
@@ -87,8 +88,9 @@ fn the_clusters_own_address_is_rejected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_warns_of_the_databases_and_options_that_it_ignores() {
-    let [cluster, target] = [1, 1].map(|nodes| cluster_of(nodes).start());
+    let [cluster, target] = [1, 1].map(|nodes| cluster_of(nodes).brief_write_grace().start());
     cluster.node("n1").redis().expect("SET app:a 1; SELECT 3; MSET app:b 1 other 1", "+OK");
     let command = ["export", "--prefix", "app:", "--output", "unused.jsonl", "--compact"];
     let copied = copy(&command, &cluster, &target);

@@ -7,6 +7,7 @@ use quorate_tests::resp::words;
 use super::cluster_of;
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_finds_the_data_of_every_id_that_it_pops() {
     const BATCHES: usize = 10;
     const JOBS: usize = 10;

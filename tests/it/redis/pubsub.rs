@@ -29,6 +29,7 @@ fn await_subscribers(node: &Node, count: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn subscribers_on_all_nodes_get_the_messages_of_all_nodes_in_order() {
     const MESSAGES: usize = 2_000;
     let mut cluster = cluster_of(3).start();
@@ -160,6 +161,7 @@ fn tokens_and_limits_apply_to_channels() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_message_reaches_many_subscribers_before_their_next_reply() {
     let cluster = cluster_of(1).start();
     let node = cluster.node("n1");
@@ -180,6 +182,7 @@ fn a_large_message_reaches_many_subscribers_before_their_next_reply() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_subscriber_survives_a_burst_from_all_nodes() {
     let _core = ReservedCore::wait();
     let cluster = cluster_of(3).start();

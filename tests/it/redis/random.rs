@@ -37,6 +37,7 @@ fn every_way_to_pick_a_member_picks_each_of_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn randomkey_reaches_all_of_a_large_database_and_skips_deleted_keys() {
     let cluster = cluster_of(3).start();
     let mut redis = cluster.node("n1").redis();

@@ -66,6 +66,7 @@ fn stored_scripts(node: &Node) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scripts_beyond_the_quota_run_but_are_not_stored() {
     let cluster = cluster_of(2).start();
     let mut first = cluster.node("n1").redis();
@@ -97,6 +98,7 @@ fn failing_owners(node: &Node, key: &str) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_script_needs_only_the_owners_of_its_key() {
     let mut cluster = cluster_of(5).start();
     let node = cluster.node("n1");
@@ -152,6 +154,7 @@ fn scripts_can_be_disabled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_script_may_outlast_the_timeout_of_other_requests() {
     let builder =
         cluster_of(3).field("timeout_ms", 800).field("redis_script_time_limit_ms", 20_000);
@@ -197,6 +200,7 @@ fn a_script_on_one_key_gets_the_time_of_a_transaction() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_script_lists_the_keys_with_a_prefix_and_deletes_thousands_of_absent_ones() {
     // The last script takes an unoptimized binary many seconds.
     let builder = cluster_of(1).field("timeout_ms", 60_000);

@@ -76,6 +76,7 @@ fn blocked_readers_get_the_entries_that_are_added_through_other_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn streams_of_any_size_survive_a_crash_and_an_export_and_a_group_reads_them_in_parts() {
     let [mut source, target] =
         [3, 1].map(|nodes| cluster_of(nodes).field("timeout_ms", 5_000).start());

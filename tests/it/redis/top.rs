@@ -37,6 +37,7 @@ pub(crate) fn cluster_with_hidden_load() -> (Cluster, impl FnMut()) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn top_names_the_hot_key_the_large_hash_and_the_slow_script_of_other_nodes() {
     let (cluster, mut send_load) = cluster_with_hidden_load();
     let addr = cluster.node("n1").addr().to_string();

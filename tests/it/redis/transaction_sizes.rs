@@ -109,6 +109,7 @@ fn exec(redis: &mut Connection, commands: impl IntoIterator<Item = Vec<Bytes>>) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_large_requests_of_job_queues_fit_in_the_lowest_limit() {
     let _core = ReservedCore::wait();
     let cluster = cluster(1, "8MiB").start();
@@ -171,6 +172,7 @@ fn the_time_in_which_a_node_does_not_run_does_not_count_for_a_multi() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sorted_set_above_8_mib_can_be_copied_and_summed() {
     // Each member is stored by name and by score.
     let cluster = cluster(1, "24MiB").start();
@@ -184,6 +186,7 @@ fn a_sorted_set_above_8_mib_can_be_copied_and_summed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_names_the_setting_and_the_queue_drains_after_a_rolling_restart() {
     let _core = ReservedCore::wait();
     let mut cluster = cluster(3, "8MiB").start();
@@ -213,6 +216,7 @@ fn status_names_the_setting_and_the_queue_drains_after_a_rolling_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_transaction_above_8_mib_survives_a_kill_and_reaches_a_node_that_was_down() {
     let _core = ReservedCore::wait();
     let mut cluster = cluster(3, "16MiB").start();
@@ -230,6 +234,7 @@ fn a_transaction_above_8_mib_survives_a_kill_and_reaches_a_node_that_was_down() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_transaction_above_8_mib_is_restored_from_an_archive() {
     let _core = ReservedCore::wait();
     // The archive waits for the write grace period, which includes the time limit of scripts.
@@ -251,6 +256,7 @@ fn a_transaction_above_8_mib_is_restored_from_an_archive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hash_value_and_a_stream_entry_of_8_mib_are_exported_and_imported() {
     let _core = ReservedCore::wait();
     let source = cluster(1, "16MiB").start();

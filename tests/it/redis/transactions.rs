@@ -15,6 +15,7 @@ const TOO_LARGE: &str =
     "-ERR the transaction uses more keys or data than max_transaction_bytes allows";
 
 #[test]
+#[ignore = "slow"]
 fn requests_with_several_keys_are_transactions() {
     let mut cluster =
         cluster_of(3).field("timeout_ms", 30_000).field("max_transaction_bytes", "8MiB").start();
@@ -52,6 +53,7 @@ fn a_simple_multi_is_aborted_at_a_size_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_delete_finishes_after_its_client_has_left_but_spares_later_writes() {
     let timeout = Duration::from_secs(3);
     let cluster = cluster_of(1)

@@ -45,6 +45,7 @@ fn a_restored_node_has_all_siblings_and_accepts_an_earlier_context() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_carries_all_siblings_and_a_second_import_adds_none() {
     let [from, to] = [1, 3].map(|nodes| start(Cluster::of(nodes).brief_write_grace()));
     let source = from.node("n1");

@@ -6,6 +6,7 @@ use quorate_torture::{Kind, Options, RedisHistory, run, run_retries};
 
 /// Checks the guarantees only, because availability depends on the load of the machine.
 #[test]
+#[ignore = "slow"]
 fn no_guarantee_is_violated_by_kills_pauses_and_partitions() {
     let report = run(&Options {
         kind: Kind::Short,
@@ -27,6 +28,7 @@ fn no_guarantee_is_violated_by_kills_pauses_and_partitions() {
 
 /// `QUORATE_REDIS_OPERATIONS` sets the number of successful operations.
 #[test]
+#[ignore = "slow"]
 fn redis_commands_transactions_and_atomic_http_requests_are_linearizable() {
     let operations = env::var("QUORATE_REDIS_OPERATIONS");
     let operations = operations.map_or(500, |text| text.parse().expect("a number"));
@@ -50,6 +52,7 @@ fn redis_commands_transactions_and_atomic_http_requests_are_linearizable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_with_safe_retries_see_no_error_and_exact_totals() {
     let report = run_retries(&Options { time: Duration::from_secs(20), ..Options::default() });
     println!("{report:#?}");

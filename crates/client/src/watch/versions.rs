@@ -177,6 +177,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_key_is_remembered_for_at_least_one_generation_and_at_most_two() {
         let mut versions = Versions::new(false);
         assert!(versions.changed(put("k", 2)).is_some());
@@ -212,6 +213,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn existing_keys_are_remembered_until_they_expire() {
         let mut versions = Versions::new(true);
         versions.changed(put("forever", 2));

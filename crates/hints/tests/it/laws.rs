@@ -39,6 +39,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn required_hints_are_removed_only_after_delivery_and_all_totals_are_consistent(
         steps in prop::collection::vec(step(), 0..150),
         max_hints in 1..30_u64,

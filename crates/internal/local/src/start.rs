@@ -345,7 +345,10 @@ fn log_recovery(opened: &Opened) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::{
+        assert_matches,
+        time::{Duration, Instant},
+    };
 
     use quorate_layout::LayoutNode;
     use quorate_node::{
@@ -532,7 +535,7 @@ mod tests {
         assert_eq!(fault_after_hint("cat"), None);
         let at = fs.operations();
         fs.set_fault(Some(Fault { at, kind: FaultKind::Io, sticky: true, seed: 0 }));
-        assert!(matches!(fault_after_hint("dog"), Some(DiskFault::HintLogFailed(_))));
+        assert_matches!(fault_after_hint("dog"), Some(DiskFault::HintLogFailed(_)));
     }
 
     /// Starts on copies of `fs`, with one I/O error at each operation in turn. Checks each node that starts anyway or at the
@@ -551,6 +554,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_read_error_is_not_taken_for_a_missing_level_or_cluster_file() {
         let fs = FaultFs::new();
         let dir = Path::new(DIR);

@@ -1,6 +1,6 @@
 //! Backups, and imports from backups and stores.
 
-use std::{error::Error, fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
+use std::{assert_matches, error::Error, fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 
 use quorate_kv::{
     BackupOptions, CausalContext, Config, Content, ImportOptions, Node, PutOptions, Store,
@@ -19,6 +19,7 @@ async fn single(dir: &Path, name: &str) -> Node {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backup_of_a_cluster_with_a_node_down_restores_every_kind_of_value() {
     let dir = tempfile::tempdir().unwrap();
     let addrs = free_addrs();
@@ -71,7 +72,7 @@ async fn files_are_replaced_and_keys_are_rolled_back_only_on_request() {
     fs::write(&path, "other").unwrap();
     let mut options = BackupOptions::default();
     for path in [&path, &dir.path().join("missing/backup"), &dir.path().join("backup.age")] {
-        assert!(matches!(node.backup(path, &options).await, Err(TransferError::File { .. })));
+        assert_matches!(node.backup(path, &options).await, Err(TransferError::File { .. }));
     }
     assert_eq!(fs::read(&path).unwrap(), b"other");
     options.replace = true;
@@ -104,10 +105,7 @@ async fn nothing_is_imported_from_an_incomplete_backup() {
     ] {
         fs::write(&path, &text).unwrap();
         let error = node.import_backup(&path, &ImportOptions::default()).await.unwrap_err();
-        assert!(
-            matches!(error, TransferError::InvalidBackup { line, .. } if line == expected),
-            "{text}: {error}"
-        );
+        assert_matches!(error, TransferError::InvalidBackup { line, .. } if line == expected, "{text}: {error}");
     }
     let trailer = r#"{"backup_values":1,"checksum":"00000000"}"#;
     fs::write(&path, format!("{header}{cat}{trailer}")).unwrap();
@@ -132,7 +130,7 @@ async fn a_store_is_imported_and_a_second_import_undoes_no_write() {
     // A store that is open, a mistyped path, and a node's directory.
     for name in ["store", "stor", "node"] {
         let result = node.import_store(dir.path().join(name), &options).await;
-        assert!(matches!(result, Err(TransferError::File { .. })), "{name}");
+        assert_matches!(result, Err(TransferError::File { .. }), "{name}");
     }
     assert!(!dir.path().join("stor").exists());
     drop(store);

@@ -51,6 +51,7 @@ fn take_requests(world: &mut World) -> (Vec<NodeId>, usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_batch_sends_one_message_to_each_peer_and_gives_the_replies_of_single_reads() {
     for nodes in [3, 5, 24] {
         let (mut world, keys) = cluster(nodes);

@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use quorate_membership::PeerState;
 use quorate_node::{NodeOptions, Operation, Refusal, Rejection, Reply};
@@ -193,7 +193,7 @@ fn a_sloppy_write_is_found_by_a_sloppy_read_and_handed_over() {
         panic!("too few owners are up")
     };
     assert_eq!(failure.error.outcome(), Outcome::Indeterminate);
-    assert!(matches!(world.get(others[0], "cat", quorum(false)), Reply::ReadFailed(_)));
+    assert_matches!(world.get(others[0], "cat", quorum(false)), Reply::ReadFailed(_));
 
     world.start(owners[1]);
     world.start(owners[2]);
@@ -214,7 +214,7 @@ fn absent_needs_a_quorum_of_replicas_that_say_so() {
     assert_eq!(value(world.get(others[0], "cat", quorum(true))), None);
     world.kill(owners[0]);
     world.kill(owners[1]);
-    assert!(matches!(world.get(others[0], "cat", quorum(true)), Reply::ReadFailed(_)));
+    assert_matches!(world.get(others[0], "cat", quorum(true)), Reply::ReadFailed(_));
 }
 
 #[test]
@@ -324,6 +324,7 @@ fn a_read_mends_the_stale_replica_it_met() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_a_large_cluster_fallbacks_are_found_past_many_that_are_down() {
     let mut world = World::new(30, without_anti_entropy());
     let preference: Vec<NodeId> =
@@ -401,10 +402,8 @@ fn p7_what_too_few_can_read_is_damaged_and_not_absent() {
     }
     world.damage(id(1), key("cat"));
     world.damage(id(2), key("cat"));
-    assert!(matches!(
-        world.atomically(id(3), "cat", Operation::Put("purr".into())),
-        Reply::WriteFailed { failure, .. } if failure.reason == Some(Refusal::Damaged)
-    ));
+    assert_matches!(world.atomically(id(3), "cat", Operation::Put("purr".into())),
+        Reply::WriteFailed { failure, .. } if failure.reason == Some(Refusal::Damaged));
     written(world.put(id(3), "cat", "purr", quorum(false)));
     assert_eq!(value(world.get(id(1), "cat", quorum(false))), Some("purr".into()));
 }
@@ -419,7 +418,7 @@ fn p7_anti_entropy_brings_back_what_is_damaged() {
     for number in 0..20 {
         world.damage(id(1 + number % 3), key(&format!("k{number}")));
     }
-    world.run(Duration::from_secs(120));
+    world.run(Duration::from_mins(2));
     for number in 0..20 {
         assert!(!world.is_damaged(id(1 + number % 3), &key(&format!("k{number}"))), "{number}");
     }

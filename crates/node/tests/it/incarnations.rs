@@ -187,6 +187,7 @@ fn a_node_that_lost_its_disk_takes_no_write_before_it_knows_a_write_floor() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn p3_tombstones_stay_while_a_node_is_recovering() {
     let mut world = three();
     down(&mut world, 3);

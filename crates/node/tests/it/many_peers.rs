@@ -14,6 +14,7 @@ fn state_of(world: &World, peer: NodeId) -> PeerState {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_nodes_learn_soon_that_the_others_vote() {
     let mut world = World::new(NODES, without_anti_entropy());
     world.run(Duration::from_millis(1_500));
@@ -23,6 +24,7 @@ fn all_nodes_learn_soon_that_the_others_vote() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_silent_owner_is_noticed_soon_by_a_node_that_only_writes() {
     // The peer is at another point of its rest each time.
     for seconds in [10, 12, 14] {

@@ -69,6 +69,7 @@ fn twice_the_weight_is_twice_the_share() {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn the_busiest_of_ten_nodes_is_near_the_mean(
         ids in proptest::collection::btree_set("[a-z0-9.:-]{1,24}", 10),
     ) {

@@ -75,6 +75,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
+    #[ignore = "slow"]
     fn owners_follow_the_ring_of_one_group_and_fallbacks_that_of_all_nodes(
         owners in 1..7_usize, spares in prop::collection::vec(0..3_usize, 1..4), zones in 1..5_usize, spreads: bool,
     ) {

@@ -15,6 +15,7 @@ fn without_zones(nodes: Vec<RingNode<String>>) -> Vec<RingNode<String>> {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn every_look_up_agrees_with_a_naive_walk(ring in rings()) {
         for token in boundary_tokens(&ring) {
             let expected = naive::preference(&ring, token);

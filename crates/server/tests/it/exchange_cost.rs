@@ -40,17 +40,19 @@ fn costs_what_differs(keys: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn metadata_is_in_proportion_to_what_differs_among_a_hundred_thousand_keys() {
     costs_what_differs(100_000);
 }
 
 #[test]
 #[ignore = "takes a minute; run with --ignored --nocapture for the figures of a million keys"]
-fn metadata_is_in_proportion_to_what_differs_among_a_million_keys() {
+fn manual_metadata_is_in_proportion_to_what_differs_among_a_million_keys() {
     costs_what_differs(1_000_000);
 }
 
 #[test]
+#[ignore = "slow"]
 fn where_everything_differs_one_exchange_is_enough_too() {
     const KEYS: u64 = 40_000;
     let mut pair = Pair::with_keys(KEYS);

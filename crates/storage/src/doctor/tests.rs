@@ -1,4 +1,5 @@
 use std::{
+    assert_matches,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -114,6 +115,7 @@ fn written(bytes: &[u8]) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_file_is_found_damaged_and_what_is_left_is_salvaged() {
     let sound = stopped();
     let mut kinds = 0;
@@ -222,8 +224,8 @@ fn what_is_no_data_folder_or_not_empty_is_refused() {
     let fs: Arc<dyn Fs> = Arc::new(FaultFs::new());
     fs.create_dir_all("/empty".as_ref()).unwrap();
     let error = examine(&fs, "/empty".as_ref(), token).unwrap_err();
-    assert!(matches!(error, DoctorError::NotData(_)), "{error}");
+    assert_matches!(error, DoctorError::NotData(_));
     let from: Arc<dyn Fs> = Arc::new(stopped());
     let error = salvage(&from, DIR.as_ref(), &from, DIR.as_ref(), token, 1).unwrap_err();
-    assert!(matches!(error, SalvageError::NotEmpty(_)), "{error}");
+    assert_matches!(error, SalvageError::NotEmpty(_));
 }

@@ -65,6 +65,7 @@ fn for_each(end: usize, case: impl Fn(usize) + Sync) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_cut_at_any_byte_gives_back_what_is_left_of_it_and_is_reported() {
     let (fs, last) = written();
     let files = segments(&fs);
@@ -142,6 +143,7 @@ fn a_log_goes_on_in_its_last_segment_when_segments_get_another_size() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_flipped_bit_is_served_or_hides_a_synced_frame() {
     let (fs, last) = written();
     for path in segments(&fs) {

@@ -187,7 +187,7 @@ fn without_its_snapshots_what_an_earlier_version_wrote_is_the_same() {
 
 #[test]
 #[ignore = "writes the folder that QUORATE_GOLDEN names"]
-fn a_golden_folder_is_written() {
+fn manual_a_golden_folder_is_written() {
     let name = std::env::var("QUORATE_GOLDEN").expect("QUORATE_GOLDEN names a new folder");
     let dir = folder().join(name);
     assert!(!dir.exists(), "what was once written stays as it is");

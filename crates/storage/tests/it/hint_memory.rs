@@ -43,6 +43,7 @@ fn bytes_a_hint<T>(f: impl FnOnce() -> T) -> (i64, T) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hints_take_32_bytes_of_memory_each_at_most_before_and_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path());

@@ -131,6 +131,7 @@ fn a_crash_at_any_file_operation_loses_no_hint() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failure_of_any_file_operation_loses_no_hint() {
     for kind in [FaultKind::Io, FaultKind::NoSpace, FaultKind::ShortWrite] {
         for at in 0.. {

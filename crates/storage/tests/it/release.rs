@@ -1,10 +1,13 @@
 //! Segments given up anywhere in a log: these stay away, and all others stay.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use std::{
+    assert_matches,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use quorate_storage::fault::{Crash, Fault, FaultFs, FaultKind};
 use quorate_storage::fs::Fs;
@@ -101,6 +104,7 @@ fn crashes() -> impl Iterator<Item = Crash> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_at_any_operation_loses_nothing_and_brings_nothing_back() {
     for at in 0.. {
         let fs = FaultFs::new();
@@ -119,6 +123,7 @@ fn a_crash_at_any_operation_loses_nothing_and_brings_nothing_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_operation_that_fails_loses_nothing_and_brings_nothing_back() {
     for kind in [FaultKind::Io, FaultKind::NoSpace, FaultKind::NoDescriptor, FaultKind::ShortWrite]
     {
@@ -198,7 +203,7 @@ fn the_newest_segment_is_not_given_up_and_an_unknown_one_need_not_be() {
     log.release(2).unwrap();
     assert_eq!(log.segments().len(), there.len() - 1);
     let place = LogAddress { segment: 2, offset: 512 };
-    assert!(matches!(log.read(place, 64, &mut Vec::new()), Err(ReadError::Gone)));
+    assert_matches!(log.read(place, 64, &mut Vec::new()), Err(ReadError::Gone));
 }
 
 #[test]

@@ -200,21 +200,25 @@ impl Drop for Context<'_> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flipped_bit_is_healed_or_reported() {
     written().flip_bits();
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flipped_bit_is_healed_or_reported_without_a_snapshot_too() {
     written().without_snapshots().flip_bits();
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_cut_anywhere_is_healed_or_reported() {
     written().cut_files();
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_cut_anywhere_is_healed_or_reported_without_a_snapshot_too() {
     written().without_snapshots().cut_files();
 }

@@ -1,9 +1,12 @@
 //! The store under crashes and failures at every file operation, and under many threads.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
+use std::{
+    assert_matches,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, Writer};
 use quorate_storage::fault::{Crash, Fault, FaultFs, FaultKind};
@@ -101,7 +104,7 @@ fn run(fs: &FaultFs) -> Promised {
     for (key, record) in &promised.records {
         match store.get(key) {
             Ok(found) => assert!(found.as_ref() >= Some(record), "promised and not there"),
-            Err(error) => assert!(matches!(error, ReadError::Io(_)), "{error}"),
+            Err(error) => assert_matches!(error, ReadError::Io(_)),
         }
     }
     promised
@@ -159,6 +162,7 @@ fn crashes(seed: u64) -> Vec<Crash> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_at_any_file_operation_loses_nothing_that_was_promised() {
     for at in 0.. {
         let fs = FaultFs::new();
@@ -175,6 +179,7 @@ fn a_crash_at_any_file_operation_loses_nothing_that_was_promised() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failure_of_any_file_operation_breaks_no_promise() {
     for kind in [FaultKind::Io, FaultKind::NoSpace, FaultKind::ShortWrite] {
         for at in 0.. {

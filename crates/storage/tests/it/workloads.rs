@@ -124,6 +124,7 @@ fn with_log(change: impl FnOnce(&mut LogOptions)) -> StoreOptions {
 }
 
 #[test]
+#[ignore = "slow"]
 fn puts_are_kept() {
     at_every_change(&options(), |session| {
         (0..60).try_for_each(|number| {
@@ -150,6 +151,7 @@ fn what_was_overwritten_stays_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_deleted_does_not_come_back() {
     at_every_change(&options(), |session| {
         for round in 0..8 {
@@ -169,6 +171,7 @@ fn what_was_deleted_does_not_come_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_values_are_kept_whole() {
     let options = with_log(|log| {
         log.segment_bytes = 16 << 10;
@@ -194,6 +197,7 @@ fn large_values_are_kept_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_segments_are_kept() {
     let options = with_log(|log| {
         log.segment_bytes = 1024;
@@ -212,6 +216,7 @@ fn many_segments_are_kept() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn compaction_moves_and_loses_nothing() {
     at_every_change(&options(), |session| {
         session.put(100, 100)?;
@@ -235,6 +240,7 @@ fn compaction_moves_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn snapshots_while_writing_and_compacting_leave_nothing_out() {
     at_every_change(&options(), |session| {
         for round in 0..7 {
@@ -255,6 +261,7 @@ fn snapshots_while_writing_and_compacting_leave_nothing_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_are_used_again_and_old_records_are_not() {
     at_every_change(&with_log(|log| log.max_spares = 3), |session| {
         for round in 0..12 {
@@ -272,6 +279,7 @@ fn files_are_used_again_and_old_records_are_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_is_whole_or_none() {
     at_every_change(&options(), |session| {
         for round in 0..3 {
@@ -294,6 +302,7 @@ fn a_backup_is_whole_or_none() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_ceiling_of_the_clock_never_falls() {
     at_every_change(&options(), |session| {
         for round in 0..5 {
@@ -339,12 +348,14 @@ fn mixed(session: &mut Session) -> Option<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interval_loses_only_what_was_not_synced() {
     let policy = SyncPolicy::Interval(Duration::from_millis(3));
     at_every_change(&with_log(|log| log.sync = policy), mixed);
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_syncs_only_what_was_not_synced_is_lost() {
     at_every_change(&with_log(|log| log.sync = SyncPolicy::Os), mixed);
 }

@@ -18,6 +18,7 @@ fn base_of(cluster: &Cluster) -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_second_is_restored_although_its_pages_have_been_deleted_and_a_base_imports_alone() {
     let source = cluster(1).brief_write_grace().start();
     let target = cluster(1).start();
@@ -72,6 +73,7 @@ fn each_second_is_restored_although_its_pages_have_been_deleted_and_a_base_impor
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_undo_restores_collections_alone_and_in_groups_and_keeps_later_changes() {
     let source = cluster(1).brief_write_grace().start();
     let mut redis = source.node("n1").redis();
@@ -108,6 +110,7 @@ fn an_undo_restores_collections_alone_and_in_groups_and_keeps_later_changes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_undo_restores_a_group_of_collections_that_are_too_large_only_together() {
     let source = cluster(1).brief_write_grace().start();
     let mut redis = source.node("n1").redis();
@@ -128,6 +131,7 @@ fn an_undo_restores_a_group_of_collections_that_are_too_large_only_together() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_page_fails_the_verification_of_an_archive_but_not_its_other_keys() {
     let mut source = cluster(1).brief_write_grace().start();
     let target = cluster(1).start();
@@ -146,6 +150,7 @@ fn a_lost_page_fails_the_verification_of_an_archive_but_not_its_other_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_that_the_latest_base_lacks_is_restored_from_an_earlier_one() {
     let mut source = cluster(1).brief_write_grace().start();
     let target = cluster(1).start();

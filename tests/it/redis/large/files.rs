@@ -1,7 +1,7 @@
 //! `export`, `import` and `backup --all`.
 
 use std::{
-    fs,
+    assert_matches, fs,
     io::{BufRead, BufReader, Read},
     process::{Command, Stdio},
 };
@@ -17,6 +17,7 @@ use super::{
 use crate::redis::metric;
 
 #[test]
+#[ignore = "slow"]
 fn an_export_restores_every_type_and_an_import_keeps_its_usual_conditions() {
     let mut source = cluster(3).start();
     let target = cluster(1).start();
@@ -78,6 +79,7 @@ fn an_export_omits_a_collection_under_a_key_that_is_reserved_for_imports() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn collections_and_siblings_replace_each_other_and_max_value_bytes_limits_no_collection() {
     let source = cluster(1).start();
     let target = cluster(1).field("max_value_bytes", 100_000).start();
@@ -117,6 +119,7 @@ fn collections_and_siblings_replace_each_other_and_max_value_bytes_limits_no_col
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_export_with_a_read_only_token_saves_a_list_that_is_deleted_meanwhile() {
     let tokens = json!(["writer", {"token": "reader", "read_only": true}, {"token": "narrow", "key_prefix": "l"}]);
     let source = cluster(1).field("client_auth", "token").field("client_tokens", tokens).start();
@@ -149,6 +152,7 @@ fn a_slow_export_with_a_read_only_token_saves_a_list_that_is_deleted_meanwhile()
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_rest_of_a_collection_with_a_lost_page_is_saved_and_every_tool_names_its_key() {
     let mut source = cluster(1).brief_write_grace().start();
     write_paged_list(&source, "queue");
@@ -195,6 +199,7 @@ fn the_rest_of_a_collection_with_a_lost_page_is_saved_and_every_tool_names_its_k
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backup_goes_through_an_embedded_node() {
     let source = cluster(1).brief_write_grace().start();
     let target = cluster(1).start();
@@ -207,7 +212,7 @@ async fn a_backup_goes_through_an_embedded_node() {
     let config = Config::single().without_client_api();
     let node = quorate_kv::Node::start(source.folder().join("embedded"), config).await.unwrap();
     assert_eq!(node.import_backup(&path, &ImportOptions::default()).await.unwrap().created, 5);
-    assert!(matches!(node.get("list").await, Err(NodeError::LargeCollection(_))));
+    assert_matches!(node.get("list").await, Err(NodeError::LargeCollection(_)));
     let backup = node.backup(target.folder().join("backup"), &BackupOptions::default()).await;
     assert_eq!(backup.unwrap().values, 5);
     node.stop().await.unwrap();

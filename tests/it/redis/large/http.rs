@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::{add, cluster, internal_keys, quorate};
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_large_collection_fails_only_the_requests_that_need_it_as_a_value() {
     let cluster = cluster(3).start();
     let node = cluster.node("n1");

@@ -49,6 +49,7 @@ fn restart(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleting_a_name_that_a_recovery_has_revived_leaves_the_new_one_whole() {
     for is_forced in [true, false] {
         let mut cluster = cluster(5).field("sync", "always").start();

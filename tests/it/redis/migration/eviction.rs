@@ -14,6 +14,7 @@ fn limit_replies(redis: &Redis, mib: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_changing_list_is_left_out_if_its_reply_does_not_fit() {
     for (options, count, element) in [
         ("", 500_000, "1000000 + i"),
@@ -30,6 +31,7 @@ fn a_changing_list_is_left_out_if_its_reply_does_not_fit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn parts_stay_small_if_elements_are_compressed_share_their_names_or_grow_suddenly() {
     let Some((redis, cluster)) = pair("--list-compress-depth 1 --stream-node-max-bytes 0") else {
         return;
@@ -43,6 +45,7 @@ fn parts_stay_small_if_elements_are_compressed_share_their_names_or_grow_suddenl
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_compact_set_is_left_out_if_its_only_scan_does_not_fit() {
     let Some((redis, cluster)) = pair("--set-max-intset-entries 1000000") else { return };
     redis.repeat(300_000, "redis.call('SADD', 'ids', 1000000000 + i)");
@@ -64,6 +67,7 @@ fn a_collection_is_not_dumped_because_a_sample_has_missed_its_large_elements() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_collection_is_left_out_before_an_element_is_read_that_does_not_fit() {
     let Some((redis, cluster)) = pair("") else { return };
     redis.repeat(3, "redis.call('RPUSH', 'list', string.rep('x', i == 2 and 9e6 or 1))");
@@ -75,6 +79,7 @@ fn a_collection_is_left_out_before_an_element_is_read_that_does_not_fit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_table_of_short_fields_is_not_taken_for_a_compact_hash() {
     let Some((redis, cluster)) = pair("") else { return };
     redis.repeat(200_000, "redis.call('HSET', 'votes', 100000 + i, i % 10)");
@@ -84,6 +89,7 @@ fn a_table_of_short_fields_is_not_taken_for_a_compact_hash() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_parts_of_a_very_long_list_leave_room_for_large_elements() {
     let Some((redis, cluster)) = pair("") else { return };
     redis.repeat(400_100, "redis.call('RPUSH', 'list', i > 400000 and string.rep('x', 5e5) or i)");

@@ -1,11 +1,13 @@
 //! The way back.
 
-use super::server::{assert_has, pair, quorate};
-use crate::{import::import, siblings::transfer::line};
+use super::server::{Redis, assert_has, pair, quorate};
+use crate::{import::import, redis::cluster_of, siblings::transfer::line};
 
 #[test]
+#[ignore = "slow"]
 fn an_export_writes_only_the_database_of_the_url() {
-    let Some((redis, cluster)) = pair("") else { return };
+    let Some(redis) = Redis::start("") else { return };
+    let cluster = cluster_of(1).brief_write_grace().start();
     let export = format!("export {}", redis.url());
     let mut target = redis.connect();
     cluster.node("n1").redis().expect("SET a 1; SELECT 1; SET settings ours EX 999", "+OK");
@@ -37,6 +39,7 @@ fn an_export_stops_before_the_server_evicts_and_reports_a_full_server_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_of_a_large_collection_evicts_nothing_wherever_the_memory_ends() {
     let Some((redis, cluster)) = pair("--maxmemory-policy allkeys-lru") else { return };
     let mut source = cluster.node("n1").redis();
@@ -82,6 +85,7 @@ fn a_comparison_after_an_export_ignores_the_order_of_fields() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_groups_of_small_and_large_streams_keep_their_lag() {
     let Some((redis, cluster)) = pair("") else { return };
     let mut target = redis.connect();
@@ -106,6 +110,7 @@ fn the_groups_of_small_and_large_streams_keep_their_lag() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_stream_without_entries_is_exported_and_a_forbidden_command_is_named() {
     let Some((redis, cluster)) = pair("") else { return };
     let mut target = redis.connect();

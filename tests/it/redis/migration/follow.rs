@@ -148,6 +148,7 @@ fn a_lost_connection_is_recovered_and_a_stop_without_one_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn killing_the_command_or_a_node_during_writes_leaves_no_difference() {
     let Some(redis) = Redis::start("") else { return };
     let mut cluster = cluster_of(3).start();
@@ -241,6 +242,7 @@ fn behind_a_load_balancer_changes_come_from_the_server_that_is_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_has_not_caught_up_while_a_script_holds_changes_back() {
     let Some((redis, cluster)) = pair("--lua-time-limit 10") else { return };
     redis.connect().expect("ACL SETUSER limited on >pw ~* &* +@all -info -ping", "+OK");
@@ -286,6 +288,7 @@ fn a_flush_after_the_stop_deletes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_fails_if_redis_is_written_after_the_stop() {
     let Some((redis, cluster)) = pair("") else { return };
     redis.repeat(20_000, "redis.call('XADD', 'events', i, 'f', 'v')");
@@ -311,6 +314,7 @@ fn keys_that_expire_and_writes_outside_the_scope_do_not_count_as_writers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writers_are_found_even_if_their_keys_are_short_lived_or_look_evicted() {
     let next = "local n = redis.call('INCR', 'n') redis.call('SELECT', 0)";
     let evict = "redis.call('SELECT', 1) redis.call('SET', n, string.rep('x', 20000), 'EX', 999)";
@@ -340,6 +344,7 @@ fn writers_are_found_even_if_their_keys_are_short_lived_or_look_evicted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn evictions_and_the_namesake_of_a_large_collection_do_not_count_as_writers() {
     let Some((redis, cluster)) = pair("--maxmemory-policy volatile-random") else { return };
     redis.repeat(6_000, "redis.call('RPUSH', 'large', string.rep('x', 1000))");

@@ -24,6 +24,7 @@ use crate::redis::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn large_collections_move_in_and_out_with_the_documented_permissions() {
     let Some((source, target)) = Redis::start("").zip(Redis::start("")) else { return };
     let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
@@ -62,6 +63,7 @@ fn large_collections_move_in_and_out_with_the_documented_permissions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_copies_a_large_list_again_when_it_changes() {
     let Some(source) = Redis::start("") else { return };
     let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
@@ -75,6 +77,7 @@ fn a_follower_copies_a_large_list_again_when_it_changes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_keys_arrive_while_a_follower_copies_a_large_collection() {
     let Some(source) = Redis::start("") else { return };
     let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
@@ -123,6 +126,7 @@ fn gate(target: SocketAddr, name: &'static str) -> (SocketAddr, Receiver<()>, Se
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rotating_list_of_mostly_equal_elements_is_copied_at_one_point_in_time() {
     let Some(source) = Redis::start("") else { return };
     let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
@@ -161,6 +165,7 @@ fn a_collection_that_changes_while_it_is_read_in_parts_is_left_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn streams_move_in_and_out_with_their_groups() {
     let Some((source, target)) = Redis::start("").zip(Redis::start("")) else { return };
     let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
@@ -207,6 +212,7 @@ fn a_large_hash_with_binary_fields_is_imported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn following_ends_with_the_latest_positions_of_consumer_groups() {
     let Some(source) = Redis::start("") else { return };
     let cluster = cluster_of(1).field("timeout_ms", 5_000).start();

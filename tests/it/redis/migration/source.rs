@@ -7,6 +7,7 @@ use quorate_tests::{PATIENCE, eventually};
 use super::server::{Redis, assert_has, pair, quorate};
 
 #[test]
+#[ignore = "slow"]
 fn a_dry_run_evicts_nothing_dumps_no_large_key_and_reports_what_quorate_lacks() {
     let Some((redis, cluster)) = pair("--rdbcompression no --notify-keyspace-events Ex") else {
         return;

@@ -13,7 +13,7 @@ const FOUNDERS: [&str; 3] = ["n1", "n2", "n3"];
 
 #[test]
 #[ignore = "takes minutes: scripts/check/layout-faults"]
-fn three_nodes_become_five_then_four_and_a_dead_one_is_replaced() {
+fn manual_three_nodes_become_five_then_four_and_a_dead_one_is_replaced() {
     let mut trial = Trial::start();
     trial.start_to_join("n4");
     trial.start_to_join("n5");
@@ -30,7 +30,7 @@ fn three_nodes_become_five_then_four_and_a_dead_one_is_replaced() {
 
 #[test]
 #[ignore = "takes minutes: scripts/check/layout-faults"]
-fn each_node_may_be_killed_at_each_step_of_a_change() {
+fn manual_each_node_may_be_killed_at_each_step_of_a_change() {
     let mut trial = Trial::start();
     // In round 0, the first victim is the node that received the change request.
     let kills = |id: &'static str, round: usize| {
@@ -48,7 +48,7 @@ fn each_node_may_be_killed_at_each_step_of_a_change() {
 
 #[test]
 #[ignore = "takes minutes: scripts/check/layout-faults"]
-fn of_two_changes_at_once_one_is_made() {
+fn manual_of_two_changes_at_once_one_is_made() {
     let mut trial = Trial::start();
     trial.start_to_join("n4");
     trial.start_to_join("n5");

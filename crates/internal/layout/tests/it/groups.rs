@@ -144,6 +144,7 @@ fn chosen_groups_override_the_plan() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_change_between_small_clusters_keeps_sizes_and_zones() {
     let shapes = (0..200).map(|it| [it % 5, it / 5 % 5, it / 25 % 4, it / 100 * 2]);
     let layouts: Vec<Layout> = shapes

@@ -133,6 +133,7 @@ fn conversions_and_operators_behave_as_in_redis() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn struct_behaves_as_in_redis() {
     compare([
         "exact(struct.pack), layouts, scalars",
@@ -174,6 +175,7 @@ fn the_formats_of_redisson_behave_as_in_redis() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cmsgpack_packs_as_in_redis() {
     compare([
         "exact(cmsgpack.pack), scalars, {NIL, 1}",
@@ -189,6 +191,7 @@ fn cmsgpack_packs_as_in_redis() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cmsgpack_unpacks_as_in_redis() {
     compare([
         "exact(cmsgpack.unpack), scalars",

@@ -173,6 +173,7 @@ fn is_serializable(start: &Contents, commands: &[(&Client, &Reply)], end: &Conte
 }
 
 #[test]
+#[ignore = "slow"]
 fn definite_replies_are_those_of_some_serial_order() {
     let others = [("a", "b"), ("a", "c"), ("c", "b"), ("b", "c"), ("c", "a"), ("b", "a")];
     let writes = [("a", None), ("a", Some("new")), ("b", None), ("b", Some("new"))];

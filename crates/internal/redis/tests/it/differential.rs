@@ -229,6 +229,7 @@ fn compare_once(
 }
 
 #[test]
+#[ignore = "slow"]
 fn command_sequences_get_the_same_replies_in_both_protocol_versions() {
     let requests = Cell::new(0);
     check(generate::sequence(&TEMPLATES), |server, steps| {
@@ -240,6 +241,7 @@ fn command_sequences_get_the_same_replies_in_both_protocol_versions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn floats_are_parsed_added_and_printed_alike() {
     let number = prop_oneof![
         "-?[0-9]{0,22}\\.?[0-9]{0,22}([eE][+-]?[0-9]{1,2})?",

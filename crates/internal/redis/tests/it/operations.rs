@@ -64,6 +64,7 @@ fn a_string_cannot_outgrow_a_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_seed_picks_each_member_about_equally_often() {
     let mut full = Store::default();
     for line in ["SADD s a b c d", "HSET h a 1 b 2 c 3 d 4", "ZADD z 1 a 2 b 3 c 4 d"] {

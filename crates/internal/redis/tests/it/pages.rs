@@ -121,6 +121,7 @@ fn scan(store: &mut Store, command: &str, count: usize) -> (usize, usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_scan_returns_a_whole_collection_only_where_valkey_does() {
     let long = "x".repeat(64);
     for (add, element, len, steps) in [

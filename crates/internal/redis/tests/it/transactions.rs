@@ -351,6 +351,7 @@ fn a_script_that_stops_at_a_limit_leaves_all_keys_as_it_found_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_transaction_beyond_a_limit_writes_nothing() {
     let mut server = Server::default();
     let many: Vec<_> = (0..40_961).map(|it| format!("SET_k{it}_1")).collect();

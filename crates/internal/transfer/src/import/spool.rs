@@ -195,6 +195,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn the_first_of_the_newest_entries_of_each_key_comes_back_from_memory_or_disk() {
         let mut expected = BTreeMap::new();
         for entry in (0..50_000).map(entry) {

@@ -30,6 +30,7 @@ fn written<C: Collection>(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_push_of_500_bytes_writes_less_than_4_kb_at_any_length() {
     for len in [10, 10_000, 1_000_000] {
         let mut store = Store::flushed(&list(len), Sizes::DEFAULT);
@@ -60,6 +61,7 @@ fn a_push_reads_no_page_a_pop_one_path_and_a_trim_two() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_random_field_costs_one_path_and_a_tenth_of_a_page() {
     for (len, path) in [(10_000, 3), (100_000, 4)] {
         let mut store = Store::flushed(&hash(len), Sizes::DEFAULT);
@@ -73,6 +75,7 @@ fn a_random_field_costs_one_path_and_a_tenth_of_a_page() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_random_score_costs_three_paths_and_a_tenth_of_a_page() {
     for (len, path) in [(10_000, 3), (100_000, 4)] {
         let mut store = Store::flushed(&sorted_set(len), Sizes::DEFAULT);
@@ -86,6 +89,7 @@ fn a_random_score_costs_three_paths_and_a_tenth_of_a_page() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_part_of_200_000_short_members_can_be_removed_at_once() {
     let whole = Store::flushed(&sorted_set(200_000), Sizes::DEFAULT);
     // Half of the members is the worst case.

@@ -173,6 +173,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_sorted_set_agrees_with_a_plain_one(history in histories()) {
         check::<SortedSet>(history);
     }

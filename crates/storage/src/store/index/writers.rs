@@ -186,6 +186,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn there_is_a_most_and_those_that_are_known_stay_known() {
         let writers = Writers::new();
         (0..MAX_WRITERS as u64).for_each(|number| {

@@ -34,6 +34,7 @@ fn execute(store: &mut Store, request: Vec<Bytes>) -> Frame {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sequences_get_the_same_replies() {
     check(generate::sequence(&TEMPLATES), |server, steps| {
         compare(server, Protocol::Resp2, &steps)?;
@@ -42,6 +43,7 @@ fn sequences_get_the_same_replies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hyperloglogs_count_alike_and_move_in_both_directions() {
     check((select(&[0, 1, 20, 300, 2_500][..]), "[a-z]{0,20}"), |server, (count, prefix)| {
         let mut store = Store::default();

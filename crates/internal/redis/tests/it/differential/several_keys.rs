@@ -26,6 +26,7 @@ fn store() -> Store {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_with_several_keys_get_the_same_replies() {
     check(generate::sequence(&generate::SEVERAL_KEYS), |server, steps| {
         compare_with(&store(), server, Protocol::Resp2, &steps)?;
@@ -34,6 +35,7 @@ fn commands_with_several_keys_get_the_same_replies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_with_one_key_get_the_same_replies_in_a_transaction() {
     check(generate::sequence(&generate::TEMPLATES), |server, steps| {
         compare_with(&store(), server, Protocol::Resp3, &steps)
@@ -41,6 +43,7 @@ fn commands_with_one_key_get_the_same_replies_in_a_transaction() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn blocking_commands_get_the_same_replies_in_a_transaction() {
     check(generate::sequence(&BLOCKING), |server, mut steps| {
         for step in steps.iter_mut().filter(|it| it.len() == 1) {
@@ -52,6 +55,7 @@ fn blocking_commands_get_the_same_replies_in_a_transaction() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hyperloglogs_are_merged_alike() {
     check((0..400_u32, 0..400_u32, 0..400_u32), |server, (first, second, shift)| {
         let add = |key, range: std::ops::Range<u32>| {

@@ -72,6 +72,7 @@ fn compare(
 }
 
 #[test]
+#[ignore = "slow"]
 fn stream_commands_get_the_same_replies_and_dumps_work_in_both_directions() {
     check(generate::sequence(&TEMPLATES), |server, steps| {
         let start = "XGROUP CREATE k one 0 MKSTREAM; XADD k 1-1 a 1; XADD k 2-1 b 2; XREADGROUP GROUP one one STREAMS k >";

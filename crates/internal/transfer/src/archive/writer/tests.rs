@@ -1,4 +1,5 @@
 use std::{
+    assert_matches,
     collections::BTreeMap,
     fs,
     ops::Range,
@@ -289,13 +290,13 @@ fn a_save_with_an_unknown_outcome_is_repeated_and_a_foreign_file_is_kept() {
     let mut writer = fixture.writer(0);
     save_base(&mut writer, 100);
     fixture.store.loses_outcome.store(true, Ordering::Relaxed);
-    assert!(matches!(writer.save(&batch(101)), Err(SaveError::Failed(_))));
+    assert_matches!(writer.save(&batch(101)), Err(SaveError::Failed(_)));
     save(&mut writer, 101..102);
     assert_eq!((fixture.count("changes"), spans(&fixture.open())), (2, vec![(100, 101)]));
 
     let foreign = writer.archive.path(Name::Changes(writer.next_number(false)));
     fs::write(&foreign, "foreign").unwrap();
-    assert!(matches!(writer.save(&batch(102)), Err(SaveError::Changed(path)) if path == foreign));
+    assert_matches!(writer.save(&batch(102)), Err(SaveError::Changed(path)) if path == foreign);
     assert_eq!(fs::read(foreign).unwrap(), b"foreign");
 }
 
@@ -306,10 +307,10 @@ fn an_export_whose_temporary_file_was_removed_is_lost() {
     writer.new_base = Some(writer.begin_base().unwrap().finish(Exported::default()).unwrap());
     fixture.store.discard_drafts(&|_| true, Duration::ZERO).unwrap();
     let base = Some(BaseBounds { since: at(1), end: at(1) });
-    assert!(matches!(
+    assert_matches!(
         writer.save(&Batch { is_first: true, base, ..batch(9) }),
         Err(SaveError::BaseLost(_))
-    ));
+    );
 }
 
 #[test]
@@ -442,6 +443,7 @@ fn files_that_a_listing_has_missed_are_not_missing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn packing_keeps_every_second_for_a_reader_that_has_opened_the_archive_before() {
     let fixture = Fixture::new();
     let mut writer = fixture.writer(0);
@@ -481,6 +483,7 @@ fn packing_keeps_every_second_for_a_reader_that_has_opened_the_archive_before() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn refused_deletes_cause_one_warning_and_are_made_up_for() {
     let fixture = Fixture::new();
     let mut writer = fixture.writer(0);

@@ -53,6 +53,7 @@ fn scores(entry: &Entry) -> BTreeMap<Vec<u8>, f64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_collection_is_one_entry_and_fails_without_any_of_its_lines() {
     let lines = lines(parts(), 0);
     let [entry] = &read(&lines).unwrap()[..] else { panic!("expected one entry") };
@@ -76,6 +77,7 @@ fn discarded_parts_do_not_count() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sorted_set_is_rebuilt_from_either_order_only_if_the_export_has_reported_a_loss() {
     let whole = read(&lines(parts(), 0)).unwrap();
     let mut rest = parts();

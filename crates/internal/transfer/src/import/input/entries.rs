@@ -338,7 +338,7 @@ fn not_an_object(rest: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
+    use std::{assert_matches, io::Write};
 
     use flate2::{Compression, write::GzEncoder};
 
@@ -421,10 +421,7 @@ mod tests {
             let mut damaged = backup.clone().into_bytes();
             damaged[bit / 8] ^= 1 << (bit % 8);
             let integrity = integrity(&damaged);
-            assert!(
-                matches!(integrity, None | Some(Integrity::Edited)),
-                "bit {bit}: {integrity:?}"
-            );
+            assert_matches!(integrity, None | Some(Integrity::Edited), "bit {bit}: {integrity:?}");
         }
     }
 
@@ -468,6 +465,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn an_endless_line_is_rejected() {
         let error = keys(br#"{"key":"a","value":""#.chain(io::repeat(b'a')));
         assert!(error.contains("line 1: the line is too long"), "{error}");

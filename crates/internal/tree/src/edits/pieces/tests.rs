@@ -133,6 +133,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn changed_pieces_match_the_model(
         mut model in model(200),
         is_decoded: bool,

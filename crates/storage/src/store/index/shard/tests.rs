@@ -192,6 +192,7 @@ fn take(step: Step, shard: &mut Shard, model: &mut Model, writers: &Writers) {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn a_shard_is_a_sorted_map_that_knows_its_sums(
         steps in prop::collection::vec(any_step(), 0..60),
         asked in prop::collection::vec((any_position(), any_position()), 8),
@@ -233,6 +234,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_shard_built_in_one_go_is_like_one_built_step_by_step(
         entries in prop::collection::vec(any_entry(), 0..300),
         (row, count) in (any_position(), 0_u64..500),
