@@ -1,6 +1,6 @@
-"""Measure how many full TLS handshakes a node completes per second of its CPU time, with the certificates of `quorate init`.
+"""Measure the TLS handshakes per second of a node's CPU time, with the certificates of `quorate init`.
 
-The client is Node.js, which offers the key exchanges that browsers do. Several binaries take turns. Needs Linux.
+The client is Node.js, which offers the same key exchanges as browsers. Several binaries take turns. Needs Linux.
 """
 
 from __future__ import annotations

@@ -1,5 +1,6 @@
 //! Keys that get only unconditional atomic writes after an update.
 
+#[cfg(test)]
 use std::assert_matches;
 
 use quorate_node::{Command, Reply, UpdateCommand, WriteCommand};

@@ -1,6 +1,8 @@
 //! Schedules in which a member is suspended while it has something that the others need, or must not get.
 
-use std::{assert_matches, time::Duration};
+#[cfg(test)]
+use std::assert_matches;
+use std::time::Duration;
 
 use quorate_layout::{ChangeError, Suspension};
 use quorate_node::{Command, NodeOptions, Operation, Reply};
