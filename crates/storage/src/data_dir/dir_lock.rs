@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use rustix::io::Errno;
+
 use crate::fs::create_private_dirs;
 
 /// A lock on a data directory. It is released when this value is dropped or the process exits, even
@@ -88,7 +90,7 @@ fn lock_error(error: TryLockError, file: &mut File, dir: &Path) -> LockError {
     let dir = dir.to_path_buf();
     match error {
         // The file is already open, so `EACCES` also means that it is locked: byte-range locks may report either error.
-        TryLockError::Error(source) if source.kind() != io::ErrorKind::PermissionDenied => {
+        TryLockError::Error(source) if Errno::from_io_error(&source) != Some(Errno::ACCESS) => {
             LockError::Io { dir, source }
         }
         _ => LockError::Held { dir, holder: holder(file) },
