@@ -96,5 +96,7 @@ fn choose<T>(mut items: Vec<T>) -> Option<T> {
 }
 
 fn random() -> usize {
-    getrandom::u32().expect("the system has random numbers") as usize
+    let mut bytes = [0; size_of::<usize>()];
+    getrandom::fill(&mut bytes).expect("the system has random numbers");
+    usize::from_le_bytes(bytes)
 }
