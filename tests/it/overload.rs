@@ -47,7 +47,7 @@ fn connect_and_request(addr: SocketAddr) -> TcpStream {
     stream
 }
 
-/// Checks that a new client is served. `just measure overload` checks its latency.
+/// Checks that a new client is served.
 #[track_caller]
 fn assert_served(cluster: &Cluster, key: &str) {
     cluster.node("n1").put(key, "purr").expect_status(204);

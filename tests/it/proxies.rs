@@ -506,7 +506,7 @@ impl Load {
                             failures.lock().unwrap().extend(failed);
                         }
                         *done.lock().unwrap() += 1;
-                        // Leaves the CPU to other tests while a node waits for its shutdown delay.
+                        // Pace the load, so that it does not starve other tests.
                         tokio::time::sleep(Duration::from_millis(10)).await;
                     }
                 });

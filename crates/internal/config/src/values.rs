@@ -99,7 +99,7 @@ pub(super) fn parse_span(text: &str) -> Result<(Duration, bool), ValueError> {
     let is_valid =
         |span: Duration| span <= MAX_SPAN && span.subsec_nanos().is_multiple_of(1_000_000);
     parsed.filter(|(span, _)| is_valid(*span)).ok_or_else(|| {
-ValueError(format!(
+        ValueError(format!(
             "{text:?} is not a duration; use a value like 1500ms, 3s, 5m, 2h or 7d (a plain number means seconds)"
         ))
     })

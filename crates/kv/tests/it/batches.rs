@@ -39,7 +39,9 @@ async fn each_item_has_its_own_result() {
             Ok(Written(expiring)), Ok(Absent), Ok(Written(_)),
             Err(NodeError::BadRequest(_)), Err(NodeError::Key(_)),
         ] if read.found.value == "old" && *current == Some(taken) && counter.value == 7
-            && expiring.expires_ms.is_some(), "{results:#?}");
+            && expiring.expires_ms.is_some(),
+        "{results:#?}"
+    );
     assert_eq!(node.get("new").await.unwrap().unwrap(), "value");
     assert_eq!(node.get("deleted").await.unwrap(), None);
     assert_eq!(node.get("taken").await.unwrap().unwrap(), "old");

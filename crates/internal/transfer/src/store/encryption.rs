@@ -74,8 +74,9 @@ impl Recipients {
                 if is_secret(key) {
                     "is a private key; `age-keygen -y` prints its public key"
                 } else if lower_case.starts_with("age1") {
- "is mistyped, or needs a plugin; the supported kinds are those of `age-keygen`, and age1tag1... or age1tagpq1... for hardware tokens"
- } else { "is not a public key from `age-keygen`, which begins with age1"
+                    "is mistyped, or needs a plugin; the supported kinds are those of `age-keygen`, and age1tag1... or age1tagpq1... for hardware tokens"
+                } else {
+                    "is not a public key from `age-keygen`, which begins with age1"
                 }
             })
         };
