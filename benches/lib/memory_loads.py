@@ -22,7 +22,7 @@ VALUE_BYTES = 8 * MIB
 MESSAGE_BYTES = 4 * MIB
 SIBLINGS_BYTES = VALUE_BYTES // 3 - KIB
 TRANSACTION_KEYS = 10_240
-COMMAND_KEYS = 100_000
+COMMAND_KEYS = 40_960
 BATCH_ITEMS = 256
 PIPELINE_KEYS = 64
 # Stored values stay this far below their limit, so that updates can add their tags.
@@ -373,8 +373,6 @@ LOADS = {
     "key-dump": Load(_read("DUMP {keys}"), LARGE),
     "mget": Load(_read("MGET {keys}"), LARGE, 2),
     "mget-many": Load(_mget_all, Dataset(TRANSACTION_KEYS, 1500), TRANSACTION_KEYS),
-    "mget-split": Load(_read("MGET {keys}"), LARGE, 8),
-    "mget-split-many": Load(_mget_all, Dataset(4000, 15_000), 4000),
     "mget-most": Load(_mget_all, Dataset(1000, 100), COMMAND_KEYS),
     "mset": Load(_mset, width=2),
     "mset-many": Load(_mset_many, width=TRANSACTION_KEYS),

@@ -195,10 +195,7 @@ class Transfers(Pattern):
 
 
 class SeveralKeys(Pattern):
-    """A group of cache entries that are written, read, replaced and deleted together.
-
-    These are the requests on several keys that work at every level: key by key below level 6, and then as transactions.
-    """
+    """A group of cache entries that are written, read, replaced and deleted together."""
 
     name = "several keys"
 

@@ -1,7 +1,7 @@
-"""Measure the CPU time of Redis requests on several keys, as transactions and with `redis_split_transactions`.
+"""Measure the CPU time of Redis requests on several keys.
 
-Two clusters of three nodes take turns. A turn is a fixed number of requests, all on keys that exist, and no two writes
-share a key. Figures are medians of the turns. Needs Linux.
+The requests take turns on a cluster of three nodes. A turn is a fixed number of requests, all on keys that exist, and
+no two writes share a key. Figures are medians of the turns. Needs Linux.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from cpu_quota import cpu_seconds
 from load_connections import RespConnection, encode
-from measurement import IS_SMALL, default_binary, median_ratio, print_table, size, take_turns
+from measurement import default_binary, print_table, size, take_turns
 from servers import quorate
 
 if TYPE_CHECKING:
@@ -89,14 +89,6 @@ def take_turn(nodes: Cluster, requests: list[Request], *, deletes: bool) -> floa
     return used / len(requests) * 1e6
 
 
-def has_transactions(nodes: Cluster) -> bool:
-    """Try a command that cannot run key by key."""
-    with closing(RespConnection(nodes.addresses[0])) as connection:
-        connection.send(encode("MSETNX", "a", "1", "b", "1"), 1)
-        connection.finish()
-        return not connection.rejected
-
-
 def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -110,25 +102,11 @@ def main() -> None:
         parser.error("--turns must be positive")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     binary, rows = default_binary(), {name: rows[name] for name in rows if commands[name] in options.requests}
-    with ExitStack() as stack:
-        clusters = {}
-        for splits in (False, True):
-            _, clusters[splits] = stack.enter_context(quorate(binary, redis_split_transactions=splits))
-            fill(clusters[splits])
-        if not has_transactions(clusters[False]) and not IS_SMALL:
-            sys.exit("this binary does not run Redis commands as transactions")
-        cases = {
-            (name, splits): partial(take_turn, nodes, requests, deletes=name == DELETE)
-            for name, requests in rows.items()
-            for splits, nodes in clusters.items()
-        }
+    with quorate(binary) as (_, nodes):
+        fill(nodes)
+        cases = {name: partial(take_turn, nodes, requests, deletes=name == DELETE) for name, requests in rows.items()}
         results = take_turns(cases, options.turns)
-
-    def row(name: str) -> list[str]:
-        atomic, split = results[name, False], results[name, True]
-        return [name, f"{median(atomic):,.0f}", f"{median(split):,.0f}", f"{median_ratio(atomic, split):.1f}"]
-
-    print_table(["Request", "As a transaction, CPU µs", "Key by key, CPU µs", "Ratio"], map(row, rows))
+    print_table(["Request", "CPU µs"], ([name, f"{median(results[name]):,.0f}"] for name in rows))
 
 
 if __name__ == "__main__":
