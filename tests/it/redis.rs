@@ -10,6 +10,7 @@ mod collections;
 mod commands;
 mod connections;
 mod databases;
+mod departures;
 mod differential;
 pub(crate) mod large;
 mod limits;

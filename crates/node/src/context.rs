@@ -31,6 +31,7 @@ pub(crate) mod hedge;
 pub(crate) mod ids;
 mod load;
 pub(crate) mod memory;
+mod open_writes;
 pub(crate) mod pages;
 pub(crate) mod quorums;
 pub(crate) mod ranges;

@@ -26,7 +26,10 @@ mod dispatch;
 pub(crate) mod fast;
 mod version_wait;
 
-use std::{collections::BTreeSet, time::Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use quorate_quorum::internal::Ticket;
 use quorate_record::{Key, MAX_EXPIRY_MS, NodeId, Record, Timestamp, Version, internal::Lock};
@@ -104,7 +107,7 @@ impl Coordinator {
             return self.direct.reject(request, why, cx);
         }
         let context = body.extras.as_mut().and_then(|extras| extras.context.take());
-        let commit_time = body.extras.as_ref().and_then(|extras| extras.commit_time);
+
         let new = body.into_operation(request, cx.now.instant);
         if new.operation.is_read() {
             cx.counters.reads += 1;
@@ -114,10 +117,6 @@ impl Coordinator {
         if let Some(context) = context {
             cx.counters.writes += 1;
             return self.direct.start_issue(new, context, cx);
-        }
-        if let Some(commit_time) = commit_time {
-            cx.counters.writes += 1;
-            return self.forwarder.submit_redis_update(new, commit_time, &mut self.proposer, cx);
         }
         let key = &new.header.key;
         let is_atomic = new.header.mode.is_atomic();
@@ -237,6 +236,9 @@ impl Coordinator {
                 let entry = if is_atomic { Entry::LeftRounds } else { Entry::Repeated };
                 self.start_write(*write, entry, cx);
             }
+            forwarder::Event::HasRoom { token } => {
+                self.forwarder.start_held(token, &mut self.proposer, cx)
+            }
             forwarder::Event::StepEnded { id, outcome } => self.step_ended(id, *outcome, cx),
             forwarder::Event::NeedsMoreOwners(write) => self.direct.wait_after_round(*write, cx),
             forwarder::Event::RepeatWrite(write) => self.start_write(*write, Entry::Repeated, cx),
@@ -301,7 +303,15 @@ impl Coordinator {
     }
 
     pub(crate) fn cancel(&mut self, request: u64, cx: &mut Context<'_>) {
-        self.transactions.cancel(request, cx);
+        self.transactions.runner.cancel(request, cx);
+    }
+
+    /// Keeps a request from starting to commit, because its client has given up.
+    pub(crate) fn abandon(&mut self, request: u64, cx: &mut Context<'_>) {
+        self.transactions.runner.abandon(request, cx);
+        self.direct.abandon_write(request, cx);
+        self.forwarder.abandon(request, cx.now.instant);
+        self.proposer.abandon(request, cx);
     }
 
     pub(crate) fn poll_step_reads(&mut self) -> Option<StepReads> {
@@ -412,6 +422,14 @@ impl Coordinator {
             + self.proposer.len()
             + self.version_waits.len()
             + self.transactions.runner.requests().len()
+    }
+
+    /// The age of the oldest write of this node's clients that may need the outcome of an earlier attempt; zero if there is none.
+    pub(crate) fn oldest_open_write(&self, now: Instant) -> Duration {
+        let operations = self.forwarder.operations().chain(self.proposer.operations());
+        let began = operations.filter(|it| it.is_own_write()).map(|it| it.began);
+        let oldest = began.chain(self.transactions.runner.oldest_delegation()).min();
+        oldest.map_or(Duration::ZERO, |at| now.saturating_duration_since(at))
     }
 
     pub(crate) const fn transactions(&self) -> &Transactions {

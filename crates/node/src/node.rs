@@ -332,6 +332,7 @@ impl Node {
                 concerns_one_request = true;
             }
             Input::Cancel { request } => self.cancel(request, now),
+            Input::Abandon { request } => self.abandon(request, now),
             Input::AttemptStarted { request } => {
                 self.waiters.attempt_started(request, context!(self, now));
             }

@@ -57,6 +57,8 @@ pub(crate) struct KeyRequest {
     /// The time that is left.
     pub(crate) timeout: Duration,
     pub(crate) scale: TimeoutScale,
+    /// See [`Header::commit_time`].
+    pub(crate) commit_time: Duration,
     /// `None` if the request has none of them.
     pub(crate) extras: Option<Box<WriteExtras>>,
 }
@@ -71,7 +73,18 @@ impl KeyRequest {
         timeout: Duration,
         scale: TimeoutScale,
     ) -> Self {
-        Self { key, action, quorum, mode, wait_for_owners: false, timeout, scale, extras: None }
+        let commit_time = Duration::ZERO;
+        Self {
+            key,
+            action,
+            quorum,
+            mode,
+            wait_for_owners: false,
+            timeout,
+            scale,
+            commit_time,
+            extras: None,
+        }
     }
 
     /// The round trips to a majority of all zones that the request usually needs.
@@ -99,7 +112,17 @@ impl KeyRequest {
 
     /// Converts a request whose TTL has been [resolved](coordinator::resolve_ttl). Its context is dropped.
     pub(crate) fn into_operation(self, request: u64, began: Instant) -> ClientOperation {
-        let Self { key, action, quorum, mode, wait_for_owners, timeout, scale, extras } = self;
+        let Self {
+            key,
+            action,
+            quorum,
+            mode,
+            wait_for_owners,
+            timeout,
+            scale,
+            commit_time,
+            extras,
+        } = self;
         let WriteExtras { condition, expiry, media_type, .. } =
             extras.map(|extras| *extras).unwrap_or_default();
         let action = match action {
@@ -114,7 +137,16 @@ impl KeyRequest {
             Expiry::AfterMs(_) => unreachable!("the TTL has been resolved"),
         });
         ClientOperation {
-            header: Header { request, key, quorum, mode, began, deadline: began + timeout, scale },
+            header: Header {
+                request,
+                key,
+                quorum,
+                mode,
+                began,
+                deadline: began + timeout,
+                scale,
+                commit_time,
+            },
             operation: KeyOperation { action, condition, expires_ms },
             wait_for_owners,
         }
@@ -162,23 +194,13 @@ pub(crate) struct WriteExtras {
     /// The coordinator turns a TTL into a time when it starts the write.
     pub(crate) expiry: Option<Expiry>,
     pub(crate) media_type: Option<MediaType>,
-    /// The time beyond its timeout in which the update of a Redis command may learn its outcome.
-    pub(crate) commit_time: Option<Duration>,
 }
 
 impl WriteExtras {
     /// The form in which a request carries its extras.
     pub(crate) fn boxed(self) -> Option<Box<Self>> {
-        let is_empty = matches!(
-            self,
-            Self {
-                condition: None,
-                context: None,
-                expiry: None,
-                media_type: None,
-                commit_time: None
-            }
-        );
+        let is_empty =
+            matches!(self, Self { condition: None, context: None, expiry: None, media_type: None });
         (!is_empty).then(|| Box::new(self))
     }
 }

@@ -167,10 +167,6 @@ impl Transactions {
         }
     }
 
-    pub(crate) fn cancel(&mut self, request: u64, cx: &mut Context<'_>) {
-        self.runner.cancel(request, &self.resolver, cx);
-    }
-
     pub(crate) fn counters(&self) -> TransactionCounters {
         let (lock_waits, resolved_locks) = self.resolver.counts();
         TransactionCounters { lock_waits, resolved_locks, ..self.runner.counters() }

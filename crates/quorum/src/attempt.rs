@@ -12,9 +12,6 @@ use quorate_planted::planted;
 
 use self::contention::{Contention, KeyHistory};
 
-/// An atomic write can erase only the first lock of an idle key. This many erased locks show that a key gets plain writes.
-const MAX_ERASED_LOCKS: u32 = 2;
-
 /// Locks and reads the keys of an attempt. `K` is a key, `L` identifies a lock, and `S` is the state of a key for comparison.
 ///
 /// The driver repeats each step until it has succeeded, or until the attempt no longer [needs](Self::needs) its key.
@@ -50,7 +47,7 @@ struct KeyState<L, S> {
     /// The result of the previous read.
     state: Option<S>,
     history: KeyHistory,
-    erased_locks: u32,
+
     has_open_step: bool,
 }
 
@@ -63,8 +60,6 @@ pub struct Observation<L, S> {
     pub state: S,
     /// Whether the key has no lock, and its last write was a plain one.
     pub has_plain_write: bool,
-    /// Whether a round has written the record. Otherwise it may come from a plain write.
-    pub is_from_round: bool,
     /// Whether a transaction has locked the key, or has written it recently.
     pub is_busy: bool,
 }
@@ -118,7 +113,7 @@ impl<L, S> Default for KeyState<L, S> {
             demanded: None,
             state: None,
             history: KeyHistory::default(),
-            erased_locks: 0,
+
             has_open_step: false,
         }
     }
@@ -263,11 +258,6 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         self.contention.passes
     }
 
-    /// Whether plain writes keep erasing the lock of a key that will be written, so that the attempt may never finish.
-    pub fn is_overwritten(&self, key: &K) -> bool {
-        self.keys.get(key).is_some_and(|it| it.erased_locks >= MAX_ERASED_LOCKS)
-    }
-
     fn add(&mut self, key: K, is_written: bool) {
         let state = self.keys.entry(key).or_default();
         self.open += usize::from(state.has_open_step && !state.is_needed);
@@ -337,8 +327,6 @@ impl<L: Copy + Eq, S: Eq> KeyState<L, S> {
         planted!(PassAcceptsAnyLock, is_confirmed |= self.lock.and(found.lock).is_some());
         planted!(PassIgnoresChange, is_confirmed |= self.lock.or(found.lock).is_none());
         planted!(PassIgnoresLock, is_confirmed |= self.lock.is_none() && is_unchanged);
-        self.erased_locks +=
-            u32::from(self.is_written && self.lock.is_some() && !found.is_from_round);
         self.lock = self.lock.filter(|_| is_confirmed);
         // Another lock would be erased too.
         self.wants_lock &= self.is_written || !found.has_plain_write;

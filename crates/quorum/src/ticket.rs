@@ -1,6 +1,6 @@
 //! Tickets: the state that travels with an operation, so that rounds apply it at most once.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use quorate_planted::planted;
 
@@ -106,15 +106,29 @@ impl<T: Copy + Ord, V: Copy> Ticket<T, V> {
 pub struct Tickets {
     session: u64,
     next: u32,
-    /// The key tokens and ids of the open operations, including those of earlier sessions.
-    open: BTreeSet<(u64, OperationId)>,
+    /// By key token and id, the operations of each key from its oldest open one on, including those of earlier sessions.
+    recent: BTreeMap<(u64, OperationId), Issued>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Issued {
+    /// Counts the operations of its key.
+    place: usize,
+    is_open: bool,
+}
+
+/// The range of the operations on the key with this token.
+const fn of_key(token: u64) -> RangeInclusive<(u64, OperationId)> {
+    let first = OperationId { session: 0, number: 0 };
+    let last = OperationId { session: u64::MAX, number: u32::MAX };
+    (token, first)..=(token, last)
 }
 
 impl Tickets {
     /// `seed` must be a random number, or a hash of something that is unique to this process.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
-        Self { session: seed, next: 0, open: BTreeSet::new() }
+        Self { session: seed, next: 0, recent: BTreeMap::new() }
     }
 
     /// The ticket for a new operation on the key with this token.
@@ -124,9 +138,11 @@ impl Tickets {
         }
         let id = OperationId { session: self.session, number: self.next };
         self.next += 1;
-        let oldest = self.open.range((token, OperationId { number: 0, ..id })..=(token, id)).next();
-        let ended_below = oldest.map_or(id.number, |(_, oldest)| oldest.number);
-        self.open.insert((token, id));
+        let mut earlier = self.recent.range(of_key(token));
+        let place = earlier.clone().next_back().map_or(0, |(_, last)| last.place + 1);
+        let oldest = earlier.find(|((_, other), it)| it.is_open && other.session == id.session);
+        let ended_below = oldest.map_or(id.number, |((_, oldest), _)| oldest.number);
+        self.recent.insert((token, id), Issued { place, is_open: true });
         Ticket {
             id,
             ended_below,
@@ -141,18 +157,29 @@ impl Tickets {
     /// Whether an operation is open on the key with this token.
     #[must_use]
     pub fn has_open(&self, token: u64) -> bool {
-        let first = (token, OperationId { session: 0, number: 0 });
-        self.open.range(first..).next().is_some_and(|(open, _)| *open == token)
+        self.recent.range(of_key(token)).next().is_some()
+    }
+
+    /// The number of operations on the key with this token, from the oldest open one on. Its record may have to list all their results.
+    #[must_use]
+    pub fn span(&self, token: u64) -> usize {
+        let mut places = self.recent.range(of_key(token)).map(|(_, it)| it.place);
+        places.next().map_or(0, |first| places.next_back().unwrap_or(first).abs_diff(first) + 1)
     }
 
     /// The key tokens and the ids of the open operations, sorted.
     pub fn open(&self) -> impl Iterator<Item = (u64, OperationId)> {
-        self.open.iter().copied()
+        self.recent.iter().filter(|(_, it)| it.is_open).map(|(entry, _)| *entry)
     }
 
     /// Notes that an operation has its reply.
     pub fn end<T, V>(&mut self, token: u64, ticket: &Ticket<T, V>) {
-        self.open.remove(&(token, ticket.id));
+        self.recent.entry((token, ticket.id)).and_modify(|it| it.is_open = false);
+        while let Some((&oldest, Issued { is_open: false, .. })) =
+            self.recent.range(of_key(token)).next()
+        {
+            self.recent.remove(&oldest);
+        }
         if ticket.id.session == self.session {
             planted!(LostCopyConfirmed, return);
             // The lost copy needs the result, so no later ticket may declare that this operation has ended.

@@ -131,8 +131,10 @@ impl Attributes {
 #[must_use]
 pub fn max_value_bytes(expires_ms: Option<u64>) -> usize {
     let has_attributes = expires_ms.is_some_and(|bits| bits & HAS_ATTRIBUTES != 0);
-    // A journal has no results. It uses their room for the keys of its writes.
-    let has_room = results::has_results(expires_ms) || lock::is_journal(expires_ms);
+    // A journal has no results. It uses their room for the keys of its writes, and a sibling set for its lock.
+    let has_room = results::has_results(expires_ms)
+        || lock::is_journal(expires_ms)
+        || lock::is_locked(expires_ms);
     let results_bytes = if has_room { 2 + MAX_RESULTS_BYTES } else { 0 };
     MAX_VALUE_BYTES + results_bytes + if has_attributes { MAX_ATTRIBUTE_BYTES } else { 0 }
 }

@@ -6,14 +6,17 @@
 use bytes::{Buf, Bytes};
 
 use crate::{
-    Attributes, Key, NodeId, RESERVED_PREFIX, Record, RecordView, Timestamp, Version, Writer,
-    attributes::TIME_BITS, decode_version, encode_version_with_length,
+    Attributes, Key, NodeId, RESERVED_PREFIX, Record, RecordView, SiblingSet, Timestamp, Version,
+    Writer, attributes::TIME_BITS, decode_version, encode_version_with_length,
 };
 
 /// The flag that a lock adds to those of a record with results.
 pub(crate) const LOCKED: u64 = 0x0400 << 48;
 const LOCKED_VALUE: u64 = 0x9400 << 48;
 const LOCKED_ABSENT: u64 = 0xb400 << 48;
+/// Those of a [sibling set](crate::SiblingSet) with a lock, with and without values.
+pub(crate) const LOCKED_SET: u64 = 0xc400 << 48;
+pub(crate) const LOCKED_EMPTY_SET: u64 = 0xe400 << 48;
 const EMPTY_JOURNAL: u64 = 0x8200 << 48;
 const JOURNAL_WITH_WRITES: u64 = 0x8300 << 48;
 
@@ -50,7 +53,7 @@ pub struct LockHolder {
 }
 
 /// The lock of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lock {
     /// The version at which it was granted. No other lock of the key has this version.
     pub version: Version,
@@ -114,6 +117,12 @@ fn take_counted<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 pub(crate) const fn is_locked(expires_ms: Option<u64>) -> bool {
+    is_locked_value(expires_ms)
+        || matches!(expires_ms, Some(bits) if bits & !TIME_BITS == LOCKED_SET || bits == LOCKED_EMPTY_SET)
+}
+
+/// Whether a record is locked, and is not a sibling set.
+pub(crate) const fn is_locked_value(expires_ms: Option<u64>) -> bool {
     matches!(expires_ms, Some(bits) if bits & !TIME_BITS == LOCKED_VALUE || bits == LOCKED_ABSENT)
 }
 
@@ -123,7 +132,7 @@ pub(crate) const fn is_journal(expires_ms: Option<u64>) -> bool {
 
 /// Whether clients see no value in a record that is not a tombstone.
 pub(crate) const fn hides_value(expires_ms: Option<u64>) -> bool {
-    matches!(expires_ms, Some(LOCKED_ABSENT)) || is_journal(expires_ms)
+    matches!(expires_ms, Some(LOCKED_ABSENT | LOCKED_EMPTY_SET)) || is_journal(expires_ms)
 }
 
 const fn is_unfinished(expires_ms: Option<u64>) -> bool {
@@ -219,10 +228,12 @@ impl Record {
         Lock::decode(&mut &bytes[Attributes::decode(bytes)?.1..])
     }
 
-    /// The same state for clients under another stored version, with this lock and without results. The record must not be a
-    /// sibling set.
+    /// The same state for clients under another stored version, with this lock and without results.
     #[must_use]
     pub fn rewritten(&self, version: Version, lock: Option<&Lock>) -> Self {
+        if self.is_sibling_set() {
+            return SiblingSet::from(self).with_lock(version, lock.copied()).to_record();
+        }
         let (written, media_type) = self.clone().into_written();
         let attributes = Attributes { name: Some(written.version), over: Vec::new(), media_type };
         Self { version, ..written }.with_lock_and_results(&attributes, lock, &[])

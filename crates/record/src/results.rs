@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::{
     Attributes, MAX_ATTRIBUTE_BYTES, Record,
     attributes::TIME_BITS,
-    lock::{LOCKED, Lock, is_locked},
+    lock::{LOCKED, Lock, is_locked_value},
     sharing::share_or_copy,
 };
 
@@ -21,7 +21,7 @@ const TOMBSTONE: u64 = 0xb000 << 48;
 
 pub(crate) const fn has_results(expires_ms: Option<u64>) -> bool {
     matches!(expires_ms, Some(bits) if bits & !TIME_BITS == VALUE || bits == TOMBSTONE)
-        || is_locked(expires_ms)
+        || is_locked_value(expires_ms)
 }
 
 pub(crate) const fn is_tombstone_with_results(expires_ms: Option<u64>) -> bool {
@@ -30,7 +30,7 @@ pub(crate) const fn is_tombstone_with_results(expires_ms: Option<u64>) -> bool {
 
 /// Splits the bytes after the attributes into the results and the value. It skips a lock.
 pub(crate) fn split(mut bytes: &[u8], expires_ms: Option<u64>) -> Option<(&[u8], &[u8])> {
-    if is_locked(expires_ms) {
+    if is_locked_value(expires_ms) {
         Lock::decode(&mut bytes)?;
     }
     let (len, rest) = bytes.split_first_chunk()?;

@@ -11,7 +11,7 @@ use quorate_planted::planted;
 
 pub use self::context::{CausalContext, ContextError};
 use self::history::History;
-use crate::{Key, MediaType, Record, Timestamp, Version};
+use crate::{Key, MediaType, Record, Timestamp, Version, lock::Lock};
 
 /// The maximum number of values that a write may leave in a key. Merging may exceed it.
 pub const MAX_SIBLINGS: usize = 32;
@@ -63,6 +63,8 @@ pub struct SiblingSet {
     rewrite: Option<Version>,
     /// Records with a value and with distinct versions, oldest first.
     values: Vec<Record>,
+    /// The lock of a transaction. It belongs to `version`, so a later write erases it, as it does for any other record.
+    lock: Option<Lock>,
 }
 
 /// One of the concurrent values of a key, as clients see it.
@@ -91,7 +93,7 @@ impl Default for SiblingSet {
     /// The set of a key that was never written.
     fn default() -> Self {
         let history = History::default();
-        Self { version: history.base, history, rewrite: None, values: Vec::new() }
+        Self { version: history.base, history, rewrite: None, values: Vec::new(), lock: None }
     }
 }
 
@@ -102,6 +104,7 @@ impl From<&Record> for SiblingSet {
             version: record.version,
             history: History::up_to(write.unwrap_or(record.version)),
             rewrite: write.map(|_| record.version),
+            lock: None,
             values: Vec::from_iter((!record.is_absent()).then(|| {
                 if record.is_locked() {
                     record.rewritten(record.version, None)
@@ -121,6 +124,7 @@ impl SiblingSet {
         let is_rewrite = self.rewrite == Some(self.version);
         let is_plain = self.version == base || (is_rewrite && self.history.latest.is_empty());
         match &self.values[..] {
+            _ if self.lock.is_some() => codec::encode(self),
             [] if is_plain && is_rewrite => Record::tombstone(base).rewritten(self.version, None),
             [] if is_plain => Record::tombstone(self.version),
             [value] if is_plain && value.version == self.version => value.clone(),
@@ -193,9 +197,9 @@ impl SiblingSet {
             // A round below level 8 may have left another copy.
             values.retain(|value| value.version >= copy || value.name() != write);
         }
-        let version = self.version.max(other.version);
+        let (version, lock) = (self.version, self.lock).max((other.version, other.lock));
         let rewrite = self.rewrite.max(other.rewrite);
-        let mut merged = Self { version, history: self.history, rewrite, values };
+        let mut merged = Self { version, history: self.history, rewrite, values, lock };
         merged.learn(&other.history);
         merged
     }
@@ -216,6 +220,7 @@ impl SiblingSet {
         self.history.add(dot);
         self.values.extend(record.value.is_some().then_some(Record { version: dot, ..record }));
         self.version = dot;
+        self.lock = None;
         dot
     }
 
@@ -233,6 +238,12 @@ impl SiblingSet {
     /// record with a greater version, the result replaces nothing more than before.
     pub fn raise_version(&mut self, version: Version) {
         self.version = self.version.max(version.to_dot());
+    }
+
+    /// The same values under a [raised](Self::raise_version) version, with this lock.
+    pub(crate) fn with_lock(mut self, version: Version, lock: Option<Lock>) -> Self {
+        self.raise_version(version);
+        Self { lock, ..self }
     }
 
     /// The earliest time at which a value expires, in milliseconds since the Unix epoch.

@@ -47,7 +47,13 @@ use self::{
     workers::Workers,
 };
 pub use self::{connections::this_process, members::ready_to_join, memory::SMALL_VALUE_BYTES};
-use crate::{Stopped, addresses::AddressBook, clock::now, mailbox::ReplyTo, scrub::Scrub};
+use crate::{
+    Stopped,
+    addresses::AddressBook,
+    clock::now,
+    mailbox::{Inbox, ReplyTo},
+    scrub::Scrub,
+};
 
 pub(crate) struct Driver {
     state: Mutex<State>,
@@ -217,11 +223,13 @@ impl Driver {
         });
     }
 
-    /// Like [`cancel`](Self::cancel), but the reply is still delivered.
-    pub(crate) fn note_departure(&self, request: u64) {
+    /// Executes [`Mailbox::abandon`](crate::mailbox::Mailbox::abandon), here and at the neighbors.
+    pub(crate) fn abandon(&self, inbox: &Arc<Inbox>) {
         self.update(|state, now| {
-            if state.replies.contains_key(&request) {
-                self.handle(state, Input::Cancel { request }, now);
+            state.handover.iter_mut().for_each(|it| it.abandon(inbox));
+            let own = state.replies.iter().filter(|(_, reply_to)| reply_to.is_inbox(inbox));
+            for request in Vec::from_iter(own.map(|(request, _)| *request)) {
+                self.handle(state, Input::Abandon { request }, now);
             }
         });
     }

@@ -7,6 +7,7 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
     task::{Context, Poll, Waker},
+    time::Instant,
 };
 
 use quorate_node::{Command, Rejection, Reply, RequestOptions, Scope, internal::Sender};
@@ -49,7 +50,12 @@ struct Contents {
 /// The receiver of a command's reply.
 pub(crate) enum ReplyTo {
     Channel(oneshot::Sender<ChannelReply>),
-    Inbox { inbox: Arc<Inbox>, tag: usize },
+    Inbox {
+        inbox: Arc<Inbox>,
+        tag: usize,
+        /// When the client of a write was last known to wait.
+        began: Option<Instant>,
+    },
 }
 
 impl Mailbox {
@@ -64,9 +70,9 @@ impl Mailbox {
         self.principal.sender = sender;
     }
 
-    /// Starts a command.
-    pub fn execute(&self, tag: usize, command: Box<Command>) {
-        if let Some(reply_to) = self.authorize(tag, command.scope()) {
+    /// Starts a command. If the process hangs before the node gets it, its timeout counts from `began`.
+    pub fn execute(&self, tag: usize, command: Box<Command>, began: Instant) {
+        if let Some(reply_to) = self.authorize(tag, command.scope(), Some(began)) {
             let is_transaction = matches!(*command, Command::RedisTransaction(_));
             let request = self.handle.0.submit(self.principal.sender, command, reply_to);
             if is_transaction {
@@ -75,15 +81,15 @@ impl Mailbox {
         }
     }
 
-    /// Tells the node that the client of the latest transaction has left, so that it may end early. Its reply still arrives.
-    pub fn note_departure(&self) {
-        self.handle.0.note_departure(self.transaction.load(Ordering::Relaxed));
+    /// Keeps the running commands from starting to commit, because their client has given up. Their replies still arrive.
+    pub fn abandon(&self) {
+        self.handle.0.abandon(&self.inbox);
     }
 
     /// Starts a read of each key.
     pub fn read_all(&self, reads: impl Iterator<Item = (usize, Key)>, options: &RequestOptions) {
-        let reads =
-            reads.filter_map(|(tag, key)| Some((self.authorize(tag, Scope::ReadKey(&key))?, key)));
+        let reads = reads
+            .filter_map(|(tag, key)| Some((self.authorize(tag, Scope::ReadKey(&key), None)?, key)));
         self.handle.0.submit_reads(self.principal.sender, reads, options);
     }
 
@@ -112,8 +118,8 @@ impl Mailbox {
     }
 
     /// Rejects a command that the principal may not send.
-    fn authorize(&self, tag: usize, scope: Scope<'_>) -> Option<ReplyTo> {
-        let reply_to = ReplyTo::Inbox { inbox: Arc::clone(&self.inbox), tag };
+    fn authorize(&self, tag: usize, scope: Scope<'_>, began: Option<Instant>) -> Option<ReplyTo> {
+        let reply_to = ReplyTo::Inbox { inbox: Arc::clone(&self.inbox), tag, began };
         if self.principal.allows(scope) {
             return Some(reply_to);
         }
@@ -138,6 +144,17 @@ impl Inbox {
 }
 
 impl ReplyTo {
+    pub(crate) const fn began(&self) -> Option<Instant> {
+        match self {
+            Self::Channel(_) => None,
+            Self::Inbox { began, .. } => *began,
+        }
+    }
+
+    pub(crate) fn is_inbox(&self, other: &Arc<Inbox>) -> bool {
+        matches!(self, Self::Inbox { inbox, .. } if Arc::ptr_eq(inbox, other))
+    }
+
     pub(crate) fn send(self, reply: Result<Box<Reply>, Stopped>, guard: ReplyGuard) {
         self.send_from(None, reply, guard);
     }
@@ -154,7 +171,7 @@ impl ReplyTo {
                 let _ = sender.send((reply, guard, neighbor.copied())); // the client may have gone
             }
             (Self::Channel(_), Err(Stopped)) => {}
-            (Self::Inbox { inbox, tag }, reply) => {
+            (Self::Inbox { inbox, tag, .. }, reply) => {
                 let contents = &mut *inbox.lock();
                 if contents.is_closed {
                     return;

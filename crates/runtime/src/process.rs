@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use crate::{
     Stopped,
     clock::now,
-    mailbox::{ReplyGuard, ReplyTo},
+    mailbox::{Inbox, ReplyGuard, ReplyTo},
 };
 
 /// How long a node counts as ready after it has reported that. A blocked thread cannot report anything else.
@@ -61,6 +61,8 @@ pub(crate) struct Parcel {
     /// The sizes of the large values that those requests read. The neighbor does not store them.
     pub(crate) sizes: Vec<(Key, usize)>,
     pub(crate) replies: Vec<(ReplyTo, Box<Reply>, ReplyGuard)>,
+    /// The inboxes of the clients that have given up.
+    pub(crate) abandoned: Vec<Arc<Inbox>>,
 }
 
 /// An authorized command that no node has started. It cannot be cloned, so at most one node does.
@@ -177,7 +179,10 @@ impl ProcessMember {
 
 impl Parcel {
     pub(crate) const fn is_empty(&self) -> bool {
-        self.requests.is_empty() && self.declined.is_empty() && self.replies.is_empty()
+        self.requests.is_empty()
+            && self.declined.is_empty()
+            && self.replies.is_empty()
+            && self.abandoned.is_empty()
     }
 
     /// Passes the replies to their clients. `from` has sent the parcel.

@@ -38,6 +38,7 @@ mod tag {
     pub(super) const ERA: u8 = 15;
     pub(super) const TRANSACTION_BYTES: u8 = 16;
     pub(super) const BUSY_FOR: u8 = 17;
+    pub(super) const OLDEST_OPEN: u8 = 18;
 }
 
 /// In the order of their codes.
@@ -108,6 +109,9 @@ pub(crate) fn encode_facts(facts: &Facts, out: &mut Vec<u8>) {
     }
     if let ms @ 1.. = facts.busy_ms {
         entry(tag::BUSY_FOR, &ms.to_le_bytes());
+    }
+    if let ms @ 1.. = facts.oldest_open_ms {
+        entry(tag::OLDEST_OPEN, &ms.to_le_bytes());
     }
     if let Some(known) = facts.known {
         entry(tag::KNOWN, &known.to_le_bytes());
@@ -183,6 +187,7 @@ fn parse(input: &mut Cursor<'_>) -> Option<Facts> {
             [tag::BUSY_FOR] => {
                 facts.busy_ms = u16::from_le_bytes(content.array()?);
             }
+            [tag::OLDEST_OPEN] => facts.oldest_open_ms = u16::from_le_bytes(content.array()?),
             [tag::KNOWN] => facts.known = Some(content.u64()?),
             [tag::WALL_CLOCK] => facts.wall_ms = Some(content.u64()?),
             [tag::EPOCH] => facts.epoch = Some(content.u64()?),

@@ -73,9 +73,8 @@ fn the_pages_of_a_list_are_deleted_with_its_elements() {
 }
 
 #[test]
-fn a_large_list_is_renamed_and_replaced_although_transactions_are_split() {
-    let builder = cluster_of(1).field("timeout_ms", 5_000);
-    let cluster = builder.field("redis_split_transactions", true).start();
+fn a_large_list_is_renamed_and_replaced() {
+    let cluster = cluster_of(1).field("timeout_ms", 5_000).start();
     let mut redis = cluster.node("n1").redis();
     push(&mut redis, "jobs", 0..1_100);
     redis.expect("RENAME jobs queue; LLEN queue", ":1100");

@@ -107,7 +107,7 @@ fn a_key_with_siblings_reads_as_its_newest_value(cluster: &Cluster) {
     redis.expect("INCR cart", "-ERR the key has several values");
     redis.expect("RENAME cart other", "-ERR the key has several values");
     // These may be merged into one operation, which the INCR must not fail.
-    redis.expect("GET cart; INCR cart; GET cart", "$2");
+    assert_eq!(redis.pipeline(&["GET cart", "INCR cart"].map(words))[0].text, "2");
     assert_eq!(read()["status"], 300);
     redis.expect("SET cart 7; INCR cart", ":8");
     assert_eq!(read()["status"], 200);

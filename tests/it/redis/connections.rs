@@ -72,18 +72,6 @@ fn a_revoked_token_does_not_cover_requests_that_were_waiting() {
 }
 
 #[test]
-fn ordered_pipelines_take_effect_in_order_across_keys() {
-    let cluster = cluster_of(1).field("redis_ordered_pipelines", true).start();
-    let mut clients = [(); 2].map(|()| cluster.node("n1").redis());
-    for round in 0..50 {
-        clients[0].send(format!("INCR a{round}\r\nEXISTS b{round}\r\n").as_bytes());
-        clients[1].send(format!("INCR b{round}\r\nEXISTS a{round}\r\n").as_bytes());
-        let seen = clients.each_mut().map(|it| [it.reply(), it.reply()][1].to_string());
-        assert_ne!(seen, [":0", ":0"]);
-    }
-}
-
-#[test]
 fn a_stopping_node_accepts_connections_until_it_drains_them() {
     let cluster = cluster_of(1).field("shutdown_delay_s", 2).start();
     let node = cluster.node("n1");

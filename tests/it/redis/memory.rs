@@ -26,9 +26,10 @@ fn p8_short_commands_on_large_values_succeed_within_the_memory_limit() {
     #[cfg(target_os = "linux")]
     assert!(crate::memory::peak_mib(cluster.node("n1")) <= LIMIT_MIB);
 
-    // The reply is larger than the memory for reads, and than that of all connections.
+    // Together, the replies are larger than the memory for reads, and than that of all connections.
     let keys: String = (0..20).map(|key| format!(" k{key}")).collect();
-    let values = redis.run(&format!("MGET{keys}")).items;
+    redis.expect(&format!("MGET{keys}"), "-ERR");
+    let values = redis.pipeline(&Vec::from_iter((0..20).map(|key| words(&format!("GET k{key}")))));
     assert_eq!(values.iter().map(|it| it.text.len()).collect::<Vec<_>>(), [3_000_001; 20]);
 }
 

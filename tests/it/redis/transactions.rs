@@ -1,15 +1,9 @@
 //! Requests with several keys.
 
-use std::time::Duration;
+use quorate_tests::{Cluster, request_with, resp::words};
 
-use quorate_tests::{
-    Cluster, PATIENCE, eventually, now, request_with,
-    resp::{multibulk, words},
-};
+use super::cluster_of;
 
-use super::{cluster_of, metric};
-
-const SPLIT: &str = "quorate_redis_split_requests_total";
 const TOO_MANY_WATCHES: &str = "-ERR the transaction watches more keys";
 const TOO_LARGE: &str =
     "-ERR the transaction uses more keys or data than max_transaction_bytes allows";
@@ -22,9 +16,7 @@ fn requests_with_several_keys_are_transactions() {
     a_script_takes_effect_once_however_late_it_finds_its_keys(&cluster);
     a_script_may_name_keys_after_the_time_or_at_random(&cluster);
     readers_never_see_a_part_of_a_write(&cluster);
-    assert_eq!(metric(cluster.node("n1"), SPLIT), 0);
-    a_request_beyond_the_limits_runs_key_by_key_if_it_is_safe_to(&cluster);
-    large_values_are_deleted_without_locks(&cluster);
+    a_request_beyond_the_limits_has_no_effect(&cluster);
     cluster.kill("n3");
     a_script_takes_effect_once_however_late_it_finds_its_keys(&cluster);
 }
@@ -53,31 +45,23 @@ fn a_simple_multi_is_aborted_at_a_size_limit() {
 }
 
 #[test]
-#[ignore = "slow"]
-fn a_large_delete_finishes_after_its_client_has_left_but_spares_later_writes() {
-    let timeout = Duration::from_secs(3);
-    let cluster = cluster_of(1)
-        .field("timeout_ms", timeout.as_secs() * 1_000)
-        .field("max_transaction_bytes", "8MiB")
-        .start();
-    let mut redis = cluster.node("n1").redis();
-    redis.expect("SET first old; SET rewritten old; SET last old", "+OK");
-    let filler: String = (0..70_000).map(|it| format!(" k{it}")).collect();
-    let mut leaving = cluster.node("n1").redis();
-    leaving.send(&multibulk(&words(&format!("DEL first{filler} rewritten last"))));
-    leaving.close_write_side();
-    eventually("the delete begins", PATIENCE, || redis.run("EXISTS first").text == "0");
-
-    // A write within one timeout counts as concurrent, so the delete may follow it.
-    let due = now() + timeout;
-    eventually("the delete is overdue", PATIENCE, || now() > due);
-    let replaced = redis.run("SET rewritten new GET");
-    let reply = leaving.reply();
-    redis.expect("MGET first rewritten last", "*3 nil $new nil");
-    // A fast machine has deleted the key before the write.
-    if replaced.text == "old" {
-        assert_eq!(reply.code(), "INDETERMINATE", "{reply}");
+fn a_transaction_treats_siblings_as_commands_on_one_key_do() {
+    let cluster = cluster_of(1).start();
+    let node = cluster.node("n1");
+    for (key, value) in
+        ["cart", "list", "note"].into_iter().flat_map(|key| [(key, b"1"), (key, b"2")])
+    {
+        request_with(node.addr(), "PUT", &format!("/kv/{key}"), &["Quorate-Context: none"], value)
+            .unwrap();
     }
+    let mut redis = node.redis();
+    redis.expect("MULTI; INCR counter; INCR cart; EXEC", "-ERR");
+    redis.expect("MGET counter cart", "*2 nil $2");
+    redis.expect("MSET cart 5 counter 1", "+OK");
+    redis.expect("INCR cart", ":6");
+    redis.expect("RENAME counter list; GET list", "$1");
+    redis.expect("DEL note list", ":2");
+    node.get("note").expect_status(404);
 }
 
 fn a_script_takes_effect_once_however_late_it_finds_its_keys(cluster: &Cluster) {
@@ -127,33 +111,14 @@ fn readers_never_see_a_part_of_a_write(cluster: &Cluster) {
     });
 }
 
-fn a_request_beyond_the_limits_runs_key_by_key_if_it_is_safe_to(cluster: &Cluster) {
-    let node = cluster.node("n1");
+fn a_request_beyond_the_limits_has_no_effect(cluster: &Cluster) {
     let keys = (0..40_961).map(|it| format!(" k{it} k{it}")).collect::<String>();
-    let mut redis = node.redis();
-    redis.expect(&format!("MSETNX{keys}"), TOO_LARGE);
+    let mut redis = cluster.node("n1").redis();
+    redis.expect(&format!("MSET{keys}"), TOO_LARGE);
     redis.expect(&format!("WATCH{keys}; MULTI; EXEC"), TOO_MANY_WATCHES);
-    let small: String = (0..1_000).map(|it| format!(" k{it} k{it}")).collect();
-    let large: String = (0..3).map(|it| format!(" big{it} {}", "v".repeat(2_900_000))).collect();
-    redis.expect(&format!("MSET{small}{large}"), "+OK");
-    let keys: String = (0..10_241).rev().map(|it| format!(" k{it}")).collect();
-    assert_eq!(redis.call(&words(&format!("MGET{keys}"))).items[10_240].text, "k0");
-
-    request_with(node.addr(), "PUT", "/kv/cart", &["Quorate-Context: none"], b"1").unwrap();
-    redis.expect(
-        "MULTI; INCR counter; INCR cart; EXEC",
-        "-ERR a key has been written with a context",
-    );
-    redis.expect("MGET counter cart", "*2 nil $1");
-    redis.expect("RENAME k1 cart; MGET k1 cart", "*2 nil $k1");
-    assert_eq!(metric(node, SPLIT), 4);
-}
-
-fn large_values_are_deleted_without_locks(cluster: &Cluster) {
-    let node = cluster.node("n2");
-    let keys = "large0 large1 large2 large3 large4";
-    let mut redis = node.redis();
-    keys.split(' ').for_each(|key| redis.expect(&format!("SETRANGE {key} 3999999 x"), ":4000000"));
-    redis.expect(&format!("DEL {keys}"), ":5");
-    assert_eq!(metric(node, SPLIT), 1);
+    let large: String = (0..3).map(|it| format!(" k{it} {}", "v".repeat(2_900_000))).collect();
+    redis.expect(&format!("MSET{large}"), TOO_LARGE);
+    let keys: String = (0..10_241).map(|it| format!(" k{it}")).collect();
+    let values = redis.call(&words(&format!("MGET{keys}"))).items;
+    assert!(values.len() == 10_241 && values.iter().all(|it| it.to_string() == "nil"));
 }

@@ -120,10 +120,7 @@ pub struct ClusterConfig {
     /// Whether Redis clients may delete all keys with `FLUSHALL`, or with `FLUSHDB` in database 0, which is the key
     /// space of the HTTP API.
     pub redis_allow_flush: bool,
-    /// Whether Redis requests on several keys run key by key where they can, which is cheaper but not atomic. That covers `MGET`,
-    /// `MSET`, `DEL`, `UNLINK`, `EXISTS`, `TOUCH`, `RENAME`, and a `MULTI` without `WATCH` whose commands can be divided by key.
-    pub redis_split_transactions: bool,
-    /// Whether the commands of a Redis connection run strictly in order. Otherwise commands on different keys run concurrently.
+    /// Whether the commands of a Redis connection take effect in order. Otherwise commands on different keys run concurrently.
     pub redis_ordered_pipelines: bool,
     /// Whether Redis clients may run Lua scripts.
     pub redis_allow_scripts: bool,
@@ -269,8 +266,7 @@ impl ClusterConfig {
             allows_anonymous_clients: false,
             stale_files: Vec::new(),
             redis_allow_flush: false,
-            redis_split_transactions: false,
-            redis_ordered_pipelines: false,
+            redis_ordered_pipelines: true,
             redis_allow_scripts: true,
             redis_script_time_limit: Duration::from_secs(1),
             redis_collection_record_bytes: 32 << 10,

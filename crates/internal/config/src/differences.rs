@@ -35,7 +35,7 @@ impl ClusterConfig {
             "redis_script_time_limit_ms" => self.redis_script_time_limit.as_millis(),
             "redis_collection_record_bytes" => self.redis_collection_record_bytes.to_string(),
             "redis_ordered_pipelines" => self.redis_ordered_pipelines,
-            "redis_split_transactions" => self.redis_split_transactions,
+
         })
     }
 

@@ -17,7 +17,6 @@ pub struct RedisStatus {
     pub retries: Counter,
     pub commands: Family<CommandLabels, Counter>,
     pub disconnects: Counter,
-    pub split_requests: Counter,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -36,7 +35,5 @@ impl RedisStatus {
         registry.register("redis_retries", help, self.retries.clone());
         let help = "Redis connections closed for exceeding a limit";
         registry.register("redis_disconnects", help, self.disconnects.clone());
-        let help = "Redis requests with several keys that have run key by key";
-        registry.register("redis_split_requests", help, self.split_requests.clone());
     }
 }

@@ -155,6 +155,14 @@ impl DataDir {
             {
                 Ok(())
             }
+            // A delete of several keys must first lock them. Coordinators let no other write lock a key on a full node.
+            _ if is_short
+                && space.has_room_to_finish
+                && record.is_locked()
+                && stored_bytes().is_some() =>
+            {
+                Ok(())
+            }
             _ if space.is_memory_closed && stored_bytes().is_none() => Err(Refusal::Overloaded),
             _ if record.is_tombstone() => Ok(()),
             _ if space.is_disk_closed && !self.store().holds(key, &record.stamp()) => {

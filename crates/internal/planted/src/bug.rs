@@ -515,13 +515,25 @@ bugs! {
     DefaultReadIsPlain, "default-read-is-plain",
         "A read with default options neither writes its result back nor waits for a lock.";
     PipelineOvertakesTransaction, "pipeline-overtakes-transaction",
-        "A Redis command starts while an earlier transaction of its connection uses the same key.";
+        "A command of an unordered Redis pipeline starts before an earlier transaction of its connection.";
     PushOvertakesData, "push-overtakes-data",
         "A push to a Redis list starts while its connection is still writing an earlier string.";
-    PushFollowsFailedWrite, "push-follows-failed-write",
-        "A push to a Redis list runs although an earlier write of its pipeline has failed.";
-    AnyTransactionSplits, "any-transaction-splits",
-        "An aborted Redis transaction runs key by key, although its commands depend on each other.";
+    PipelineSkipsCommand, "pipeline-skips-command",
+        "An ordered Redis pipeline runs a later command before one on another key.";
+    ReadBatchIgnoresChange, "read-batch-ignores-change",
+        "A batch of pipelined reads returns the value of a key that has changed between its two reads.";
+    CommandFollowsFailure, "command-follows-failure",
+        "A Redis command runs although the store has failed an earlier one of its pipeline.";
+    SiblingsNotLocked, "siblings-not-locked",
+        "A transaction that has committed leaves a key with siblings as it is.";
+    WriteGivesUpEarly, "write-gives-up-early",
+        "A write whose outcome is unknown stops asking before its deadline.";
+    OpenOperationsUnbounded, "open-operations-unbounded",
+        "A node sends more operations for a key than its record can list.";
+    OpenCommandsIgnored, "open-commands-ignored",
+        "A stored result is dropped after a fixed time, although a node still asks for it.";
+    AbandonedRequestCommits, "abandoned-request-commits",
+        "A request starts to commit after its client has given up.";
     ReservationKept, "reservation-kept",
         "A transaction that turns out to need locks keeps the memory that it had reserved for reading.";
     RejectionKeepsMemory, "rejection-keeps-memory",

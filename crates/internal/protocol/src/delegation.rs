@@ -79,7 +79,7 @@ impl TransactionResult {
             _ if reply.value_bytes() > MAX_DELEGATED_BYTES => return None,
             Reply::Committed(results) => Self::Committed(results.clone()),
             &Reply::ItemFailed { index, error } => Self::ItemFailed { index, error },
-            Reply::Redis(RedisReply { completion, written, cause: None }) => {
+            Reply::Redis(RedisReply { completion, written }) => {
                 Self::Redis { completion: completion.clone(), written: *written }
             }
             // Otherwise each retry would compete with the delegate for the locks of its keys.
@@ -96,7 +96,7 @@ impl From<TransactionResult> for Reply {
             TransactionResult::Replayed(first) => Self::Replayed(Box::new((*first).into())),
             TransactionResult::ItemFailed { index, error } => Self::ItemFailed { index, error },
             TransactionResult::Redis { completion, written } => {
-                Self::Redis(RedisReply { completion, written, cause: None })
+                Self::Redis(RedisReply { completion, written })
             }
         }
     }

@@ -62,6 +62,9 @@ pub struct Facts {
     /// How much longer the sender expects to work on a large transaction. Waiters leave it its locks for that time.
     #[doc(hidden)]
     pub busy_ms: u16,
+    /// The age of the sender's oldest write that has no outcome yet, and may need its stored result. It is valid if `levels` is set.
+    #[doc(hidden)]
+    pub oldest_open_ms: u16,
 }
 
 /// The facts about the era of trees that each node passes on, so that all learn them even while some are down.

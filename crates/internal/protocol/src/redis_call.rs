@@ -4,16 +4,15 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_quorum::{GetError, Outcome, PutError};
-use quorate_record::{Key, MediaType, Record, Version};
+use quorate_record::{Key, MediaType, Record};
 use quorate_redis::{
-    Cause, Change, Completion, Ending, Environment, Operation, Reply as RedisReply, Value, Waited,
-    Watch, Workload,
+    Change, Completion, Environment, Operation, Reply as RedisReply, Value, Waited, Watch, Workload,
 };
 
 use crate::{
     Command, Consistency, Expiry, MAX_TTL_MS, NoSpace, ReadCommand, ReadReply, RedisTransaction,
-    Refusal, Rejection, Reply, RequestFailure, RequestOptions, RootRead, Update, UpdateCommand,
-    WriteCommand, operation::HOLD, options::age_ms,
+    Refusal, Rejection, Reply, RequestOptions, RootRead, Update, UpdateCommand, WriteCommand,
+    operation::HOLD, options::age_ms,
 };
 
 /// An operation of a Redis client on a stored key.
@@ -27,7 +26,7 @@ pub struct RedisCall {
     pub operation: Arc<Operation>,
     /// Why the operation may not write, if it runs as a read.
     pub no_space: Option<Box<NoSpace>>,
-    /// The part of its command's deadline that earlier attempts have used.
+    /// The part of its command's deadline that is used.
     pub age_ms: u16,
 }
 
@@ -41,7 +40,7 @@ impl RedisCall {
         Self { key, operation, no_space: None, age_ms: 0 }
     }
 
-    /// Makes this a further attempt of a command that has used `age` of its deadline, which may leave its script less time.
+    /// Notes that its command has used `age` of its deadline, which may leave its script less time.
     #[doc(hidden)]
     pub fn set_age(&mut self, age: Duration) {
         self.age_ms = age_ms(age);
@@ -64,38 +63,6 @@ impl RedisCall {
             .then(|| Self { no_space: Some(Box::new(cause.clone())), ..self.clone() })
     }
 
-    /// This call on the condition that its key has not changed since `due_ms`, given the state that a later read has `seen`.
-    ///
-    /// # Errors
-    /// Its completion, if that state has decided it.
-    #[doc(hidden)]
-    pub fn unless_changed_since(&self, due_ms: u64, seen: Watch) -> Result<Self, Completion> {
-        let changed = match seen {
-            Watch::Value(version) => Some(version),
-            // A round would leave a promise, and a later tombstone, for a key that has nothing to delete.
-            Watch::Absent { .. } if !self.operation.may_create() => {
-                let outcome = self.operation.apply(None, &Environment::new(due_ms, 0));
-                let applied = |it: quorate_redis::Outcome| Completion::Applied(it.replies);
-                return Err(outcome.map_or_else(Completion::Aborted, applied));
-            }
-            Watch::Absent { tombstone, .. } => tombstone,
-        };
-        if changed.is_some_and(|it| is_written_since(it, due_ms)) {
-            return Err(self.skipped());
-        }
-        let mut operation = Operation::clone(&self.operation);
-        operation.watch = Some(seen);
-        Ok(Self { operation: Arc::new(operation), ..self.clone() })
-    }
-
-    /// The completion if the key [has changed](Self::unless_changed_since). It does not stop the other keys of the request.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn skipped(&self) -> Completion {
-        let error = RedisReply::indeterminate("it has skipped a key that was written meanwhile");
-        Completion::Applied(vec![error; self.operation.commands().len()])
-    }
-
     /// The cheapest command that executes the operation. Its consistency is always atomic. `max_value_bytes` is the node's
     /// limit (`RequestSettings::max_value_bytes`).
     ///
@@ -114,6 +81,7 @@ impl RedisCall {
         {
             let write = WriteCommand::new(key, Some(value.clone()));
             let expiry = ttl_ms.map(Expiry::AfterMs);
+            options.command_age_ms = Some(self.age_ms);
             return Command::Write(WriteCommand { expiry, options, ..write });
         }
         self.update_on(key, options)
@@ -209,16 +177,6 @@ impl RedisCall {
         }
     }
 
-    /// The cause of the rejection, if the [completion](Self::completion) for this reply is one.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn rejection_cause(reply: &Reply) -> Cause {
-        match reply {
-            Reply::Rejected(Rejection::NoSpace(_)) => Cause::NoSpace,
-            _ => Cause::Other,
-        }
-    }
-
     /// The value in the reply to an atomic read, or the [error](Self::error) for the client.
     #[doc(hidden)]
     pub fn value(mut reply: Box<Reply>) -> Result<Option<Value>, RedisReply> {
@@ -288,28 +246,19 @@ impl RedisCall {
 impl RedisTransaction {
     /// How the transaction has ended, given the reply to the command.
     #[must_use]
-    pub fn ending(reply: Reply) -> Ending {
-        let cause = match reply {
-            Reply::Redis(reply) => {
-                return Ending::new(reply.completion, reply.cause.unwrap_or(Cause::Other));
-            }
+    pub fn completion(reply: Reply) -> Completion {
+        match reply {
+            Reply::Redis(reply) => reply.completion,
             Reply::WriteFailed { failure, .. }
                 if failure.error.outcome() == Outcome::Indeterminate =>
             {
-                return Ending::Unknown(failure.to_string());
+                Completion::Unknown(failure.to_string())
             }
             Reply::WriteFailed { failure, .. } if failure.reason == Some(Refusal::DiskFull) => {
-                return Ending::failed(Cause::NoSpace, RedisReply::error("OOM", failure));
+                Completion::Rejected(RedisReply::error("OOM", failure))
             }
-            Reply::WriteFailed {
-                failure: RequestFailure { error: PutError::TooFewReplicas { .. }, reason: None },
-                ..
-            }
-            | Reply::Rejected(Rejection::NotAMember) => Cause::NoMajority,
-            Reply::Rejected(Rejection::NoSpace(_)) => Cause::NoSpace,
-            _ => Cause::Other,
-        };
-        Ending::failed(cause, RedisCall::error(&reply))
+            failure => Completion::Rejected(RedisCall::error(&failure)),
+        }
     }
 }
 
@@ -363,11 +312,6 @@ pub fn is_quick_on_root<'a>(
     let bytes = |it: &Operation| it.is_independent_of_size().then(|| it.size_bytes());
     let bytes: Option<usize> = operations.into_iter().map(bytes).sum();
     bytes.is_some_and(|bytes| bytes + root.bytes.len() <= MAX_INLINE_BYTES)
-}
-
-/// Whether a version is that of a write at or after this time. A purge horizon is no write.
-pub fn is_written_since(version: Version, since_ms: u64) -> bool {
-    !version.is_buried() && version.timestamp.wall_ms() >= since_ms
 }
 
 /// The value of a record in its client-visible form.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_layout::{ChangeError, Placement};
 use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt};
 use quorate_record::{CausalContext, Key, MediaType, NodeId, Record, Sibling, SiblingSet, Version};
-use quorate_redis::{Cause, Completion, Reply as RedisError, is_root};
+use quorate_redis::{Completion, Reply as RedisError, is_root};
 
 use crate::{
     ChangeBatch, ItemError, ItemResult, KeyList, Level, NoSpace, PeerResponse, Refusal,
@@ -147,8 +147,6 @@ pub struct RedisReply {
     pub completion: quorate_redis::Completion,
     /// The version that it has written, if it has changed the key.
     pub written: Option<Version>,
-    /// Why a transaction was aborted.
-    pub cause: Option<quorate_redis::Cause>,
 }
 
 /// Why an update does not apply to the current value of its key.
@@ -344,14 +342,6 @@ impl Reply {
             _ => 0,
         }
     }
-
-    /// Whether this is a failed transaction that the front end may retry key by key.
-    pub const fn may_lead_to_split(&self) -> bool {
-        matches!(
-            self,
-            Self::Redis(RedisReply { cause: Some(quorate_redis::Cause::NoTransaction), .. })
-        )
-    }
 }
 
 impl Rejection {
@@ -429,7 +419,7 @@ impl ReadReply {
 impl RedisReply {
     /// The reply for commands that have written nothing.
     pub const fn unwritten(completion: quorate_redis::Completion) -> Reply {
-        Reply::Redis(Self { completion, written: None, cause: None })
+        Reply::Redis(Self { completion, written: None })
     }
 }
 
@@ -519,13 +509,7 @@ impl<E: fmt::Display> fmt::Display for RequestFailure<E> {
     }
 }
 
-/// The reply for an operation that cannot run as a transaction, and has written nothing.
+/// The reply to Redis commands that cannot be applied, and have had no effect.
 pub const fn aborted(error: RedisError) -> Reply {
-    failed(Cause::NoTransaction, error)
-}
-
-/// The reply to Redis commands that have had no effect.
-pub const fn failed(cause: Cause, error: RedisError) -> Reply {
-    let completion = Completion::Aborted(error);
-    Reply::Redis(RedisReply { completion, written: None, cause: Some(cause) })
+    Reply::Redis(RedisReply { completion: Completion::Aborted(error), written: None })
 }

@@ -96,8 +96,6 @@ pub enum Step {
 pub enum StepResult {
     /// The attempt holds the lock with this version.
     Locked(Version),
-    /// The key has a sibling set, and cannot be locked.
-    Siblings,
     /// The key no longer has the lock.
     Unlocked,
     /// The journal after the step, with only the writes that the step has asked for.
@@ -169,9 +167,6 @@ impl Step {
             Self::Read => {
                 return OperationResult::Read(record.clone().or(latest.map(Record::tombstone)));
             }
-            Self::Lock(_) if record.as_ref().is_some_and(Record::is_sibling_set) => {
-                (StepResult::Siblings, None)
-            }
             Self::Lock(holder) => match held {
                 Some(own) => (StepResult::Locked(own.version), None),
                 None => {
@@ -182,16 +177,27 @@ impl Step {
                     (StepResult::Locked(version), Some(locked))
                 }
             },
-            // A sibling set has no lock. It may be older than the transaction, and have been merged with the locked record.
-            Self::Unlock { write: Some(write), .. }
-                if record.as_ref().is_some_and(Record::is_sibling_set) =>
+            // A write with a context has erased the lock. It may be older than the transaction, which must then not be lost.
+            Self::Unlock { lock, write: Some(write), .. }
+                if let Some(set) = record.as_ref().filter(|it| it.is_sibling_set())
+                    && held.is_none_or(|it| it.version != *lock) =>
             {
-                (StepResult::Unlocked, deliver(write, record.as_ref(), latest, version))
+                let new = match held {
+                    // Replacing the set would erase the lock of another transaction.
+                    Some(_) => with_sibling(set, write),
+                    None => deliver(write, Some(set), latest, version),
+                };
+                (StepResult::Unlocked, new)
             }
             Self::Unlock { lock, write, .. } => {
                 let mut is_held = held.is_some_and(|it| it.version == *lock);
                 planted!(UnlockTakesAnyLock, is_held = held.is_some());
-                let content = write.as_ref().or(record.as_ref()).filter(|_| is_held);
+                let mut write = write.as_ref();
+                planted!(
+                    SiblingsNotLocked,
+                    write.take_if(|_| record.iter().any(Record::is_sibling_set))
+                );
+                let content = write.or(record.as_ref()).filter(|_| is_held);
                 (StepResult::Unlocked, content.map(|it| it.rewritten(version, None)))
             }
             Self::Deliver(write) => {

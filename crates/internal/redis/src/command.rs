@@ -102,12 +102,35 @@ impl Command {
             && count - self.named_keys().collect::<BTreeSet<_>>().len() > MAX_REPEATED_KEYS
     }
 
-    /// The error for a command that [needs a transaction](Self::needs_transaction) where there are none.
-    pub(crate) fn not_atomic(&self) -> Reply {
-        error::formatted(format!(
-            "CROSSSLOT '{}' would not be atomic without a transaction",
-            self.spec.name()
-        ))
+    /// Whether the store executes it: it has keys, or is a script with its text.
+    pub(crate) fn runs_in_store(&self) -> bool {
+        self.spec.has_handler() || self.is_script()
+    }
+
+    /// The key of a command that the store executes, if it needs no transaction.
+    #[inline]
+    pub(crate) fn only_key(&self) -> Option<&Bytes> {
+        let mut keys = self.keys();
+        let first = keys.next().filter(|_| !self.needs_transaction());
+        first.filter(|_| keys.next().is_none() || self.is_script())
+    }
+
+    /// Whether it takes an element that its client may otherwise never see, such as a job.
+    #[must_use]
+    pub fn is_pop(&self) -> bool {
+        let is_pop = matches!(
+            self.spec.name(),
+            "lpop"
+                | "rpop"
+                | "lmpop"
+                | "lmove"
+                | "rpoplpush"
+                | "spop"
+                | "zpopmin"
+                | "zpopmax"
+                | "zmpop"
+        );
+        is_pop || (self.spec.is_blocking() && self.spec.is_write())
     }
 
     /// The command's entry in the command table.
@@ -197,7 +220,8 @@ impl Command {
     }
 
     /// Whether it is a script with its text.
-    pub(crate) fn is_script(&self) -> bool {
+    #[must_use]
+    pub fn is_script(&self) -> bool {
         self.spec.family() == Family::Script && matches!(self.spec.name(), "eval" | "eval_ro")
     }
 
@@ -258,7 +282,7 @@ impl Command {
             (_, "srandmember" | "hrandfield" | "zrandmember") if self.args.len() > 2 => None,
             (_, "append" | "bitcount" | "bitpos" | "bitfield_ro" | "dump" | "pfadd") => Some(1),
             (_, "bitop" | "pfcount" | "pfmerge") => Some(self.named_keys().count()),
-            (Family::String | Family::Key | Family::Keyspace, _) => Some(0),
+            (Family::String | Family::Key, _) => Some(0),
             _ => Some(self.named_keys().count()),
         }
     }

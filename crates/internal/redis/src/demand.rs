@@ -308,12 +308,12 @@ impl Supply {
 #[cfg(test)]
 mod tests {
     use super::{Offer::*, *};
-    use crate::{Change, Command, Environment, Plan};
+    use crate::{Change, Command, Environment, Operation};
 
     fn supply(line: &'static str) -> Supply {
         let command = Command::new(line.split(' ').map(Into::into).collect()).unwrap();
-        let plan = Plan::new(command).unwrap();
-        let outcome = plan.operations()[0].apply(None, &Environment::new(0, 0)).unwrap();
+        let operation = Operation::of_command(command).unwrap();
+        let outcome = operation.apply(None, &Environment::new(0, 0)).unwrap();
         let Change::Put(value) = outcome.change else { panic!("{line} stores nothing") };
         Supply::of(Some(&value))
     }

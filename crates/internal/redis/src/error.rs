@@ -15,8 +15,6 @@ pub(crate) const NOT_A_FLOAT: Reply = fixed("ERR value is not a valid float");
 pub(crate) const OVERFLOW: Reply = fixed("ERR increment or decrement would overflow");
 pub(crate) const KEY_NOT_ALLOWED: Reply =
     fixed("NOPERM this user has no permissions to access one of the keys used as arguments");
-pub(crate) const WATCH_OF_ANOTHER_KEY: Reply =
-    fixed("CROSSSLOT a transaction with WATCH can use only the watched key here");
 pub(crate) const NO_SCRIPTING: Reply =
     fixed("ERR this node was built without the Cargo feature `scripting`, and cannot run scripts");
 

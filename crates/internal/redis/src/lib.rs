@@ -4,29 +4,25 @@
 //!
 //! 1. A [`RequestParser`] turns the bytes of a connection into the arguments of a request.
 //! 2. [`Command::new`] looks the request up in the [command table](CommandSpec).
-//! 3. A [`Plan`] divides a command or a [`Transaction`] into one [`Operation`] per key. In a server, the
-//!    connection's [`Session`] does this, and its [`Pipeline`] decides when each operation runs.
-//! 4. [`Operation::apply`] computes the [`Change`] of a key's [`Value`], and the replies. The caller
-//!    makes reading and storing the value atomic.
-//! 5. [`Plan::reply`] combines the replies, and [`Reply::encode`] writes RESP2 or RESP3.
-//!
-//! Operations are atomic for one key each. The Quorate server runs a request on several keys as one transaction instead, through an
-//! interface that is not public. Without it, such a request runs key by key or fails with `CROSSSLOT`.
+//! 3. The connection's [`Session`] checks the command, and turns it or a whole [`Transaction`] into a [`Plan`].
+//! 4. The connection's [`Pipeline`] merges the waiting plans into a [`Job`]: an [`Operation`] on one key, or a [`MultiOperation`].
+//! 5. [`Operation::apply`] computes the [`Change`] of a key's [`Value`], and the replies. The caller makes reading and storing the
+//!    values atomic.
+//! 6. [`Reply::encode`] writes RESP2 or RESP3.
 //!
 //! ```
-//! use quorate_redis::{Change, Command, Environment, Plan, Protocol, RequestLimits, RequestParser};
+//! use quorate_redis::{Change, Command, Environment, Operation, Protocol, RequestLimits, RequestParser};
 //!
 //! let mut parser = RequestParser::new(RequestLimits::AUTHENTICATED);
 //! let request = parser.parse(&mut &b"INCRBY visits 5\r\n"[..]).unwrap().unwrap();
-//! let plan = Plan::new(Command::new(request).unwrap()).unwrap();
+//! let operation = Operation::of_command(Command::new(request).unwrap()).unwrap();
 //!
 //! let (now_ms, seed) = (1_700_000_000_000, 0);
-//! let outcome = plan.operations()[0].apply(None, &Environment::new(now_ms, seed)).unwrap();
+//! let outcome = operation.apply(None, &Environment::new(now_ms, seed)).unwrap();
 //! assert!(matches!(outcome.change, Change::Put(value) if value.bytes == "5"));
 //!
-//! let reply = plan.reply(vec![outcome.replies], |_| unreachable!("only used in transactions"));
 //! let mut response = Vec::new();
-//! reply.encode(Protocol::Resp2, &mut response);
+//! outcome.replies[0].encode(Protocol::Resp2, &mut response);
 //! assert_eq!(response, b":5\r\n");
 //! ```
 
@@ -50,7 +46,7 @@ mod operation;
 mod pipeline;
 mod plan;
 mod pubsub;
-mod rename;
+
 mod reply;
 mod request;
 mod retry;
@@ -58,7 +54,7 @@ mod script;
 mod script_clock;
 mod script_texts;
 mod session;
-mod split;
+
 mod table;
 mod transaction;
 mod transaction_limits;
@@ -80,19 +76,17 @@ pub use self::{
         sealed as seal_dump, serialize as to_dump,
     },
     family::script::NEEDS_TRANSACTION,
-    multi_operation::{KeyAccess, MultiOperation, MultiOutcome, Rights},
+    multi_operation::{Grouping, KeyAccess, MultiOperation, MultiOutcome, Rights},
     pipeline::{
         blocked::{Interruption, WaitStep},
-        reads::{KeyRead, PlainRead},
-        retries::Attempt,
-        transactions::{ScriptHistory, TransactionBatch},
+        job::{Job, Work},
+        reads::PlainRead,
+        scripts::ScriptHistory,
     },
     pubsub::{Deferred, MAX_CHANNEL_BYTES, Message, PubSubCommand, TopicKind},
-    rename::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
     retry::{Deadline, Retry},
     script_clock::ScriptClock,
     session::admin::{AdminCommand, ClientFilter, SessionState},
-    split::{Cause, Ending, Failure, Next, Source},
     transaction_limits::TransactionLimits,
     workload::{TokenId, Workload},
 };
@@ -101,7 +95,7 @@ pub use database::{Database, KeyRange};
 pub use error_reply::{ErrorKind, ErrorReply};
 pub use glob::Glob;
 pub use operation::{Change, Completion, Environment, MAX_REPLY_BYTES, Operation, Outcome, Watch};
-pub use pipeline::{Batch, Pipeline};
+pub use pipeline::Pipeline;
 pub use plan::Plan;
 pub use reply::{Protocol, Reply};
 pub use request::{ProtocolError, RequestLimits, RequestParser};
@@ -110,8 +104,3 @@ pub use session::{Action, Eval, Host, KeyspaceCommand, Scan, ScriptCommand, Serv
 pub use table::{CommandSpec, Family};
 pub use transaction::Transaction;
 pub use value::{Value, ValueType};
-
-/// Compiles the example in the README.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

@@ -10,13 +10,11 @@ use quorate_record::Key;
 
 use self::{all_keys::AllKeys, listings::Listing};
 use crate::{
-    Change, Command, CommandSpec, Database, Environment, ErrorKind, Family, Operation, Reply,
-    Script, Value, Watch,
+    Change, Command, Database, Environment, ErrorKind, Family, Reply, Script, Value, Watch,
     error::{self, CommandError},
     family::script::{self, ScriptKeys},
     operation::{ReplyLimit, run_commands},
     script_texts::ScriptTexts,
-    split::Cause,
     workload::{TokenId, Workload},
 };
 
@@ -31,8 +29,21 @@ pub struct MultiOperation {
     watches: Vec<(Key, Watch)>,
     /// Sorted, and distinct.
     keys: Vec<(Key, KeyAccess)>,
-    pub(crate) may_split: bool,
+    pub(crate) grouping: Grouping,
+    /// In a batch, the number of commands of each request.
+    pub(crate) request_lengths: Vec<u32>,
     listings: Vec<Listing>,
+}
+
+/// How the commands of a [`MultiOperation`] belong together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Grouping {
+    /// They are one request.
+    Request,
+    /// They are consecutive requests of a connection; see [`Operation::is_batch`](crate::Operation::is_batch).
+    Batch,
+    /// Like `Batch`, and each reads one key. Instead of locking a key that changes, the store returns only the replies before its command.
+    Reads,
 }
 
 /// The keys that a client may use.
@@ -56,9 +67,9 @@ pub(crate) struct Scope {
 pub struct KeyAccess {
     /// Whether they will probably write it.
     pub expects_write: bool,
-    /// Whether they may create it, or make its value larger. That does not include scripts.
+    /// Whether they may create it, or make its value larger. That does not include scripts, nor `RENAME`, which frees as much.
     pub may_grow: bool,
-    /// Whether they depend on its value, and not only on whether it has one.
+    /// Whether they read or replace its value, which then counts toward the limits. A lock stores the value again.
     pub reads_value: bool,
     /// The size of the last string to which one of them sets it.
     pub set_bytes: usize,
@@ -69,8 +80,6 @@ pub struct KeyAccess {
 pub struct MultiOutcome {
     /// One reply for each command, or the error for all of them.
     pub replies: Result<Vec<Reply>, Reply>,
-    /// The cause of that error, if there is one.
-    pub cause: Cause,
     /// The keys that were changed, or that only a script has named. After an error, the changes must not be stored.
     pub keys: Vec<(Key, Change)>,
 }
@@ -80,16 +89,6 @@ impl MultiOperation {
     pub const TOO_LARGE: Reply = error::typed(
         ErrorKind::TransactionLimit,
         "ERR the transaction uses more keys or data than max_transaction_bytes allows; nothing was written",
-    );
-
-    /// The error if ordinary writes keep erasing the lock of a key.
-    pub const OVERWRITTEN: Reply =
-        error::fixed("TRYAGAIN a key keeps being written over HTTP; nothing was written");
-
-    /// The error if a key has been written with a context.
-    pub const SIBLINGS: Reply = error::fixed(
-        "ERR a key has been written with a context over HTTP; replace it with SET before a \
-         transaction uses it; nothing was written",
     );
 
     /// The caller has checked that the client may use the keys that `commands` name, and that those are not too long.
@@ -102,7 +101,7 @@ impl MultiOperation {
         commands: Vec<Command>,
         watches: Vec<(Key, Watch)>,
     ) -> Self {
-        assert!(commands.iter().all(|it| it.spec().has_handler() || it.is_script()));
+        assert!(commands.iter().all(Command::runs_in_store));
         let scope = Scope { database, rights };
         let mut keys: Vec<_> =
             watches.iter().map(|(key, _)| (key.clone(), KeyAccess::default())).collect();
@@ -114,7 +113,15 @@ impl MultiOperation {
             }
             key == first
         });
-        Self { scope, commands, watches, keys, may_split: false, listings: Vec::new() }
+        Self {
+            scope,
+            commands,
+            watches,
+            keys,
+            grouping: Grouping::Request,
+            request_lengths: Vec::new(),
+            listings: Vec::new(),
+        }
     }
 
     /// The operation that a peer has sent; `None` if this release cannot run one of its commands.
@@ -124,37 +131,17 @@ impl MultiOperation {
         mut commands: Vec<Command>,
         watches: Vec<(Key, Watch)>,
         token: Option<TokenId>,
-        may_split: bool,
+        (grouping, request_lengths): (Grouping, Vec<u32>),
     ) -> Option<Self> {
         commands.iter_mut().filter(|it| it.is_script()).for_each(|script| script.token = token);
-        let is_known = commands.iter().all(|it| it.spec().has_handler() || it.is_script());
-        is_known.then(|| Self { may_split, ..Self::new(scope, commands, watches) })
+        let is_known = commands.iter().all(Command::runs_in_store);
+        is_known.then(|| Self { grouping, request_lengths, ..Self::new(scope, commands, watches) })
     }
 
     /// The database and the rights of its client.
     #[must_use]
     pub const fn scope(&self) -> (Database, &Rights) {
         (self.scope.database, &self.scope.rights)
-    }
-
-    /// The `RENAME` of a [`KeyspaceCommand`](crate::KeyspaceCommand).
-    ///
-    /// # Panics
-    /// If the keys do not belong to a database.
-    #[must_use]
-    pub fn rename(from: &Key, to: &Key) -> Self {
-        let [(database, from), (_, to)] =
-            [from, to].map(|it| Database::of_stored(it).expect("a client has named the key"));
-        let spec = CommandSpec::find(b"rename").expect("it is in the table");
-        let command = Command::with_args(spec, [from, to].map(Bytes::copy_from_slice));
-        let rights = Rights { prefix: Bytes::new(), may_write: true };
-        Self::new((database, rights), vec![command], Vec::new())
-    }
-
-    /// The equivalent of an operation whose script may use other keys.
-    pub(crate) fn of_operation(scope: Scope, key: &Key, operation: &Operation) -> Self {
-        let watches = operation.watch.map(|watch| (key.clone(), watch)).into_iter().collect();
-        Self::new((scope.database, scope.rights), operation.commands().to_vec(), watches)
     }
 
     /// Notes that one of its keys will probably be written, although the commands do not show that.
@@ -164,21 +151,56 @@ impl MultiOperation {
         }
     }
 
-    /// Whether the commands of `next` can run in the same step.
-    pub(crate) fn may_merge(&self, next: &Self) -> bool {
-        self.scope == next.scope && self.watches.is_empty() && next.watches.is_empty()
+    /// How its commands belong together.
+    #[must_use]
+    pub const fn grouping(&self) -> Grouping {
+        self.grouping
     }
 
-    /// Whether its commands, or some of them, run key by key if it is aborted.
+    /// In a [batch](Grouping::Batch), the number of commands of each request. Otherwise it is empty.
     #[must_use]
-    pub const fn may_split(&self) -> bool {
-        self.may_split
+    pub fn request_lengths(&self) -> &[u32] {
+        &self.request_lengths
     }
 
-    /// Whether it also runs key by key if there is no space for its locks, because it then needs none.
+    /// The stored keys that each request of a batch may write. `None` if it is no batch, or if a script may write any key.
     #[must_use]
-    pub fn may_split_for_space(&self) -> bool {
-        self.may_split && !self.is_read_only() && self.keys.iter().all(|(_, it)| !it.may_grow)
+    pub fn keys_by_request(&self) -> Option<Vec<Vec<Key>>> {
+        let mut commands = self.commands.iter();
+        let keys_of_next = |length: &u32| {
+            let writes = commands.by_ref().take(*length as usize).filter(|it| it.spec().is_write());
+            writes.flat_map(|it| it.stored_keys(self.scope.database).flatten()).collect()
+        };
+        (self.grouping == Grouping::Batch && !self.has_script())
+            .then(|| self.request_lengths.iter().map(keys_of_next).collect())
+    }
+
+    /// The operation with only the commands before the first one that names a selected key.
+    #[must_use]
+    pub fn before_key(&self, is_selected: impl Fn(&Key) -> bool) -> Self {
+        let Scope { database, rights } = self.scope.clone();
+        let is_kept =
+            |it: &&Command| !it.stored_keys(database).flatten().any(|key| is_selected(&key));
+        let commands = self.commands.iter().take_while(is_kept).cloned().collect();
+        Self { grouping: self.grouping, ..Self::new((database, rights), commands, Vec::new()) }
+    }
+
+    /// Whether a write may depend on the value that the operation finds under this key; see
+    /// [`Operation::edits_value`](crate::Operation::edits_value).
+    #[must_use]
+    pub fn edits_value_of(&self, key: &Key) -> bool {
+        for command in &self.commands {
+            let place =
+                command.stored_keys(self.scope.database).position(|it| it.as_ref() == Ok(key));
+            match (command.spec().name(), place) {
+                ("eval", _) => return true,
+                ("del" | "unlink", Some(_)) => return false,
+                (_, None) | ("rename", Some(1)) => {}
+                _ if command.spec().is_write() && !command.is_blind_write() => return true,
+                _ => {}
+            }
+        }
+        false
     }
 
     /// A short description for logs: the first command, the digest of its script, its first key, and the number of commands.
@@ -272,26 +294,26 @@ impl MultiOperation {
         command.is_script().then(|| (&command.args()[1][..], keys))
     }
 
-    /// See [`Operation::calls_time`].
+    /// See [`Operation::calls_time`](crate::Operation::calls_time).
     #[must_use]
     pub fn calls_time(&self) -> bool {
         let mut texts = ScriptTexts::default();
         self.commands.iter().any(|it| !texts.is_repeated(it) && script::calls_time(it))
     }
 
-    /// See [`Operation::uses_time`].
+    /// See [`Operation::uses_time`](crate::Operation::uses_time).
     #[must_use]
     pub fn uses_time(&self) -> bool {
         self.commands.iter().any(Command::uses_time)
     }
 
-    /// See [`Operation::passes_over_value`].
+    /// See [`Operation::passes_over_value`](crate::Operation::passes_over_value).
     #[must_use]
     pub fn passes_over_values(&self) -> Option<usize> {
         self.commands.iter().map(Command::passes_over_value).sum()
     }
 
-    /// See [`Operation::is_independent_of_size`].
+    /// See [`Operation::is_independent_of_size`](crate::Operation::is_independent_of_size).
     #[must_use]
     pub fn is_independent_of_size(&self) -> bool {
         self.commands.iter().all(Command::is_independent_of_size)
@@ -318,9 +340,11 @@ impl MultiOperation {
         environment: &Environment<'_>,
     ) -> MultiOutcome {
         let mut keys = AllKeys::new(self, current, environment);
-        let limit =
-            ReplyLimit { max_bytes: environment.limits.reply_bytes(), error: Self::TOO_LARGE };
-        let mut cause = Cause::NoTransaction;
+        let limit = ReplyLimit {
+            max_bytes: environment.limits.reply_bytes(),
+            error: Self::TOO_LARGE,
+            is_batch: self.grouping != Grouping::Request,
+        };
         let time_factor = environment.limits.time_factor();
         let replies = run_commands(&self.commands, limit, time_factor, environment, |command| {
             let result = match command.spec().family() {
@@ -330,15 +354,12 @@ impl MultiOperation {
             match result {
                 _ if keys.is_too_large() => Err(Self::TOO_LARGE),
                 Ok(reply) if !keys.keep(&reply) => Err(error::RESULT_TOO_LARGE),
-                Err(CommandError::SizeLimit(reply)) if self.commands.len() > 1 => {
-                    cause = Cause::CommandTooLarge;
-                    Err(reply)
-                }
+                Err(CommandError::SizeLimit(reply)) if self.commands.len() > 1 => Err(reply),
                 result => Ok(result.unwrap_or_else(CommandError::into_reply)),
             }
         });
         let replies = keys.unlisted().map_or(replies, Err);
-        MultiOutcome { replies, cause, keys: keys.into_changes() }
+        MultiOutcome { replies, keys: keys.into_changes() }
     }
 }
 
@@ -348,8 +369,7 @@ impl Scope {
         let spec = command.spec();
         let name = command.spec().name();
         let may_write = spec.is_write() && self.rights.may_write;
-        let is_about_presence = matches!(name, "exists" | "touch" | "del" | "unlink" | "msetnx");
-        let reads_value = !is_about_presence && !command.is_blind_write();
+        let reads_value = !matches!(name, "exists" | "touch" | "msetnx");
         for (index, key) in command.stored_keys(self.database).enumerate() {
             // Each of the keys that a `DEL` or a pop names is often absent, and is then not written.
             let (expects_write, may_grow) = match name {
@@ -358,9 +378,8 @@ impl Scope {
                 _ if spec.is_blocking() => (false, false),
                 "eval" => (true, false),
                 "copy" => (index == 1, index == 1),
-                "rename" | "renamenx" | "move" | "smove" | "lmove" | "rpoplpush" => {
-                    (true, index == 1)
-                }
+                "rename" => (true, false),
+                "renamenx" | "move" | "smove" | "lmove" | "rpoplpush" => (true, index == 1),
                 _ if spec.keys_handler.is_some() && name != "msetnx" => (index == 0, index == 0),
                 _ => (true, command.may_grow()),
             };

@@ -54,6 +54,8 @@ pub struct Operation {
     pub watch: Option<Watch>,
     /// Whether the client may only read the key. A write in a script then fails with `NOPERM`.
     pub forbids_writes: bool,
+    /// Whether the commands are separate requests. If the store fails one, the operation is aborted, so that no later one runs.
+    pub is_batch: bool,
 }
 
 /// The state of a key when `WATCH` read it.
@@ -143,6 +145,11 @@ pub enum Completion {
 }
 
 impl Completion {
+    /// The error for a write that would discard siblings that it has not seen.
+    pub const SIBLINGS: Reply = error::of_store(
+        "ERR the key has several values; replace them with SET, or resolve its siblings over HTTP",
+    );
+
     /// Whether a command has failed because a root would be too large.
     #[must_use]
     pub fn exceeds_root(&self) -> bool {
@@ -227,7 +234,7 @@ impl Operation {
     ///
     /// # Errors
     /// The reply for a command that an operation cannot execute, or that does not have `key` as its
-    /// only key. A [`Plan`](crate::Plan) divides commands with several keys.
+    /// only key.
     pub fn new(key: Bytes, commands: Vec<Command>) -> Result<Self, Reply> {
         for command in &commands {
             if !command.is_for_keys() {
@@ -244,8 +251,17 @@ impl Operation {
         Ok(Self { commands: commands.into(), ..Self::empty(key) })
     }
 
+    /// The operation of a single command.
+    ///
+    /// # Errors
+    /// Those of [`new`](Self::new).
+    pub fn of_command(command: Command) -> Result<Self, Reply> {
+        let key = command.keys().next().cloned().ok_or_else(|| not_for_one_key(&command))?;
+        Self::new(key, vec![command])
+    }
+
     pub(crate) fn empty(key: Bytes) -> Self {
-        Self { key, commands: SmallVec::new(), watch: None, forbids_writes: false }
+        Self { key, commands: SmallVec::new(), watch: None, forbids_writes: false, is_batch: false }
     }
 
     /// The key, as the client has sent it. Its length is not checked.
@@ -254,7 +270,7 @@ impl Operation {
         &self.key
     }
 
-    /// The commands. There are none if a transaction only watches the key.
+    /// The commands.
     #[must_use]
     pub fn commands(&self) -> &[Command] {
         &self.commands
@@ -390,7 +406,11 @@ impl Operation {
         let mut state = KeyState::new(current, environment);
         state.limits = environment.limits.for_one_key();
         let max_root_bytes = state.limits.root_bytes();
-        let limit = ReplyLimit { max_bytes: MAX_REPLY_BYTES, error: REPLY_TOO_LARGE };
+        let limit = ReplyLimit {
+            max_bytes: MAX_REPLY_BYTES,
+            error: REPLY_TOO_LARGE,
+            is_batch: self.is_batch,
+        };
         // The deadline of an operation and the write grace period cover only one time limit. A transaction can extend its own.
         let time_factor = 1;
         let may_rerun_for_time =
@@ -471,10 +491,13 @@ impl<'a> TimeBudget<'a> {
     }
 }
 
-/// The maximum total size of the replies of [`run_commands`], and the error for exceeding it.
+/// The replies at which [`run_commands`] fails.
 pub(crate) struct ReplyLimit {
+    /// Their maximum total size, and the error for exceeding it.
     pub(crate) max_bytes: usize,
     pub(crate) error: Reply,
+    /// See [`Operation::is_batch`].
+    pub(crate) is_batch: bool,
 }
 
 /// Executes commands in order. Fails if they take too long, or if their replies exceed `limit`.
@@ -493,6 +516,9 @@ pub(crate) fn run_commands(
             return Err(TOO_SLOW);
         }
         let reply = execute(command)?;
+        if limit.is_batch && reply.is_store_error() {
+            return Err(reply);
+        }
         reply_bytes += reply.size_bytes();
         if reply_bytes > limit.max_bytes {
             return Err(limit.error);
@@ -502,6 +528,6 @@ pub(crate) fn run_commands(
     Ok(replies)
 }
 
-pub(crate) fn not_for_one_key(command: &Command) -> Reply {
+fn not_for_one_key(command: &Command) -> Reply {
     error::formatted(format!("ERR '{}' is not a command for one key", command.spec().name()))
 }

@@ -4,7 +4,7 @@
 //! stops listening, and closes its open connections *t* + 3 s later. HAProxy must wait longer than the deadline before it cuts them, so
 //! its `fastinter` is 5 s.
 //!
-//! The deadline counts from the command's arrival, or from the previous reply if that is later, so a long pipeline does not use it up.
+//! The deadline counts from the command's arrival, when the node reads it, because go-redis has one timeout for a whole pipeline.
 //! An attempt may exceed its timeout to run a script or to finish a commit, but not the deadline.
 //!
 //! Only the attempt of a large request can outlast the deadline, because the node extends it. If a command fails more than a second

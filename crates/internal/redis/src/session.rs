@@ -20,7 +20,7 @@ pub use self::{
 };
 use crate::{
     Command, Database, Family, Plan, Protocol, Reply, Transaction, error, multi_operation::Rights,
-    pipeline::reads::PlainRead, transaction_limits::TransactionLimits,
+    transaction_limits::TransactionLimits,
 };
 
 /// The maximum number of keys of one command.
@@ -63,13 +63,8 @@ pub trait Host {
         error::fixed("ERR unknown subcommand: this server does not keep track of its clients")
     }
 
-    /// Whether any transaction with several keys runs key by key.
-    fn splits_transactions(&self) -> bool;
-
-    /// The client's rights, if the caller executes [`Pipeline::next_transaction`](crate::Pipeline::next_transaction).
-    fn transaction_rights(&self) -> Option<Rights> {
-        None
-    }
+    /// The keys that the client may use, which also applies to its scripts.
+    fn rights(&self) -> Rights;
 
     /// The limits that derive from `max_transaction_bytes`.
     fn transaction_limits(&self) -> TransactionLimits {
@@ -104,11 +99,11 @@ pub enum Action {
     Reply(Reply),
     /// Send this reply, and close the connection.
     Close(Reply),
-    /// Execute the operations of a plan.
-    Run(Database, Plan),
+    /// Add a plan to the [`Pipeline`](crate::Pipeline).
+    Run(Plan),
     /// Read a key atomically, and pass its state to [`Session::watch`].
     Watch(Key),
-    /// Execute a command that cannot be divided by key.
+    /// Execute a command that lists keys.
     Keyspace(KeyspaceCommand),
     /// Execute a command that uses the script cache, and pass its reply to [`Session::reply_or_queue`].
     Script(ScriptCommand),
@@ -165,9 +160,10 @@ impl Session {
     #[must_use]
     pub fn must_wait(&self, command: &Command) -> bool {
         match command.spec().name() {
-            "exec" | "reset" | "quit" => true,
+            "reset" | "quit" => true,
             _ if self.transaction.is_some() => false,
-            "auth" | "select" | "watch" | "wait" | "script" | "info" | "slowlog" | "pubsub" => true,
+            "auth" | "select" | "watch" | "wait" | "script" | "info" | "slowlog" | "pubsub"
+            | "time" => true,
             // A transaction sets the client's name only when it has its reply.
             "client" | "hello" => true,
             _ => {
@@ -176,22 +172,6 @@ impl Session {
                     || command.may_block()
             }
         }
-    }
-
-    /// Like [`must_wait`](Self::must_wait), except for an `EXEC` that the pipeline orders itself, and can merge with the next.
-    pub fn must_wait_at(&self, command: &Command, host: &impl Host) -> bool {
-        self.must_wait(command)
-            && (command.spec().name() != "exec" || self.scope_of_exec(host).is_none())
-    }
-
-    /// Accepts a command for [`Pipeline::push_read`](crate::Pipeline::push_read), which is then used instead of
-    /// [`handle`](Self::handle).
-    pub fn plain_read(&self, command: &Command, host: &impl Host) -> Option<(Database, PlainRead)> {
-        let kind = PlainRead::of(command).filter(|_| self.transaction.is_none())?;
-        if command.args().len() > 2 && !Self::reads_key_by_key(command, host) {
-            return None;
-        }
-        self.check(command, host).ok().map(|()| (self.database, kind))
     }
 
     /// Accepts a `RANDOMKEY`, for which [`KeyspaceCommand`] has no variant. Instead of calling [`handle`](Self::handle), the
@@ -220,14 +200,7 @@ impl Session {
             && !matches!(name, "exec" | "discard" | "quit" | "reset")
             && !queues_itself
         {
-            return Action::Reply(match command {
-                Ok(it)
-                    if it.spec().keys_handler.is_some() && host.transaction_rights().is_some() =>
-                {
-                    transaction.queue_for_any_keys(it)
-                }
-                command => transaction.queue(command),
-            });
+            return Action::Reply(transaction.queue(command));
         }
         let action = command.and_then(|command| self.execute(command, host));
         action.unwrap_or_else(Action::Reply)
@@ -243,14 +216,11 @@ impl Session {
         }
     }
 
-    /// Continues a [`ScriptCommand::Eval`] with the command from [`Eval::with_body`], if that has a key.
+    /// Continues a [`ScriptCommand::Eval`] with the command from [`Eval::with_body`].
     pub fn run_script(&mut self, command: Command, host: &impl Host) -> Action {
         match &mut self.transaction {
-            Some(transaction) if command.is_script() && host.transaction_rights().is_some() => {
-                Action::Reply(transaction.queue_for_any_keys(command))
-            }
             Some(transaction) => Action::Reply(transaction.queue(Ok(command))),
-            None => self.run_command(command, host).unwrap_or_else(Action::Reply),
+            None => Action::Run(self.plan(command, host)),
         }
     }
 
@@ -303,12 +273,12 @@ impl Session {
                 Err(error) => self.fail_script(error),
             },
             _ if command.may_block() => return Err(CANNOT_BLOCK),
-            _ => return self.run_command(command, host),
+            _ => return Ok(Action::Run(self.plan(command, host))),
         };
         Ok(Action::Reply(reply))
     }
 
-    /// In a transaction, a bad argument fails only its command, but a script with several keys fails all.
+    /// In a transaction, a bad argument fails only its command, but a missing right fails all.
     fn fail_script(&mut self, error: Reply) -> Reply {
         match &mut self.transaction {
             Some(transaction) if !error.has_code("ERR") => transaction.queue(Err(error)),

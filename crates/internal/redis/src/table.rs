@@ -19,7 +19,7 @@ use crate::{
 pub enum Family {
     /// Commands about the connection or the server, such as `HELLO` and `INFO`.
     Connection,
-    /// Commands that cannot be divided by key, such as `SCAN` and `RENAME`.
+    /// Commands that list keys, such as `SCAN` and `FLUSHDB`.
     Keyspace,
     /// `MULTI` and the related commands.
     Transaction,
@@ -341,7 +341,6 @@ static TABLE: &[CommandSpec] = &[
     external("scan", -2, Family::Keyspace),
     external("keys", 2, Family::Keyspace),
     external("randomkey", 1, Family::Keyspace),
-    joint("rename", 3, Family::Keyspace, (Keys::FirstTwo, moves::rename)).edits(),
     external("flushdb", -1, Family::Keyspace).writes(),
     external("flushall", -1, Family::Keyspace).writes(),
     external("multi", 1, Family::Transaction),
@@ -412,6 +411,7 @@ static TABLE: &[CommandSpec] = &[
     edit("persist", 2, Family::Key, key::persist),
     read("dump", 2, Family::Key, key::dump),
     write("restore", -4, Family::Key, key::restore),
+    joint("rename", 3, Family::Key, (Keys::FirstTwo, moves::rename)).edits(),
     joint("renamenx", 3, Family::Key, (Keys::FirstTwo, moves::rename)).edits(),
     joint("copy", -3, Family::Key, (Keys::FirstTwo, moves::copy)).edits(),
     joint("move", 3, Family::Key, (Keys::First, moves::move_key)).edits(),

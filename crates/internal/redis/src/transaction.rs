@@ -1,17 +1,13 @@
-//! The commands between `MULTI` and `EXEC`, and the rules for transactions with several keys.
+//! The commands between `MULTI` and `EXEC`.
 
-use bytes::Bytes;
 use quorate_record::Key;
 
 use crate::{
-    Command, ErrorKind, Family, Plan, Reply, Watch, error, family::string, multi_operation::Scope,
+    Command, ErrorKind, Family, Plan, Reply, Watch, error, multi_operation::Scope,
     script_texts::ScriptTexts, transaction_limits::TransactionLimits,
 };
 
 const ABORTED: Reply = error::fixed("EXECABORT Transaction discarded because of previous errors.");
-const NOT_ATOMIC: Reply = error::fixed(
-    "CROSSSLOT this transaction would not be atomic across its keys; set redis_split_transactions to run it key by key",
-);
 
 const TOO_LARGE: Reply = error::typed(
     ErrorKind::TransactionLimit,
@@ -29,7 +25,7 @@ pub struct Transaction {
     commands: Vec<Result<Command, Reply>>,
     bytes: usize,
     texts: ScriptTexts,
-    /// The limits at the time of `MULTI`. In a store that has transactions, the text of a cached script counts toward them once.
+    /// The limits at the time of `MULTI`. The text of a cached script counts toward them once.
     limits: TransactionLimits,
     /// The reply to `EXEC`, once the transaction is aborted.
     error: Option<Reply>,
@@ -54,17 +50,13 @@ impl Transaction {
         let name = command.spec().name();
         let family = command.spec().family();
         let is_allowed = match name {
-            "rename" => false,
             "multi" => return error::fixed("ERR MULTI calls can not be nested"),
             "watch" => return error::fixed("ERR WATCH inside MULTI is not allowed"),
             "exec" | "discard" | "quit" | "reset" => false,
             // These would change the database or the permissions of commands that are planned together.
             "select" | "auth" | "hello" => false,
-            _ if command.spec().keys_handler.is_some() && command.needs_transaction() => {
-                return self.abort(command.not_atomic());
-            }
             _ => {
-                command.is_for_keys()
+                command.runs_in_store()
                     || !matches!(family, Family::Keyspace | Family::Script | Family::PubSub)
             }
         };
@@ -72,11 +64,6 @@ impl Transaction {
             let text = format!("ERR '{name}' is not allowed inside a transaction");
             return self.abort(error::formatted(text));
         }
-        self.push(command.size_bytes(), Ok(command))
-    }
-
-    /// Queues a command with keys or a script, for a store that has transactions.
-    pub(crate) fn queue_for_any_keys(&mut self, command: Command) -> Reply {
         // An aborted transaction keeps no command.
         let bytes =
             if self.is_aborted() { command.size_bytes() } else { self.texts.added_bytes(&command) };
@@ -115,55 +102,18 @@ impl Transaction {
         QUEUED
     }
 
-    /// Plans the transaction for `EXEC`.
-    ///
-    /// If `watched` has a key, the plan has exactly one operation. The caller applies it only if the
-    /// key is unchanged, and otherwise replies with [`Reply::NullArray`].
-    ///
-    /// A transaction with several keys is accepted if it has only reads, unconditional `SET`s,
-    /// expiry commands and deletes, because that is no weaker than `MSET`. With `split_any`, it is
-    /// accepted whatever its commands are.
+    /// Plans the transaction for `EXEC`. The store applies it only if the keys of `watches` are still in these states.
     ///
     /// # Errors
-    /// `EXECABORT` if a request was rejected while queueing. `CROSSSLOT` if the transaction has
-    /// several keys and is not accepted, or if it has several keys including the watched ones.
-    pub fn plan(self, watched: &[Bytes], split_any: bool) -> Result<Plan, Reply> {
-        if let Some(error) = self.error {
-            return Err(error);
+    /// `EXECABORT` if a request was rejected while queueing.
+    pub(crate) fn plan(self, scope: Scope, watches: Vec<(Key, Watch)>) -> Result<Plan, Reply> {
+        // An operation on one key can be sent to another node, with a copy of the text for each run of a script.
+        let is_too_large_to_forward =
+            self.commands().map(Command::size_bytes).sum::<usize>() > MAX_FORWARDED_BYTES;
+        match self.error {
+            Some(error) => Err(error),
+            None => Ok(Plan::of_multi(scope, self.commands, watches, is_too_large_to_forward)),
         }
-        if self.is_too_large_to_forward() {
-            return Err(TOO_LARGE);
-        }
-        let may_split = split_any || self.commands().all(is_safe_to_split);
-        let plan = Plan::transaction(self.commands, watched);
-        match plan.operations().len() {
-            2.. if !watched.is_empty() => Err(error::WATCH_OF_ANOTHER_KEY),
-            2.. if !may_split => Err(NOT_ATOMIC),
-            _ => Ok(plan),
-        }
-    }
-
-    /// Whether the commands and `watched` use more than one key, or may do so.
-    pub(crate) fn spans_keys<'a>(&'a self, watched: impl Iterator<Item = &'a Bytes>) -> bool {
-        let mut keys = watched.chain(self.commands().flat_map(Command::keys));
-        !self.is_divisible() || keys.next().is_some_and(|first| keys.any(|key| key != first))
-    }
-
-    /// Whether each command can be divided by key.
-    pub(crate) fn is_divisible(&self) -> bool {
-        !self.commands().any(Command::needs_transaction) && !self.is_too_large_to_forward()
-    }
-
-    /// An operation on one key can be sent to another node, with a copy of the text for each run of a script.
-    fn is_too_large_to_forward(&self) -> bool {
-        self.commands().map(Command::size_bytes).sum::<usize>() > MAX_FORWARDED_BYTES
-    }
-
-    /// Like [`plan`](Self::plan), for a store that has transactions. It must not be aborted.
-    pub(crate) fn plan_atomic(self, scope: Scope, watches: Vec<(Key, Watch)>) -> Plan {
-        let may_split =
-            watches.is_empty() && self.is_divisible() && self.commands().all(is_safe_to_split);
-        Plan::atomic(scope, self.commands, true, watches, may_split)
     }
 
     pub(crate) const fn is_aborted(&self) -> bool {
@@ -180,15 +130,5 @@ impl Transaction {
     /// Drops the queued commands, and makes `EXEC` reply with `error`.
     pub(crate) fn fail_with(&mut self, error: Reply) {
         *self = Self { error: Some(error), ..Self::with_limits(self.limits) };
-    }
-}
-
-fn is_safe_to_split(command: &Command) -> bool {
-    let spec = command.spec();
-    match spec.name() {
-        "set" => !string::is_conditional_set(&command.args()[2..]),
-        "setex" | "psetex" | "mset" | "getex" => true,
-        "restore" => false,
-        _ => !spec.is_write() || spec.family() == Family::Key,
     }
 }

@@ -1,9 +1,17 @@
 //! Remembers when the node last could not serve. A command that fails because of that gets a closed connection instead of its error.
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 /// The listener checks several times a second. A gap this long shows that the node has hung.
 const MAX_CHECK_GAP: Duration = Duration::from_secs(2);
+
+/// More than the usual time between two checks.
+const CHECK_INTERVAL: Duration = Duration::from_millis(300);
+/// The time in which a node reads the commands that have waited in its sockets during a hang.
+const BACKLOG_TIME: Duration = Duration::from_millis(500);
 
 /// The results of the listener's checks of readiness.
 #[derive(Debug, Default)]
@@ -11,6 +19,8 @@ pub(super) struct Availability {
     checked_at: Option<Instant>,
     /// `None` until the node has been ready, because it has no clients before.
     last_outage: Option<Instant>,
+    /// The latest time in which a check was overdue.
+    last_gap: Option<Range<Instant>>,
 }
 
 impl Availability {
@@ -21,7 +31,18 @@ impl Availability {
         if !is_ready || self.has_hung(now) {
             self.last_outage = Some(now);
         }
+        self.last_gap = self.gap_until(now).or(self.last_gap.take());
         self.checked_at = Some(now);
+    }
+
+    /// The start of a hang that has just ended. A command that is read now may have been sent that early.
+    pub(super) fn hung_since(&self, now: Instant) -> Option<Instant> {
+        let recent = || self.last_gap.clone().filter(|it| now < it.end + BACKLOG_TIME);
+        self.gap_until(now).or_else(recent).map(|it| it.start)
+    }
+
+    fn gap_until(&self, now: Instant) -> Option<Range<Instant>> {
+        self.checked_at.map(|at| at + CHECK_INTERVAL..now).filter(|it| !it.is_empty())
     }
 
     /// Whether the node has been unready, or has hung, within the last `duration`.
@@ -54,5 +75,16 @@ mod tests {
         };
         let outages: Vec<_> = (0..7).chain(10..14).filter(had_outage).collect();
         assert_eq!(outages, [3, 4, 10, 11]);
+    }
+
+    #[test]
+    fn a_hang_is_known_before_the_next_check_and_briefly_after_it() {
+        let mut availability = Availability::default();
+        let start = quorate_runtime::now().instant;
+        let at = |ms| start + Duration::from_millis(ms);
+        availability.note_check(true, start);
+        assert_eq!([250, 5_000].map(|ms| availability.hung_since(at(ms))), [None, Some(at(300))]);
+        [5_000, 5_250].into_iter().for_each(|ms| availability.note_check(true, at(ms)));
+        assert_eq!([5_400, 5_500].map(|ms| availability.hung_since(at(ms))), [Some(at(300)), None]);
     }
 }

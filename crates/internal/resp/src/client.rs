@@ -180,13 +180,9 @@ impl Host for Client<'_> {
         true
     }
 
-    fn splits_transactions(&self) -> bool {
-        self.service.splits_transactions
-    }
-
-    fn transaction_rights(&self) -> Option<Rights> {
+    fn rights(&self) -> Rights {
         let prefix = self.principal.key_prefix();
-        Some(Rights { prefix: prefix.clone(), may_write: self.allows(prefix, true) })
+        Rights { prefix: prefix.clone(), may_write: self.allows(prefix, true) }
     }
 
     fn transaction_limits(&self) -> TransactionLimits {

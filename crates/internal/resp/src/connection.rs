@@ -1,14 +1,14 @@
 //! Serves one connection: reads requests, runs their operations, and writes the replies.
 //!
 //! Many clients send a whole pipeline before they read any reply, so reading continues while replies wait to be written.
-//! However the connection ends, the commands that have started run to their end, so that no transaction is left half done.
 
 mod accounting;
+mod departure;
 mod exec;
 mod failures;
 mod monitoring;
 mod operations;
-mod overdue;
+
 mod replies;
 mod waiting;
 
@@ -25,7 +25,7 @@ use std::{
 
 use futures_util::{FutureExt, future::BoxFuture};
 use quorate_listener::{MAX_STALL, Permit, Placement};
-use quorate_node::RequestRules;
+
 use quorate_redis::{
     Action, Command, Database, Deadline, Host, Interruption, KeyspaceCommand, Pipeline, Reply,
     RequestLimits, Session, Waited, Watch,
@@ -37,7 +37,7 @@ use tokio::{
     time::{Instant, Sleep, sleep, sleep_until},
 };
 
-use self::{accounting::Buffers, operations::Operations, waiting::Waiting};
+use self::{accounting::Buffers, departure::Patience, operations::Operations, waiting::Waiting};
 use super::{
     Service,
     client::Client,
@@ -109,8 +109,7 @@ struct Connection<'a> {
     /// Whether replies can still reach the client.
     is_replying: bool,
     is_reading_ahead: bool,
-    /// The time of the latest reply. For a pipelined command, the client's timeout starts with the reply before its own.
-    replied_at: Instant,
+    patience: Patience,
     is_draining: bool,
     /// While the connection drains, the time from which it accepts no further command.
     drain_timer: Option<Pin<Box<Sleep>>>,
@@ -150,7 +149,9 @@ enum Event {
     Written(io::Result<()>),
     /// The client has stopped reading, and no further command can start.
     Blocked,
-    /// It has not read since, and there is no memory to read ahead.
+    /// The client has waited long, and may have closed the connection behind its further commands.
+    Late,
+    /// A blocked client has not read since, and there is no memory to read ahead.
     Deadlocked,
     /// The client has stalled while the connection holds memory.
     Stalled,
@@ -183,7 +184,6 @@ pub(super) async fn serve(
         exclusive: None,
         pubsub: None,
         pipeline: Pipeline::new(service.orders_pipelines)
-            .with_large_operations()
             .with_scripts(Arc::clone(&service.script_history))
             .with_retries(true),
         waiting: Waiting::default(),
@@ -194,7 +194,7 @@ pub(super) async fn serve(
         buffers: None,
         is_replying: true,
         is_reading_ahead: false,
-        replied_at: Instant::now(),
+        patience: Patience::new(),
         is_draining: false,
         drain_timer: None,
         last_error: None,
@@ -221,19 +221,17 @@ impl<'a> Connection<'a> {
         let mut clock = OnceCell::new();
         loop {
             let time = mem::take(&mut clock);
-            let now = || *time.get_or_init(Instant::now);
-            self.advance(socket, now);
-            if self.pipeline.is_reading_key_by_key() {
-                self.limit_read_time(now);
+            let is_busy = self.has_commands() || !self.input.is_empty();
+            if is_busy && self.may_have_missed_end(*time.get_or_init(Instant::now)) {
+                self.check_socket(socket).await;
             }
+            let now = || *time.get_or_init(Instant::now);
+
+            self.advance(socket, now);
             let has_arrived = self.follow_move();
             self.account();
             if self.reserve_operations() && has_arrived && !self.pipeline.is_empty() {
                 self.start_operations(now);
-            }
-            // Starting operations can also complete a command, by dropping them.
-            if self.may_start() && self.pipeline.has_reply() {
-                continue;
             }
             if self.pipeline.is_abandoned() {
                 self.abandon();
@@ -297,6 +295,7 @@ impl<'a> Connection<'a> {
                 }
                 Event::PubSub | Event::Moved => {}
                 Event::Blocked => self.is_reading_ahead = true,
+                Event::Late => self.patience.look_for_end(),
                 Event::Deadlocked => self.reject_rest(),
                 Event::Stalled => self.check_stall(),
                 Event::MemoryGranted => _ = self.stalled_since.take_if(|_| self.output.is_empty()),
@@ -306,19 +305,6 @@ impl<'a> Connection<'a> {
                 Event::DrainTimedOut => self.stop_reading(),
             }
         }
-    }
-
-    /// Ends a read that has run key by key for too long, unless the client holds it up by not reading. A client that has closed its
-    /// side has usually given up, but may still want the replies.
-    fn limit_read_time(&mut self, now: impl Fn() -> Instant) {
-        let limit = self.may_start().then(|| {
-            if self.input.is_at_end() {
-                (self.service.timeout * 10).min(RequestRules::MAX_DURATION)
-            } else {
-                RequestRules::MAX_DURATION
-            }
-        });
-        self.pipeline.limit_read_time(limit, now().into_std());
     }
 
     /// Switches to the node whose thread the connection has moved to. Returns `false` while operations still run at the previous
@@ -356,6 +342,16 @@ impl<'a> Connection<'a> {
         if self.buffers.as_mut().is_some_and(|it| it.poll_granted(cx).is_ready()) {
             return Poll::Ready(Event::MemoryGranted);
         }
+        // Once the error is written, a command that its client sends in response could not be told from the rest of the pipeline.
+        if self.pipeline.has_reported_failure()
+            && !self.has_unplanned_commands()
+            && !self.session.is_in_multi()
+        {
+            if self.input.is_open() && self.poll_read(socket, cx).is_ready() {
+                return Poll::Ready(Event::Read);
+            }
+            self.pipeline.forget_failure();
+        }
         if let Poll::Ready(result) = self.output.poll_write(socket, cx) {
             return Poll::Ready(Event::Written(result));
         }
@@ -380,10 +376,7 @@ impl<'a> Connection<'a> {
         if !self.has_commands() && !self.input.has_request() {
             self.pipeline.mark_start();
         }
-        if self.may_read() && self.input.poll_read(socket, cx).is_ready() {
-            if self.input.is_at_end() {
-                self.operations.note_departure();
-            }
+        if self.may_read() && self.poll_read(socket, cx).is_ready() {
             return Poll::Ready(Event::Read);
         }
         // This follows the socket and the drain, so that no attempt starts for a client that has left.
@@ -393,14 +386,29 @@ impl<'a> Connection<'a> {
         if has_news {
             return Poll::Ready(Event::PubSub);
         }
-        let Some((deadline, event)) = self.deadline() else {
+        let deadline = self.deadline().or_else(|| {
             self.stalled_since = None;
+            Some((self.look_for_end_at()?, Event::Late))
+        });
+        let Some((deadline, event)) = deadline else {
             self.timer = None;
             return Poll::Pending;
         };
         self.timer.take_if(|timer| timer.deadline() != deadline);
         ready!(self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline))).poll_unpin(cx));
         Poll::Ready(event)
+    }
+
+    fn poll_read(
+        &mut self,
+        socket: &mut (impl AsyncRead + Unpin),
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
+        ready!(self.input.poll_read(socket, cx));
+        if self.input.is_at_end() {
+            self.input_ended();
+        }
+        Poll::Ready(())
     }
 
     /// If the connection waits for its client or for memory, returns until when, and what happens then.
@@ -478,8 +486,7 @@ impl<'a> Connection<'a> {
                     continue;
                 }
                 Ok(command) if !self.client.lacks_slot() => {
-                    let Some(other) = self.try_plain_read(command, call) else { continue };
-                    let Some(other) = self.try_blocking(other, call) else { continue };
+                    let Some(other) = self.try_blocking(command, call) else { continue };
                     if let Some(database) = self.session.random_key(&other, &self.client) {
                         self.choose_key(database, call);
                         continue;
@@ -506,19 +513,11 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Returns the command unless it is a read that needs no plan.
-    fn try_plain_read(&mut self, command: Command, call: Call) -> Option<Command> {
-        let Some(read) = self.session.plain_read(&command, &self.client) else {
-            return Some(command);
-        };
-        let call = Call { has_operations: true, ..call };
-        self.pipeline.push_read(read, command, self.session.protocol(), call);
-        None
-    }
-
     /// Starts a `RANDOMKEY`, unless nobody would get its result.
     fn choose_key(&mut self, database: Database, call: Call) {
-        if self.is_replying {
+        if let Some(error) = self.pipeline.cancellation() {
+            self.act(Action::Reply(error), call);
+        } else if self.is_replying {
             let prefix = self.client.principal().key_prefix().clone();
             let store = &self.service.store;
             let chosen = self
@@ -557,11 +556,7 @@ impl<'a> Connection<'a> {
         // Which commands are allowed depends on the subscriptions.
         let awaits_change = self.pubsub.as_ref().is_some_and(|it| it.is_changing())
             && !command.spec().changes_subscriptions();
-        if awaits_change
-            || (!self.pipeline.is_empty()
-                && (self.session.must_wait_at(&command, &self.client)
-                    || self.pipeline.must_wait(&command)))
-        {
+        if awaits_change || (!self.pipeline.is_empty() && self.session.must_wait(&command)) {
             self.held = Some(command);
             return None;
         }
@@ -599,6 +594,11 @@ impl<'a> Connection<'a> {
         if !self.reserve_watches() {
             action = Action::Reply(Reply::error("TRYAGAIN", TOO_MANY_WATCHES));
         }
+        if let Action::Keyspace(_) = action
+            && let Some(error) = self.pipeline.cancellation()
+        {
+            action = Action::Reply(error);
+        }
         call.has_operations = matches!(action, Action::Run(..)) || self.session.queued_bytes() > 0;
         if let Action::Keyspace(KeyspaceCommand::Flush(databases)) = &action {
             self.note_flush(databases);
@@ -614,8 +614,8 @@ impl<'a> Connection<'a> {
                 self.stop_reading();
                 return self.pipeline.push_reply(reply, protocol, call);
             }
-            Action::Run(database, plan) => {
-                return self.pipeline.push_plan(database, plan, protocol, call);
+            Action::Run(plan) => {
+                return self.pipeline.push_plan(plan, protocol, call, call.began.into_std());
             }
             Action::Watch(_) => {
                 let sender = self.client.principal().sender;
@@ -727,7 +727,7 @@ impl<'a> Connection<'a> {
         let watches_end = || {
             self.pipeline.has_blocking()
                 || self.pipeline.is_retrying()
-                || self.pipeline.is_writing_key_by_key()
+                || self.patience.is_looking_for_end()
         };
         if !self.input.is_empty() && watches_end() {
             return self.input.memory_bytes() < MAX_LOOKAHEAD_BYTES && self.has_room_for_requests();

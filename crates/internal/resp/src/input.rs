@@ -159,9 +159,8 @@ impl Input {
         Poll::Ready(())
     }
 
-    /// Reads everything that has arrived, without waiting. Returns whether the unparsed requests are complete, and none writes.
-    /// Gives up and returns `false` once the input exceeds `max_bytes`.
-    pub(super) fn has_only_reads(
+    /// Reads everything that has arrived, without waiting. Gives up and returns `false` once the input exceeds `max_bytes`.
+    pub(super) fn read_available(
         &mut self,
         socket: &mut (impl AsyncRead + Unpin),
         max_bytes: usize,
@@ -174,6 +173,18 @@ impl Input {
             if unconstrained(poll_fn(|cx| self.poll_read(socket, cx))).now_or_never().is_none() {
                 break;
             }
+        }
+        true
+    }
+
+    /// Whether all that [has arrived](Self::read_available) is complete requests, of which none writes.
+    pub(super) fn has_only_reads(
+        &mut self,
+        socket: &mut (impl AsyncRead + Unpin),
+        max_bytes: usize,
+    ) -> bool {
+        if !self.read_available(socket, max_bytes) {
+            return false;
         }
         let is_write = |name: &Bytes| CommandSpec::find(name).is_some_and(CommandSpec::has_effect);
         let mut parser = self.parser.clone();

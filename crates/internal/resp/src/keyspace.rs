@@ -7,7 +7,7 @@ use quorate_node::{
     internal::{Buffer, Sender},
 };
 use quorate_redis::{
-    Cause, Database, Ending, Glob, KeyspaceCommand, MultiOperation, Reply, Scan, ValueType,
+    Completion, Database, Glob, KeyspaceCommand, MultiOperation, Reply, Scan, ValueType,
 };
 use quorate_runtime::internal::Lease;
 use tokio::time::timeout;
@@ -16,7 +16,6 @@ use super::{
     Service,
     census::Census,
     cursors::{Cursors, Position},
-    rename,
     store::Store,
 };
 
@@ -44,12 +43,6 @@ pub(super) async fn execute(
         }
         KeyspaceCommand::Keys(database, pattern) => keys(*database, pattern, sender, service).await,
         KeyspaceCommand::Count(database) => count(*database, store, census).await.map(Reply::count),
-        KeyspaceCommand::Rename { from, to } => {
-            match rename::execute(from.clone(), to.clone(), service).await {
-                error @ Reply::Error(_) => Err(error),
-                reply => Ok(reply),
-            }
-        }
         KeyspaceCommand::Flush(databases) => {
             let ranges = databases.iter().flat_map(|database| database.ranges(b""));
             delete_all(ranges.map(|range| range.prefix().clone()).collect(), store).await
@@ -159,7 +152,7 @@ pub(super) async fn add_listings(
     operation: &mut MultiOperation,
     prefixes: Vec<Bytes>,
     store: &Store,
-) -> Result<(), Ending> {
+) -> Result<(), Completion> {
     for prefix in prefixes {
         let room = operation.room_for_listed_keys();
         let mut names = Vec::new();
@@ -168,8 +161,8 @@ pub(super) async fn add_listings(
             Ok(())
         };
         let count = visit(operation.scope().0, &prefix, room, store, collect).await;
-        if count.map_err(|error| Ending::failed(Cause::Other, error))? > room {
-            return Err(Ending::failed(Cause::CommandTooLarge, MultiOperation::LISTS_TOO_MUCH));
+        if count.map_err(Completion::Rejected)? > room {
+            return Err(Completion::Aborted(MultiOperation::LISTS_TOO_MUCH));
         }
         operation.add_listing(prefix, names);
     }

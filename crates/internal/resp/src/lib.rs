@@ -14,7 +14,7 @@ mod output;
 mod pubsub;
 mod random_key;
 mod registry;
-mod rename;
+
 mod scripts;
 mod service;
 mod slots;

@@ -59,7 +59,6 @@ pub struct Service {
     pub(crate) orders_pipelines: bool,
     pub(crate) allows_flush: bool,
     pub(crate) allows_scripts: bool,
-    pub(crate) splits_transactions: bool,
 }
 
 impl Service {
@@ -113,7 +112,6 @@ impl Service {
             orders_pipelines: config.redis_ordered_pipelines,
             allows_flush: config.redis_allow_flush,
             allows_scripts: config.redis_allow_scripts,
-            splits_transactions: config.redis_split_transactions,
         }
     }
 

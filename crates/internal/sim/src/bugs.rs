@@ -344,8 +344,20 @@ fn setting(bug: Bug) -> Setting {
         Bug::DefaultReadIsPlain => Setting::Script(modes::reads_meet_a_slow_write),
         Bug::PipelineOvertakesTransaction
         | Bug::PushOvertakesData
-        | Bug::PushFollowsFailedWrite
-        | Bug::AnyTransactionSplits => Setting::Profile("pipelines"),
+        | Bug::PipelineSkipsCommand
+        | Bug::CommandFollowsFailure
+        | Bug::SiblingsNotLocked => Setting::Profile("pipelines"),
+        Bug::ReadBatchIgnoresChange => {
+            Setting::Script(scripts::outcomes::writes_come_between_pipelined_reads)
+        }
+        Bug::WriteGivesUpEarly => Setting::Script(scripts::outcomes::set_outlasts_a_lost_majority),
+        Bug::OpenOperationsUnbounded => {
+            Setting::Script(scripts::outcomes::pops_outnumber_the_results)
+        }
+        Bug::OpenCommandsIgnored => Setting::Script(scripts::outcomes::pop_outlasts_a_long_hang),
+        Bug::AbandonedRequestCommits => {
+            Setting::Script(scripts::outcomes::client_gives_up_before_the_commit)
+        }
         Bug::LineWatchesLate => Setting::Script(scripts::pops::push_overtakes_a_watch),
         Bug::TimeoutDropsElement | Bug::TurnKeepsElements => Setting::Profile("blocking"),
         Bug::UnknownOutcomeRetried => Setting::Profile("blocking-faults"),

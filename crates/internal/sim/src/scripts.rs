@@ -16,6 +16,7 @@ mod large_transactions;
 pub(crate) mod lost_records;
 pub(crate) mod machines;
 pub(crate) mod modes;
+pub(crate) mod outcomes;
 pub(crate) mod overload;
 pub(crate) mod plain_writes;
 pub(crate) mod pops;
@@ -318,6 +319,11 @@ mod tests {
         modes::write_is_slow,
         modes::write_meets_an_old_lock,
         modes::write_overtakes_a_delivery,
+        outcomes::client_gives_up_before_the_commit,
+        outcomes::pop_outlasts_a_long_hang,
+        outcomes::pops_outnumber_the_results,
+        outcomes::set_outlasts_a_lost_majority,
+        outcomes::writes_come_between_pipelined_reads,
         overload::one_token_floods_a_node,
         plain_writes::hot_key_leaves_its_rounds,
         plain_writes::result_outlasts_plain_writes,

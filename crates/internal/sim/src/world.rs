@@ -506,6 +506,7 @@ impl World {
         match what {
             Happening::Command { node, submission } => self.command_arrives(node, *submission),
             Happening::Cancel { node, request } => self.cancel_arrives(node, request),
+            Happening::Abandon { node, request } => self.abandonment_arrives(node, request),
             Happening::AttemptStarted { node, request } => {
                 self.start_of_attempt_arrives(node, request)
             }
@@ -537,6 +538,7 @@ impl World {
         match what {
             Happening::Command { node, .. }
             | Happening::Cancel { node, .. }
+            | Happening::Abandon { node, .. }
             | Happening::AttemptStarted { node, .. }
             | Happening::EndWait { node, .. }
             | Happening::Wake { node, .. }

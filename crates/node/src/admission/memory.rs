@@ -235,9 +235,15 @@ impl LargeRequests {
 
     /// Ends the wait of a read-only transaction whose client has left.
     pub(crate) fn cancel(&mut self, request: u64, cx: &mut Context<'_>) {
-        if let Some(Waiting { large, until, .. }) = self.waiting.get(&request)
-            && matches!(&large.body.action, Action::Transaction(program) if !program.may_write())
-        {
+        let only_reads = |it: &Waiting| matches!(&it.large.body.action, Action::Transaction(it) if !it.may_write());
+        if self.waiting.get(&request).is_some_and(only_reads) {
+            self.abandon(request, cx);
+        }
+    }
+
+    /// Ends a request that waits for memory, because its client has given up.
+    pub(crate) fn abandon(&mut self, request: u64, cx: &mut Context<'_>) {
+        if let Some(Waiting { until, .. }) = self.waiting.get(&request) {
             cx.clear_timer(*until, AdmissionTimer::Memory(request));
             self.waiting.remove(&request);
             self.release(request, cx);
@@ -278,18 +284,9 @@ impl LargeRequests {
     }
 
     /// Ends a request. Its reply stays in the ledger, as a buffer with the same id, until the driver has passed it on.
-    ///
-    /// Without `reply_bytes`, the whole reservation stays, because the front end continues the work and has yet to report its size.
-    pub(crate) fn replied(
-        &mut self,
-        request: u64,
-        reply_bytes: Option<usize>,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn replied(&mut self, request: u64, reply_bytes: usize, cx: &mut Context<'_>) {
         self.pace.write_ended(request, cx);
         self.renew_pipeline(Sender::of(request), cx);
-        let reply_bytes =
-            reply_bytes.or(cx.memory.held_bytes((Share::Values, request))).unwrap_or(0);
         if cx.memory.sizes.is_large(reply_bytes) {
             cx.memory.set_buffer((Share::Values, request), reply_bytes)
         } else {

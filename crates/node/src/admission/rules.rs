@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_planted::planted;
 use quorate_quorum::{Condition, Quorum, QuorumError};
 use quorate_record::{CausalContext, Key, MAX_EXPIRY_MS, MediaType, Version, internal::JournalId};
+use quorate_redis::Command as RedisCommand;
 use quorate_redis::is_root;
 
 use crate::{
@@ -251,10 +252,19 @@ impl RequestRules {
     }
 
     /// The time that an attempt of a Redis command gets beyond its timeout, if its outcome would otherwise be unknown.
-    fn commit_time(&self, options: &RequestOptions, has_script: bool) -> Option<Duration> {
-        let age = options.command_age().filter(|_| options.timeout.is_none())?;
+    ///
+    /// Clients resend a command that outlasts its deadline. That is harmless for a pop, whose reply may be the only copy of a job.
+    fn commit_time(&self, options: &RequestOptions, commands: &[RedisCommand]) -> Duration {
+        let Some(age) = options.command_age().filter(|_| options.timeout.is_none()) else {
+            return Duration::ZERO;
+        };
+        let has_script = commands.iter().any(RedisCommand::is_script);
         let deadline = timeout::command_deadline(&self.settings, self.settings.timeout, has_script);
-        Some(deadline.commit_time(age))
+        let mut time = deadline.commit_time(age);
+        if commands.iter().any(RedisCommand::is_pop) {
+            time += MAX_REQUEST_DURATION.saturating_sub(deadline.total());
+        }
+        time
     }
 
     pub(crate) fn read(&self, read: ReadCommand) -> Result<KeyRequest, Rejection> {
@@ -273,6 +283,7 @@ impl RequestRules {
             wait_for_owners: false,
             timeout: self.time_left(&options)?,
             scale: TimeoutScale::of(&options),
+            commit_time: Duration::ZERO,
             extras: None,
         })
     }
@@ -307,8 +318,9 @@ impl RequestRules {
             }
         );
         let media_type = media_type.filter(|_| value.is_some());
-        let extras = WriteExtras { condition, context, expiry, media_type, commit_time: None };
+        let extras = WriteExtras { condition, context, expiry, media_type };
         Ok(KeyRequest {
+            commit_time: self.commit_time(&options, &[]),
             key,
             action: value.map_or(Action::Delete, Action::Put),
             quorum,
@@ -327,9 +339,10 @@ impl RequestRules {
     ) -> Result<KeyRequest, Rejection> {
         let quorum = self.check_update(&command, unix_ms)?;
         let UpdateCommand { key, update, expiry, condition, options } = command;
-        let has_script = matches!(&update, Update::Redis(it) if it.has_script());
-        let commit_time = self.commit_time(&options, has_script);
-        let extras = WriteExtras { condition, expiry, commit_time, ..Default::default() };
+        let commands = if let Update::Redis(it) = &update { it.commands() } else { &[] };
+        let has_script = commands.iter().any(RedisCommand::is_script);
+        let commit_time = self.commit_time(&options, commands);
+        let extras = WriteExtras { condition, expiry, ..Default::default() };
         Ok(KeyRequest {
             key,
             action: Action::Update(update),
@@ -338,6 +351,7 @@ impl RequestRules {
             wait_for_owners: false,
             timeout: self.time_left(&options)? + self.script_allowance(&options, has_script),
             scale: TimeoutScale::of(&options),
+            commit_time,
             extras: extras.boxed(),
         })
     }

@@ -8,6 +8,7 @@ use crate::{
 
 fn read() -> KeyRequest {
     KeyRequest {
+        commit_time: Default::default(),
         key: key("cat"),
         action: Action::Read,
         quorum: Quorum::new(3, 2, 2, true).unwrap(),

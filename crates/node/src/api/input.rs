@@ -30,9 +30,16 @@ pub enum Input {
         /// The command. It is boxed because it is large, and is moved several times.
         command: Box<Command>,
     },
-    /// The sender of a command no longer waits for the reply. A long poll or a read-only transaction ends early. So does a Redis
-    /// transaction that has got extra time, and is waiting for another one or would undo a later write. Other commands are not affected.
+    /// The sender of a command no longer waits for the reply. A long poll or a read-only transaction ends early. Other commands are not
+    /// affected.
     Cancel {
+        /// The id of the command.
+        request: u64,
+    },
+    /// The client of a command has timed out and left, and may send it again elsewhere. The command does not start to commit any more, and
+    /// stops asking for its outcome. It still gets a reply.
+    #[doc(hidden)]
+    Abandon {
         /// The id of the command.
         request: u64,
     },
@@ -148,6 +155,6 @@ pub enum Input {
 }
 
 quorate_protocol::name_variants! {
-    Input: Command, Cancel, AttemptStarted, Received, Facts, Unsent, Unsupported, ConnectionOpened, ConnectionClosed, Connected, Lost, Stored,
+    Input: Command, Cancel, Abandon, AttemptStarted, Received, Facts, Unsent, Unsupported, ConnectionOpened, ConnectionClosed, Connected, Lost, Stored,
     Evaluated, Damaged, Usage, Activity, Woken, Lagged, Stopping, Reads, Memory,
 }

@@ -15,7 +15,7 @@ use std::{
 use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Timestamp};
 
-use super::{Context, ids::IdMap};
+use super::{Context, ids::IdMap, open_writes::OpenWrites};
 pub(crate) use crate::api::operation::HOLD;
 
 /// The number of keys in each of the two generations. It fills a hash table of 65,536 slots.
@@ -25,7 +25,9 @@ const WRITE_SLOTS: u64 = 1 << 13;
 
 #[derive(Debug)]
 pub(crate) struct RecentRounds {
-    retention: Duration,
+    /// The default timeout of requests.
+    timeout: Duration,
+    pub(crate) open_writes: OpenWrites,
     current: IdMap<RecentPromise>,
     previous: IdMap<RecentPromise>,
     current_since: Instant,
@@ -52,8 +54,8 @@ pub(crate) struct RecentPromise {
     /// The hash of its coordinator's id; 0 for an unknown node other than this one.
     coordinator: u64,
     noted: Instant,
-    /// Until then, the results of an update or of an earlier coordinator's operation may be needed.
-    needed_until: Instant,
+    /// When the key last had an update or another coordinator. The results of those may be needed for the retention.
+    updated: Option<Instant>,
     /// Whether the key has [left](RecentRounds::leave) its rounds since.
     has_left: bool,
     /// Whether the key has or may have left them at some time since. An update resumes the rounds, but not under this promise.
@@ -63,6 +65,10 @@ pub(crate) struct RecentPromise {
 impl RecentPromise {
     pub(crate) fn is_for(&self, node: NodeId) -> bool {
         self.coordinator == hash(node)
+    }
+
+    fn was_updated_within(&self, duration: Duration, now: Instant) -> bool {
+        self.updated.is_some_and(|at| now < at + duration)
     }
 
     /// Whether `peer` may still use it for its next round.
@@ -82,7 +88,8 @@ impl RecentRounds {
     /// `timeout` is the default one of requests.
     pub(crate) fn new(timeout: Duration, now: Instant) -> Self {
         Self {
-            retention: retention(timeout),
+            timeout,
+            open_writes: OpenWrites::default(),
             current: IdMap::default(),
             previous: IdMap::default(),
             current_since: now,
@@ -92,12 +99,19 @@ impl RecentRounds {
     }
 
     pub(crate) fn set_timeout(&mut self, timeout: Duration) {
-        self.retention = retention(timeout);
+        self.timeout = timeout;
+    }
+
+    /// The [retention](Self::retention) while no write is open for long.
+    pub(crate) fn min_retention(&self) -> Duration {
+        HOLD + 2 * self.timeout
     }
 
     /// For this long after a promise, atomic writes join the key's rounds, because they would erase its stored results.
-    pub(crate) const fn retention(&self) -> Duration {
-        self.retention
+    ///
+    /// The round of an open write may have used a held promise, and the announcement of that write may have taken a timeout.
+    pub(crate) fn retention(&self, now: Instant) -> Duration {
+        HOLD + self.timeout + self.open_writes.max_age(now).max(self.timeout)
     }
 
     /// Notes a promise to `coordinator`, or to an unknown node other than this one.
@@ -108,22 +122,20 @@ impl RecentRounds {
         coordinator: Option<NodeId>,
         now: Instant,
     ) {
-        if now > self.current_since + self.retention || self.current.len() >= GENERATION_KEYS {
+        if now > self.current_since + self.retention(now) || self.current.len() >= GENERATION_KEYS {
             self.previous = mem::take(&mut self.current);
             self.current_since = now;
         }
         let token = token(key);
         let coordinator = coordinator.map_or(0, hash);
-        let needed_until = match self.recent(token, now) {
-            Some(it) if it.coordinator != coordinator && !it.has_left => now + self.retention,
-            Some(it) => it.needed_until,
-            None => now,
-        };
+        let updated = self.recent(token, now).and_then(|it| {
+            if it.coordinator != coordinator && !it.has_left { Some(now) } else { it.updated }
+        });
         let new = RecentPromise {
             timestamp,
             coordinator,
             noted: now,
-            needed_until,
+            updated,
             has_left: false,
             is_given_up: false,
         };
@@ -142,9 +154,8 @@ impl RecentRounds {
 
     /// Notes an operation whose result must stay in the key's record for the retention.
     pub(crate) fn note_update(&mut self, key: &Key, now: Instant) {
-        let needed_until = now + self.retention;
         if let Some(known) = self.promise_mut(token(key)) {
-            known.needed_until = needed_until;
+            known.updated = Some(now);
             known.has_left = false;
         }
     }
@@ -158,8 +169,9 @@ impl RecentRounds {
         timestamp: Timestamp,
         now: Instant,
     ) -> bool {
+        let retention = self.retention(now);
         let Some(known) = self.promise_mut(token(key)) else { return false };
-        let mut is_needed = now < known.needed_until;
+        let mut is_needed = known.was_updated_within(retention, now);
         planted!(RoundsLeftAfterUpdate, is_needed = false);
         let may_leave = known.is_for(coordinator) && known.timestamp <= timestamp && !is_needed;
         known.has_left |= may_leave;
@@ -171,7 +183,7 @@ impl RecentRounds {
     pub(crate) fn note_left(&mut self, key: &Key, now: Instant) {
         self.note_promise(key, Timestamp::ZERO, None, now);
         if let Some(known) = self.promise_mut(token(key)) {
-            known.needed_until = now;
+            known.updated = None;
             known.has_left = true;
             known.is_given_up = true;
         }
@@ -180,8 +192,9 @@ impl RecentRounds {
     /// Notes a round after which a key may leave its rounds, on a node that does not own it. That node would hear neither of
     /// this, nor of the atomic writes that follow.
     pub(crate) fn note_plain_round(&mut self, key: &Key, now: Instant) {
+        let retention = self.min_retention();
         if let Some(known) = self.promise_mut(token(key)) {
-            known.is_given_up |= now >= known.needed_until;
+            known.is_given_up |= !known.was_updated_within(retention, now);
         }
     }
 
@@ -204,7 +217,7 @@ impl RecentRounds {
     /// no recent promise. A lock can outlast the retention, and a promise can be from just before a restart.
     pub(crate) fn may_have_forgotten(&self, token: u64, is_locked: bool, now: Instant) -> bool {
         planted!(AnnouncementIgnoresStore, return false);
-        is_locked || (now < self.started + self.retention && self.recent(token, now).is_none())
+        is_locked || (now < self.started + self.retention(now) && self.recent(token, now).is_none())
     }
 
     /// Notes the timestamp of an atomic write that is about to be sent.
@@ -247,18 +260,14 @@ impl RecentRounds {
     /// The newest promise of the key with this token, if it was noted within the retention.
     fn recent(&self, token: u64, now: Instant) -> Option<RecentPromise> {
         let known = self.current.get(&token).or_else(|| self.previous.get(&token))?;
-        let is_recent =
-            now < known.noted + self.retention && now < self.current_since + 2 * self.retention;
+        let retention = self.retention(now);
+        let is_recent = now < known.noted + retention && now < self.current_since + 2 * retention;
         is_recent.then_some(*known)
     }
 
     fn promise_mut(&mut self, token: u64) -> Option<&mut RecentPromise> {
         self.current.get_mut(&token).or_else(|| self.previous.get_mut(&token))
     }
-}
-
-fn retention(timeout: Duration) -> Duration {
-    HOLD + 2 * timeout
 }
 
 fn token(key: &Key) -> u64 {

@@ -52,7 +52,7 @@ pub(crate) enum Internal {
     Request { call: u64, body: PeerRequest },
     Response { call: u64, response: PeerResponse },
     Reply { request: u64, waiter: StepWaiter, reply: Box<Reply> },
-    Replied { request: u64, reply_bytes: Option<usize> },
+    Replied { request: u64, reply_bytes: usize },
     Unsent { call: u64 },
     Tree(Box<crate::context::trees::Event>),
     Hint { waiter: HintWaiter, outcome: PutOutcome },

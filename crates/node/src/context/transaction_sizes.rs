@@ -116,10 +116,11 @@ impl Context<'_> {
         self.transaction_limits().read_bytes().max(MAX_TRANSACTION_READ_BYTES)
     }
 
-    /// Counts a rejection for size, unless the client does not see it because its command then runs key by key.
+    /// Counts a rejection for size, unless the client does not see it.
     #[cold]
     pub(crate) fn note_oversized(&mut self, operation: &MultiOperation, needs_memory: bool) {
-        if !operation.may_split() {
+        // The requests of a batch run again in smaller ones.
+        if operation.grouping() == quorate_redis::Grouping::Request {
             let request = operation.describe();
             let rejected = OversizedTransaction { at: self.now.instant, request, needs_memory };
             self.memory.transactions.oversized.add(rejected);

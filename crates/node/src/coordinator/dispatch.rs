@@ -207,10 +207,11 @@ impl Coordinator {
             RoundsTimer::Swap(id) => proposer.swap_timer_fired(id, cx),
             RoundsTimer::Operation(id) => proposer.operation_timed_out(id, cx),
             RoundsTimer::InDoubt(id) => forwarder.pause_ended(id, proposer, cx),
+            RoundsTimer::Held(id) => forwarder.hold_timed_out(id, proposer, cx),
             RoundsTimer::FullRoots => proposer.end_pauses(),
             RoundsTimer::HeldPromises => proposer.release_unused_promises(cx),
             RoundsTimer::StoredReplies => {
-                let due = proposer.due_erasures(cx.now.instant);
+                let due = proposer.due_erasures(cx);
                 let idle = due.filter(|key| !forwarder.is_contended(key, proposer, cx));
                 let keys = idle.take(ERASURES_PER_TIMER).cloned().collect();
                 proposer.erase_stored_replies(keys, forwarder.preference(), cx);

@@ -481,6 +481,10 @@ impl Direct {
                         Ok(receipt) if has_expired(&receipt, cx).is_none() => {
                             Err(refused_step(Refusal::ClockAhead, cx))
                         }
+                        // Only a sibling set gets here with an expired value, and loses that with its next round.
+                        Ok(receipt) if has_expired(&receipt, cx) == Some(true) => {
+                            Ok(receipt.found.map(|it| without_expired(&it).unwrap_or(it)))
+                        }
                         Ok(receipt) => Ok(receipt.found),
                         Err(error) => Err(failed_read(error, read.reason.clone())),
                     };

@@ -28,7 +28,7 @@ use crate::{
     },
     request::{
         header::{ClientOperation, Earlier, Header, Mode},
-        participants::{is_too_far_ahead, participants},
+        participants::{exceeds_majority, is_too_far_ahead, participants},
         record_of,
         report::Report,
         stored_results::marked_as_write,
@@ -142,6 +142,20 @@ impl Direct {
         };
         let write = Write::new(Header { mode, ..header }, record, wait_for_owners, entry, cx);
         self.begin_write(Write { is_bound_for_round: is_bound_for_round && atomic, ..write }, cx);
+    }
+
+    /// Rejects a write whose client has given up, unless its record has been sent. It then gets no further attempt.
+    pub(crate) fn abandon_write(&mut self, request: u64, cx: &mut Context<'_>) {
+        let is_it = |it: &Write| it.header.request == request && !it.has_replied;
+        let Some((&id, write)) = self.writes.iter_mut().find(|(_, it)| is_it(it)) else { return };
+        write.header.deadline = write.header.deadline.min(cx.now.instant);
+        write.header.commit_time = Duration::ZERO;
+        if write.is_querying {
+            write.release(id, cx);
+            let entry = write.entry;
+            self.writes.remove(&id);
+            self.reject_write(request, entry, Refusal::TooLate, cx);
+        }
     }
 
     /// Fails a write whose current attempt has not begun.
@@ -446,6 +460,13 @@ impl Direct {
                         .events
                         .push_back(Event::NeedsRound(write.into_operation(), Earlier::Outbid));
                 }
+                PutAction::Reply(Err(error)) if write.may_learn_outcome(error, cx) => {
+                    if matches!(error, PutError::TimedOut { .. }) {
+                        self.reports.push(Report::TimedOut);
+                    }
+                    self.writes.insert(id, write);
+                    return self.continue_in_round(id, cx);
+                }
                 PutAction::Reply(result) => {
                     write.has_replied = true;
                     write.is_querying = false;
@@ -593,6 +614,16 @@ impl Write {
             && !self.header.mode.is_atomic()
             && !self.record.is_sibling_set()
             && cx.now.instant < self.header.deadline
+    }
+
+    /// Whether this is an atomic write that may have taken effect, and has the time to find out in a round.
+    fn may_learn_outcome(&self, error: PutError, cx: &Context<'_>) -> bool {
+        planted!(WriteGivesUpEarly, return false);
+        error.outcome() == Outcome::Indeterminate
+            && self.entry.is_announced()
+            && !exceeds_majority(self.header.quorum)
+            && self.reason != Some(Refusal::DiskFull)
+            && cx.now.instant < self.header.deadline + self.header.commit_time
     }
 
     fn failed(&self, mut error: PutError) -> Reply {

@@ -2,6 +2,7 @@
 
 use std::{mem, time::Duration};
 
+use quorate_planted::planted;
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId, Version};
 
@@ -431,6 +432,12 @@ impl Node {
         self.waits.finish(request, cx);
         self.large_requests.cancel(request, cx);
         self.coordinate(now, |it, cx| it.cancel(request, cx));
+    }
+
+    pub(super) fn abandon(&mut self, request: u64, now: Now) {
+        planted!(AbandonedRequestCommits, return);
+        self.large_requests.abandon(request, context!(self, now));
+        self.coordinate(now, |it, cx| it.abandon(request, cx));
     }
 
     pub(super) fn stop_polls(&mut self, now: Now) {

@@ -31,7 +31,7 @@ impl Node {
         if let Some(single) = single {
             context!(self, now).capture_replies(request, StepWaiter::Idempotent(single));
         }
-        self.submit_program(request, body, now)
+        Ok(self.submit_program(request, body, now))
     }
 
     pub(super) fn idempotent_write_ended(

@@ -124,8 +124,10 @@ impl Node {
         self.with_own_state(facts, now)
     }
 
-    fn with_own_state(&self, facts: Facts, now: Now) -> Facts {
+    fn with_own_state(&mut self, facts: Facts, now: Now) -> Facts {
         let id = self.environment.id;
+        let oldest_open = self.coordinator.oldest_open_write(now.instant);
+        self.environment.recent_rounds.open_writes.note(id, oldest_open, now.instant);
         let bytes = self.environment.requests.max_transaction_bytes;
         let busy_for = self.environment.memory.transactions.busy_for(id, now.instant);
         Facts {
@@ -138,6 +140,7 @@ impl Node {
             era: Some(Box::new(self.trees.era.report())),
             max_transaction_bytes: NonZeroU32::new(u32::try_from(bytes).unwrap_or(u32::MAX)),
             busy_ms: u16::try_from(busy_for.as_millis()).unwrap_or(u16::MAX),
+            oldest_open_ms: u16::try_from(oldest_open.as_millis()).unwrap_or(u16::MAX),
             ..facts
         }
     }
@@ -156,6 +159,8 @@ impl Node {
             sizes.announce(from, facts.max_transaction_bytes.map(|it| it.get() as usize));
             sizes.note_busy(from, now.instant + Duration::from_millis(facts.busy_ms.into()));
             self.review_transaction_limits();
+            let oldest_open = Duration::from_millis(facts.oldest_open_ms.into());
+            self.environment.recent_rounds.open_writes.note(from, oldest_open, now.instant);
             self.environment.distances.reported(from, facts.to_majority);
             self.health_reported(from, facts.health.take().map(|it| *it).unwrap_or_default(), now);
             facts.era.as_deref().inspect(|report| self.trees.era.merge(**report));

@@ -81,7 +81,7 @@ impl Node {
             self.environment.routing.reply(request, Reply::Committed(Vec::new()));
             return Ok(false);
         };
-        self.submit_program(request, body, now)
+        Ok(self.submit_program(request, body, now))
     }
 
     /// Like [`submit_transaction`](Self::submit_transaction).
@@ -96,7 +96,7 @@ impl Node {
         let writes_too_much = redis::write_bytes(operation) > limits.write_bytes();
         if writes_too_much
             || operation.keys().len() > limits.keys()
-            || (operation.may_split() && self.reads_too_much(operation))
+            || self.reads_too_much(operation)
         {
             context!(self, now).note_oversized(operation, false);
             let mut reply = RedisTransaction::too_large();
@@ -106,70 +106,61 @@ impl Node {
             self.environment.routing.reply(request, reply);
             return Ok(false);
         }
-        self.submit_program(request, self.rules().redis_transaction(command)?, now)
+        Ok(self.submit_program(request, self.rules().redis_transaction(command)?, now))
     }
 
-    /// Whether the local records alone exceed the limit on reads, so that reading them would be in vain.
+    /// Whether the local records alone exceed the limit on reads, so that reading them would be in vain. An attempt can move collections
+    /// into pages instead, so this leaves out the commands that use those.
     fn reads_too_much(&self, operation: &MultiOperation) -> bool {
         let sizes = &self.environment.memory.sizes;
         let value_bytes = |(key, _): &(Key, _)| {
             sizes.stored_bytes(key).saturating_sub(key.as_bytes().len() + RECORD_OVERHEAD_BYTES)
         };
         sizes.has_large_values()
-            && operation.keys().iter().map(value_bytes).sum::<usize>()
+            && operation.passes_over_values() == Some(0)
+            && operation.keys().iter().filter(|it| it.1.reads_value).map(value_bytes).sum::<usize>()
                 > self.transaction_limits().read_bytes()
     }
 
-    pub(super) fn submit_program(
-        &mut self,
-        request: u64,
-        mut body: KeyRequest,
-        now: Now,
-    ) -> Result<bool, Rejection> {
+    pub(super) fn submit_program(&mut self, request: u64, mut body: KeyRequest, now: Now) -> bool {
         if !self.shortages.is_empty() {
-            self.check_space(&mut body, now)?;
+            self.restrict_writes(&mut body, now);
         }
-        Ok(self.submit(request, body, now))
+        self.submit(request, body, now)
     }
 
     /// Applies the rules for a single write to each write of a transaction.
-    fn check_space(&mut self, body: &mut KeyRequest, now: Now) -> Result<(), Rejection> {
+    fn restrict_writes(&mut self, body: &mut KeyRequest, now: Now) {
         let (Action::Transaction(program), cx) = (&mut body.action, &*context!(self, now)) else {
-            return Ok(());
+            return;
         };
         let effects: Vec<(&Key, Effect)> = match &program.body {
             Body::Items(items) => Effect::of_items(items),
             Body::Redis(operation) => {
-                let other = match operation.has_script() {
-                    true => Effect::Script,
-                    // Locks store values, and may be left behind on a disk that is completely full.
-                    false if operation.may_split_for_space() => Effect::Replaces,
-                    false => Effect::Edits,
-                };
+                let other = if operation.has_script() { Effect::Script } else { Effect::Edits };
                 program.may_use_reserves = self.shortages.has_reserves(body.quorum, cx);
                 let error = self.shortages.of_any_key(body.quorum, cx);
-                program.other_restriction =
-                    error.map(|error| Restriction { may_grow: true, error });
+                program.other_restriction = error.map(|error| Restriction {
+                    may_grow: error.is_memory || program.may_use_reserves,
+                    error,
+                });
                 let keys = operation.keys().iter();
                 keys.map(|(key, it)| (key, if it.may_grow { Effect::Creates } else { other }))
                     .collect()
             }
         };
-        let needs_no_locks = matches!(&program.body, Body::Redis(it) if it.may_split_for_space());
         for (key, effect) in effects {
             let known = program.restrictions.entry(key.clone()).or_default();
-            match self.shortages.restriction_of_effect(
-                key,
-                (effect, body.quorum),
-                Fullness::Full,
-                cx,
-            ) {
-                Some(it) if needs_no_locks => return Err(self.no_space(it.error)),
-                Some(it) if known.as_ref().is_none_or(|known| known.may_grow) => *known = Some(it),
-                _ => {}
+            let effect = (effect, body.quorum);
+            if let Some(mut new) =
+                self.shortages.restriction_of_effect(key, effect, Fullness::Full, cx)
+                && known.as_ref().is_none_or(|known| known.may_grow)
+            {
+                // Owners accept the lock of an existing key on any full disk, and so do not stop a script that keeps adding to it.
+                new.may_grow &= new.error.is_memory || program.may_use_reserves;
+                *known = Some(new);
             }
         }
-        Ok(())
     }
 
     /// Starts the sweeps for abandoned locks.

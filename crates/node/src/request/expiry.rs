@@ -13,7 +13,7 @@ pub(crate) fn first_expiry_ms(record: &Record) -> Option<u64> {
             return record.visible_expiry_ms();
         }
     );
-    if record.is_sibling_set() {
+    if record.is_sibling_set() && !record.is_locked() {
         SiblingSet::from(record).first_expiry_ms()
     } else {
         record.expiry_ms()

@@ -39,6 +39,8 @@ pub(crate) struct Header {
     pub(crate) began: Instant,
     pub(crate) deadline: Instant,
     pub(crate) scale: TimeoutScale,
+    /// The time beyond the deadline in which the write of a Redis command may learn its outcome.
+    pub(crate) commit_time: Duration,
 }
 
 impl Header {

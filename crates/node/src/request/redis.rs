@@ -4,11 +4,9 @@
 //! difference from the previous one's clock, up to 50 ms. Versions would need no wait, but they jump ahead after a restart.
 
 use quorate_record::{Record, Version};
-use quorate_redis::{Change, Completion, Environment, Operation, Reply as RedisReply, Watch};
+use quorate_redis::{Change, Completion, Environment, Operation, Watch};
 
-pub(crate) use crate::api::redis_call::{
-    MAX_INLINE_BYTES, is_quick, is_quick_on_root, is_written_since, value,
-};
+pub(crate) use crate::api::redis_call::{MAX_INLINE_BYTES, is_quick, is_quick_on_root, value};
 use crate::{
     Refusal,
     api::{
@@ -74,9 +72,7 @@ pub(crate) fn apply(
         return (Completion::WatchFailed, false);
     }
     if has_siblings && operation.edits_value() {
-        let message =
-            "the key has several values; replace them with SET, or resolve its siblings over HTTP";
-        return (Completion::Aborted(RedisReply::store_error(message)), false);
+        return (Completion::Aborted(Completion::SIBLINGS), false);
     }
     let current = newest.and_then(|(newest, media_type)| value(newest, media_type));
     let outcome = match operation.apply(current, environment) {

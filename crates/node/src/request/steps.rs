@@ -105,6 +105,7 @@ impl<P> Steps<P> {
         let deadline = began + *timeout;
         self.ready.push_back(Box::new(ClientOperation {
             header: Header {
+                commit_time: Duration::ZERO,
                 request: id,
                 key,
                 quorum,

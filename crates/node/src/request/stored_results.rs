@@ -14,7 +14,7 @@ use crate::{OperationResult, UpdateError};
 pub(crate) type Results = ResultList<Timestamp, Version, Bytes>;
 
 /// The number of results in a record. Beyond it, old ones are dropped.
-pub(crate) const MAX_RESULTS: usize = 1_024;
+const MAX_RESULTS: usize = 1_024;
 /// A larger reply is not stored, but sent to the client's node before the record is.
 const MAX_REPLY_BYTES: usize = 16 << 10;
 
@@ -35,6 +35,11 @@ mod kind {
     pub(crate) const REDIS: u8 = 3;
     /// Like `REDIS`, with a string that may be part of a replaced value.
     pub(crate) const REDIS_WITH_DATA: u8 = 4;
+}
+
+/// The number of results that a record lists, if a round has at most this many operations.
+pub(crate) fn max_results(round_operations: usize) -> usize {
+    MAX_RESULTS.min(4 * round_operations)
 }
 
 /// The results that a round continues from, given the key's current record.

@@ -37,6 +37,20 @@ pub(crate) fn command_deadline(
     Deadline::new(timeout, settings.script_time_limit.saturating_mul(runs).min(room))
 }
 
+/// Takes the next part of a request's [commit time](super::header::Header::commit_time), given the time that is left until its deadline.
+///
+/// A pop has a minute, but its steps must not: they could then start long after its node has hung, or wait that long for a lost message.
+pub(crate) fn take_commit_time(
+    commit_time: &mut Duration,
+    time_left: Duration,
+    settings: &RequestSettings,
+) -> Duration {
+    let usual = command_deadline(settings, settings.timeout, false).last_start();
+    let taken = usual.saturating_sub(time_left).min(*commit_time);
+    *commit_time -= taken;
+    taken
+}
+
 /// The multiple of the default timeout that a request gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TimeoutScale(u8);

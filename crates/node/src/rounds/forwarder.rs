@@ -9,10 +9,11 @@
 //!
 //! | Place | Until |
 //! |---|---|
+//! | Held, because the [`window`] of its key is full | Earlier operations of the key end |
 //! | Queued in this node's [`Proposer`] | A round decides it, or it is [returned](Forwarder::returned) |
 //! | Forwarded: a peer has a *copy* ([`forward`]) | The call ends and [`next_step`] decides, or [`take_back`] stops waiting |
 //! | Awaiting a copy that was taken back ([`place`]) | That copy's late response brings the reply, or time runs out |
-//! | Paused, because a Redis update is [`in_doubt`] | Its next attempt starts |
+//! | Paused, because it is [`in_doubt`] | Its next attempt starts |
 //!
 //! [`serve`] is the other side, which queues the copies of peers. [`reply`] sends each outcome to the client, peer or transaction that
 //! waits for it.
@@ -25,22 +26,18 @@ mod preference;
 mod reply;
 mod serve;
 mod take_back;
+mod window;
 
-use std::{
-    collections::VecDeque,
-    time::{Duration, Instant},
-};
+use std::{collections::VecDeque, time::Instant};
 
 use quorate_planted::{buggify, planted};
-use quorate_quorum::{
-    Repair,
-    internal::{Ticket, Tickets},
-};
+use quorate_quorum::{Repair, internal::Tickets};
 use quorate_record::{Key, MAX_VALUE_BYTES, NodeId};
 
 use self::{
     forward::SentOperation,
     place::{Place, TakenBack},
+    window::Held,
 };
 pub(crate) use self::{preference::Preference, take_back::usual_rtt};
 use super::{
@@ -70,6 +67,7 @@ pub(crate) struct Forwarder {
     /// The operations in doubt that wait for their next attempt, by the id of their timer.
     paused: IdMap<PendingOperation>,
     taken_back: TakenBack,
+    held: Held,
     /// The requests that need more than a majority, by client request id.
     extra_owners: IdMap<ExtraOwners>,
     /// What requests need after their rounds, by client request id.
@@ -91,6 +89,10 @@ pub(crate) enum Event {
     /// Its key has no rounds, so it runs as an atomic write.
     Declined(Box<ClientOperation>),
     NeedsMoreOwners(Box<WrittenInRound>),
+    /// Operations may leave the hold of the key with this token.
+    HasRoom {
+        token: u64,
+    },
     /// The round of a plain write has failed. The write may take effect nevertheless.
     RepeatWrite(Box<ClientOperation>),
     /// The round of a plain read has failed.
@@ -128,7 +130,7 @@ impl Forwarder {
         proposer: &mut Proposer,
         cx: &mut Context<'_>,
     ) {
-        let Header { request, quorum, began, mode, deadline, scale, .. } = new.header;
+        let Header { request, quorum, began, mode, deadline, scale, commit_time, .. } = new.header;
         let wait_for_owners = new.wait_for_owners;
         let is_outbid = matches!(earlier, Earlier::Outbid);
         let is_plain = !mode.is_atomic();
@@ -164,16 +166,20 @@ impl Forwarder {
             Some(_) => Sender::Step { id: request },
             None => Sender::Client { request },
         };
-        let retry = RetryState::default();
+        let retry = RetryState { commit_time, ..RetryState::default() };
         let mut pending =
             PendingOperation { sender, key, operation, began, deadline, scale, retry };
-        pending.ensure_ticket(&mut self.tickets);
         match earlier {
-            Earlier::Nothing => {}
+            Earlier::Nothing => return self.start_or_hold(pending, false, proposer, cx),
             Earlier::Declined | Earlier::Outbid => {
-                pending.retry.ticket.iter_mut().for_each(Ticket::note_return)
+                return self.start_or_hold(pending, true, proposer, cx);
             }
-            Earlier::Sent(version) => pending.note_atomic_write(version),
+            // It may have taken effect, so it cannot wait without a ticket.
+            Earlier::Sent(version) => {
+                pending.ensure_ticket(&mut self.tickets);
+                pending.note_atomic_write(version);
+                pending.use_commit_time(cx);
+            }
             Earlier::Read(first) => {
                 self.before_rounds.insert(request, BeforeRound::Read { first, is_plain });
             }
@@ -181,21 +187,14 @@ impl Forwarder {
         self.route(pending, proposer, cx);
     }
 
-    /// Takes over an attempt of a Redis command, which can use `commit_time` beyond its deadline to learn its outcome.
-    pub(crate) fn submit_redis_update(
-        &mut self,
-        new: ClientOperation,
-        commit_time: Duration,
-        proposer: &mut Proposer,
-        cx: &mut Context<'_>,
-    ) {
-        let ClientOperation { header, operation, .. } = new;
-        let Header { request, key, began, deadline, scale, .. } = header;
-        let sender = Sender::Client { request };
-        let mut retry = RetryState::default();
-        retry.commit_time = Some(commit_time);
-        let pending = PendingOperation { sender, key, operation, began, deadline, scale, retry };
-        self.route(pending, proposer, cx);
+    /// Gives the operation of a request no further attempt, because its client has given up. A copy at a peer may still take effect.
+    pub(crate) fn abandon(&mut self, request: u64, now: Instant) {
+        let sent = self.sent.values_mut().map(|it| &mut it.pending);
+        let others = self.taken_back.waiting_mut().chain(self.paused.values_mut());
+        let mut operations = sent.chain(others).chain(self.held.operations_mut());
+        if let Some(pending) = operations.find(|it| it.client_request() == Some(request)) {
+            pending.end_time(now);
+        }
     }
 
     /// Handles an operation that the proposer has not decided.
@@ -338,7 +337,7 @@ impl Forwarder {
     /// Runs a client's write without a Paxos round, because no rounds are active for its key.
     fn decline(&mut self, request: u64, pending: PendingOperation, cx: &mut Context<'_>) {
         self.end_ticket(&pending);
-        let PendingOperation { key, operation, began, deadline, scale, .. } = pending;
+        let PendingOperation { key, operation, began, deadline, scale, retry, .. } = pending;
         if !cx.owns(cx.id, &key) {
             cx.recent_rounds.note_left(&key, cx.now.instant);
         }
@@ -352,6 +351,7 @@ impl Forwarder {
                 began,
                 deadline,
                 scale,
+                commit_time: retry.commit_time,
             },
         };
         let mut write = ClientOperation { header, operation, wait_for_owners: false };
@@ -378,10 +378,10 @@ impl Forwarder {
             time_left,
             scale,
         );
+        body.commit_time = retry.commit_time;
         body.extras = WriteExtras {
             condition,
             expiry: expires_ms.map(Expiry::AtMs),
-            commit_time: retry.commit_time,
             ..WriteExtras::default()
         }
         .boxed();
@@ -392,6 +392,9 @@ impl Forwarder {
         if let Some(ticket) = &pending.retry.ticket {
             self.tickets.end(pending.token(), ticket);
             self.taken_back.forget(ticket.id);
+            if self.held.has_key(pending.token()) {
+                self.events.push_back(Event::HasRoom { token: pending.token() });
+            }
         }
     }
 
@@ -427,11 +430,13 @@ impl Forwarder {
     /// The operations that wait for a peer or for their next attempt, in no particular order.
     pub(crate) fn operations(&self) -> impl Iterator<Item = &PendingOperation> {
         let sent = self.sent.values().map(|it| &it.pending);
-        sent.chain(self.taken_back.waiting()).chain(self.paused.values())
+        sent.chain(self.taken_back.waiting())
+            .chain(self.paused.values())
+            .chain(self.held.operations())
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.sent.len() + self.taken_back.waiting().count() + self.paused.len()
+        self.sent.len() + self.taken_back.waiting().count() + self.paused.len() + self.held.len()
     }
 
     /// The number of copies that were sent since the start.

@@ -1,9 +1,6 @@
 //! An operation on its way to a round, with the state that lets it be retried without taking effect twice.
 
-use std::{
-    mem,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use quorate_quorum::{
     Outcome, PutError, Quorum,
@@ -16,7 +13,7 @@ use crate::{
     RequestFailure,
     api::operation::AttemptResult,
     context::{Context, routing::Origin},
-    request::TimeoutScale,
+    request::{TimeoutScale, timeout::take_commit_time},
 };
 
 /// An operation whose sender waits for the reply.
@@ -48,9 +45,11 @@ pub(crate) struct RetryState {
     pub(super) route: Route,
     /// The results of its attempts, here or at a peer. The record lists the one that has taken effect, but not always with its result.
     pub(super) attempts: Vec<AttemptResult>,
-    doubts: Doubts<Timestamp>,
-    /// If it is an attempt of a Redis command, the time from its own deadline to that of the command.
-    pub(super) commit_time: Option<Duration>,
+    pub(super) doubts: Doubts<Timestamp>,
+    /// The rest of its [commit time](crate::request::header::Header::commit_time).
+    pub(super) commit_time: Duration,
+    /// How many of its attempts have ended as if its stored result were lost.
+    pub(super) lost_results: u8,
     pub(super) was_taken_back: bool,
     /// Whether it has moved to the coordinator at which the others wait for a lock.
     pub(super) has_followed_lock: bool,
@@ -58,7 +57,7 @@ pub(crate) struct RetryState {
     pub(super) obstacle: Option<Obstacle>,
     /// Why a round has failed that the operation was in or waited for, if owners are overloaded or the clocks disagree. A later
     /// attempt may time out before it learns that.
-    earlier_refusal: Option<Refusal>,
+    pub(super) earlier_refusal: Option<Refusal>,
 }
 
 impl RetryState {
@@ -170,11 +169,28 @@ impl PendingOperation {
         self.retry.ticket.is_some_and(|it| it.doubt.is_some())
     }
 
-    /// Extends the deadline to that of its Redis command. Returns whether that has added time.
-    pub(super) fn use_commit_time(&mut self) -> bool {
-        let added = self.retry.commit_time.as_mut().map_or(Duration::ZERO, mem::take);
+    /// Extends the deadline toward that of its Redis command. Returns whether that has added time.
+    pub(super) fn use_commit_time(&mut self, cx: &Context<'_>) -> bool {
+        // The node may have hung for longer than one part of that time.
+        let overdue =
+            cx.now.instant.saturating_duration_since(self.deadline).min(self.retry.commit_time);
+        self.retry.commit_time -= overdue;
+        self.deadline += overdue;
+        let time_left = self.deadline.saturating_duration_since(cx.now.instant);
+        let added = take_commit_time(&mut self.retry.commit_time, time_left, cx.requests);
         self.deadline += added;
         !added.is_zero()
+    }
+
+    /// Gives the operation no further attempt.
+    pub(super) fn end_time(&mut self, now: Instant) {
+        self.deadline = self.deadline.min(now);
+        self.retry.commit_time = Duration::ZERO;
+    }
+
+    /// Whether a client of this node has sent it, and it has a ticket.
+    pub(crate) const fn is_own_write(&self) -> bool {
+        self.client_request().is_some() && self.retry.ticket.is_some()
     }
 
     /// The lowest timestamp of a round that may apply the operation.

@@ -214,6 +214,13 @@ impl Proposer {
         self.end(id, outcome, cx);
     }
 
+    /// Ends the operation of a request whose client has given up, as if it had timed out.
+    pub(crate) fn abandon(&mut self, request: u64, cx: &mut Context<'_>) {
+        if let Some(id) = self.queues.end_time_of(request, cx) {
+            self.operation_timed_out(id, cx);
+        }
+    }
+
     /// The outcome of an operation that has waited for a round until its deadline. A short queue means slow rounds, and not overload.
     fn outcome_in_queue(&self, id: u64, cx: &mut Context<'_>) -> Result<OperationOutcome, Refusal> {
         let waiting = self.queues.get(id).map_or(0, |it| self.queues.waiting_count(&it.key));

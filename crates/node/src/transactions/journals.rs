@@ -102,7 +102,11 @@ fn numbers(ring: &Ring<NodeId>, node: NodeId) -> u16 {
 impl Journals {
     pub(super) fn choose(&mut self, cx: &Context<'_>) -> Choice {
         let now = cx.now.instant;
-        self.0.retain(|_, it| !matches!(it.state, State::Retired { until } if until <= now));
+        // Taking a journal again hides its outcomes from a sender that is cut off, and will ask when it returns.
+        let max_age = cx.recent_rounds.open_writes.max_age(now);
+        self.0.retain(
+            |_, it| !matches!(it.state, State::Retired { until } if until + max_age <= now),
+        );
         // A layout change can move all journals to other replica groups, on which every transaction would then depend.
         if cx.ring.has_groups()
             && !self.spares().any(|it| cx.owns(cx.id, &it.key))

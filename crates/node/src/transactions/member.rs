@@ -3,27 +3,25 @@
 use std::{
     cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
-    mem,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use quorate_planted::planted;
 use quorate_quorum::{Outcome, PutError, Quorum};
-use quorate_record::{Key, Record, Timestamp};
-use quorate_redis::MultiOperation;
+use quorate_record::{Key, Timestamp};
 
 use super::{program::placeholder_key, runner::reservation_bytes};
 use crate::{
     ItemError, MAX_TRANSACTION_BYTES, Refusal, Rejection, Reply, RequestFailure,
-    api::{step::StepFailure, tree_keys::TREE_PREFIX},
+    api::{delegation::Body, step::StepFailure, tree_keys::TREE_PREFIX},
     context::{Context, memory::Share, waiters::TransactionsTimer},
     request::{
         Action, KeyRequest, TimeoutScale,
         header::Mode,
         participants::{majorities, sees_majority},
         program::Program,
-        redis::is_written_since,
+        timeout::take_commit_time,
     },
     timing::MAX_REQUEST_DURATION,
     transactions::program::KeyUse,
@@ -65,7 +63,7 @@ pub(super) struct Member {
     pub(super) failure: Option<StepFailure>,
     /// Whether a step of one of its attempts has met a concurrent lock or write.
     pub(super) has_conflict: bool,
-    /// Whether its client has closed its side of the connection, probably after a timeout.
+    /// Whether its client has given up during its commit. It does not run again if that is aborted.
     pub(super) is_abandoned: bool,
     /// How often it has been sent to a delegate.
     pub(super) delegations: u8,
@@ -197,14 +195,26 @@ impl Member {
         self.add_time(request, added, cx);
     }
 
-    /// Extends the timeout to the deadline of its Redis command. Returns whether that has added time.
+    /// Extends the timeout toward the deadline of its Redis command. Returns whether that has added time.
     pub(super) fn use_commit_time(&mut self, request: u64, cx: &mut Context<'_>) -> bool {
-        if self.program.commit_time.is_zero() {
+        if self.program.commit_time.is_zero() || self.is_abandoned {
             return false;
         }
-        let added = mem::take(&mut Arc::make_mut(&mut self.program).commit_time);
+        let commit_time = &mut Arc::make_mut(&mut self.program).commit_time;
+        let added = take_commit_time(commit_time, Duration::ZERO, cx.requests);
+        // The timeout of its steps must not grow with each extension.
+        let timeout = self.timeout.max(added);
         self.add_time(request, added, cx);
+        self.timeout = timeout;
         true
+    }
+
+    /// Leaves a batch of [pipelined reads](Program::pipelined_reads) only the commands before the first of the selected keys.
+    pub(super) fn cut_reads(&mut self, is_selected: impl Fn(&Key) -> bool) {
+        let rest =
+            self.program.pipelined_reads().expect("it is such a batch").before_key(is_selected);
+        Arc::make_mut(&mut self.program).body = Body::Redis(rest.into());
+        self.keys = self.program.keys();
     }
 
     /// Keeps a Redis transaction from timing out before the run of its attempt has ended, within the deadline of its command. Half a
@@ -217,12 +227,6 @@ impl Member {
             Arc::make_mut(&mut self.program).commit_time -= added;
             self.add_time(request, added, cx);
         }
-    }
-
-    /// Whether it has outlasted the default timeout, which was extended for its own size or for another transaction's.
-    pub(super) fn is_in_extra_time(&self, cx: &Context<'_>) -> bool {
-        ![TimeoutScale::DEFAULT, TimeoutScale::FIXED].contains(&self.scale)
-            && cx.now.instant >= self.arrived + cx.requests.timeout
     }
 
     fn add_time(&mut self, request: u64, added: Duration, cx: &mut Context<'_>) {
@@ -255,24 +259,6 @@ impl Member {
         let needed =
             || self.timeout.min(TimeoutScale::for_bytes(bytes).timeout(default_timeout)) / 4;
         bytes <= MAX_QUICK_COMMIT_BYTES || now + needed() <= self.deadline
-    }
-
-    /// Whether it is an abandoned request such as `DEL` or `MSET`, and would replace one of these records although that was written
-    /// after its first timeout. The application has then gone on without it.
-    pub(super) fn undoes_later_write<'a>(
-        &self,
-        mut replaced: impl Iterator<Item = &'a Record>,
-        cx: &Context<'_>,
-    ) -> bool {
-        if !self.is_abandoned || !self.program.redis().is_some_and(MultiOperation::may_split) {
-            return false;
-        }
-        let due = self.arrived + cx.requests.timeout;
-        if cx.now.instant < due {
-            return false;
-        }
-        let due_ms = cx.clock().time_ms_at(due, cx.now);
-        replaced.any(|it| is_written_since(it.name(), due_ms))
     }
 
     /// Whether its reads may start after a wait. Under overload, a queue would otherwise start each reader just before its deadline, and
@@ -363,10 +349,7 @@ pub(super) fn failure_reply(mut failure: StepFailure, outcome: Outcome) -> Reply
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        api::delegation::Body,
-        testing::{MS, Surroundings, key},
-    };
+    use crate::testing::{MS, Surroundings, key};
 
     #[test]
     fn only_a_large_commit_needs_a_part_of_its_timeout() {

@@ -101,7 +101,11 @@ impl Pass {
     ) -> Self {
         Self {
             attempt,
-            has_groups: programs.len() > 1,
+            has_groups: programs.len() > 1
+                || programs
+                    .iter()
+                    .filter_map(|(_, it)| it.redis())
+                    .any(|it| !it.request_lengths().is_empty()),
             programs,
             values,
             expiring: Vec::new(),
@@ -229,7 +233,7 @@ impl Pass {
             }
             reply_bytes += redis_bytes(&reply);
             if has_written && self.has_groups {
-                run.groups.add(writes.keys());
+                run.groups.add_program(program, &writes);
             }
             // A larger journal has no entry for write groups, so it must have the writes of only one transaction.
             let is_first_writer = run.results.iter().all(|it| !it.has_written);

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_quorum::Outcome;
 use quorate_record::{Key, Record};
-use quorate_redis::{Environment, MultiOperation};
+use quorate_redis::{Environment, Grouping, KeyAccess, MultiOperation};
 use quorate_tree::TreeId;
 
 use self::marker::Marker;
@@ -109,6 +109,11 @@ impl Program {
             Body::Items(_) => None,
             Body::Redis(operation) => Some(operation),
         }
+    }
+
+    /// The operation, if it is a batch of [reads](Grouping::Reads) that ends early instead of taking locks.
+    pub(super) fn pipelined_reads(&self) -> Option<&MultiOperation> {
+        self.redis().filter(|it| it.grouping() == Grouping::Reads)
     }
 
     /// Whether it is small, and its body alone says what it does.
@@ -215,14 +220,11 @@ impl Program {
                 keys
             }
             Body::Redis(operation) => {
-                // A lock stores the value again. Values that are too large for that are better handled key by key.
-                let usage = |writes, reads: bool| KeyUse {
-                    writes,
-                    reads_value: reads || operation.may_split(),
+                let usage = |it: &KeyAccess| KeyUse {
+                    writes: it.expects_write,
+                    reads_value: it.reads_value,
                 };
-                let keys = operation.keys().iter();
-                keys.map(|(key, it)| (key.clone(), usage(it.expects_write, it.reads_value)))
-                    .collect()
+                operation.keys().iter().map(|(key, it)| (key.clone(), usage(it))).collect()
             }
         }
     }
@@ -241,7 +243,7 @@ impl Program {
                 let index = items.iter().position(|it| it.key == *key).unwrap_or(0);
                 Reply::ItemFailed { index, error }
             }
-            Body::Redis(_) if error == ItemError::Siblings => aborted(MultiOperation::SIBLINGS),
+
             Body::Redis(_) => aborted(MultiOperation::TOO_LARGE),
         }
     }

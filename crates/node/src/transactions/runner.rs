@@ -35,7 +35,7 @@ use super::{
     written_keys::WrittenKeys,
 };
 use crate::{
-    RedisReply, Reply, RequestFailure, TransactionCounters,
+    RedisReply, Rejection, Reply, RequestFailure, TransactionCounters,
     api::{
         memory::Sender,
         step::{Step, StepOutcome},
@@ -165,6 +165,9 @@ impl Runner {
     fn wait(&mut self, request: u64, cx: &mut Context<'_>) {
         if let Some(member) = self.members.get_mut(&request) {
             member.place = Place::Waiting;
+            if member.is_abandoned {
+                return self.end(request, Rejection::Cancelled.into(), cx);
+            }
             let mut releases_memory = true;
             planted!(ReservationKept, releases_memory = false);
             if releases_memory {
@@ -352,6 +355,21 @@ impl Runner {
         is_committing && member.use_commit_time(request, cx)
     }
 
+    /// Ends a transaction whose client has given up, unless it may be committing.
+    pub(crate) fn abandon(&mut self, request: u64, cx: &mut Context<'_>) {
+        let Some(member) = self.members.get_mut(&request) else { return };
+        member.is_abandoned = true;
+        match member.place {
+            Place::Committing { .. } | Place::Committed(_) => return,
+            Place::Delegated { id } if self.delegated[&id].may_commit() => return,
+            Place::Delegated { id } => self.withdraw(id, cx),
+            Place::Waiting | Place::Queued | Place::Reading { .. } | Place::Running { .. } => {}
+        }
+        let member = self.remove(request, cx).expect("it is open");
+        self.leave_place(&member.place, cx);
+        self.reply(request, Rejection::Cancelled.into(), cx);
+    }
+
     /// Ends the reads of a transaction that was removed.
     fn leave_place(&mut self, place: &Place, cx: &mut Context<'_>) {
         match *place {
@@ -492,6 +510,11 @@ impl Runner {
 
     pub(super) const fn counters(&self) -> TransactionCounters {
         self.counters
+    }
+
+    /// When the oldest transaction arrived that a delegate may have committed. Only its journal then tells the outcome.
+    pub(crate) fn oldest_delegation(&self) -> Option<Instant> {
+        self.delegated.values().filter_map(Delegated::open_since).min()
     }
 
     /// The ids of the open requests, in no particular order.

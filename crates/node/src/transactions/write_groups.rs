@@ -5,6 +5,10 @@
 use std::collections::BTreeMap;
 
 use quorate_record::Key;
+use quorate_redis::MultiOperation;
+
+use super::values::Writes;
+use crate::request::program::Program;
 
 /// A union-find structure over the transactions of an attempt. The default has all keys in group 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,8 +20,21 @@ pub(super) struct WriteGroups {
 }
 
 impl WriteGroups {
+    /// Adds the writes of a program. The requests that a pipeline has merged count as separate transactions.
+    pub(super) fn add_program(&mut self, program: &Program, writes: &Writes) {
+        let Some(requests) = program.redis().and_then(MultiOperation::keys_by_request) else {
+            return self.add(writes.keys());
+        };
+        for mut keys in requests {
+            keys.retain(|it| writes.contains_key(it));
+            if !keys.is_empty() {
+                self.add(keys.iter());
+            }
+        }
+    }
+
     /// Adds a transaction that writes these keys. Any beyond the 256th share its group.
-    pub(super) fn add<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) {
+    fn add<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) {
         let number = u8::try_from(self.parents.len()).unwrap_or(u8::MAX);
         self.parents.push(number);
         for key in keys {

@@ -125,6 +125,7 @@ mod tests {
 
     fn read() -> KeyRequest {
         KeyRequest {
+            commit_time: Default::default(),
             key: Key::new("cat").unwrap(),
             action: Action::Read,
             quorum: quorum(3, 2),

@@ -9,13 +9,7 @@ fn actions(attempt: &mut TestAttempt) -> Vec<AttemptAction<char, u32>> {
 }
 
 const fn found(lock: Option<u32>, state: u32) -> AttemptEvent<u32, u32> {
-    AttemptEvent::Read(Observation {
-        lock,
-        state,
-        has_plain_write: false,
-        is_from_round: lock.is_some(),
-        is_busy: lock.is_some(),
-    })
+    AttemptEvent::Read(Observation { lock, state, has_plain_write: false, is_busy: lock.is_some() })
 }
 
 /// An attempt that has lock 1 on `a` and has seen state 5 of `b`, at the start of its pass.
@@ -100,7 +94,7 @@ fn locked_after_changes_of(changes: &str) -> Vec<String> {
             let lock = attempt.lock(&key).filter(|_| !is_erased);
             let has_plain_write = is_plain && lock.is_none();
             let is_busy = key == 'r';
-            let found = Observation { lock, state, has_plain_write, is_from_round: true, is_busy };
+            let found = Observation { lock, state, has_plain_write, is_busy };
             attempt.handle(
                 &key,
                 if action == Lock(key) { Locked(1) } else { AttemptEvent::Read(found) },
@@ -115,12 +109,12 @@ fn locked_after_changes_of(changes: &str) -> Vec<String> {
 }
 
 #[test]
-fn erased_locks_mark_their_key_and_lock_no_other() {
+fn an_erased_lock_is_requested_again_and_no_other_key_is_locked() {
     let mut attempt = in_pass();
     for round in 1..=6 {
         attempt.handle(&'a', found(None, round));
         attempt.handle(&'b', found(None, 5));
-        assert_eq!(attempt.is_overwritten(&'a'), round >= 2);
+
         assert_eq!(attempt.ran([('a', true), ('b', false)]), RunVerdict::Again);
         assert!(actions(&mut attempt).ends_with(&[Run, Lock('a')]));
         attempt.handle(&'a', Locked(round + 1));

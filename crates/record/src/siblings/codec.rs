@@ -7,7 +7,12 @@ use super::{
     SiblingSet,
     history::{History, take_version},
 };
-use crate::{Attributes, Record, Version, attributes::TIME_BITS, encode_version_with_length};
+use crate::{
+    Attributes, Record, Version,
+    attributes::TIME_BITS,
+    encode_version_with_length,
+    lock::{LOCKED, LOCKED_EMPTY_SET, LOCKED_SET, Lock},
+};
 
 /// The flags in [`Record::expires_ms`] of a set with values. The top bit announces attributes.
 const SET: u64 = 0xc000 << 48;
@@ -16,7 +21,7 @@ const EMPTY_SET: u64 = 0xe000 << 48;
 
 pub(super) const fn is_set(version: Version, expires_ms: Option<u64>) -> bool {
     let Some(bits) = expires_ms else { return false };
-    matches!(bits & !TIME_BITS, SET | EMPTY_SET) && version.is_dot()
+    matches!(bits & !TIME_BITS, SET | EMPTY_SET | LOCKED_SET | LOCKED_EMPTY_SET) && version.is_dot()
 }
 
 pub(crate) const fn is_empty_set(version: Version, expires_ms: Option<u64>) -> bool {
@@ -24,13 +29,15 @@ pub(crate) const fn is_empty_set(version: Version, expires_ms: Option<u64>) -> b
 }
 
 pub(super) fn encode(set: &SiblingSet) -> Record {
-    let SiblingSet { version, history, rewrite, values } = set;
+    let SiblingSet { version, history, rewrite, values, lock } = set;
     let value_bytes: usize = values.iter().flat_map(|it| &it.value).map(|it| it.len()).sum();
     let mut bytes =
         Vec::with_capacity(value_bytes + 40 * (2 + history.latest.len() + values.len()));
-    let name = values.iter().map(Record::name).max();
+    // A lock raises the version, which must not look like a change of an absent key.
+    let name = values.iter().map(Record::name).max().or(lock.map(|_| history.greatest()));
     let over = Vec::from_iter(*rewrite);
     Attributes { name, over, ..Attributes::default() }.encode(&mut bytes);
+    lock.iter().for_each(|lock| lock.encode(&mut bytes));
     history.encode(&mut bytes);
     for Record { version, expires_ms, value } in values {
         encode_version_with_length(version, &mut bytes);
@@ -47,6 +54,7 @@ pub(super) fn encode(set: &SiblingSet) -> Record {
         Some(expiry_ms) => SET | expiry_ms.clamp(1, TIME_BITS),
         None => SET,
     };
+    let bits = if lock.is_some() { bits | LOCKED } else { bits };
     Record { version: version.to_dot(), expires_ms: Some(bits), value: Some(bytes.into()) }
 }
 
@@ -56,6 +64,7 @@ pub(crate) fn decode(record: &Record) -> Option<SiblingSet> {
     let (attributes, attribute_bytes) = Attributes::decode(bytes)?;
     let mut input = &bytes[attribute_bytes..];
     let rewrite = attributes.over.first().copied();
+    let lock = if record.is_locked() { Some(Lock::decode(&mut input)?) } else { None };
     let history = History::decode(&mut input)?;
     let mut values: Vec<Record> = Vec::new();
     while !input.is_empty() {
@@ -73,7 +82,7 @@ pub(crate) fn decode(record: &Record) -> Option<SiblingSet> {
         }
         values.push(Record { version, expires_ms, value });
     }
-    let set = SiblingSet { version: record.version, history, rewrite, values };
+    let set = SiblingSet { version: record.version, history, rewrite, values, lock };
     let is_valid = set.history.greatest() <= set.version
         && rewrite.is_none_or(|it| set.history.base < it && it < set.version)
         && set.values.iter().all(|value| set.covers_version(value.version));

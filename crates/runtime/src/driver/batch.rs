@@ -5,7 +5,11 @@
 //! before it closes, because one sync or packet costs as much as several requests. There is no
 //! timer, so a lone request is not delayed.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{
+    mem,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use quorate_node::{
     Command, Input, Node, Now, ReadCommand, RequestOptions, Scope,
@@ -30,6 +34,10 @@ const ENOUGH: usize = 64;
 
 /// The maximum number of times that a batch lets tokio poll the sockets.
 const MAX_POLLS: usize = 4;
+
+/// A command that reaches the node this late has met a hang of the process. Shorter delays are ignored, because the fast path needs equal
+/// timeouts.
+const HANG: Duration = Duration::from_millis(100);
 
 /// The number of recent groups that a read is compared with. Most clients use the same options.
 const OPEN_GROUPS: usize = 4;
@@ -72,6 +80,8 @@ impl Batch {
 struct Arrived {
     request: u64,
     command: Box<Command>,
+    /// See [`ReplyTo::began`].
+    began: Option<Instant>,
 }
 
 impl Arrived {
@@ -99,14 +109,24 @@ impl Driver {
             handover.submit(to, Request { sender, work: Work::Command(command), reply_to });
             return request;
         }
+        let began = reply_to.began();
         state.replies.insert(request, reply_to);
-        self.add_command(&mut state.node, &mut state.batch, request, command);
+        self.add_command(&mut state.node, &mut state.batch, Arrived { request, command, began });
         request
     }
 
-    pub(super) fn add_work(&self, node: &mut Node, batch: &mut Batch, request: u64, work: Work) {
+    pub(super) fn add_work(
+        &self,
+        node: &mut Node,
+        batch: &mut Batch,
+        request: u64,
+        work: Work,
+        began: Option<Instant>,
+    ) {
         match work {
-            Work::Command(command) => self.add_command(node, batch, request, command),
+            Work::Command(command) => {
+                self.add_command(node, batch, Arrived { request, command, began })
+            }
             Work::Read(key, options) => {
                 batch.reads_with(&options).push((request, key));
                 self.add_to(batch, 1);
@@ -115,13 +135,14 @@ impl Driver {
     }
 
     #[inline]
-    fn add_command(&self, node: &mut Node, batch: &mut Batch, request: u64, command: Box<Command>) {
+    fn add_command(&self, node: &mut Node, batch: &mut Batch, arrived: Arrived) {
+        let Arrived { request, command, began } = arrived;
         match *command {
             Command::Read(ReadCommand { key, siblings: false, ref options, of_root, .. }) => {
                 node.read_root_as(request, of_root);
                 batch.reads_with(options).push((request, key));
             }
-            _ => batch.arrived.push(Arrived { request, command }),
+            _ => batch.arrived.push(Arrived { request, command, began }),
         }
         self.add_to(batch, 1);
     }
@@ -233,7 +254,12 @@ impl Driver {
 
     /// Passes a command to the node.
     fn begin(&self, state: &mut State, arrived: Arrived, now: Now) {
-        let Arrived { request, command } = arrived;
+        let Arrived { request, mut command, began } = arrived;
+        if let Some(began) = began.filter(|at| now.instant > *at + HANG)
+            && let Some(options) = command.options_mut()
+        {
+            options.elapsed += now.instant - began;
+        }
         if matches!(*command, Command::Poll(_) | Command::Wait(_))
             && !state.replies.contains_key(&request)
         {
@@ -255,7 +281,7 @@ fn restore_order(node: &Node, groups: &mut [ReadGroup], arrived: &mut Vec<Arrive
             |(request, key)| {
                 let mut read = ReadCommand::new(key);
                 read.options = **options;
-                Arrived { request, command: Box::new(Command::Read(read)) }
+                Arrived { request, command: Box::new(Command::Read(read)), began: None }
             },
         ));
     }

@@ -8,7 +8,7 @@ mod tests;
 use std::{mem, sync::Arc, time::Duration};
 
 use quorate_node::{
-    Command, IdMap, Node, NotReady, Now, Reply, Update,
+    Command, IdMap, Input, Node, NotReady, Now, Reply, Update,
     internal::{ReadyFor, Sender},
 };
 use quorate_record::Key;
@@ -19,7 +19,7 @@ use super::{Driver, State};
 use crate::{
     Stopped,
     clock::now,
-    mailbox::{ReplyGuard, ReplyTo},
+    mailbox::{Inbox, ReplyGuard, ReplyTo},
     process::{Origin, Parcel, ProcessMember, Request, Work},
     routes::{Routes, routing_key},
 };
@@ -52,6 +52,14 @@ impl Handover {
 
     pub(super) fn submit(&mut self, to: usize, request: Request) {
         self.parcel_for(to).requests.push(request);
+    }
+
+    /// Tells all neighbors that the client with this inbox has given up.
+    pub(super) fn abandon(&mut self, inbox: &Arc<Inbox>) {
+        let own = self.member.index();
+        for to in (0..self.outgoing.len()).filter(|it| *it != own) {
+            self.parcel_for(to).abandoned.push(Arc::clone(inbox));
+        }
     }
 
     /// Returns a reply to the neighbor that has submitted its command, if one has.
@@ -144,6 +152,8 @@ impl Driver {
         let mut received = Vec::new();
         loop {
             member.receive(&mut received).await;
+            let abandoned = received.iter().flat_map(|(_, parcel): &(_, Parcel)| &parcel.abandoned);
+            abandoned.for_each(|inbox| self.abandon_accepted(inbox));
             let state = &mut *self.lock();
             for (origin, mut parcel) in received.drain(..) {
                 parcel.deliver_replies(member.id_of(origin.index));
@@ -156,12 +166,23 @@ impl Driver {
         }
     }
 
+    fn abandon_accepted(&self, inbox: &Arc<Inbox>) {
+        self.update(|state, now| {
+            let accepted = state.handover.iter().flat_map(|it| &it.accepted);
+            let own = accepted.filter(|(_, (_, reply_to))| reply_to.is_inbox(inbox));
+            for request in Vec::from_iter(own.map(|(request, _)| *request)) {
+                self.handle(state, Input::Abandon { request }, now);
+            }
+        });
+    }
+
     /// Adds requests of this node's own clients to its batch.
     fn run_here(&self, state: &mut State, requests: Vec<Request>) {
         for Request { sender, work, reply_to } in requests {
             let request = sender.id(state.fresh_id());
+            let began = reply_to.began();
             state.replies.insert(request, reply_to);
-            self.add_work(&mut state.node, &mut state.batch, request, work);
+            self.add_work(&mut state.node, &mut state.batch, request, work, began);
         }
     }
 
@@ -191,8 +212,9 @@ impl Driver {
                 node.mark_for_neighbor(id);
                 handover.returnable.insert(id, (request.sender, Work::Command(command.clone())));
             }
+            let began = request.reply_to.began();
             handover.accepted.insert(id, (origin.index, request.reply_to));
-            self.add_work(node, batch, id, request.work);
+            self.add_work(node, batch, id, request.work, began);
         }
         handover.member.count_accepted(*last_id - first_id);
     }

@@ -103,8 +103,8 @@ async fn a_mailbox_gets_one_reply_for_each_tag_also_when_the_node_stops() {
         all.sort_by_key(|(tag, _)| *tag);
         all
     };
-    mailbox.execute(0, Box::new(write()));
-    mailbox.execute(1, Box::new(Command::CompareReplicas));
+    mailbox.execute(0, Box::new(write()), now().instant);
+    mailbox.execute(1, Box::new(Command::CompareReplicas), now().instant);
     let replies = receive(2).await;
     assert_matches!(replies[0].1.as_deref(), Ok(Reply::Written(_)));
     assert_eq!(replies[1], (1, Ok(Box::new(Rejection::Forbidden.into()))));
@@ -119,7 +119,7 @@ async fn a_mailbox_gets_one_reply_for_each_tag_also_when_the_node_stops() {
 
     mailbox.read_all([(0, key(0))].into_iter(), &read().options);
     drop(runtime);
-    mailbox.execute(1, Box::new(write()));
+    mailbox.execute(1, Box::new(write()), now().instant);
     assert_eq!(receive(2).await, [(0, Err(Stopped)), (1, Err(Stopped))]);
 }
 

@@ -10,7 +10,7 @@ use quorate_record::{
     MAX_EXPIRY_MS, Timestamp,
     internal::{LockHolder, put_length, put_list, put_option, put_sized, with_code},
 };
-use quorate_redis::{Command, Database, MultiOperation, Rights, encode_completion};
+use quorate_redis::{Command, Database, Grouping, MultiOperation, Rights, encode_completion};
 
 use super::{
     forward::{
@@ -140,7 +140,8 @@ fn read_item(input: &mut Cursor<'_>) -> Option<TransactionItem> {
 fn put_operation(operation: &MultiOperation, out: &mut Vec<u8>) {
     let (database, rights) = operation.scope();
     let database = u8::try_from(database.index()).expect("there are few databases");
-    out.extend([database, rights.may_write.into(), operation.may_split().into()]);
+    out.extend([database, rights.may_write.into()]);
+    put_list(operation.request_lengths(), out, |it, out| out.extend(it.to_le_bytes()));
     put_sized(&rights.prefix, out);
     put_option(operation.workload().token.as_ref(), out, |it, out| out.extend(it.to_le_bytes()));
     put_commands(operation.commands(), out);
@@ -151,7 +152,8 @@ fn put_operation(operation: &MultiOperation, out: &mut Vec<u8>) {
 }
 
 fn read_operation(input: &mut Cursor<'_>) -> Option<MultiOperation> {
-    let [database, may_write, may_split] = input.array()?;
+    let [database, may_write] = input.array()?;
+    let lengths: Vec<u32> = read_list(input, |input| input.array().map(u32::from_le_bytes))?;
     let database = Database::all().nth(database.into())?;
     let rights = Rights { prefix: read_bytes(input)?, may_write: may_write != 0 };
     let token = input.option(|input| input.array().map(u32::from_le_bytes))?;
@@ -161,7 +163,9 @@ fn read_operation(input: &mut Cursor<'_>) -> Option<MultiOperation> {
         let [code] = input.array()?;
         Some((key, read_watch(code, input)?))
     })?;
-    MultiOperation::from_peer((database, rights), commands, watches, token, may_split != 0)
+    // A batch of reads takes no locks, and so is never delegated.
+    let grouping = if lengths.is_empty() { Grouping::Request } else { Grouping::Batch };
+    MultiOperation::from_peer((database, rights), commands, watches, token, (grouping, lengths))
 }
 
 fn put_result(result: &TransactionResult, out: &mut Vec<u8>) {

@@ -11,7 +11,7 @@ use crate::cursor::Cursor;
 pub(super) fn put_operation(operation: &Operation, out: &mut Vec<u8>) {
     put_sized(operation.key(), out);
     put_commands(operation.commands(), out);
-    out.push(operation.forbids_writes.into());
+    out.push(u8::from(operation.forbids_writes) | u8::from(operation.is_batch) << 1);
     match &operation.watch {
         None => out.push(0),
         Some(watch) => put_watch(watch, out),
@@ -26,7 +26,7 @@ pub(super) fn put_operation(operation: &Operation, out: &mut Vec<u8>) {
 pub(super) fn read_operation(input: &mut Cursor<'_>) -> Option<Option<Operation>> {
     let key = read_bytes(input)?;
     let commands = read_list(input, |input| read_list(input, read_bytes))?;
-    let forbids_writes = input.array()? != [0];
+    let [flags] = input.array()?;
     let watch = match input.array()? {
         [0] => None,
         [code @ (1 | 2)] => Some(read_watch(code, input)?),
@@ -36,7 +36,8 @@ pub(super) fn read_operation(input: &mut Cursor<'_>) -> Option<Option<Operation>
     let Ok(mut operation) = commands.and_then(|commands| Operation::new(key, commands)) else {
         return Some(None);
     };
-    operation.forbids_writes = forbids_writes;
+    operation.forbids_writes = flags & 1 != 0;
+    operation.is_batch = flags & 2 != 0;
     operation.watch = watch;
     operation.set_token(input.option(|input| input.array().map(u32::from_le_bytes)).flatten());
     Some(Some(operation))
@@ -138,6 +139,7 @@ mod tests {
         {
             operation.watch = Some(watch);
             operation.forbids_writes = true;
+            operation.is_batch = matches!(watch, Watch::Value(_));
             round_trip(&operation, put_operation, |input| read_operation(input)?);
         }
     }

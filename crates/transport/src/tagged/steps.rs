@@ -92,7 +92,7 @@ pub(super) fn put_result(result: &StepResult, out: &mut Vec<u8>) {
             out.push(0);
             put_version(lock, out);
         }
-        StepResult::Siblings => out.push(1),
+
         StepResult::Unlocked => out.push(2),
         StepResult::Journal(journal) => {
             out.push(3);
@@ -117,7 +117,7 @@ pub(super) fn put_result(result: &StepResult, out: &mut Vec<u8>) {
 pub(super) fn read_result(input: &mut Cursor<'_>) -> Option<StepResult> {
     Some(match input.array()? {
         [0] => StepResult::Locked(read_version(input)?),
-        [1] => StepResult::Siblings,
+
         [2] => StepResult::Unlocked,
         [3] => StepResult::Journal(read_journal(input)?),
         [kind @ (4 | 5)] => StepResult::Delivered { was_stored: kind == 5 },
@@ -207,7 +207,6 @@ mod tests {
             (step(Step::Clear(5)), format!("06 06 {t}")),
             (step(Step::Deliver(Record::tombstone(version))), format!("06 07 {v} 0000")),
             (result(StepResult::Locked(version)), format!("06 00 {v} 00")),
-            (result(StepResult::Siblings), "06 01 00".into()),
             (result(StepResult::Unlocked), "06 02 00".into()),
             (result(StepResult::Delivered { was_stored: false }), "06 04 00".into()),
             (result(StepResult::Delivered { was_stored: true }), "06 05 00".into()),

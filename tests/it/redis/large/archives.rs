@@ -39,7 +39,8 @@ fn each_second_is_restored_although_its_pages_have_been_deleted_and_a_base_impor
     let changed = contents(&mut redis);
     let second = next_second();
     let before = metric(source.node("n1"), "quorate_collection_pages_deleted_total");
-    redis.expect("DEL list hash set zset; DEL paged", ":1");
+    redis.expect("DEL list hash set zset", ":4");
+    redis.expect("DEL paged", ":1");
     let is_swept =
         || metric(source.node("n1"), "quorate_collection_pages_deleted_total") > before + 300;
     eventually("the pages are deleted", PATIENCE, is_swept);

@@ -82,7 +82,7 @@ fn a_further_address_needs_a_port_of_its_own() {
 fn the_redis_listener_is_off_unless_it_has_an_address() {
     let config = with("").unwrap();
     assert_eq!(config.nodes[0].redis_addr, None);
-    assert!(!config.redis_allow_flush && !config.redis_split_transactions);
+    assert!(!config.redis_allow_flush && config.redis_ordered_pipelines);
 
     let text = r#"{"redis_addr": ":6379", "redis_allow_flush": true, "redis_split_transactions": true, "nodes": [
         {"id": "n1", "addr": "127.0.0.1:9001"},
@@ -92,7 +92,7 @@ fn the_redis_listener_is_off_unless_it_has_an_address() {
     let config = ClusterConfig::parse(text).unwrap();
     let addrs = config.nodes.iter().map(|node| node.redis_addr.as_ref().unwrap().to_string());
     assert_eq!(addrs.collect::<Vec<_>>(), ["127.0.0.1:6379", "127.0.0.2:6379", "127.0.0.1:6381"]);
-    assert!(config.redis_allow_flush && config.redis_split_transactions);
+    assert!(config.redis_allow_flush);
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn scripts_see_replies_as_in_resp2() {
         ("return redis.call('ZINCRBY', 'k', 0.1, 'a')", "$19|0.10000000000000001|"),
         ("redis.call('HSET', 'k', 'a', 1) return redis.call('HGETALL', 'k')", "*2|$1|a|$1|1|"),
         ("redis.call('ZADD', 'k', 2, 'a') return redis.call('ZPOPMIN', 'k', 1)", "*2|$1|a|$1|2|"),
-        ("return #redis.call('MGET', 'a', 'b')", ":2|"),
+        ("return #redis.call('HMGET', 'k', 'a', 'b')", ":2|"),
     ]);
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use quorate_lua::{Luau, ScriptLimits};
 use quorate_redis::{
-    Change, Command, Environment, Plan, Protocol, Reply, Script, ScriptEngine, Value,
+    Change, Command, Environment, Operation, Protocol, Reply, Script, ScriptEngine, Value,
 };
 
 const NOW_MS: u64 = 1_700_000_000_000;
@@ -36,24 +36,20 @@ impl Store {
         if request[0] == "ECHO" {
             return Reply::Bulk(request[1].clone());
         }
-        let plan = match Command::new(request).and_then(Plan::new) {
-            Ok(plan) => plan,
+        let operation = match Command::new(request).and_then(Operation::of_command) {
+            Ok(operation) => operation,
             Err(reply) => return reply,
         };
-        let mut replies = Vec::new();
-        for operation in plan.operations() {
-            let key = operation.key().clone();
-            let outcome = operation
-                .apply(self.0.get(&key).cloned(), &Environment::new(NOW_MS, 0))
-                .expect("it is small");
-            match outcome.change {
-                Change::Put(value) => drop(self.0.insert(key, value)),
-                Change::Delete => drop(self.0.remove(&key)),
-                Change::Keep => {}
-            }
-            replies.push(outcome.replies);
+        let key = operation.key().clone();
+        let mut outcome = operation
+            .apply(self.0.get(&key).cloned(), &Environment::new(NOW_MS, 0))
+            .expect("it is small");
+        match outcome.change {
+            Change::Put(value) => drop(self.0.insert(key, value)),
+            Change::Delete => drop(self.0.remove(&key)),
+            Change::Keep => {}
         }
-        plan.reply(replies, |_| unreachable!("only used in transactions"))
+        outcome.replies.remove(0)
     }
 }
 

@@ -3,10 +3,12 @@
 //! A command with several keys uses one [`KeyState`] at a time, so the same code serves an [operation](crate::Operation), in which all
 //! names are one key, and a [transaction](crate::MultiOperation).
 
+use std::mem;
+
 use bytes::Bytes;
 
 use super::KeyState;
-use crate::{Command, Database, Reply, error::CommandError, plan::combine};
+use crate::{Command, Database, Reply, error::CommandError};
 
 /// Executes a command that cannot be divided by key. A handler that returns an error has changed no key.
 pub(crate) type KeysHandler = fn(&mut dyn KeySet, &Command) -> Result<Reply, CommandError>;
@@ -87,4 +89,15 @@ fn combined(
     replies: impl Iterator<Item = Result<Reply, CommandError>>,
 ) -> Result<Reply, CommandError> {
     replies.reduce(|total, next| Ok(combine(total?, next?))).expect("the command has a key")
+}
+
+/// Adds the counts of `DEL` and `EXISTS`, joins the arrays of `MGET`, and keeps one `OK` of `MSET`.
+fn combine(mut total: Reply, mut next: Reply) -> Reply {
+    match (&mut total, &mut next) {
+        (Reply::Error(_), _) => {}
+        (Reply::Integer(sum), Reply::Integer(count)) => *sum = sum.saturating_add(*count),
+        (Reply::Array(values), Reply::Array(more)) => values.append(more),
+        _ => mem::swap(&mut total, &mut next),
+    }
+    total
 }

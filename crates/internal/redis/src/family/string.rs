@@ -106,11 +106,6 @@ pub(crate) fn as_plain_set(command: &Command) -> Option<(&Bytes, Option<u64>)> {
     is_relative.then_some((value, Some(time.checked_mul(format.unit_ms().into())?)))
 }
 
-/// Whether a `SET` with these arguments after the key has `NX` or `XX`.
-pub(crate) fn is_conditional_set(args: &[Bytes]) -> bool {
-    Options::parse(&args[1..], true).is_ok_and(|options| options.must_exist.is_some())
-}
-
 /// Whether a `SET` with these arguments after the key has `XX`.
 pub(crate) fn needs_existing_key(args: &[Bytes]) -> bool {
     Options::parse(&args[1..], true).is_ok_and(|options| options.must_exist == Some(true))

@@ -9,10 +9,9 @@ use bytes::Bytes;
 
 use super::MultiOperation;
 use crate::{
-    Reply,
+    Completion, Reply,
     error::{self, CommandError},
     pubsub::Deferred,
-    split::Ending,
 };
 
 /// The number of keys that all prefixes of one operation may have.
@@ -73,12 +72,11 @@ impl MultiOperation {
     }
 }
 
-impl Ending {
+impl Completion {
     /// The prefixes that must be [listed](MultiOperation::add_listing) before the transaction runs again.
     #[must_use]
     pub fn unlisted_prefixes(&self) -> Option<&[Bytes]> {
-        let Self::Failed(failure) = self else { return None };
-        let Reply::Deferred(work) = &failure.error else { return None };
+        let Self::Aborted(Reply::Deferred(work)) = self else { return None };
         if let Deferred::Listings(prefixes) = &**work { Some(prefixes) } else { None }
     }
 }

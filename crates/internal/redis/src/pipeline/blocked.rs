@@ -13,7 +13,7 @@ use crate::{
     blocking::Blocking,
     demand::{Demand, Wait, Waited, WaitedKey},
     error,
-    plan::AcrossKeys,
+    plan::Body,
     retry::Retry,
 };
 
@@ -179,7 +179,7 @@ impl Blocked {
     /// Lets a transaction lock the first key that has had elements at once, instead of reading all keys twice to find it.
     fn expect_pop(&self, plan: &mut Plan) {
         let first = self.keys.iter().find(|it| !it.demand.is_new() && it.empty_at.is_none());
-        if let (Some(AcrossKeys::Atomic(operation)), Some(first)) = (&mut plan.across_keys, first)
+        if let (Body::Transaction(operation), Some(first)) = (&mut plan.body, first)
             && !operation.is_read_only()
         {
             Arc::make_mut(operation).expect_write(&first.key);
@@ -231,6 +231,9 @@ impl<T> Pipeline<T> {
     /// If the pipeline is not empty.
     pub fn push_blocking(&mut self, command: Blocking, protocol: Protocol, label: T, now: Instant) {
         assert!(self.is_empty(), "a blocking command waits for all earlier ones");
+        if let Some(error) = self.cancellation() {
+            return self.push(State::Done(error), protocol, label);
+        }
         self.push(State::Blocked { bytes: command.command.size_bytes() }, protocol, label);
         self.blocked = Some(Box::new(Blocked {
             keys: command.waited_keys(),
@@ -288,10 +291,10 @@ impl<T> Pipeline<T> {
         let mut blocked = self.blocked.take()?;
         let waiting = State::Blocked { bytes: blocked.command.command.size_bytes() };
         if matches!(blocked.phase, Phase::Attempting)
-            && !self.slots[0].is_incomplete()
-            && let State::Running(progress) = self.replace_state(waiting)
+            && self.slots[0].state.request().is_none()
+            && let State::Done(reply) = self.set_state(self.first, waiting)
         {
-            let reply = progress.reply(|_| unreachable!("an attempt is one command with keys"));
+            self.slots[0].may_have_written = false;
             blocked.attempt_ended(reply, &self.retries, now);
         }
         let step = loop {
@@ -301,15 +304,18 @@ impl<T> Pipeline<T> {
                     match plan(&blocked.command, blocked.command.attempt(&blocked.keys)) {
                         Ok(mut plan) => {
                             blocked.expect_pop(&mut plan);
-                            let progress = self.start(self.first, blocked.command.database, plan);
-                            self.replace_state(State::Running(progress));
+                            // The deadline starts again with each turn.
+                            self.set_state(self.first, self.open(plan, now));
                         }
                         Err(error) => blocked.failed(error, &self.retries, now),
                     }
                 }
                 Some(Step::Reply(reply)) => {
                     self.effects.may_have_written |= !reply.is_retryable();
-                    self.replace_state(State::Done(reply));
+                    if reply.is_store_error() {
+                        self.note_failure(self.first, false);
+                    }
+                    self.set_state(self.first, State::Done(reply));
                     return None;
                 }
                 Some(Step::Caller(WaitStep::Close)) => {
@@ -323,12 +329,5 @@ impl<T> Pipeline<T> {
         };
         self.blocked = Some(blocked);
         step
-    }
-
-    /// Replaces the state of the only slot.
-    fn replace_state(&mut self, state: State) -> State {
-        self.bytes = state.memory_bytes();
-        self.slots[0].bytes = self.bytes;
-        mem::replace(&mut self.slots[0].state, state)
     }
 }

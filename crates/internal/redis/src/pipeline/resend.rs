@@ -62,7 +62,7 @@ impl<T> Pipeline<T> {
 
     /// Drops all commands of an [abandoned](Self::is_abandoned) pipeline, unless one is still running. Returns whether it did.
     pub fn try_abandon(&mut self) -> bool {
-        if !self.is_abandoned() || self.running > 0 || self.transactions.is_running() {
+        if !self.is_abandoned() || self.running > 0 {
             return false;
         }
         *self = Self { first: self.next_slot(), ..Self::new(self.is_ordered) };
@@ -71,28 +71,24 @@ impl<T> Pipeline<T> {
 
     #[cold]
     fn has_only_failed(&self) -> bool {
-        let may_have_written = |slot: &Slot<T>| match &slot.state {
-            State::Running(progress) => progress.may_have_written,
-            State::Done(_) | State::Blocked { .. } => false,
-        };
         self.is_next_reply_retryable() == Some(true)
             && !self.effects.may_have_written
-            && !self.slots.iter().any(may_have_written)
+            && !self.slots.iter().any(|it| it.may_have_written)
     }
 
     /// Returns `None` unless the oldest command has completed.
     #[inline]
     fn is_next_reply_retryable(&self) -> Option<bool> {
-        match &self.slots.front().filter(|_| self.blocked.is_none())?.state {
-            State::Done(reply) => Some(reply.is_retryable()),
-            State::Running(progress) if progress.remaining == 0 => Some(progress.is_retryable()),
-            State::Running(_) | State::Blocked { .. } => None,
+        let slot = self.slots.front().filter(|_| self.blocked.is_none())?;
+        match &slot.state {
+            State::Done(reply) => Some(reply.is_retryable() && !slot.may_have_written),
+            State::Executed(..) => Some(false),
+            State::Open(_) | State::Blocked { .. } => None,
         }
     }
 
     /// Notes whether the client has sent commands that have not been added yet, and that may write.
     pub const fn set_more_input(&mut self, has_more_input: bool) {
-        self.forget_reported_failure();
         self.has_more_input = has_more_input;
     }
 
@@ -120,22 +116,16 @@ impl<T> Pipeline<T> {
     /// The delivery of a retryable error in a pipeline whose start is known.
     #[cold]
     fn delivery_of_error(&self, has_more_input: bool) -> Delivery {
-        let plans = || {
-            self.slots.iter().filter_map(|slot| match &slot.state {
-                State::Running(progress) => Some(progress),
-                State::Done(_) | State::Blocked { .. } => None,
-            })
-        };
-        let publishes = || {
-            self.slots.iter().any(|slot| matches!(&slot.state, State::Done(it) if it.publishes()))
-        };
+        // In an ordered pipeline, the error cancels the further commands.
+        let may_write_later = has_more_input && !self.is_ordered;
+        let has_effect = |slot: &Slot<T>| slot.may_have_written || slot.state.publishes();
         if self.is_abandoned() {
             Delivery::Delayed
         } else if self.start != Some(self.first) {
             Delivery::WithoutLoading
-        } else if has_more_input || plans().any(|it| it.may_have_written) || publishes() {
+        } else if may_write_later || self.slots.iter().any(has_effect) {
             Delivery::Indeterminate
-        } else if plans().any(|it| it.remaining_writes > 0) {
+        } else if self.has_open_write() {
             Delivery::Delayed
         } else {
             Delivery::Unchanged

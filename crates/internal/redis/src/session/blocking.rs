@@ -1,6 +1,6 @@
 //! The blocking commands outside `MULTI`.
 
-use super::{Action, Host, Session};
+use super::{Host, Session};
 use crate::{Command, Plan, Reply, blocking::Blocking};
 
 impl Session {
@@ -9,12 +9,7 @@ impl Session {
     pub fn blocking(&self, command: &Command, host: &impl Host) -> Option<Result<Blocking, Reply>> {
         (command.may_block() && self.transaction.is_none()).then(|| {
             self.check(command, host)?;
-            let blocking = Blocking::new(command.clone(), self.database)?;
-            if command.needs_transaction() && host.transaction_rights().is_none() {
-                Err(command.not_atomic())
-            } else {
-                Ok(blocking)
-            }
+            Blocking::new(command.clone(), self.database)
         })
     }
 
@@ -29,9 +24,6 @@ impl Session {
         host: &impl Host,
     ) -> Result<Plan, Reply> {
         self.check(&blocking.command, host)?;
-        match self.run_command(attempt, host)? {
-            Action::Run(_, plan) => Ok(plan),
-            other => unreachable!("a command with keys does not need {other:?}"),
-        }
+        Ok(self.plan(attempt, host))
     }
 }

@@ -1,7 +1,6 @@
-//! Parses the commands that cannot be divided by key, and checks the client's rights.
+//! Parses the commands that list keys, and checks the client's rights.
 
 use bytes::Bytes;
-use quorate_record::Key;
 
 use super::Host;
 use crate::{Command, Database, Glob, Reply, error, family::keyword, integer};
@@ -15,7 +14,7 @@ const FLUSH_IS_OFF: Reply = error::fixed(
 const NO_RANDOM_KEY: Reply =
     error::fixed("ERR unknown command 'RANDOMKEY', with args beginning with: ");
 
-/// A command that needs more than one key, or a list of keys.
+/// A command that needs a list of keys.
 #[derive(Debug)]
 pub enum KeyspaceCommand {
     /// `SCAN`
@@ -24,13 +23,6 @@ pub enum KeyspaceCommand {
     Keys(Database, Glob),
     /// `DBSIZE`
     Count(Database),
-    /// `RENAME`, with the stored keys.
-    Rename {
-        /// The old key.
-        from: Key,
-        /// The new key.
-        to: Key,
-    },
     /// `FLUSHDB` or `FLUSHALL`
     Flush(Vec<Database>),
 }
@@ -61,11 +53,6 @@ impl KeyspaceCommand {
             "keys" => Self::Keys(database, Glob::new(&args[0])?),
             "dbsize" => Self::Count(database),
             "randomkey" => return Err(NO_RANDOM_KEY),
-            "rename" => {
-                let from = database.stored_key(&args[0])?;
-                let to = database.stored_key(&args[1])?;
-                return Ok(Self::Rename { from, to });
-            }
             _ if args.len() > 1 || !args.iter().all(|it| is_flush_mode(it)) => {
                 return Err(error::SYNTAX);
             }

@@ -42,9 +42,7 @@ impl ScriptCommand {
         }
         if command.spec().name() != "script" {
             script::check_key_count(&command)?;
-            if host.transaction_rights().is_none() {
-                script::key_of(&command)?;
-            }
+
             return Ok(Self::Eval(Eval(command)));
         }
         let args = &command.args()[1..];

@@ -148,5 +148,4 @@ fn a_transaction_keeps_the_writes_before_and_after_one_that_does_not_fit() {
         [store.run("LLEN k"), store.run("LPOS k c"), store.run("TTL k")],
         [":3", ":2", ":9"]
     );
-    assert!(store.run("RPOPLPUSH k other").starts_with("-CROSSSLOT"));
 }

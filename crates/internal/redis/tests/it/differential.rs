@@ -179,9 +179,7 @@ impl Pair<'_> {
 
 /// Runs the steps on both sides, starting without keys, and then compares the final values.
 fn compare(server: &mut Server, protocol: Protocol, steps: &[Vec<Request>]) -> TestCaseResult {
-    let mut store = Store::default();
-    store.split_any = true;
-    compare_with(&store, server, protocol, steps)
+    compare_with(&Store::default(), server, protocol, steps)
 }
 
 /// Compares once with flat collections, and once with tiny pages.

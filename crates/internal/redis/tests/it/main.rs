@@ -10,28 +10,15 @@ mod frame;
 mod operations;
 mod pages;
 mod pipelines;
-mod plain_reads;
-mod plans;
 mod scripts;
+mod server;
 mod sessions;
 mod shared_work;
 mod store;
 mod transactions;
 mod waiting;
 
-use quorate_redis::{Batch, Cause, Completion, Pipeline};
-
-/// The cause that a node would report with this completion.
-fn cause_of(completion: &Completion) -> Cause {
-    match completion {
-        Completion::Aborted(_) => Cause::NoTransaction,
-        Completion::Rejected(error) if error.has_code("OOM") => Cause::NoSpace,
-        Completion::Rejected(error) if error.has_code("CLUSTERDOWN") => Cause::NoMajority,
-        _ => Cause::Other,
-    }
-}
-
-fn complete<T>(pipeline: &mut Pipeline<T>, batch: Batch, completion: Completion) {
-    let cause = cause_of(&completion);
-    pipeline.complete(batch, completion, cause);
+#[expect(clippy::disallowed_methods, reason = "any instant will do as the origin of a test")]
+fn origin() -> std::time::Instant {
+    std::time::Instant::now()
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_record::{MAX_VALUE_BYTES, MediaType};
-use quorate_redis::{Command, Operation, Plan, Value};
+use quorate_redis::{Command, Operation, Value};
 
 use crate::{frame::words, store::Store};
 
@@ -87,7 +87,7 @@ fn the_seed_picks_each_member_about_equally_often() {
 
 #[test]
 fn only_a_plain_set_is_a_blind_write() {
-    let is_blind = |line| Plan::new(command(line)).unwrap().operations()[0].is_blind_write();
+    let is_blind = |line| Operation::of_command(command(line)).unwrap().is_blind_write();
     assert!(["SET k v", "SET k nx EX 1", "SETEX k 1 v", "MSET k v"].into_iter().all(is_blind));
     let others = ["SET k v NX", "SET k v GET", "SET k v KEEPTTL", "SETNX k v", "DEL k", "GET k"];
     assert!(!others.into_iter().any(is_blind));

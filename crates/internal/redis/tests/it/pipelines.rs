@@ -1,321 +1,210 @@
-//! The order in which a connection's operations run, and the replies if some of them fail.
+//! The order in which a connection's requests run, and the replies if some of them fail.
 
-use std::time::{Duration, Instant};
+mod unordered;
 
-use quorate_redis::{
-    Batch, Command, Completion, Database, Pipeline, Plan, Protocol, Reply, Transaction,
-};
+use std::iter;
 
-use crate::frame::{Frame, words};
+use proptest::{collection::vec, prelude::*, sample::select};
+use quorate_record::Key;
+use quorate_redis::{Completion, Reply, Work};
 
-fn command(line: &str) -> Command {
-    Command::new(words(line)).unwrap()
-}
+use crate::server::{Server, command, is_cancelled, try_again};
 
-/// A line with semicolons is a transaction.
-fn pipeline(lines: &[&str]) -> Pipeline<()> {
-    let mut pipeline = Pipeline::default();
-    pipeline.mark_start();
-    for line in lines {
-        let mut transaction = Transaction::default();
-        line.split("; ").for_each(|line| drop(transaction.queue(Ok(command(line)))));
-        let plan =
-            if line.contains(';') { transaction.plan(&[], true) } else { Plan::new(command(line)) };
-        pipeline.push_plan(Database::default(), plan.unwrap(), Protocol::Resp3, ());
+const STEPS: &[&str] = &[
+    "INCR a",
+    "INCR b",
+    "GET a",
+    "GET c",
+    "SET c 5",
+    "MSET a 1 c 2",
+    "MGET a b",
+    "MGET c b",
+    "DEL a b",
+    "EXISTS a c",
+    "COPY a c REPLACE",
+    "RENAMENX b c",
+    "EVAL INCR_a+INCR_b 2 a b",
+    "EVAL INCR_c 0",
+    "EVAL INCR_a+INCR_c 1 a",
+    "EVAL INCR_b 1 b",
+    "RPUSH l x",
+    "SADD c x",
+    "LPOP l",
+    "MULTI; INCR a; RPUSH l y; EXEC",
+    "MULTI; INCR a; INCR c; EXEC",
+    "MULTI; SET a 7; SET b 8; EXEC",
+    "MULTI; INCR b; EVAL INCR_a 1 b; EXEC",
+];
+
+proptest! {
+    #[test]
+    fn a_pipeline_has_the_effect_of_its_requests_one_by_one(
+        steps in vec(select(STEPS), 1..20),
+        picks in vec(0..8_usize, 60),
+        is_ordered: bool,
+    ) {
+        let [mut pipelined, mut sequential] = [is_ordered; 2].map(Server::new);
+        let replies = pipelined.run_in_order(&steps.join("; "), picks.into_iter());
+        let expected = steps.iter().flat_map(|it| sequential.run_in_order(it, iter::empty()));
+        prop_assert_eq!(replies, Vec::from_iter(expected));
+        prop_assert_eq!(pipelined.values, sequential.values);
     }
-    pipeline
+
+    #[test]
+    fn every_state_of_the_store_is_that_after_some_of_the_first_requests(
+        steps in vec(select(STEPS), 1..20),
+        down in prop::option::of(select(&["b", "c", "l"][..])),
+    ) {
+        let mut sequential = Server::default();
+        let mut states = vec![sequential.values.clone()];
+        for step in &steps {
+            sequential.run(step);
+            states.push(sequential.values.clone());
+        }
+        let mut server = Server::default();
+        server.without_majority = down.map(|it| Key::new(it).unwrap());
+        server.send(&steps.join("; "));
+        let mut rest = &states[..];
+        while !server.started.is_empty() {
+            prop_assert_eq!(server.started.len(), 1);
+            server.complete(0);
+            let place = rest.iter().position(|it| *it == server.values);
+            prop_assert!(place.is_some(), "{:?}", server.values);
+            rest = &rest[place.unwrap()..];
+        }
+        server.rounds();
+    }
 }
 
-fn started(pipeline: &mut Pipeline<()>) -> Vec<Batch> {
-    std::iter::from_fn(|| pipeline.next_batch()).collect()
-}
-
-/// The key and the number of commands of each batch.
-fn shapes(batches: &[Batch]) -> Vec<(String, usize)> {
-    batches.iter().map(|it| (it.key.to_string(), it.operation.commands().len())).collect()
-}
-
-fn replies(pipeline: &mut Pipeline<()>) -> Vec<Reply> {
-    std::iter::from_fn(|| pipeline.pop_reply(|_| unreachable!())).map(|(reply, ..)| reply).collect()
-}
-
-fn numbers(numbers: &[i64]) -> Vec<Reply> {
-    numbers.iter().copied().map(Reply::Integer).collect()
-}
-
-#[test]
-fn the_commands_of_a_key_are_merged_and_replies_keep_their_order() {
-    let mut pipeline = pipeline(&["INCR a", "INCR b", "INCR a"]);
-    let mut batches = started(&mut pipeline);
-    assert_eq!(shapes(&batches), [("a".into(), 2), ("b".into(), 1)]);
-    crate::complete(&mut pipeline, batches.pop().unwrap(), Completion::Applied(numbers(&[7])));
-    assert_eq!(replies(&mut pipeline), []);
-
-    pipeline.push_plan(
-        Database::default(),
-        Plan::new(command("GET a")).unwrap(),
-        Protocol::Resp3,
-        (),
-    );
-    assert!(pipeline.next_batch().is_none(), "it waits for the running commands of its key");
-    crate::complete(&mut pipeline, batches.pop().unwrap(), Completion::Applied(numbers(&[1, 2])));
-    assert_eq!(replies(&mut pipeline), numbers(&[1, 7, 2]));
-    assert_eq!(shapes(&started(&mut pipeline)), [("a".into(), 1)]);
+fn receiving(lines: &str) -> Server {
+    Server::receiving(true, lines)
 }
 
 #[test]
-fn merged_commands_that_are_aborted_run_again_one_by_one() {
-    let mut pipeline = pipeline(&["INCR a", "GET a"]);
-    let aborted = Reply::error("ERR", "siblings");
-    for completion in [
-        Completion::Aborted(aborted.clone()),
-        Completion::Aborted(aborted.clone()),
-        Completion::Applied(numbers(&[5])),
+fn waiting_requests_become_one_job_unless_they_are_few_operations() {
+    for (lines, expected) in [
+        ("SET a 1; GET b", "set | get"),
+        ("INCR a; INCR a; MULTI; INCR a; EXEC; GET b", "incr+incr+incr | get"),
+        ("SET a 1; SET b 1; GET c; GET d", "set+set+get+get"),
+        ("GET a; MSET a 1 b 1", "get+mset"),
+        ("MSET a 1 b 1; SELECT 1; MSET a 1 b 1", "mset | mset"),
+        ("MSET a 1 b 1; PUBLISH news a; MSET a 2 b 2", "mset | mset"),
     ] {
-        let batch = pipeline.next_batch().unwrap();
-        crate::complete(&mut pipeline, batch, completion);
+        assert_eq!(receiving(lines).rounds(), expected, "{lines}");
     }
-    assert_eq!(replies(&mut pipeline), [aborted, Reply::Integer(5)]);
-    assert_eq!(pipeline.size_bytes(), 0);
+}
+
+#[test]
+fn a_job_tells_which_keys_belong_to_the_same_request() {
+    let server = receiving("SET a 1; MULTI; GET a; DEL b c; INCR d; EXEC; GET e");
+    let Work::Transaction(operation) = &server.started[0].work else {
+        panic!("it has several keys")
+    };
+    let names = |keys: Vec<Key>| keys.iter().map(Key::to_string).collect::<String>();
+    assert_eq!(
+        Vec::from_iter(operation.keys_by_request().unwrap().into_iter().map(names)),
+        ["a", "bcd", ""]
+    );
+}
+
+#[test]
+fn the_requests_before_a_failure_succeed_and_those_after_it_do_not_run() {
+    let mut server = Server::default();
+    server.without_majority = Key::new("x").ok();
+    server.send(
+        "INCR a; INCR b; INCR c; INCR d; GET x; INCR e; PING; PUBLISH news e; MULTI; INCR a; EXEC",
+    );
+    server.rounds();
+    let replies = &server.replies;
+    assert_eq!(replies[..4], [1; 4].map(Reply::Integer));
+    assert!(replies[4].has_code("CLUSTERDOWN") && !matches!(replies[6], Reply::Error(_)));
+    assert!([5, 7, 10].iter().all(|it| is_cancelled(&replies[*it])), "{replies:?}");
+    assert_eq!(server.values.len(), 4);
+
+    server.run("INCR e");
+    assert_eq!(server.text("e"), Some("1"), "the client knows of the failure");
+}
+
+#[test]
+fn an_error_that_redis_gives_too_cancels_nothing() {
+    let mut server = Server::default();
+    server.run("RPUSH l x; INCR l; SET a 1; SET b 1; SET c 1");
+    assert_eq!(server.values.len(), 4);
+}
+
+#[test]
+fn only_the_request_beyond_a_limit_gets_the_error_of_its_job() {
+    let mut server = receiving("SET a 1; SET b 1; SET c 1; SETRANGE d 100000000 x; SET e 1");
+    server.rounds();
+    assert_eq!(server.replies[..3], [Reply::OK; 3]);
+    assert!(server.replies[3].has_code("ERR") && is_cancelled(&server.replies[4]));
+}
+
+#[test]
+fn a_batch_of_reads_that_ends_early_continues_with_the_rest() {
+    let mut server = receiving("GET a; GET b; GET c; STRLEN d; EXISTS e");
+    server.end(0, Completion::Applied(vec![Reply::Null; 3]));
+    assert_eq!(server.rounds(), "strlen | exists");
 }
 
 #[test]
 fn an_unknown_outcome_is_indeterminate_only_for_writes() {
-    let mut pipeline = pipeline(&["INCR a", "GET a"]);
-    let batch = pipeline.next_batch().unwrap();
-    crate::complete(&mut pipeline, batch, Completion::Unknown("timeout".into()));
-    let replies = replies(&mut pipeline);
+    let mut server = receiving("INCR a; GET a; INCR b");
+    server.end(0, Completion::Unknown("timeout".into()));
+    let replies = &server.replies;
     assert!(replies[0].has_code("INDETERMINATE") && replies[1].has_code("TRYAGAIN"), "{replies:?}");
+    assert!(is_cancelled(&replies[2]));
 }
 
 #[test]
-fn a_transaction_runs_key_by_key_and_stops_at_a_failure() {
-    for (first, code) in [("SET a 1", "INDETERMINATE"), ("GET a", "CLUSTERDOWN")] {
-        let mut pipeline = pipeline(&[&format!("{first}; SET b 1; SET c 1")]);
-        let down = Completion::Rejected(Reply::error("CLUSTERDOWN", "no majority"));
-        for (key, completion) in [("a", Completion::Applied(vec![Reply::OK])), ("b", down)] {
-            let mut batches = started(&mut pipeline);
-            assert_eq!((shapes(&batches), pipeline.has_room()), (vec![(key.into(), 1)], false));
-            crate::complete(&mut pipeline, batches.pop().unwrap(), completion);
-        }
-        assert!(pipeline.next_batch().is_none());
-        let reply = replies(&mut pipeline).remove(0);
-        assert!(reply.has_code(code), "{:?}", Frame::of(&reply, Protocol::Resp3));
-        assert!(pipeline.is_empty() && pipeline.has_room());
-    }
+fn nothing_starts_after_the_client_has_given_up() {
+    let mut server = receiving("INCR a; INCR b");
+    server.pipeline.give_up();
+    server.send("INCR c");
+    assert_eq!(server.rounds(), "incr");
+    assert_eq!(server.values.len(), 1);
 }
 
 #[test]
-fn a_command_with_many_keys_is_bounded_in_concurrency_and_in_its_reply() {
-    let keys: Vec<_> = (0..1000).map(|number| format!("k{number}")).collect();
-    let mut pipeline = pipeline(&[&format!("MGET {}", keys.join(" "))]);
-    let value = Reply::Array(vec![Reply::Bulk(vec![0; 1 << 20].into())]);
-    let mut batches = started(&mut pipeline);
-    let mut count = 0;
-    assert_eq!(batches.len(), 64);
-    while let Some(batch) = batches.pop().or_else(|| pipeline.next_batch()) {
-        crate::complete(&mut pipeline, batch, Completion::Applied(vec![value.clone()]));
-        count += 1;
-    }
-    assert!(count < 100 && replies(&mut pipeline)[0].has_code("ERR"));
-}
-
-/// Completes all operations with `reply`, and returns their keys. A space separates the groups that ran concurrently.
-fn run_all(pipeline: &mut Pipeline<()>, reply: &Reply) -> String {
-    let mut groups = Vec::new();
-    loop {
-        let batches = started(pipeline);
-        if batches.is_empty() {
-            return groups.join(" ");
-        }
-        groups.push(batches.iter().map(|it| it.key.to_string()).collect::<String>());
-        for batch in batches {
-            let replies = vec![reply.clone(); batch.operation.commands().len()];
-            crate::complete(pipeline, batch, Completion::Applied(replies));
-        }
-    }
+fn a_later_reply_stays_retryable_but_is_never_loading() {
+    let mut server = Server::default();
+    server.pipeline.mark_start();
+    server.send("INCR a; GET b");
+    server.complete(0);
+    server.end(0, Completion::Rejected(Reply::error("LOADING", "no majority")));
+    assert!(server.replies[1].has_code("CLUSTERDOWN"), "{:?}", server.replies);
 }
 
 #[test]
-fn a_transaction_applies_its_keys_in_the_order_of_their_last_write() {
-    for (line, expected) in [
-        ("GET a; SET b 1; SET c 1; DEL a", "b c a"),
-        ("SET a 1; SET b 1; DEL a", "b a"),
-        ("SET a 1; DEL b; EXPIRE a 9; GETEX a EX 9; PERSIST a; GET a", "a b"),
-        ("GET a; SET b 1; PEXPIRE a 1", "b a"),
-        ("MSET a 1 b 1 c 1; EXPIRE a 9; EXPIRE b 9; DEL d e", "abc de"),
-        ("MSET a 1 b 1 c 1; DEL a", "bc a"),
-        ("GET a; SET b 1; MGET c d", "a b cd"),
-    ] {
-        assert_eq!(run_all(&mut pipeline(&[line]), &Reply::OK), expected, "{line}");
-    }
+fn the_first_error_of_a_pipeline_stays_retryable_because_nothing_follows_it() {
+    let mut server = Server::default();
+    server.pipeline.mark_start();
+    server.send("INCR a; INCR b");
+    server.end(0, Completion::Rejected(try_again()));
+    assert!(server.replies[0] == try_again() && is_cancelled(&server.replies[1]));
 }
 
 #[test]
-fn a_stage_of_a_transaction_waits_for_all_keys_of_the_previous_one() {
-    let mut pipeline = pipeline(&["MSET a 1 b 1; DEL c"]);
-    for batch in started(&mut pipeline) {
-        assert!(pipeline.next_batch().is_none());
-        crate::complete(&mut pipeline, batch, Completion::Applied(vec![Reply::OK]));
-    }
-    assert_eq!(run_all(&mut pipeline, &Reply::OK), "c");
-}
-
-#[test]
-fn in_an_ordered_pipeline_only_commands_on_the_same_key_need_not_wait() {
-    for (first, second, must_wait) in [
-        ("SET a 1", "GET a", false),
-        ("SET a 1", "GET b", true),
-        ("SET a 1", "DEL a b", true),
-        ("SET a 1", "TIME", true),
-        ("DEL a b", "GET b", true),
-    ] {
-        assert!(!pipeline(&[first]).must_wait(&command(second)));
-        let mut ordered = Pipeline::new(true);
-        let plan = Plan::new(command(first)).unwrap();
-        ordered.push_plan(Database::default(), plan, Protocol::Resp3, ());
-        assert_eq!(ordered.must_wait(&command(second)), must_wait, "{first}; {second}");
-        run_all(&mut ordered, &Reply::OK);
-        assert!(!ordered.must_wait(&command(second)));
-    }
-}
-
-fn rejected(code: &str) -> Completion {
-    Completion::Rejected(Reply::error(code, "no majority"))
-}
-
-#[test]
-fn the_first_reply_is_retryable_only_if_the_whole_pipeline_had_no_effect() {
-    for (second, completion, has_more_input, code) in [
-        ("INCR b", Completion::Applied(numbers(&[1])), false, "INDETERMINATE"),
-        ("INCR b", Completion::Unknown("timeout".into()), false, "INDETERMINATE"),
-        ("INCR b", rejected("TRYAGAIN"), false, "CLUSTERDOWN"),
-        ("GET b", Completion::Applied(numbers(&[1])), false, "CLUSTERDOWN"),
-        ("GET b", Completion::Applied(numbers(&[1])), true, "INDETERMINATE"),
-    ] {
-        let mut pipeline = pipeline(&["GET a", second]);
-        pipeline.set_more_input(has_more_input);
-        let [a, b] = started(&mut pipeline).try_into().unwrap();
-        crate::complete(&mut pipeline, a, rejected("CLUSTERDOWN"));
-        assert_eq!(pipeline.has_reply(), second == "GET b");
-        assert_eq!(pipeline.depends_on_more_input(), second == "GET b");
-        crate::complete(&mut pipeline, b, completion);
-        let replies = replies(&mut pipeline);
-        assert!(replies[0].has_code(code), "{second}: {replies:?}");
-    }
-}
-
-#[test]
-fn later_replies_stay_retryable_but_are_never_loading() {
-    let mut pipeline = pipeline(&["INCR a", "GET b", "GET c"]);
-    let ends = [Completion::Applied(numbers(&[1])), rejected("TRYAGAIN"), rejected("LOADING")];
-    for (batch, completion) in started(&mut pipeline).into_iter().zip(ends) {
-        crate::complete(&mut pipeline, batch, completion);
-    }
-    let replies = replies(&mut pipeline);
-    assert!(replies[1].has_code("TRYAGAIN") && replies[2].has_code("CLUSTERDOWN"), "{replies:?}");
-}
-
-#[test]
-fn writes_run_although_their_replies_are_discarded_or_too_large() {
-    let line = "GET a; SET b 1; GET c; DEL d";
-    let mut discarding = pipeline(&[line]);
-    discarding.discard_replies();
-    assert_eq!(run_all(&mut discarding, &Reply::OK), "b d");
-
-    let mut oversized = pipeline(&[line]);
-    assert_eq!(run_all(&mut oversized, &Reply::Bulk(vec![0; 64 << 20].into())), "a b d");
-    assert!(oversized.size_bytes() < 1 << 10);
-    assert!(replies(&mut oversized)[0].has_code("INDETERMINATE"));
+fn only_writes_run_once_their_replies_are_discarded() {
+    let mut server = Server::default();
+    server.pipeline.discard_replies();
+    server.send("GET a; SET b 1; MGET c e; DEL d");
+    assert_eq!(server.rounds(), "set | del");
 }
 
 #[test]
 fn the_commands_of_a_transaction_that_have_no_key_count_toward_its_limits() {
-    let mut pipeline = pipeline(&[&format!("{}SET a 1", "COMMAND; ".repeat(1_000))]);
+    let mut server = receiving(&format!("MULTI; {}SET a 1; EXEC", "COMMAND; ".repeat(1_000)));
+    let pipeline = &mut server.pipeline;
     assert!(pipeline.size_bytes() > 1_000 * command("COMMAND").size_bytes());
-    run_all(&mut pipeline, &Reply::OK);
+    pipeline.end_job(
+        server.started.remove(0),
+        Completion::Applied(vec![Reply::OK]),
+        crate::origin(),
+    );
     let large = Reply::Bulk(vec![0; 1 << 20].into());
     let (reply, ..) = pipeline.pop_reply(|_| large.clone()).unwrap();
     assert!(reply.size_bytes() < 17 << 20);
     let Reply::Array(items) = reply else { panic!("EXEC has failed") };
     assert!(items[0] == large && items[999].has_code("ERR") && items[1_000] == Reply::OK);
-}
-
-#[test]
-fn a_rejection_for_memory_before_further_writes_is_neither_resent_nor_indeterminate() {
-    let mut pipeline = Pipeline::default();
-    pipeline.mark_start();
-    pipeline.push_reply(Reply::NO_MEMORY, Protocol::Resp2, ());
-    pipeline.set_more_input(true);
-    assert!(pipeline.pop_reply(|_| Reply::OK).unwrap().0.has_code("OOM"));
-}
-
-#[test]
-fn a_reply_that_waits_for_another_read_is_counted_apart_from_the_requests() {
-    for lines in [&["MGET a b"][..], &["GET a", "GET b"]] {
-        let mut pipeline = pipeline(lines);
-        let request_bytes = pipeline.request_bytes();
-        let second = started(&mut pipeline).remove(1);
-        assert_eq!(request_bytes, pipeline.size_bytes());
-        crate::complete(
-            &mut pipeline,
-            second,
-            Completion::Applied(vec![Reply::Bulk(vec![7; 100_000].into())]),
-        );
-        assert_eq!(pipeline.request_bytes(), request_bytes);
-        assert!(pipeline.size_bytes() >= request_bytes + 100_000, "{lines:?}");
-    }
-}
-
-#[test]
-fn the_oldest_command_runs_first_once_later_replies_pile_up() {
-    let mut pipeline = pipeline(&["GET a", "GET b", "GET c"]);
-    let [a, b, c] = started(&mut pipeline).try_into().unwrap();
-    let oldest = a.key.clone();
-    crate::complete(
-        &mut pipeline,
-        b,
-        Completion::Applied(vec![Reply::Bulk(vec![7; 8 << 20].into())]),
-    );
-    [c, a].into_iter().for_each(|batch| pipeline.postpone(batch));
-    assert_eq!(started(&mut pipeline).into_iter().map(|it| it.key).collect::<Vec<_>>(), [oldest]);
-}
-
-#[test]
-fn only_a_read_stops_at_its_time_limit() {
-    #[expect(clippy::disallowed_methods, reason = "any instant will do")]
-    let (start, limit) = (Instant::now(), Duration::from_secs(1));
-    for (line, is_reset, expected) in [
-        ("MGET a b c", false, ""),
-        ("GET a; GET b; GET c", false, ""),
-        ("MGET a b c", true, "bc"),
-        ("DEL a b c", false, "bc"),
-        ("SET a 1; MGET b c", false, "bc"),
-    ] {
-        let mut pipeline = pipeline(&[line, "MGET d e"]);
-        pipeline.limit_read_time(Some(limit), start);
-        let first = pipeline.next_batch().unwrap();
-        crate::complete(
-            &mut pipeline,
-            first,
-            Completion::Applied(vec![Reply::Bulk(vec![7; 100_000].into())]),
-        );
-        pipeline.limit_read_time((!is_reset).then_some(limit), start + limit / 2);
-        pipeline.limit_read_time(Some(limit), start + limit);
-        assert_eq!(pipeline.size_bytes() < 100_000, expected.is_empty(), "{line}");
-
-        let (later, own): (Vec<_>, Vec<_>) =
-            started(&mut pipeline).into_iter().partition(|it| "de".contains(&it.key.to_string()));
-        assert_eq!(own.iter().map(|it| it.key.to_string()).collect::<String>(), expected, "{line}");
-        own.into_iter()
-            .for_each(|it| crate::complete(&mut pipeline, it, Completion::Applied(numbers(&[1]))));
-        assert_eq!(replies(&mut pipeline)[0].has_code("TRYAGAIN"), expected.is_empty(), "{line}");
-
-        // The next read has its own time.
-        pipeline.limit_read_time(Some(limit), start + limit);
-        later
-            .into_iter()
-            .for_each(|it| crate::complete(&mut pipeline, it, Completion::Applied(numbers(&[1]))));
-        assert!(!replies(&mut pipeline)[0].has_code("TRYAGAIN"), "{line}");
-    }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_redis::{
-    Change, Command, Completion, Environment, ErrorKind, Plan, Reply, Script, ScriptEngine,
+    Change, Command, Completion, Environment, ErrorKind, Operation, Reply, Script, ScriptEngine,
     decode_completion, encode_completion,
 };
 
@@ -34,11 +34,11 @@ impl ScriptEngine for Commands {
 
 fn has_written(rest: &str) -> bool {
     let args = ["EVAL", &format!("HSET k a 1; {rest}"), "1", "k"].map(|it| it.to_owned().into());
-    let plan = Plan::new(Command::new(args.into()).unwrap()).unwrap();
+    let operation = Operation::of_command(Command::new(args.into()).unwrap()).unwrap();
     let mut environment = Environment::new(0, 0);
     environment.scripts = Some(&Commands);
     environment.max_value_bytes = 100;
-    plan.operations()[0].apply(None, &environment).unwrap().change != Change::Keep
+    operation.apply(None, &environment).unwrap().change != Change::Keep
 }
 
 #[test]
@@ -80,9 +80,9 @@ fn the_type_of_an_error_does_not_depend_on_its_text_and_is_stored_with_it() {
 #[test]
 fn a_script_that_stops_at_an_error_returns_its_type() {
     let args = ["EVAL", "NOSUCH", "1", "k"].map(|it| it.to_owned().into());
-    let plan = Plan::new(Command::new(args.into()).unwrap()).unwrap();
+    let operation = Operation::of_command(Command::new(args.into()).unwrap()).unwrap();
     let mut environment = Environment::new(0, 0);
     environment.scripts = Some(&Commands);
-    let outcome = plan.operations()[0].apply(None, &environment).unwrap();
+    let outcome = operation.apply(None, &environment).unwrap();
     assert_eq!(outcome.replies[0].error_kind(), Some(ErrorKind::UnknownCommand));
 }

@@ -4,8 +4,8 @@ use std::{assert_matches, time::Duration};
 
 use bytes::Bytes;
 use quorate_redis::{
-    Action, Change, Command, Environment, Host, Operation, Reply, Script, ScriptEngine, ServerInfo,
-    Session, Value, Watch,
+    Action, Change, Command, Environment, Host, Operation, Reply, Rights, Script, ScriptEngine,
+    ServerInfo, Session, Value, Watch,
 };
 
 use crate::frame::words;
@@ -43,8 +43,9 @@ impl Host for Tokens {
         false
     }
 
-    fn splits_transactions(&self) -> bool {
-        false
+    fn rights(&self) -> Rights {
+        let prefix = if self.allows(b"", false) { "" } else { "app/" };
+        Rights { prefix: prefix.into(), may_write: self.allows(b"app/", true) }
     }
 
     fn info(&self) -> ServerInfo {
@@ -59,7 +60,8 @@ fn last_action(lines: &str) -> Action {
     let actions = lines.split("; ").map(|line| {
         let action = session.handle(Command::new(words(line)), &mut tokens);
         if let Action::Watch(_) = action {
-            session.watch(Ok(Watch::Absent { tombstone: None, since_ms: 0 }));
+            let absent = Watch::Absent { tombstone: None, since_ms: 0 };
+            session.watch_all(Ok(vec![absent; session.unread_watches().len()]));
         }
         action
     });
@@ -137,19 +139,19 @@ fn only_database_0_is_protected_from_flushing() {
 }
 
 #[test]
-fn a_transaction_or_a_script_uses_one_key() {
+fn a_request_is_an_operation_only_if_it_uses_and_watches_one_key() {
     for (lines, expected) in [
-        ("WATCH a; WATCH a; MULTI; INCR a; EXEC", "ok"),
-        ("WATCH a; MULTI; INCR b; EXEC", "CROSSSLOT"),
-        ("WATCH a b; MULTI; INCR a; EXEC", "CROSSSLOT"),
-        ("WATCH a; SELECT 1; MULTI; INCR a; EXEC", "CROSSSLOT"),
-        ("WATCH a; UNWATCH; MULTI; INCR b; EXEC", "ok"),
-        ("WATCH a; MULTI; DISCARD; MULTI; INCR b; EXEC", "ok"),
-        ("EVAL script 2 a a", "ok"),
-        ("EVAL script 2 a b", "CROSSSLOT"),
-        ("MULTI; EVAL script 2 a b; EXEC", "EXECABORT"),
+        ("WATCH a; WATCH a; MULTI; INCR a; EXEC", true),
+        ("WATCH a; MULTI; INCR b; EXEC", false),
+        ("WATCH a b; MULTI; INCR a; EXEC", false),
+        ("WATCH a; SELECT 1; MULTI; INCR a; EXEC", false),
+        ("WATCH a; UNWATCH; MULTI; INCR b; EXEC", true),
+        ("WATCH a; MULTI; DISCARD; MULTI; INCR b; EXEC", true),
     ] {
-        assert_eq!(code(&format!("AUTH all; {lines}")), expected, "{lines}");
+        let Action::Run(plan) = last_action(&format!("AUTH all; {lines}")) else {
+            panic!("{lines}")
+        };
+        assert_eq!(plan.operation().is_some(), expected, "{lines}");
     }
 }
 

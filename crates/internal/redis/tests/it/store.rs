@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_redis::{
-    Change, Command, Database, Environment, MultiOperation, Operation, Plan, Protocol, Reply,
-    Rights, Transaction, Value,
+    Change, Command, Database, Environment, MultiOperation, Operation, Protocol, Reply, Rights,
+    Transaction, Value,
 };
 
 use crate::{
@@ -18,15 +18,15 @@ pub(crate) struct Store {
     pub(crate) values: BTreeMap<Bytes, Value>,
     pub(crate) now_ms: u64,
     pub(crate) seed: u64,
-    pub(crate) split_any: bool,
+
     /// The number of operations that have changed their key.
     pub(crate) writes: usize,
-    /// Whether it executes every request as a [`MultiOperation`].
+    /// Whether it executes even a request on one key as a [`MultiOperation`].
     pub(crate) has_transactions: bool,
     /// Without them, all collections are flat.
     pub(crate) pages: Option<Pages>,
-    transaction: Option<Transaction>,
-    /// The requests since `MULTI`, if it has transactions.
+
+    /// The requests since `MULTI`.
     queued: Option<Vec<Result<Command, Reply>>>,
 }
 
@@ -38,33 +38,6 @@ impl Store {
 
     pub(crate) fn execute(&mut self, request: Vec<Bytes>) -> Reply {
         let command = Command::new(request);
-        if self.has_transactions {
-            return self.execute_atomically(command);
-        }
-        let name = command.as_ref().map_or("", |command| command.spec().name());
-        let plan = match (name, self.transaction.take()) {
-            ("multi", None) => {
-                self.transaction = Some(Transaction::default());
-                return Reply::OK;
-            }
-            ("discard", Some(_)) => return Reply::OK,
-            ("exec", Some(transaction)) => transaction.plan(&[], self.split_any),
-            (_, Some(transaction)) => return self.transaction.insert(transaction).queue(command),
-            (_, None) => command.and_then(Plan::new),
-        };
-        let plan = match plan {
-            Ok(plan) => plan,
-            Err(reply) => return reply,
-        };
-        let replies: Vec<_> =
-            plan.operations().iter().map(|operation| self.apply(operation)).collect();
-        plan.reply(replies, |command| {
-            assert_eq!(command.spec().name(), "echo");
-            Reply::Bulk(command.args()[1].clone())
-        })
-    }
-
-    fn execute_atomically(&mut self, command: Result<Command, Reply>) -> Reply {
         let name = command.as_ref().map_or("", |command| command.spec().name());
         match (name, &mut self.queued) {
             ("multi", None) => self.queued = Some(Vec::new()),
@@ -111,8 +84,14 @@ impl Store {
         }
     }
 
-    /// Applies a transaction, and checks the promises that it makes about its keys.
+    /// Applies a request, and checks the promises that it makes about its keys.
     fn apply_all(&mut self, commands: Vec<Command>) -> Vec<Reply> {
+        if !self.has_transactions
+            && let Some(key) = commands.first().and_then(|it| it.keys().next())
+            && let Ok(operation) = Operation::new(key.clone(), commands.clone())
+        {
+            return self.apply(&operation);
+        }
         let scope = (Database::default(), Rights { prefix: Bytes::new(), may_write: true });
         let operation = MultiOperation::new(scope, commands, Vec::new());
         let name = |key: &_| Bytes::copy_from_slice(Database::of_stored(key).unwrap().1);
@@ -139,7 +118,9 @@ impl Store {
                     self.pages.iter_mut().for_each(|it| it.flush(&mut value));
                     let is_new = self.values.insert(name(&key), value).is_none();
                     assert!(access(&key).expects_write || !is_new, "{operation:?}");
-                    assert!(access(&key).may_grow || !is_new, "{operation:?}");
+                    let renames =
+                        operation.commands().iter().any(|it| it.spec().name() == "rename");
+                    assert!(access(&key).may_grow || renames || !is_new, "{operation:?}");
                 }
                 Change::Delete => drop(self.values.remove(&name(&key))),
                 Change::Keep => panic!("only a script finds keys"),

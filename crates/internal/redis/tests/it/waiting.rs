@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_record::Key;
 use quorate_redis::{
-    Action, Attempt, Batch, Cause, Command, Completion, Deadline, Interruption, Offer, Pipeline,
-    Protocol, Reply, Session, Supply, Wait, WaitStep, Waited, WaitedKey,
+    Action, Command, Completion, Deadline, Interruption, Job, Offer, Pipeline, Protocol, Reply,
+    Session, Supply, Wait, WaitStep, Waited, WaitedKey, Work,
 };
 
 use crate::{frame::words, sessions::Tokens, store::Store};
@@ -23,11 +24,17 @@ struct Connection {
 }
 
 impl Connection {
-    #[expect(clippy::disallowed_methods, reason = "any instant will do as the origin of a test")]
     fn new(has_retries: bool) -> Self {
+        Self::with(Pipeline::new(true).with_retries(has_retries))
+    }
+
+    fn unordered(has_retries: bool) -> Self {
+        Self::with(Pipeline::new(false).with_retries(has_retries))
+    }
+
+    fn with(pipeline: Pipeline<()>) -> Self {
         let session = Session::new(1);
-        let pipeline = Pipeline::default().with_retries(has_retries);
-        Self { session, tokens: Tokens(Some("all".into())), pipeline, now: Instant::now() }
+        Self { session, tokens: Tokens(Some("all".into())), pipeline, now: crate::origin() }
     }
 
     fn send(&mut self, line: &str) {
@@ -35,10 +42,10 @@ impl Connection {
         if let Some(blocking) = self.session.blocking(&command, &self.tokens) {
             return self.pipeline.push_blocking(blocking.unwrap(), Protocol::Resp2, (), self.now);
         }
-        let Action::Run(database, plan) = self.session.handle(Ok(command), &mut self.tokens) else {
+        let Action::Run(plan) = self.session.handle(Ok(command), &mut self.tokens) else {
             panic!("{line} has no key");
         };
-        self.pipeline.push_plan(database, plan, Protocol::Resp2, ());
+        self.pipeline.push_plan(plan, Protocol::Resp2, (), self.now);
     }
 
     fn steps(&mut self) -> Vec<WaitStep> {
@@ -66,14 +73,14 @@ impl Connection {
     }
 
     /// Returns the attempt that follows.
-    fn release(&mut self, Wait { keys, .. }: Wait) -> Option<Batch> {
+    fn release(&mut self, Wait { keys, .. }: Wait) -> Option<Job> {
         self.pipeline.wait_ended(waited(keys, true), self.now);
         self.steps();
-        self.pipeline.next_batch()
+        self.pipeline.next_job()
     }
 
-    fn end(&mut self, batch: Batch, completion: Completion) -> bool {
-        self.pipeline.end_attempt(Attempt::Batch(batch, completion, Cause::Other), self.now)
+    fn end(&mut self, job: Job, completion: Completion) -> bool {
+        self.pipeline.end_job(job, completion, self.now)
     }
 
     /// Lets the time pass until the pipeline has work.
@@ -84,7 +91,11 @@ impl Connection {
 
     fn reply(&mut self) -> Option<Reply> {
         self.steps();
-        self.pipeline.pop_reply(|_| unreachable!()).map(|(reply, ..)| reply)
+        let reply = self.pipeline.pop_reply(|_| unreachable!());
+        if self.pipeline.has_reported_failure() {
+            self.pipeline.forget_failure();
+        }
+        reply.map(|(reply, ..)| reply)
     }
 }
 
@@ -99,6 +110,11 @@ fn popped() -> Completion {
     Completion::Applied(vec![store.execute(words("LMPOP 1 q LEFT"))])
 }
 
+fn key_of(job: &Job) -> Key {
+    let Work::Operation(key, _) = &job.work else { panic!("{job:?} is no operation") };
+    key.clone()
+}
+
 fn element() -> Option<Reply> {
     Some(Reply::Array(vec![Reply::Bulk("q".into()), Reply::Bulk("job".into())]))
 }
@@ -110,7 +126,7 @@ fn nothing_ends_a_command_during_its_attempt() {
         let wait = connection.blocks("BLPOP q 1");
         assert!(connection.pipeline.is_blocked() && !connection.pipeline.has_room());
         let attempt = connection.release(wait).unwrap();
-        assert_eq!(attempt.operation.commands()[0].args(), words("lmpop 1 q left"));
+        assert_eq!(attempt.work.commands()[0].args(), words("lmpop 1 q left"));
         connection.now += 2_000 * MS;
         interruption.into_iter().for_each(|it| connection.pipeline.interrupt(it));
         assert_eq!((connection.steps(), connection.reply()), (vec![], None));
@@ -126,7 +142,7 @@ fn no_attempt_starts_after_a_close_or_a_revocation() {
     connection.pipeline.wait_ended(waited(keys, true), connection.now);
     connection.pipeline.interrupt(Interruption::Close);
     assert_eq!(connection.steps(), [WaitStep::Leave, WaitStep::Close]);
-    assert!(connection.pipeline.is_empty() && connection.pipeline.next_batch().is_none());
+    assert!(connection.pipeline.is_empty() && connection.pipeline.next_job().is_none());
 
     let wait = connection.blocks("BLPOP q 0");
     connection.tokens.0 = Some("reader".into());
@@ -178,7 +194,7 @@ fn a_command_without_room_in_the_lines_makes_an_attempt_at_its_timeout() {
             connection.sleep();
         }
         assert_eq!((connection.steps(), connection.now), (vec![], deadline));
-        let attempt = connection.pipeline.next_batch().unwrap();
+        let attempt = connection.pipeline.next_job().unwrap();
         connection.end(attempt, completion);
         assert_eq!(connection.reply(), expected);
     }
@@ -194,7 +210,7 @@ fn an_unknown_outcome_is_reported_and_never_retried() {
     assert!(connection.reply().unwrap().has_code("INDETERMINATE"));
 
     connection.send("INCR a");
-    let attempt = connection.pipeline.next_batch().unwrap();
+    let attempt = connection.pipeline.next_job().unwrap();
     assert!(connection.end(attempt, unknown));
     assert!(connection.reply().unwrap().has_code("INDETERMINATE"));
 }
@@ -220,22 +236,22 @@ fn a_command_that_never_reads_its_key_gets_the_error_instead_of_a_timeout() {
 }
 
 #[test]
-fn a_rejected_command_is_retried_before_the_later_ones_of_its_key() {
+fn a_rejected_command_is_retried_before_the_later_ones() {
     let mut connection = Connection::new(true);
     connection.send("RPUSH q first");
-    let attempt = connection.pipeline.next_batch().unwrap();
+    let attempt = connection.pipeline.next_job().unwrap();
     assert!(!connection.end(attempt, Completion::Rejected(TRY_AGAIN)));
     connection.send("RPUSH q second");
-    assert!(connection.pipeline.next_batch().is_none() && connection.reply().is_none());
+    assert!(connection.pipeline.next_job().is_none() && connection.reply().is_none());
     connection.sleep();
-    let attempt = connection.pipeline.next_batch().unwrap();
-    let elements = attempt.operation.commands().iter().map(|it| it.args()[2].clone());
-    assert_eq!(elements.collect::<Vec<_>>(), words("first second"));
+    let attempt = connection.pipeline.next_job().unwrap();
+    assert_eq!(attempt.work.commands()[0].args(), words("RPUSH q first"));
 
     // The node drains.
     assert!(!connection.end(attempt, Completion::Rejected(TRY_AGAIN)));
     connection.pipeline.stop_retries();
-    assert_eq!([connection.reply(), connection.reply()], [TRY_AGAIN; 2].map(Some));
+    assert_eq!(connection.reply(), Some(TRY_AGAIN));
+    assert!(connection.reply().unwrap().has_code("TRYAGAIN"));
 }
 
 #[test]
@@ -246,7 +262,7 @@ fn lasting_trouble_is_reported_at_once_until_it_has_stopped() {
         let start = connection.now;
         connection.send("INCR a");
         loop {
-            let attempt = connection.pipeline.next_batch().unwrap();
+            let attempt = connection.pipeline.next_job().unwrap();
             if connection.end(attempt, Completion::Rejected(error.clone())) {
                 assert_eq!(connection.reply(), Some(error));
                 return (connection.now - start).as_secs();
@@ -277,24 +293,21 @@ fn each_mention_of_a_stream_keeps_its_own_id() {
         let offers = [&old, new].map(|it| Supply::of(Some(it)).offer(&mut wait.keys[0].demand));
         assert_eq!(offers, [first_offer, Offer::Release], "{ids}");
         let attempt = connection.release(wait).unwrap();
-        assert_eq!(attempt.operation.commands()[0].args()[6..], words(resolved));
+        assert_eq!(attempt.work.commands()[0].args()[6..], words(resolved));
     }
 }
 
 #[test]
 fn the_deadline_counts_from_the_start_of_a_command_and_bounds_its_retries() {
     let mut connection = Connection::new(true);
-    let start = connection.now;
     connection.pipeline.set_deadline(Deadline::new(800 * MS, Duration::ZERO));
     connection.send("INCR a");
     let mut ages = Vec::new();
     while connection.reply().is_none() {
-        let batch = connection.pipeline.next_batch().unwrap();
-        ages.push(connection.pipeline.age_of_batch(&batch, connection.now).as_millis());
+        let job = connection.pipeline.next_job().unwrap();
+        ages.push(connection.pipeline.age_of(&job, connection.now).as_millis());
         connection.now += 800 * MS;
-        let attempt = Attempt::Batch(batch, Completion::Rejected(TRY_AGAIN), Cause::Other);
-        connection.pipeline.date_back(&attempt, |()| start);
-        if !connection.pipeline.end_attempt(attempt, connection.now) {
+        if !connection.end(job, Completion::Rejected(TRY_AGAIN)) {
             connection.sleep();
         }
     }
@@ -315,17 +328,17 @@ fn an_unavailable_node_abandons_a_pipeline_only_if_none_of_it_may_have_taken_eff
         ("INCR b", &unknown, false),
     ] {
         for is_other_first in [false, true] {
-            let mut connection = Connection::new(false);
+            let mut connection = Connection::unordered(false);
             connection.pipeline.mark_start();
             connection.pipeline.set_node_unavailable(true);
             let mut commands = [("INCR a", &rejected), (other, completion)];
             commands.rotate_left(usize::from(is_other_first));
             commands.iter().for_each(|(line, _)| connection.send(line));
             let mut replies = 0;
-            let batches = commands.map(|_| connection.pipeline.next_batch().unwrap());
-            for ((_, completion), batch) in commands.into_iter().zip(batches) {
+            let jobs = commands.map(|_| connection.pipeline.next_job().unwrap());
+            for ((_, completion), job) in commands.into_iter().zip(jobs) {
                 assert!(!connection.pipeline.try_abandon(), "a command is still running");
-                connection.end(batch, completion.clone());
+                connection.end(job, completion.clone());
                 replies += std::iter::from_fn(|| connection.reply()).count();
             }
             assert_eq!(connection.pipeline.try_abandon(), is_abandoned, "{other} {completion:?}");
@@ -337,19 +350,19 @@ fn an_unavailable_node_abandons_a_pipeline_only_if_none_of_it_may_have_taken_eff
 
 #[test]
 fn an_abandoned_pipeline_starts_none_of_its_remaining_commands() {
-    let mut connection = Connection::new(false);
+    let mut connection = Connection::unordered(false);
     connection.pipeline.mark_start();
     connection.pipeline.set_node_unavailable(true);
     (0..500).for_each(|key| connection.send(&format!("INCR k{key}")));
-    let running = Vec::from_iter(std::iter::from_fn(|| connection.pipeline.next_batch()));
+    let running = Vec::from_iter(std::iter::from_fn(|| connection.pipeline.next_job()));
     assert!(running.len() < 500);
-    for batch in running {
+    for job in running {
         assert!(!connection.pipeline.try_abandon());
-        connection.end(batch, Completion::Rejected(TRY_AGAIN));
-        assert!(connection.pipeline.next_batch().is_none());
+        connection.end(job, Completion::Rejected(TRY_AGAIN));
+        assert!(connection.pipeline.next_job().is_none());
     }
     assert!(connection.pipeline.try_abandon());
-    assert!(connection.pipeline.is_empty() && connection.pipeline.next_batch().is_none());
+    assert!(connection.pipeline.is_empty() && connection.pipeline.next_job().is_none());
 }
 
 #[test]
@@ -357,8 +370,8 @@ fn a_blocking_command_behind_a_write_can_end_with_a_reply_instead_of_a_close() {
     let mut connection = Connection::new(true);
     connection.pipeline.mark_start();
     connection.send("INCR a");
-    let batch = connection.pipeline.next_batch().unwrap();
-    connection.end(batch, Completion::Applied(vec![Reply::Integer(1)]));
+    let job = connection.pipeline.next_job().unwrap();
+    connection.end(job, Completion::Applied(vec![Reply::Integer(1)]));
     assert_eq!(connection.reply(), Some(Reply::Integer(1)));
     connection.blocks("BLPOP q 0");
     assert!(connection.pipeline.may_have_written());
@@ -369,14 +382,14 @@ fn a_blocking_command_behind_a_write_can_end_with_a_reply_instead_of_a_close() {
 
 #[test]
 fn the_first_commands_of_a_long_pipeline_are_retried_before_the_others_start() {
-    let mut connection = Connection::new(true);
+    let mut connection = Connection::unordered(true);
     (0..500).for_each(|key| connection.send(&format!("INCR k{key}")));
-    let running = Vec::from_iter(std::iter::from_fn(|| connection.pipeline.next_batch()));
-    let keys = Vec::from_iter(running.iter().map(|it| it.key.clone()));
-    for batch in running {
-        assert!(!connection.end(batch, Completion::Rejected(TRY_AGAIN)));
+    let running = Vec::from_iter(std::iter::from_fn(|| connection.pipeline.next_job()));
+    let keys = Vec::from_iter(running.iter().map(key_of));
+    for job in running {
+        assert!(!connection.end(job, Completion::Rejected(TRY_AGAIN)));
     }
     connection.sleep();
-    let retried = std::iter::from_fn(|| connection.pipeline.next_batch());
-    assert_eq!(Vec::from_iter(retried.map(|it| it.key)), keys);
+    let retried = std::iter::from_fn(|| connection.pipeline.next_job());
+    assert_eq!(Vec::from_iter(retried.map(|it| key_of(&it))), keys);
 }

@@ -25,9 +25,6 @@ use crate::input::MAX_LOOKAHEAD_BYTES;
 const OWN_BYTES: usize = 64 << 10;
 /// A request of up to this size so far is assumed to end soon, so that it does not wait behind large ones.
 const SMALL_REQUEST_BYTES: usize = 320 << 10;
-/// The per-key state of split commands is charged to the values share up to this size, and to the requests share beyond it.
-/// This applies backpressure to both sources: transactions wait for the first, and commands with more keys for the second.
-const MAX_SPLIT_TRANSACTION_BYTES: usize = 8 << 20;
 /// How often a stalled connection checks whether others need its memory.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -141,10 +138,8 @@ impl Connection<'_> {
     pub(super) fn account(&mut self) {
         let of_pubsub =
             self.pubsub.as_ref().map_or(0, |it| it.request_bytes() + it.message_bytes());
-        let bytes = self.unplanned_bytes()
-            + self.pipeline.size_bytes()
-            + self.pipeline.split_bytes()
-            + self.output.memory_bytes();
+        let bytes =
+            self.unplanned_bytes() + self.pipeline.size_bytes() + self.output.memory_bytes();
         let is_stuck = self
             .stalled_since
             .is_some_and(|it| !self.output.is_empty() && it.elapsed() >= MAX_STALL);
@@ -201,10 +196,7 @@ impl Connection<'_> {
         let mut buffers = self.buffers.take().unwrap_or_else(|| self.new_buffers());
         let (published, backlog) =
             self.pubsub.as_ref().map_or((0, 0), |it| (it.request_bytes(), it.message_bytes()));
-        let request_bytes = self.unplanned_bytes()
-            + self.pipeline.request_bytes()
-            + self.pipeline.split_bytes().saturating_sub(MAX_SPLIT_TRANSACTION_BYTES)
-            + published;
+        let request_bytes = self.unplanned_bytes() + self.pipeline.request_bytes() + published;
         let message_bytes = backlog + self.output.message_bytes();
         self.report_requests(&mut buffers, request_bytes);
         let is_reading = self.pubsub.as_ref().is_some_and(|it| it.is_reading());

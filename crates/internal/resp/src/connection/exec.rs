@@ -14,7 +14,7 @@ pub(super) fn abort(session: &mut Session, host: &mut impl Host) {
 mod tests {
     use std::assert_matches;
 
-    use quorate_redis::{Action, Reply, ServerInfo};
+    use quorate_redis::{Action, Reply, Rights, ServerInfo};
 
     use super::*;
 
@@ -41,8 +41,8 @@ mod tests {
             false
         }
 
-        fn splits_transactions(&self) -> bool {
-            false
+        fn rights(&self) -> Rights {
+            Rights { prefix: Bytes::new(), may_write: true }
         }
 
         fn info(&self) -> ServerInfo {

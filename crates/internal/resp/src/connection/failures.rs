@@ -3,25 +3,13 @@
 //!
 //! A client that has closed its side can resend nothing, so it gets its replies.
 
-use quorate_redis::{Attempt, Family};
+use quorate_redis::Family;
 use tokio::time::Instant;
 
 use super::{Connection, Finished};
 use crate::{lock, output::Linger, scripts::Resolved, statistics::Call};
 
 impl Connection<'_> {
-    /// Returns when the deadline of a command starts: on its arrival, or with the reply before its own.
-    pub(super) fn start_of(&self) -> impl Fn(&Call) -> std::time::Instant + use<> {
-        let replied_at = self.replied_at;
-        move |call| call.began.max(replied_at).into_std()
-    }
-
-    #[cold]
-    pub(super) fn note_failed_attempt(&mut self, attempt: &Attempt, now: Instant) {
-        self.note_failure(attempt.has_script(), now);
-        self.pipeline.date_back(attempt, self.start_of());
-    }
-
     /// Passes the state of the node to the pipeline, before that records a failure. Commands that succeed never pay for this.
     #[cold]
     pub(super) fn note_failure(&mut self, has_script: bool, now: Instant) {

@@ -1,4 +1,4 @@
-//! Runs the reads and operations of a connection's pipeline on the node.
+//! Runs the jobs of a connection's pipeline on the node.
 
 use std::{
     sync::Arc,
@@ -14,12 +14,12 @@ use futures_util::{
 };
 use quorate_listener::{Operation, Outcome, Request, value_bytes};
 use quorate_node::{
-    Command, Consistency, RedisCall, RedisTransaction, Reply as NodeReply, RequestOptions,
+    Command, Consistency, RedisCall, RedisTransaction, Rejection, Reply as NodeReply,
+    RequestOptions,
 };
 use quorate_record::Key;
 use quorate_redis::{
-    Attempt, Batch, Cause, Command as RedisCommand, Completion, Ending, Family, KeyRead, Reply,
-    TransactionBatch, Value,
+    Command as RedisCommand, Completion, Grouping, Job, MultiOperation, Reply, Value, Work,
 };
 use quorate_runtime::{
     Principal, Stopped,
@@ -33,11 +33,11 @@ use crate::{
     store::{Store, options},
 };
 
-/// The work that a connection has started.
+/// The jobs that a connection has started.
 pub(super) struct Operations<'a> {
     mailbox: Mailbox,
-    /// The commands that wait for the node, by their tags in the mailbox.
-    started: Vec<Option<(Started, Instant)>>,
+    /// The jobs that wait for the node, by their tags in the mailbox.
+    started: Vec<Option<Started>>,
     free_tags: Vec<usize>,
     /// The reads that are being collected, and the replies that are being handled. The buffers are kept for reuse.
     reads: Vec<(usize, Key)>,
@@ -50,29 +50,43 @@ pub(super) struct Operations<'a> {
     listed: Option<Listed>,
     /// These keep the large replies in the ledger until the connection has reported them as its own.
     guards: Vec<(usize, MemoryGuard)>,
+    /// Whether the client has given up.
+    is_abandoned: bool,
 }
 
-/// A transaction, the time at which it began, and whether it has got its listings.
-type Listed = (TransactionBatch, Instant, Result<(), Ending>);
+/// A transaction, and whether it has got its listings.
+type Listed = (Started, Result<(), Completion>);
 
-enum Started {
-    Read(KeyRead),
-    Batch(Batch, RedisCall, Operation),
-    Transaction(TransactionBatch),
+struct Started {
+    job: Job,
+    /// How it counts in the metrics.
+    kind: Operation,
+    began: Instant,
+    /// See [`RedisCall::age`].
+    age: Duration,
 }
 
 /// An operation that the node has replied to.
 struct Executed {
-    batch: Batch,
-    kind: Operation,
-    began: Instant,
+    started: Started,
     value_bytes: usize,
-    /// The cause, if the node has rejected it.
-    rejection: Cause,
+    /// Whether the node has rejected it for lack of space.
+    lacks_space: bool,
     guard: Option<(usize, MemoryGuard)>,
 }
 
-impl<'a> Operations<'a> {
+impl Started {
+    fn call(&self) -> RedisCall {
+        let Work::Operation(key, operation) = &self.job.work else {
+            unreachable!("only an operation has a call");
+        };
+        let mut call = RedisCall::new(key.clone(), Arc::clone(operation));
+        call.set_age(self.age);
+        call
+    }
+}
+
+impl Operations<'_> {
     /// The commands have full rights, because the session has checked the client's.
     pub(super) fn new(store: &Store) -> Self {
         Self {
@@ -86,6 +100,7 @@ impl<'a> Operations<'a> {
             listing: None,
             listed: None,
             guards: Vec::new(),
+            is_abandoned: false,
         }
     }
 
@@ -122,48 +137,31 @@ impl<'a> Operations<'a> {
         self.free_tags.len() == self.started.len()
     }
 
-    /// Tells the node that the client of a transaction has closed its side. One that only reads would be cancelled, although that
-    /// client may still want the reply.
-    pub(super) fn note_departure(&self) {
-        let is_write = |(started, _): &(Started, Instant)| matches!(started, Started::Transaction(it) if !it.operation.is_read_only());
-        if self.started.iter().flatten().any(is_write) {
-            self.mailbox.note_departure();
+    /// Keeps the jobs from starting to commit, because the client has given up.
+    pub(super) fn abandon(&mut self) {
+        self.is_abandoned = true;
+        if !self.is_idle() {
+            self.mailbox.abandon();
         }
-    }
-
-    /// Adds an update that runs outside the mailbox.
-    pub(super) fn add_update(
-        &mut self,
-        batch: Batch,
-        began: Instant,
-        update: impl Future<Output = Completion> + Send + 'a,
-    ) {
-        let kind = Operation::Update;
-        let rejection = Cause::Other;
-        let executed = Executed { batch, kind, began, value_bytes: 0, rejection, guard: None };
-        self.converting.push(update.map(|it| (executed, it)).boxed());
     }
 
     pub(super) fn release_replies(&mut self) {
         self.guards.clear();
     }
 
-    /// Returns the tag for the command.
-    fn insert(&mut self, started: Started, now: Instant) -> usize {
+    /// Returns the tag for the job's command.
+    fn insert(&mut self, started: Started) -> usize {
         let tag = self.free_tags.pop().unwrap_or_else(|| {
             self.started.push(None);
             self.started.len() - 1
         });
-        self.started[tag] = Some((started, now));
+        self.started[tag] = Some(started);
         tag
     }
 
-    fn submit_transaction(&mut self, batch: TransactionBatch, began: Instant, age: Duration) {
-        let operation = batch.operation.clone();
-        let options = options(Consistency::Atomic).with_command_age(age);
-        let tag = self.insert(Started::Transaction(batch), began);
-        let transaction = RedisTransaction { operation, options };
-        self.mailbox.execute(tag, Box::new(Command::RedisTransaction(transaction)));
+    fn submit(&mut self, started: Started, command: Command, now: Instant) {
+        let tag = self.insert(started);
+        self.mailbox.execute(tag, Box::new(command), now.into_std());
     }
 
     fn submit_reads(&mut self, options: &RequestOptions) {
@@ -172,7 +170,7 @@ impl<'a> Operations<'a> {
         }
     }
 
-    fn remove(&mut self, tag: usize) -> (Started, Instant) {
+    fn remove(&mut self, tag: usize) -> Started {
         self.free_tags.push(tag);
         self.started[tag].take().expect("a command has one reply")
     }
@@ -182,51 +180,43 @@ impl Connection<'_> {
     /// Starts everything that the pipeline has ready.
     pub(super) fn start_operations(&mut self, now: impl Fn() -> Instant) {
         self.operations.mailbox.set_sender(self.client.sender());
-        if let Some(batch) = self.pipeline.next_transaction() {
-            self.start_transaction(batch, now(), now());
-        }
         let options = options(Consistency::Atomic);
-        if let count @ 1.. = self.pipeline.take_split_count() {
-            self.service.status.split_requests.inc_by(count);
-        }
-        loop {
-            if let Some(read) = self.pipeline.next_read() {
-                let key = read.key().clone();
-                let tag = self.operations.insert(Started::Read(read), now());
-                self.operations.reads.push((tag, key));
-                continue;
+        while let Some(job) = self.pipeline.next_job() {
+            let mut started =
+                Started { job, kind: Operation::Get, began: now(), age: Duration::ZERO };
+            match &started.job.work {
+                Work::Read(key, _) => {
+                    let key = key.clone();
+                    let tag = self.operations.insert(started);
+                    self.operations.reads.push((tag, key));
+                }
+                Work::Operation(..) => {
+                    started.age = self.pipeline.age_of(&started.job, now().into_std());
+                    let command =
+                        started.call().command(options, self.service.store.max_value_bytes);
+                    started.kind = match command {
+                        Command::Read(_) => Operation::Get,
+                        Command::Write(_) => Operation::Put,
+                        _ => Operation::Update,
+                    };
+                    // Large values get memory in the order of submission, and the earlier replies are sent first.
+                    self.operations.submit_reads(&options);
+                    self.operations.submit(started, command, now());
+                }
+                Work::Transaction(_) => self.start_transaction(started, now()),
             }
-            let Some(batch) = self.pipeline.next_batch() else { break };
-            if !self.has_client()
-                && let Some(delay) = self.delay_of(&batch, now())
-            {
-                self.start_overdue(batch, delay, now());
-                continue;
-            }
-            let mut call = RedisCall::new(batch.key.clone(), batch.operation.clone());
-            if self.pipeline.is_retrying() {
-                call.set_age(self.pipeline.age_of_batch(&batch, now().into_std()));
-            }
-            let command = Box::new(call.command(options, self.service.store.max_value_bytes));
-            let kind = match *command {
-                Command::Read(_) => Operation::Get,
-                Command::Write(_) => Operation::Put,
-                _ => Operation::Update,
-            };
-            let tag = self.operations.insert(Started::Batch(batch, call, kind), now());
-            // Large values get memory in the order of submission, and the earlier replies are sent first.
-            self.operations.submit_reads(&options);
-            self.operations.mailbox.execute(tag, command);
         }
         self.operations.submit_reads(&options);
     }
 
-    fn start_transaction(&mut self, batch: TransactionBatch, began: Instant, now: Instant) {
-        let age = self.pipeline.age_of_transaction(&batch, self.start_of(), now.into_std());
-        self.operations.submit_transaction(batch, began, age);
-        if !self.has_client() {
-            self.operations.note_departure();
-        }
+    fn start_transaction(&mut self, mut started: Started, now: Instant) {
+        let Work::Transaction(operation) = &started.job.work else { unreachable!("it is one") };
+        let operation = Arc::clone(operation);
+        started.kind = if operation.is_read_only() { Operation::Get } else { Operation::Update };
+        let age = self.pipeline.age_of(&started.job, now.into_std());
+        let options = options(Consistency::Atomic).with_command_age(age);
+        let command = Command::RedisTransaction(RedisTransaction { operation, options });
+        self.operations.submit(started, command, now);
     }
 
     /// Passes the results that have arrived to the pipeline.
@@ -235,76 +225,55 @@ impl Connection<'_> {
             self.complete_converted(executed, completion, now);
         }
         match self.operations.listed.take() {
-            Some((batch, began, Ok(()))) => self.start_transaction(batch, began, now),
-            Some((batch, began, Err(ending))) => {
-                self.end_transaction(batch, ending, now - began, now)
+            Some((started, Ok(()))) if self.operations.is_abandoned => {
+                self.pipeline.postpone(started.job)
             }
+            Some((started, Ok(()))) => self.start_transaction(started, now),
+            Some((started, Err(completion))) => self.end_job(started, completion, 0, now),
             None => {}
         }
         let mut replies = std::mem::take(&mut self.operations.replies);
-        // Most reads have begun together, and subtracting instants is slow.
-        let mut last = (now, Duration::ZERO);
         for (tag, reply) in replies.drain(..) {
-            let is_postponed = matches!(reply.as_deref(), Ok(NodeReply::Postponed));
-            match self.operations.remove(tag) {
-                (Started::Read(read), _) if is_postponed => self.pipeline.postpone_read(read),
-                (Started::Batch(batch, ..), _) if is_postponed => self.pipeline.postpone(batch),
-                (Started::Read(read), began) => {
-                    if began != last.0 {
-                        last = (began, now - began);
-                    }
-                    self.complete_read(read, reply, last.1, now);
+            let started = self.operations.remove(tag);
+            match &started.job.work {
+                _ if matches!(reply.as_deref(), Ok(NodeReply::Postponed)) => {
+                    self.pipeline.postpone(started.job)
                 }
-                (Started::Transaction(batch), began) => {
-                    self.complete_transaction(batch, reply, began, now)
+                &Work::Read(_, read) => {
+                    let value = match reply {
+                        Ok(reply) => RedisCall::value(reply),
+                        Err(Stopped) => Err(Reply::error("TRYAGAIN", Stopped)),
+                    };
+                    let bytes =
+                        if let Ok(Some(Value { bytes, .. })) = &value { bytes.len() } else { 0 };
+                    self.end_job(started, read.completion(value), bytes, now);
                 }
-                (Started::Batch(batch, call, kind), began) => {
-                    let args =
-                        batch.operation.commands().iter().flat_map(|it| it.args().iter().skip(2));
+                Work::Operation(_, operation) => {
+                    let args = operation.commands().iter().flat_map(|it| it.args().iter().skip(2));
                     let value_bytes =
                         reply.as_ref().map_or(0, |it| value_bytes(it, args.map(Bytes::len).sum()));
-                    let rejection =
-                        reply.as_deref().map_or(Cause::Other, RedisCall::rejection_cause);
+                    let lacks_space =
+                        matches!(reply.as_deref(), Ok(NodeReply::Rejected(Rejection::NoSpace(_))));
                     // Converting the reply may have to wait for a worker.
                     let guards = &mut self.operations.guards;
                     let guard =
                         guards.iter().rposition(|it| it.0 == tag).map(|it| guards.swap_remove(it));
-                    let executed = Executed { batch, kind, began, value_bytes, rejection, guard };
-                    self.convert(executed, call, reply, now);
+                    self.convert(Executed { started, value_bytes, lacks_space, guard }, reply, now);
                 }
+                Work::Transaction(_) => self.complete_transaction(started, reply, now),
             }
         }
         self.operations.replies = replies;
     }
 
-    fn complete_read(
-        &mut self,
-        read: KeyRead,
-        reply: Result<Box<NodeReply>, Stopped>,
-        took: Duration,
-        now: Instant,
-    ) {
-        let value = match reply {
-            Ok(reply) => RedisCall::value(reply),
-            Err(Stopped) => Err(Reply::error("TRYAGAIN", Stopped)),
-        };
-        let outcome = value.as_ref().map_or_else(outcome_of_rejection, |_| Outcome::Answered);
-        let bytes = if let Ok(Some(Value { bytes, .. })) = &value { bytes.len() } else { 0 };
-        let command_number = read.spec().index();
-        let command = read.spec().name();
-        let key = Some(read.key());
-        self.client.record(&Request { command_number, command, key, count: 1, bytes, took });
-        self.end_attempt(Attempt::Read(read, value), (Operation::Get, outcome), took, now);
-    }
-
     fn convert(
         &mut self,
         executed: Executed,
-        call: RedisCall,
         reply: Result<Box<NodeReply>, Stopped>,
         now: Instant,
     ) {
         let handle = &self.service.store.handle;
+        let call = executed.started.call();
         let completion = match reply.map(|reply| handle.try_complete_redis(&call, reply)) {
             Ok(Ok(completion)) => completion,
             Ok(Err(reply)) => {
@@ -316,100 +285,119 @@ impl Connection<'_> {
             }
             Err(Stopped) => Completion::Unknown(Stopped.to_string()),
         };
-        self.complete_batch(executed, completion, now);
+        self.complete_operation(executed, completion, now);
     }
 
     /// Completes an operation that a worker has applied to the result of a read. It has had no effect, so replies that do not fit are
     /// dropped. It then runs again as an update, which waits for their memory.
     fn complete_converted(&mut self, executed: Executed, completion: Completion, now: Instant) {
         let store = &self.service.store;
-        let commands = executed.batch.operation.commands();
+        let commands = executed.started.job.work.commands();
         let lacks_room = matches!(&completion, Completion::Applied(replies)
             if self.is_replying && !store.has_room_for(commands, replies, executed.value_bytes));
         if !lacks_room {
-            return self.complete_batch(executed, completion, now);
+            return self.complete_operation(executed, completion, now);
         }
         // It was read because there is no space for an update.
-        if executed.rejection == Cause::NoSpace {
-            return self.complete_batch(executed, Completion::Rejected(Reply::NO_MEMORY), now);
+        if executed.lacks_space {
+            return self.complete_operation(executed, Completion::Rejected(Reply::NO_MEMORY), now);
         }
-        let Executed { batch, kind, began, .. } = executed;
-        let call = RedisCall::new(batch.key.clone(), batch.operation.clone());
-        let command = Box::new(call.update(options(Consistency::Atomic)));
-        let tag = self.operations.insert(Started::Batch(batch, call, kind), began);
+        let command = executed.started.call().update(options(Consistency::Atomic));
         self.operations.mailbox.set_sender(self.client.sender());
-        self.operations.mailbox.execute(tag, command);
+        self.operations.submit(executed.started, command, now);
     }
 
-    fn complete_batch(&mut self, executed: Executed, completion: Completion, now: Instant) {
-        let Executed { batch, kind, began, value_bytes: bytes, rejection, guard } = executed;
-        self.operations.guards.extend(guard);
-        let took = now - began;
-        let outcome = outcome_of(&completion);
-        self.record(batch.operation.commands(), Some(&batch.key), bytes, took);
-        self.end_attempt(Attempt::Batch(batch, completion, rejection), (kind, outcome), took, now);
+    fn complete_operation(&mut self, executed: Executed, completion: Completion, now: Instant) {
+        self.operations.guards.extend(executed.guard);
+        self.end_job(executed.started, completion, executed.value_bytes, now);
     }
 
     fn complete_transaction(
         &mut self,
-        mut batch: TransactionBatch,
+        mut started: Started,
         reply: Result<Box<NodeReply>, Stopped>,
-        began: Instant,
         now: Instant,
     ) {
-        let ending = match reply {
-            Ok(reply) => RedisTransaction::ending(*reply),
-            Err(Stopped) => Ending::Unknown(Stopped.to_string()),
+        let completion = match reply {
+            Ok(reply) => RedisTransaction::completion(*reply),
+            Err(Stopped) => Completion::Unknown(Stopped.to_string()),
         };
-        let Some(prefixes) = ending.unlisted_prefixes().map(<[_]>::to_vec) else {
-            return self.end_transaction(batch, ending, now - began, now);
+        let Some(prefixes) = completion.unlisted_prefixes().map(<[_]>::to_vec) else {
+            return self.end_job(started, completion, 0, now);
         };
         let store = &self.service.store;
         let listing = async move {
-            let result = add_listings(Arc::make_mut(&mut batch.operation), prefixes, store).await;
-            (batch, began, result)
+            let Work::Transaction(operation) = &mut started.job.work else {
+                unreachable!("it is one")
+            };
+            let result = add_listings(Arc::make_mut(operation), prefixes, store).await;
+            (started, result)
         };
         self.operations.listing = Some(listing.boxed());
     }
 
-    fn end_transaction(
-        &mut self,
-        batch: TransactionBatch,
-        ending: Ending,
-        took: Duration,
-        now: Instant,
-    ) {
-        let operation = &batch.operation;
-        let keys = batch.operation.keys();
-        let kind = if operation.is_read_only() { Operation::Get } else { Operation::Update };
-        let outcome = outcome_of_transaction(&ending);
-        let named = keys.iter().find(|(_, it)| it.expects_write).or(keys.first());
-        self.record(operation.commands(), named.map(|(key, _)| key), 0, took);
-        self.end_attempt(Attempt::Transaction(batch, ending), (kind, outcome), took, now);
+    /// `bytes` is the size of the job's values. An attempt that is repeated does not count as a failed request.
+    #[inline]
+    fn end_job(&mut self, started: Started, completion: Completion, bytes: usize, now: Instant) {
+        let Started { job, kind, began, .. } = started;
+        let took = now - began;
+        match &job.work {
+            Work::Read(key, read) => {
+                let command_number = read.spec().index();
+                let command = read.spec().name();
+                let key = Some(key);
+                self.client.record(&Request {
+                    command_number,
+                    command,
+                    key,
+                    count: 1,
+                    bytes,
+                    took,
+                });
+            }
+            Work::Operation(key, operation) => {
+                self.record(operation.commands(), Some(key), bytes, took)
+            }
+            Work::Transaction(operation) => self.record_transaction(operation, &completion, took),
+        }
+        let outcome = outcome_of(&completion);
+        if outcome == Outcome::Failed {
+            self.note_failure(job.work.has_script(), now);
+        }
+        if self.pipeline.end_job(job, completion, now.into_std()) {
+            self.service.store.times.of(kind, outcome).add(took);
+        } else if outcome == Outcome::Failed {
+            self.service.status.retries.inc();
+        }
     }
 
-    /// An attempt that is retried does not count as a failed request.
-    #[inline]
-    fn end_attempt(
-        &mut self,
-        attempt: Attempt,
-        (kind, outcome): (Operation, Outcome),
+    /// A request counts for the first key that it writes. The commands of a batch count one by one, or `top` would miss their keys.
+    fn record_transaction(
+        &self,
+        operation: &MultiOperation,
+        completion: &Completion,
         took: Duration,
-        now: Instant,
     ) {
-        if outcome == Outcome::Failed {
-            self.note_failed_attempt(&attempt, now);
+        if operation.grouping() == Grouping::Request {
+            let keys = operation.keys();
+            let named = keys.iter().find(|(_, it)| it.expects_write).or(keys.first());
+            return self.record(operation.commands(), named.map(|(key, _)| key), 0, took);
         }
-        if self.pipeline.end_attempt(attempt, now.into_std()) {
-            self.service.store.times.of(kind, outcome).add(took)
-        } else {
-            self.service.status.retries.inc();
+        let Completion::Applied(replies) = completion else { return };
+        let (database, _) = operation.scope();
+        // Only the first is listed as slow.
+        let times = [took].into_iter().chain(std::iter::repeat(Duration::ZERO));
+        for ((command, reply), took) in operation.commands().iter().zip(replies).zip(times) {
+            let key = command.keys().next().and_then(|name| database.stored_key(name).ok());
+            let read_bytes = if let Reply::Bulk(value) = reply { value.len() } else { 0 };
+            let bytes = read_bytes + command.args().iter().skip(2).map(Bytes::len).sum::<usize>();
+            self.record(std::slice::from_ref(command), key.as_ref(), bytes, took);
         }
     }
 
     /// An operation is described by its script, or else by its first command.
     fn record(&self, commands: &[RedisCommand], key: Option<&Key>, bytes: usize, took: Duration) {
-        let script = commands.iter().find(|it| it.spec().family() == Family::Script);
+        let script = commands.iter().find(|it| it.is_script());
         if let Some(spec) = script.or(commands.first()).map(RedisCommand::spec) {
             let command_number = spec.index();
             let command = spec.name();
@@ -423,18 +411,7 @@ fn outcome_of(completion: &Completion) -> Outcome {
     match completion {
         Completion::Applied(_) | Completion::WatchFailed => Outcome::Answered,
         Completion::Aborted(_) => Outcome::Refused,
-        Completion::Rejected(error) => outcome_of_rejection(error),
-        Completion::Unknown(_) => Outcome::Failed,
+        Completion::Rejected(error) if error.has_code("ERR") => Outcome::Refused,
+        Completion::Rejected(_) | Completion::Unknown(_) => Outcome::Failed,
     }
-}
-
-fn outcome_of_transaction(ending: &Ending) -> Outcome {
-    match ending {
-        Ending::Applied(_) | Ending::WatchFailed => Outcome::Answered,
-        failure => outcome_of(&failure.clone().into()),
-    }
-}
-
-fn outcome_of_rejection(error: &Reply) -> Outcome {
-    if error.has_code("ERR") { Outcome::Refused } else { Outcome::Failed }
 }

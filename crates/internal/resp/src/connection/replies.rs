@@ -51,7 +51,7 @@ impl Connection<'_> {
 
     fn encode(&mut self, reply: Reply, protocol: Protocol, call: Call, now: Instant) {
         self.note_reply(&reply, call, now);
-        self.replied_at = now;
+        self.patience.note_reply(now);
         self.output.push(reply, protocol);
     }
 }

@@ -116,7 +116,7 @@ impl<'a> Connection<'a> {
     ) -> BoxFuture<'a, Result<T, Reply>> {
         let (allows, mut stopped) = oneshot::channel();
         self.waiting.allows_retries = self.pipeline.has_retries().then_some(allows);
-        let mut retry = Retry::since(self.start_of()(&call));
+        let mut retry = Retry::since(call.began.into_std());
         let store = &self.service.store;
         let retries = &self.service.status.retries;
         async move {

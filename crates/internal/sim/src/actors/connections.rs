@@ -2,13 +2,14 @@
 //! a server.
 //!
 //! All clients append the ids of their requests to a few shared *logs*, so the final values show which requests have taken effect, and
-//! in which order. Each connection also overwrites *registers* of its own, with requests that may run key by key. A key with siblings
-//! aborts the transactions that use it. A push to the *queue* announces all earlier writes of its pipeline.
+//! in which order. Each connection also overwrites *registers* of its own, and some requests replace a key with siblings. A push to the
+//! *queue* announces all earlier writes of its pipeline. Some clients give up before they have their replies.
 //!
-//! The invariant `pipelines` checks the order of each key's commands, that a push starts only after the earlier writes have succeeded,
-//! that errors tell the truth about their effect, and that a request is atomic unless it is counted as split.
+//! The invariant `pipelines` checks that each request is atomic, and that errors tell the truth about their effect. On an ordered
+//! connection, requests take effect in order, and none does after a failure. On the others, that holds for each key and for pushes.
 
 mod check;
+mod order;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -25,14 +26,16 @@ const REGISTERS: usize = 2;
 const REQUESTS: usize = 200;
 const MAX_PIPELINE: usize = 10;
 const MEAN_THINK: Duration = Duration::from_millis(400);
+/// The share of the pipelines whose client gives up, and its mean patience. A node must be able to stop a request at any point.
+const IMPATIENT: f64 = 0.15;
+const MEAN_PATIENCE: Duration = Duration::from_millis(20);
 /// No request follows this long after the first, even if faults have slowed the clients down.
 const DURATION_US: u64 = 60_000_000;
 
 const PREFIX: &str = "pipeline/";
 
-const SPLIT: &str = "redis: a request runs key by key";
 const CANCELLED: &str = "redis: a push fails because an earlier write has failed";
-const MERGED: &str = "redis: operations of a pipeline are merged";
+const GIVEN_UP: &str = "redis: a client gives up";
 
 pub(crate) struct Connections {
     random: Random,
@@ -54,8 +57,8 @@ struct Client {
     connection: Option<Connection>,
     /// When it sends its next pipeline; `None` while it waits for replies.
     due_us: Option<u64>,
-    /// The writes of several keys that were seen to run key by key on the connection.
-    split: BTreeSet<usize>,
+    /// When it gives up, unless it has all replies by then.
+    gives_up_us: Option<u64>,
 }
 
 pub(crate) fn is_key(key: &Key) -> bool {
@@ -109,6 +112,8 @@ impl Actor for Connections {
         }
         self.clients[client].connection = Some(connection);
         self.clients[client].due_us = None;
+        let patience = self.random.chance(IMPATIENT).then(|| self.random.span(MEAN_PATIENCE));
+        self.clients[client].gives_up_us = patience.map(|it| world.now_us() + 1 + micros(it));
         self.advance(client, world);
     }
 
@@ -165,15 +170,18 @@ impl Connections {
         if self.requests.is_empty() {
             return;
         }
-        let last = |log| {
-            let key = Key::new(log_name(log)).expect("a short key");
+        let final_ids = |name: String| {
+            let key = Key::new(name).expect("a short key");
             let records = world.owners_of(&key).into_iter().filter_map(|it| world.record(it, &key));
             let value =
                 records.max_by_key(|it| it.version).and_then(|it| it.into_written().0.value);
             check::ids(&value.unwrap_or_default())
         };
-        let logs: Vec<_> = (0..LOGS).map(last).collect();
-        if let Err(what) = check::all(&self.requests, &logs) {
+        let logs = Vec::from_iter((0..LOGS).map(log_name).map(final_ids));
+        let replaced = |request| check::siblings(request, |it| final_ids(siblings_name(it)));
+        let result = check::all(&self.requests, &logs)
+            .and_then(|()| self.requests.iter().try_for_each(replaced));
+        if let Err(what) = result {
             world.breaks(format!("[pipelines] {what}"));
         }
     }
@@ -218,6 +226,10 @@ impl Connections {
     fn advance(&mut self, client: usize, world: &mut World) {
         let client = &mut self.clients[client];
         let connection = client.connection.as_mut().expect("it has sent requests");
+        if client.gives_up_us.take_if(|at_us| *at_us <= world.now_us()).is_some() {
+            world.coverage().add(GIVEN_UP, 1);
+            connection.give_up(world);
+        }
         connection.advance(world);
         check_running(connection, &mut self.requests, world);
         for (id, reply) in connection.take_replies() {
@@ -226,11 +238,9 @@ impl Connections {
             world.coverage().add(CANCELLED, u64::from(is_cancelled));
             request.reply = Some((reply, world.now_us()));
         }
-        check_split(connection, &mut client.split, &self.requests, world);
         if connection.is_idle() {
-            if client.connection.take_if(|it| it.is_closed()).is_some() {
-                client.split.clear();
-            }
+            client.connection.take_if(|it| it.is_closed());
+            client.gives_up_us = None;
             client.due_us = Some(world.now_us() + 1 + micros(self.random.span(MEAN_THINK)));
         }
     }
@@ -238,7 +248,7 @@ impl Connections {
 
 impl Client {
     fn wake_us(&self) -> Option<u64> {
-        self.connection.as_ref()?.wake_us
+        self.connection.as_ref()?.wake_us.into_iter().chain(self.gives_up_us).min()
     }
 }
 
@@ -249,31 +259,5 @@ fn check_running(connection: &Connection, requests: &mut [Request], world: &mut 
     running.iter().for_each(|id| requests[*id].has_started = true);
     if let Err(what) = running.iter().try_for_each(|id| check::running(&requests[*id], requests)) {
         world.breaks(format!("[pipelines] {what}"));
-    }
-}
-
-/// Checks that a write of several keys becomes an operation on one of them only if it is counted as split.
-fn check_split(
-    connection: &mut Connection,
-    split: &mut BTreeSet<usize>,
-    requests: &[Request],
-    world: &mut World,
-) {
-    for operation in connection.operations.drain(..) {
-        let commands = operation.commands();
-        world.coverage().add(MERGED, u64::from(commands.len() > 1));
-        let values =
-            commands.iter().filter(|it| it.spec().is_write()).filter_map(|it| it.args().last());
-        for id in
-            values.flat_map(|it| check::ids(it)).filter(|id| requests[*id].writes_several_keys())
-        {
-            world.coverage().add(SPLIT, u64::from(split.insert(id)));
-            if split.len() as u64 > connection.split_count {
-                world.breaks(format!(
-                    "[pipelines] {} runs key by key, and is not counted",
-                    requests[id]
-                ));
-            }
-        }
     }
 }

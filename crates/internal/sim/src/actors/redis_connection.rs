@@ -15,13 +15,14 @@ use quorate_node::{
 };
 use quorate_record::MAX_VALUE_BYTES;
 use quorate_redis::{
-    Action, Attempt, Batch, Command, Environment, Host, Interruption, KeyRead, Operation, Pipeline,
-    Protocol, Reply, Rights, ServerInfo, Session, TransactionBatch, WaitStep,
+    Action, Command, Environment, Host, Interruption, Job, Pipeline, Protocol, Reply, Rights,
+    ServerInfo, Session, WaitStep, Work,
 };
 
 use crate::{CommandResult, Deadline, World, network::micros};
 
 const RETRIED: &str = "redis: an operation gets another attempt";
+const MERGED: &str = "redis: operations of a pipeline are merged";
 
 /// More than the operations that a connection runs at once, which is one for each key and a transaction.
 const MAX_RUNNING: u32 = 16;
@@ -36,7 +37,7 @@ pub(super) struct Connection {
     /// The commands that the session has not handled yet, with their labels.
     input: VecDeque<(Command, Option<usize>)>,
     /// By the id of the node's request.
-    started: BTreeMap<u64, Started>,
+    started: BTreeMap<u64, Job>,
     /// The wait or the turn of the blocking command.
     wait: Option<u64>,
     /// Whether that has no result yet.
@@ -47,9 +48,6 @@ pub(super) struct Connection {
     pub(super) last_start_us: u64,
     /// The replies that the client has not taken, with their labels.
     replies: Vec<(usize, Reply)>,
-    /// The operations on one key that it has started, and the number of requests that the pipeline has counted as split.
-    pub(super) operations: Vec<Arc<Operation>>,
-    pub(super) split_count: u64,
     /// Whether the client has closed its side, or the node drains.
     is_closing: bool,
     /// Whether the connection has ended. The requests without a reply then get none.
@@ -58,14 +56,13 @@ pub(super) struct Connection {
     pub(super) has_lost_operation: bool,
 }
 
-enum Started {
-    Read(KeyRead),
-    Batch(Batch, RedisCall),
-    Transaction(TransactionBatch),
-}
-
-/// A server with transactions, for a client that may do anything.
+/// A server for a client that may do anything.
 struct OpenHost;
+
+/// Whether the commands of the connection with this number take effect in order, as they do by default.
+pub(super) const fn is_ordered(number: usize) -> bool {
+    number % 4 != 2
+}
 
 /// Runs one command on a new connection, while no other client uses the world. Returns its reply.
 pub(crate) fn run_alone(world: &mut World, node: usize, line: &str) -> Reply {
@@ -92,7 +89,7 @@ impl Connection {
             node,
             timeout,
             session: Session::new(1),
-            pipeline: Pipeline::default().with_retries(!number.is_multiple_of(3)),
+            pipeline: Pipeline::new(is_ordered(number)).with_retries(!number.is_multiple_of(3)),
             input: VecDeque::new(),
             started: BTreeMap::new(),
             wait: None,
@@ -100,8 +97,7 @@ impl Connection {
             wake_us: None,
             last_start_us: 0,
             replies: Vec::new(),
-            operations: Vec::new(),
-            split_count: 0,
+
             is_closing: false,
             is_lost: false,
             has_lost_operation: false,
@@ -124,11 +120,7 @@ impl Connection {
 
     /// The commands that write, and wait for the node.
     pub(super) fn running_writes(&self) -> impl Iterator<Item = &Command> {
-        let commands = self.started.values().flat_map(|started| match started {
-            Started::Read(_) => &[],
-            Started::Batch(batch, _) => batch.operation.commands(),
-            Started::Transaction(batch) => batch.operation.commands(),
-        });
+        let commands = self.started.values().flat_map(|job| job.work.commands());
         commands.filter(|it| it.spec().is_write())
     }
 
@@ -150,6 +142,13 @@ impl Connection {
         self.is_closing = true;
     }
 
+    /// The client closes its side after a timeout.
+    pub(super) fn give_up(&mut self, world: &mut World) {
+        self.close();
+        self.pipeline.give_up();
+        self.started.keys().for_each(|request| world.abandon(*request));
+    }
+
     /// Like `CLIENT UNBLOCK` with `ERROR`.
     pub(super) fn unblock(&mut self) {
         if self.pipeline.is_blocked() {
@@ -163,26 +162,18 @@ impl Connection {
         self.is_lost |= result.reply.is_err();
         self.has_lost_operation |= self.is_lost && started.is_some();
         let Some(reply) = result.reply.clone().ok().filter(|_| !self.is_lost) else { return };
-        let is_postponed = reply == NodeReply::Postponed;
-        let attempt = match started {
-            None => {
-                self.is_in_line = false;
-                return self.pipeline.wait_ended(RedisCall::waited(reply), world.instant());
-            }
-            Some(Started::Read(read)) if is_postponed => return self.pipeline.postpone_read(read),
-            Some(Started::Batch(batch, _)) if is_postponed => return self.pipeline.postpone(batch),
-            Some(Started::Read(read)) => Attempt::Read(read, RedisCall::value(reply.into())),
-            Some(Started::Batch(batch, call)) => {
-                let rejection = RedisCall::rejection_cause(&reply);
-                let completion =
-                    call.completion(reply.into(), &Environment::new(world.true_ms(), 0));
-                Attempt::Batch(batch, completion, rejection)
-            }
-            Some(Started::Transaction(batch)) => {
-                Attempt::Transaction(batch, RedisTransaction::ending(reply))
-            }
+        let Some(job) = started else {
+            self.is_in_line = false;
+            return self.pipeline.wait_ended(RedisCall::waited(reply), world.instant());
         };
-        let is_final = self.pipeline.end_attempt(attempt, world.instant());
+        let completion = match &job.work {
+            _ if reply == NodeReply::Postponed => return self.pipeline.postpone(job),
+            Work::Read(_, read) => read.completion(RedisCall::value(reply.into())),
+            Work::Operation(key, operation) => RedisCall::new(key.clone(), Arc::clone(operation))
+                .completion(reply.into(), &Environment::new(world.true_ms(), 0)),
+            Work::Transaction(_) => RedisTransaction::completion(reply),
+        };
+        let is_final = self.pipeline.end_job(job, completion, world.instant());
         world.coverage().add(RETRIED, u64::from(!is_final));
     }
 
@@ -201,6 +192,9 @@ impl Connection {
             if let Some((command, label)) = self.next_command() {
                 self.handle(command, label, world);
                 continue;
+            }
+            if self.pipeline.has_reported_failure() && self.input.is_empty() {
+                self.pipeline.forget_failure();
             }
             let was_idle = self.started.is_empty();
             self.start_operations(world);
@@ -255,22 +249,19 @@ impl Connection {
 
     fn next_command(&mut self) -> Option<(Command, Option<usize>)> {
         let (command, _) = self.input.front().filter(|_| self.pipeline.has_room())?;
-        let must_wait = !self.pipeline.is_empty() && self.session.must_wait_at(command, &OpenHost);
+        let must_wait = !self.pipeline.is_empty() && self.session.must_wait(command);
         if must_wait { None } else { self.input.pop_front() }
     }
 
     fn handle(&mut self, command: Command, label: Option<usize>, world: &World) {
-        if let Some(read) = self.session.plain_read(&command, &OpenHost) {
-            return self.pipeline.push_read(read, command, Protocol::Resp2, label);
-        }
         if let Some(blocking) = self.session.blocking(&command, &OpenHost) {
             let blocking = blocking.expect("its arguments are valid");
             return self.pipeline.push_blocking(blocking, Protocol::Resp2, label, world.instant());
         }
         match self.session.handle(Ok(command), &mut OpenHost) {
             Action::Reply(reply) => self.pipeline.push_reply(reply, Protocol::Resp2, label),
-            Action::Run(database, plan) => {
-                self.pipeline.push_plan(database, plan, Protocol::Resp2, label)
+            Action::Run(plan) => {
+                self.pipeline.push_plan(plan, Protocol::Resp2, label, world.instant())
             }
             other => unreachable!("no client sends a command that needs {other:?}"),
         }
@@ -282,37 +273,35 @@ impl Connection {
             timeout: Some(self.timeout),
             ..RequestOptions::default()
         };
-        if let Some(batch) = self.pipeline.next_transaction() {
-            let transaction = RedisTransaction { operation: batch.operation.clone(), options };
-            self.start(
-                NodeCommand::RedisTransaction(transaction),
-                Started::Transaction(batch),
-                world,
-            );
-        }
-        self.split_count += self.pipeline.take_split_count();
-        loop {
-            if let Some(read) = self.pipeline.next_read() {
-                let mut command = ReadCommand::new(read.key().clone());
-                command.options = options;
-                self.start(NodeCommand::Read(command), Started::Read(read), world);
-                continue;
-            }
-            let Some(batch) = self.pipeline.next_batch() else { return };
-            self.operations.push(batch.operation.clone());
-            let call = RedisCall::new(batch.key.clone(), batch.operation.clone());
-            self.start(call.command(options, MAX_VALUE_BYTES), Started::Batch(batch, call), world);
+        while let Some(job) = self.pipeline.next_job() {
+            let command = match &job.work {
+                Work::Read(key, _) => {
+                    let mut command = ReadCommand::new(key.clone());
+                    command.options = options;
+                    NodeCommand::Read(command)
+                }
+                Work::Operation(key, operation) => {
+                    world.coverage().add(MERGED, u64::from(operation.commands().len() > 1));
+                    RedisCall::new(key.clone(), Arc::clone(operation))
+                        .command(options, MAX_VALUE_BYTES)
+                }
+                Work::Transaction(operation) => {
+                    let operation = Arc::clone(operation);
+                    NodeCommand::RedisTransaction(RedisTransaction { operation, options })
+                }
+            };
+            self.start(command, job, world);
         }
     }
 
-    fn start(&mut self, command: NodeCommand, started: Started, world: &mut World) {
+    fn start(&mut self, command: NodeCommand, job: Job, world: &mut World) {
         // The timeout of a large request starts once those before it have started.
         let mut deadline = Deadline::after(self.timeout);
         if world.node(self.node).is_some_and(|it| it.max_small_bytes() < MAX_BATCHED_RECORD_BYTES) {
             deadline = deadline.with_wait(self.timeout * MAX_RUNNING);
         }
         let request = world.submit_as(self.sender(), self.node, command, deadline);
-        self.started.insert(request, started);
+        self.started.insert(request, job);
         self.last_start_us = world.now_us();
     }
 
@@ -343,12 +332,8 @@ impl Host for OpenHost {
         false
     }
 
-    fn splits_transactions(&self) -> bool {
-        false
-    }
-
-    fn transaction_rights(&self) -> Option<Rights> {
-        Some(Rights { prefix: Bytes::new(), may_write: true })
+    fn rights(&self) -> Rights {
+        Rights { prefix: Bytes::new(), may_write: true }
     }
 
     fn info(&self) -> ServerInfo {

@@ -220,7 +220,7 @@ impl Workers {
         let client = &mut self.clients[index];
         let connection = client.connection.as_mut().expect("it has sent a request");
         connection.advance(world);
-        connection.operations.clear();
+
         let Some(id) = client.request.take_if(|_| connection.is_idle()) else { return };
         let request = &mut self.history.requests[id];
         request.end = match connection.take_replies().pop() {

@@ -224,7 +224,7 @@ pub(super) fn begin(cluster: &mut Scripted) -> Random {
 }
 
 /// Returns a key whose owners are the first three nodes, in order.
-fn begin_with_known_owners(cluster: &mut Scripted) -> Key {
+pub(super) fn begin_with_known_owners(cluster: &mut Scripted) -> Key {
     begin(cluster);
     (0..10_000)
         .map(key)

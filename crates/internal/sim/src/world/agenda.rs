@@ -18,6 +18,7 @@ pub(super) struct Planned {
 pub(super) enum Happening {
     Command { node: usize, submission: Box<Submission> },
     Cancel { node: usize, request: u64 },
+    Abandon { node: usize, request: u64 },
     AttemptStarted { node: usize, request: u64 },
     EndWait { node: usize, request: u64 },
     Arrive { connection: u64, way: Way, frame: Bytes, corrupted: bool, replayed: bool },

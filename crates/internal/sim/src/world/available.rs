@@ -85,6 +85,8 @@ struct Request {
     issuers: Vec<usize>,
     /// Whether an injection site has made one of its replicas look faulty.
     has_injected_fault: bool,
+    /// Whether its client has given up, which ends its time.
+    is_abandoned: bool,
     /// How often a site may have delayed a step that it waits for.
     delayed_steps: u32,
 }
@@ -236,6 +238,7 @@ impl World {
             pinged: Vec::new(),
             issuers: Vec::new(),
             has_injected_fault: false,
+            is_abandoned: false,
             delayed_steps: 0,
         };
         if let Some(key) = key {
@@ -258,6 +261,10 @@ impl World {
         self.now_us - request.start_us >= self.timeout_us() / 2
     }
 
+    pub(super) fn note_abandoned(&mut self, id: u64) {
+        self.availability.open.entry(id).and_modify(|it| it.is_abandoned = true);
+    }
+
     /// Checks the end of a command.
     pub(super) fn check_available(&mut self, id: u64, reply: Option<&Reply>) {
         if let Some(Reply::Replayed(first)) = reply {
@@ -276,13 +283,14 @@ impl World {
         }
         let reached =
             self.healthy_quorum(&request, &|_| false).filter(|_| self.reaches_journals(&request));
-        if let Some((reply, reached)) = reply.zip(reached) {
+        let awaited = reply.filter(|_| !request.is_abandoned);
+        if let Some((reply, reached)) = awaited.zip(reached) {
             match self.skip(&request, reached, reply) {
                 Some(skip) => self.coverage.count(skip.name()),
                 None => self.check_reply(id, &request, reached, reply),
             }
         }
-        if let Some(reply) = reply {
+        if let Some(reply) = awaited {
             self.check_cause(id, &request, reply);
         }
         if let Some(key) = &request.key {

@@ -163,6 +163,13 @@ impl World {
         }
     }
 
+    /// Notifies the node that the sender of a command has given up on it, so that it must not start to commit. It still gets a result.
+    pub(crate) fn abandon(&mut self, request: u64) {
+        if let Some(&OpenCommand { node, .. }) = self.open.get(&request) {
+            self.plan(self.now_us, Happening::Abandon { node, request });
+        }
+    }
+
     /// Reports to a node that its process will stop soon.
     pub fn announce_stop(&mut self, node: usize) {
         if !self.is_running(node) || !self.paused_for(node).is_zero() {
@@ -303,6 +310,14 @@ impl World {
         open.end_wait(self.now_us);
         self.remark(|| format!("client → {} #{request} cancelled", name(node)));
         self.input(node, Input::Cancel { request });
+    }
+
+    pub(super) fn abandonment_arrives(&mut self, node: usize, request: u64) {
+        if self.open.contains_key(&request) {
+            self.remark(|| format!("client → {} #{request} abandoned", name(node)));
+            self.note_abandoned(request);
+            self.input(node, Input::Abandon { request });
+        }
     }
 
     pub(super) fn start_of_attempt_arrives(&mut self, node: usize, request: u64) {

@@ -55,7 +55,7 @@ impl Fixture {
 
     fn end_after(&mut self, ms: u32, request: u64) -> Vec<(u64, Duration)> {
         self.node.pass(MS * ms);
-        self.requests.replied(request, Some(0), &mut self.node.context());
+        self.requests.replied(request, 0, &mut self.node.context());
         self.started()
     }
 
@@ -81,24 +81,13 @@ fn reads_wait_in_order_until_the_driver_has_passed_the_earlier_reply_on() {
     let mut it = Fixture::new();
     it.push(&[1, 2, 3], &Action::Read);
     assert_eq!(it.started(), [(1, MS * 800)]);
-    it.requests.replied(1, Some(2 * STORED_BYTES), &mut it.node.context());
+    it.requests.replied(1, 2 * STORED_BYTES, &mut it.node.context());
     assert_eq!(it.started(), []);
     it.node.pass(MS * 10);
     change_buffer(Buffer::Replies, 1, BufferChange::Set(0), &mut it.node.context());
     assert_eq!(it.started(), [(2, MS * 790)]);
     it.requests.timer_fired(3, &mut it.node.context());
     assert_eq!((it.rejected(), it.end_after(0, 2)), (vec![3], vec![]));
-}
-
-#[test]
-fn a_request_that_its_front_end_continues_keeps_its_memory_until_that_has_taken_over() {
-    let mut it = Fixture::new();
-    it.push(&[1, 2], &Action::Read);
-    it.started();
-    it.requests.replied(1, None, &mut it.node.context());
-    assert_eq!(it.started(), []);
-    change_buffer(Buffer::Replies, 1, BufferChange::Set(0), &mut it.node.context());
-    assert_eq!(it.started(), [(2, MS * 800)]);
 }
 
 #[test]

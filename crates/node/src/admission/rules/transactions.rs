@@ -54,7 +54,8 @@ impl RequestRules {
         let has_script = matches!(&body, Body::Redis(it) if it.has_script());
         let allowance = self.script_allowance(options, has_script);
         let mut program = Program::new(body);
-        program.commit_time = self.commit_time(options, has_script).unwrap_or_default();
+        program.commit_time =
+            self.commit_time(options, program.redis().map_or(&[], |it| it.commands()));
         let mut options = *options;
         options.timeout.get_or_insert_with(|| scale.timeout(self.settings.timeout));
         let action = Action::Transaction(Box::new(program));

@@ -94,8 +94,7 @@ impl Routing {
     pub(crate) fn deliver(&mut self, request: u64, reply: Box<Reply>) {
         let delivery = if self.has_deliveries() { self.deliveries.remove(&request) } else { None };
         if delivery.is_some_and(|it| it.holds_memory) {
-            let reply_bytes = (!reply.may_lead_to_split()).then(|| reply.value_bytes());
-            self.report(Internal::Replied { request, reply_bytes });
+            self.report(Internal::Replied { request, reply_bytes: reply.value_bytes() });
         }
         self.output(Output::Reply { request, reply });
     }

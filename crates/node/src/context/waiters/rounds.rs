@@ -11,6 +11,8 @@ pub(crate) enum RoundsTimer {
     Operation(u64),
     /// Starts the next attempt of the paused operation with this id.
     InDoubt(u64),
+    /// The deadline of the operation with this id, which waits for room in the window of its key.
+    Held(u64),
     /// Takes back the forwarded operations whose coordinator is unresponsive.
     Forwards,
     /// Checks whether this node is cut off from the owners of its running rounds.

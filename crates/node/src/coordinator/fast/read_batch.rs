@@ -129,7 +129,16 @@ impl ReadTerms {
 
     pub(crate) fn header(&self, request: u64, key: Key) -> Header {
         let Self { quorum, mode, began, timeout, scale, .. } = *self;
-        Header { request, key, quorum, mode, began, deadline: began + timeout, scale }
+        Header {
+            request,
+            key,
+            quorum,
+            mode,
+            began,
+            deadline: began + timeout,
+            scale,
+            commit_time: Duration::ZERO,
+        }
     }
 
     pub(crate) fn request(&self, key: Key) -> KeyRequest {

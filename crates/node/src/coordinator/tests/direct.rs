@@ -25,6 +25,7 @@ const TIMEOUT: Duration = Duration::from_millis(800);
 
 fn request(action: Action) -> KeyRequest {
     KeyRequest {
+        commit_time: Default::default(),
         key: key("cat"),
         action,
         quorum: Quorum::new(3, 2, 2, true).unwrap(),
@@ -408,6 +409,7 @@ fn a_read_from_the_fast_path_goes_on_whichever_replica_it_has_contacted() {
         let own = record(0);
         let read = HandedOverRead {
             header: Header {
+                commit_time: Default::default(),
                 request: 1,
                 key: key("k"),
                 quorum: Quorum::new(3, 2, 2, false).unwrap(),

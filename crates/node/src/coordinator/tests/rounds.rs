@@ -64,6 +64,7 @@ impl Case {
         timeout: Duration,
     ) -> KeyRequest {
         KeyRequest {
+            commit_time: Default::default(),
             key: self.key.clone(),
             action,
             quorum: Quorum::new(3, 2, 2, false).unwrap(),

@@ -9,7 +9,16 @@ use crate::{
 fn header(quorum: Quorum, mode: Mode, began: Instant) -> Header {
     let deadline = began + 800 * MS;
     let scale = TimeoutScale::FIXED;
-    Header { request: 7, key: key("cat"), quorum, mode, began, deadline, scale }
+    Header {
+        request: 7,
+        key: key("cat"),
+        quorum,
+        mode,
+        began,
+        deadline,
+        scale,
+        commit_time: Default::default(),
+    }
 }
 
 /// The events of an atomic read that finds the newest record only here, and whose write-backs have this outcome.

@@ -3,7 +3,7 @@ use std::{assert_matches, sync::Arc};
 use bytes::Bytes;
 use quorate_quorum::{Outcome, PutError};
 use quorate_record::Timestamp;
-use quorate_redis::{Command as RedisCommand, Plan, Script, ScriptEngine};
+use quorate_redis::{Command as RedisCommand, Reply as RedisReply, Script, ScriptEngine};
 
 use super::*;
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
 
 fn operation(line: &str) -> Operation {
     let words = line.split(' ').map(|word| word.to_owned().into()).collect();
-    Plan::new(RedisCommand::new(words).unwrap()).unwrap().operations()[0].clone()
+    Operation::of_command(RedisCommand::new(words).unwrap()).unwrap()
 }
 
 fn call(line: &str) -> RedisCall {
@@ -28,10 +28,8 @@ fn only_operations_that_depend_on_the_value_are_updates() {
         ("EVAL_RO script 1 k", "Command::Read"),
         ("SET k v", "Command::Write"),
         ("SETEX k 60 v", "Command::Write"),
-        ("MSET k v k w", "Command::Write"),
+        ("MSET k v", "Command::Write"),
         ("SET k large", "Command::Write"),
-        ("MSET k large k w", "Command::Update"),
-        ("MSET k v k large", "Command::Update"),
         ("SET k v EX 9999999999", "Command::Update"),
         ("SET k v EX 0", "Command::Update"),
         ("SET k v PXAT 5", "Command::Update"),
@@ -59,32 +57,6 @@ fn a_watch_of_an_absent_key_fails_if_a_value_may_have_come_and_gone() {
         assert_eq!(is_unchanged(watch, None, latest), holds, "{latest:?}");
     }
     assert!(!is_unchanged(watch, Some(version(1)), Some(version(1))));
-}
-
-#[test]
-fn an_overdue_write_skips_a_key_that_has_changed_since_it_was_due() {
-    let due_ms = version(5).timestamp.wall_ms();
-    let absent = |tombstone| Watch::Absent { tombstone, since_ms: due_ms + 1 };
-    let horizon = Version::buried(version(6).timestamp);
-    for (line, seen, is_skipped) in [
-        ("DEL k", Watch::Value(version(4)), false),
-        ("DEL k", Watch::Value(version(5)), true),
-        ("MSET k v", Watch::Value(version(6)), true),
-        ("MSET k v", absent(None), false),
-        ("MSET k v", absent(Some(version(4))), false),
-        ("MSET k v", absent(Some(version(6))), true),
-        ("MSET k v", absent(Some(horizon)), false),
-    ] {
-        let call = call(line);
-        let actual = call.unless_changed_since(due_ms, seen).map(|it| it.operation.watch);
-        let expected = if is_skipped { Err(call.skipped()) } else { Ok(Some(seen)) };
-        assert_eq!(actual, expected, "{line}, {seen:?}");
-    }
-    let nothing_deleted = Completion::Applied(vec![RedisReply::Integer(0)]);
-    assert_eq!(
-        call("DEL k").unless_changed_since(due_ms, absent(None)).err(),
-        Some(nothing_deleted)
-    );
 }
 
 #[test]

@@ -1,9 +1,7 @@
-//! Retries a Redis update whose outcome is unknown, until the deadline of its command.
+//! Retries a write whose outcome is unknown, until its deadline and for its commit time.
 //!
-//! Its connection cannot do that, because a new operation could take effect a second time. And an error would lose the job that a
+//! Its client cannot do that, because a new operation could take effect a second time. And an error would lose the job that a
 //! worker has popped. The ticket makes these retries safe, and the first round that reaches a majority finds the result.
-
-use std::time::Duration;
 
 use quorate_quorum::{Outcome, PutError};
 
@@ -15,6 +13,10 @@ use crate::{
     timing::IN_DOUBT_PAUSE,
 };
 
+/// A round reports it like this if the key's results no longer reach back to the operation. But a peer reports the same after a lost
+/// race, or if a copy in doubt has timed out behind a lock. So only this many reports are final.
+const MAX_LOST_RESULTS: u8 = 4;
+
 impl Forwarder {
     /// Schedules another attempt of an operation that has failed. Returns the operation if it gets none.
     pub(super) fn pause_if_in_doubt(
@@ -22,10 +24,10 @@ impl Forwarder {
         mut pending: PendingOperation,
         cx: &mut Context<'_>,
     ) -> Option<PendingOperation> {
-        if !pending.is_in_doubt() || pending.retry.commit_time.is_none() {
+        if !pending.is_in_doubt() || pending.client_request().is_none() {
             return Some(pending);
         }
-        pending.use_commit_time();
+        pending.use_commit_time(cx);
         let resumes_at = cx.now.instant + IN_DOUBT_PAUSE;
         if pending.deadline <= resumes_at {
             return Some(pending);
@@ -46,25 +48,23 @@ impl Forwarder {
     }
 }
 
-/// Whether another attempt may learn more than the one that has ended like this, with this much of its commit time unused.
+/// Whether another attempt may learn more than the one that has ended like this. It counts the reports of `lost_results`.
 pub(super) fn may_learn_more(
     attempt: &Result<OperationOutcome, Refusal>,
-    commit_time: Duration,
+    lost_results: &mut u8,
 ) -> bool {
     let failure = match attempt {
         Ok(OperationOutcome::Decided { .. }) => return false,
         Ok(OperationOutcome::Failed { failure, .. }) => failure,
         Err(_) => return true,
     };
-    // This is how a round reports that the key's results no longer reach back to the operation. But a peer reports the same if a
-    // copy in doubt has timed out behind a lock, so it is final only for an attempt that had all the time.
     let is_result_lost = failure.is_contended()
         && matches!(
             failure.error,
             PutError::TooFewReplicas { outcome: Outcome::Indeterminate, .. }
-        )
-        && commit_time.is_zero();
-    !is_result_lost && failure.reason != Some(Refusal::DiskFull)
+        );
+    *lost_results = lost_results.saturating_add(is_result_lost.into());
+    *lost_results < MAX_LOST_RESULTS && failure.reason != Some(Refusal::DiskFull)
 }
 
 #[cfg(test)]
@@ -72,14 +72,16 @@ mod tests {
     use super::*;
     use crate::{
         rounds::pending::{contended, indeterminate},
-        testing::{MS, Surroundings},
+        testing::Surroundings,
     };
 
     #[test]
     fn only_a_full_disk_or_a_result_that_stays_lost_ends_the_retries() {
         let mut node = Surroundings::new(3);
         let cx = &node.context();
-        let retries = |attempt| [MS, Duration::ZERO].map(|unused| may_learn_more(&attempt, unused));
+        let retries = |attempt| {
+            [0, MAX_LOST_RESULTS - 1].map(|mut reports| may_learn_more(&attempt, &mut reports))
+        };
         assert_eq!(retries(Ok(indeterminate(None, cx))), [true, false]);
         assert_eq!(retries(Ok(indeterminate(Some(Refusal::DiskFull), cx))), [false, false]);
         assert_eq!(retries(Ok(contended(cx))), [true, true]);

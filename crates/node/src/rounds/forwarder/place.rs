@@ -130,6 +130,13 @@ impl TakenBack {
         })
     }
 
+    pub(super) fn waiting_mut(&mut self) -> impl Iterator<Item = &mut PendingOperation> {
+        self.operations.values_mut().filter_map(|it| match &mut it.place {
+            Some(Place::AwaitingCopy(waiting)) => Some(&mut waiting.pending),
+            _ => None,
+        })
+    }
+
     /// Checks that each operation is in its place. `at` returns the operation that is there.
     pub(super) fn verify<'a>(&'a self, at: impl Fn(&'a Place) -> Option<&'a PendingOperation>) {
         for (id, Retried { place, .. }) in &self.operations {

@@ -32,7 +32,7 @@ impl Forwarder {
         cx: &mut Context<'_>,
     ) {
         let has_less_doubt = self.taken_back.clear_doubts(&mut pending.retry);
-        let may_retry = may_learn_more(&outcome, pending.retry.commit_time.unwrap_or_default());
+        let may_retry = may_learn_more(&outcome, &mut pending.retry.lost_results);
         let outcome = pending.final_outcome(outcome, cx);
         let before = pending.client_request().and_then(|it| self.before_rounds.get(&it));
         let is_plain_write = matches!(before, Some(BeforeRound::PlainWrite { .. }));
@@ -50,7 +50,8 @@ impl Forwarder {
             _ => Some(pending),
         };
         let pending = match pending {
-            Some(pending) if may_retry => self.pause_if_in_doubt(pending, cx),
+            // A plain write continues without its round.
+            Some(pending) if may_retry && !is_plain_write => self.pause_if_in_doubt(pending, cx),
             pending => pending,
         };
         let Some(pending) = pending else { return };
@@ -259,7 +260,7 @@ fn reply_to(pending: &PendingOperation, outcome: OperationOutcome, cx: &Context<
         OperationResult::Step { .. } => unreachable!("clients send no steps"),
         OperationResult::NotUpdated(error) => Reply::NotUpdated(error),
         OperationResult::Redis { completion, written } => {
-            Reply::Redis(RedisReply { completion, written, cause: None })
+            Reply::Redis(RedisReply { completion, written })
         }
     }
 }

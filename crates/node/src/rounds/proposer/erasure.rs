@@ -9,7 +9,10 @@ use std::{
 
 use quorate_record::{Key, Record, Timestamp};
 
-use super::{Proposer, record::max_result_age};
+use super::{
+    Proposer,
+    record::{max_result_age, usual_result_age},
+};
 use crate::{
     PeerRequest, PeerResponse,
     context::{
@@ -52,7 +55,7 @@ impl Erasures {
             let ahead_ms =
                 record.version.timestamp.wall_ms().saturating_sub(cx.clock().agreed_ms(cx.now));
             let margin = if record.is_tombstone() { TOMBSTONE_DELAY } else { INTERVAL };
-            let delay = max_result_age(cx) + Duration::from_millis(ahead_ms) + margin;
+            let delay = usual_result_age(cx) + Duration::from_millis(ahead_ms) + margin;
             self.due.insert(key.detached(), cx.now.instant + delay);
             self.set_timer(cx);
         }
@@ -68,8 +71,10 @@ impl Erasures {
 
 impl Proposer {
     /// The keys whose stored replies are old enough to be dropped.
-    pub(crate) fn due_erasures(&self, now: Instant) -> impl Iterator<Item = &Key> {
-        self.erasures.due.iter().filter(move |(_, at)| **at <= now).map(|(key, _)| key)
+    pub(crate) fn due_erasures(&self, cx: &Context<'_>) -> impl Iterator<Item = &Key> {
+        let now = cx.now.instant;
+        let delay = max_result_age(cx) - usual_result_age(cx);
+        self.erasures.due.iter().filter(move |(_, at)| **at + delay <= now).map(|(key, _)| key)
     }
 
     /// Reads the records of keys that are due, because another node may have replaced them.

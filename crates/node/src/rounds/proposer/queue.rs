@@ -111,11 +111,20 @@ impl KeyQueues {
     /// Extends an operation that has timed out to the deadline of its Redis command. Returns whether that has added time.
     pub(super) fn use_commit_time(&mut self, id: u64, cx: &mut Context<'_>) -> bool {
         let Some(pending) = self.get_mut(id) else { return false };
-        let is_extended = pending.use_commit_time();
+        let is_extended = pending.use_commit_time(cx);
         if is_extended {
             cx.set_timer(pending.deadline, RoundsTimer::Operation(id));
         }
         is_extended
+    }
+
+    /// Takes all further time from the operation of a client's request, and returns its id.
+    pub(super) fn end_time_of(&mut self, request: u64, cx: &mut Context<'_>) -> Option<u64> {
+        let (&id, _) = self.iter().find(|(_, it)| it.client_request() == Some(request))?;
+        let pending = self.get_mut(id)?;
+        cx.clear_timer(pending.deadline, RoundsTimer::Operation(id));
+        pending.end_time(cx.now.instant);
+        Some(id)
     }
 
     /// Whether an operation may wait. The first one of a key never has to.

@@ -27,7 +27,7 @@ use crate::{
         participants::participants,
         report::Report,
         stored_results::{
-            MAX_RESULTS, Results, results_of, {self},
+            Results, results_of, {self},
         },
         timeout::command_deadline,
     },
@@ -242,9 +242,14 @@ fn stored_form(
     written.with_lock_and_results(&attributes, lock.as_ref(), &results)
 }
 
-/// How long a retry may need a stored result: until the deadline of a Redis command. Its round may have used a held promise.
-pub(super) fn max_result_age(cx: &Context<'_>) -> Duration {
+/// How long a retry usually may need a stored result: until the deadline of a Redis command. Its round may have used a held promise.
+pub(super) fn usual_result_age(cx: &Context<'_>) -> Duration {
     HOLD + command_deadline(cx.requests, cx.requests.timeout, true).total()
+}
+
+/// How long results are kept now. That is longer while a pop is in doubt, or a node is cut off.
+pub(super) fn max_result_age(cx: &Context<'_>) -> Duration {
+    usual_result_age(cx).max(cx.recent_rounds.retention(cx.now.instant))
 }
 
 /// The age of a result goes by the majority's clock, so that one clock that is ahead does not empty the list.
@@ -252,7 +257,7 @@ fn trim_and_encode(results: &mut Results, cx: &Context<'_>) -> Vec<u8> {
     let max_age_ms = u64::try_from(max_result_age(cx).as_millis()).unwrap_or(u64::MAX);
     let oldest_ms = cx.clock().agreed_ms(cx.now).saturating_sub(max_age_ms);
     let oldest = Timestamp::from_wall_ms(oldest_ms);
-    let limit = MAX_RESULTS.min(4 * cx.limits.round_operations);
+    let limit = stored_results::max_results(cx.limits.round_operations);
     results.trim(oldest, usize::MAX);
     results.trim_active_sessions(limit);
     results.trim(oldest, limit);

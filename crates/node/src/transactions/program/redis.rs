@@ -3,7 +3,7 @@
 use quorate_planted::planted;
 use quorate_record::{Key, Record};
 use quorate_redis::{
-    Cause, Change, Completion, Environment, MultiOperation, TransactionLimits, Value, Watch,
+    Change, Completion, Environment, MultiOperation, TransactionLimits, Value, Watch,
 };
 
 use super::Effect;
@@ -11,7 +11,7 @@ use crate::{
     RedisReply, Reply,
     api::{
         operation::live,
-        reply::{aborted, failed},
+        reply::aborted,
         roots::{tree_of, written_value},
         step::LockedWrite,
     },
@@ -28,7 +28,7 @@ pub(crate) fn write_bytes(operation: &MultiOperation) -> usize {
 
 /// The reply for an operation that cannot have the pages that it needs.
 pub(super) fn page_failure(fault: PageFault) -> Reply {
-    failed(Cause::CommandTooLarge, fault.error(None))
+    aborted(fault.error(None))
 }
 
 /// The new homes of the roots that have come from other keys.
@@ -118,17 +118,18 @@ pub(super) fn run(
         };
         writes.insert(key, record);
     }
+    let discards_siblings = |key: &Key| {
+        values.get(key).is_some_and(|it| it.sibling_count() > 1) && operation.edits_value_of(key)
+    };
     let reply = match outcome.replies {
+        Ok(_) if writes.keys().any(discards_siblings) => aborted(Completion::SIBLINGS),
         Ok(replies) => {
             let written = (!writes.is_empty()).then_some(version);
-            let reply = Reply::Redis(RedisReply {
-                completion: Completion::Applied(replies),
-                written,
-                cause: None,
-            });
+            let reply =
+                Reply::Redis(RedisReply { completion: Completion::Applied(replies), written });
             return Effect { reply, writes, used };
         }
-        Err(error) => failed(outcome.cause, error),
+        Err(error) => aborted(error),
     };
     Effect { used, ..Effect::none(reply) }.without_writes()
 }

@@ -16,7 +16,6 @@ use quorate_record::{
     Key, Record, Timestamp, Version,
     internal::{JournalId, LockHolder},
 };
-use quorate_redis::MultiOperation;
 
 use super::{
     Purpose, Runner,
@@ -28,7 +27,6 @@ use crate::{
     api::{
         memory::Sender,
         peer::value_bytes,
-        reply::aborted,
         step::{Step, StepFailure, StepOutcome, StepReply, StepResult},
     },
     context::{Context, clock::UnixTime, ids::IdMap, memory::Share},
@@ -214,12 +212,20 @@ impl Runner {
         let event = match outcome {
             Ok(StepReply::Applied(StepResult::Locked(lock))) => AttemptEvent::Locked(lock),
             Ok(StepReply::Applied(StepResult::Unlocked)) => AttemptEvent::Yielded,
-            Ok(StepReply::Found(found)) if !found.as_ref().is_some_and(Record::is_sibling_set) => {
+            Ok(StepReply::Found(found)) => {
+                if found.as_ref().is_some_and(Record::is_sibling_set) {
+                    self.fail_items_of(
+                        id,
+                        &key,
+                        ItemError::Siblings,
+                        |it| it.program.redis().is_none(),
+                        cx,
+                    );
+                }
                 AttemptEvent::Read(self.note_read(id, &key, found, cx))
             }
-            Ok(_) => {
-                self.fail_items_of(id, &key, ItemError::Siblings, cx);
-                AttemptEvent::Abandoned
+            Ok(StepReply::Applied(other)) => {
+                unreachable!("no step of an attempt ends in {other:?}")
             }
             Err(failure) if self.should_repeat(id, &step, &failure, cx) => {
                 return self.repeat(step, cx);
@@ -241,30 +247,10 @@ impl Runner {
             }
         }
         self.handle(id, &key, event, cx);
-        self.split_if_overwritten(id, &key, cx);
+
         if self.waiting.stuck.remove(&key) {
             self.dispatch(cx);
         }
-    }
-
-    /// Aborts the Redis requests that can run key by key instead, if plain writes keep erasing the lock of one of their keys.
-    fn split_if_overwritten(&mut self, id: u64, key: &Key, cx: &mut Context<'_>) {
-        let Some(running) = self.running.get(&id).filter(|it| it.machine.is_overwritten(key))
-        else {
-            return;
-        };
-        let may_split = |request: &u64| {
-            let member = &self.members[request];
-            member.keys.contains_key(key) && member.program.redis().is_some_and(|it| it.may_split())
-        };
-        let requests: Vec<u64> = running.requests.iter().copied().filter(may_split).collect();
-        if requests.is_empty() {
-            return;
-        }
-        for request in requests {
-            self.end(request, aborted(MultiOperation::OVERWRITTEN), cx);
-        }
-        self.members_left(id, cx);
     }
 
     /// Keeps the value of a read, if the attempt needs it.
@@ -281,7 +267,7 @@ impl Runner {
             lock: found.as_ref().and_then(Record::lock).map(|it| it.version),
             state: KeyState { version, epoch: cx.epoch.number },
             has_plain_write: found.as_ref().is_some_and(has_plain_write),
-            is_from_round: found.as_ref().is_some_and(|it| it.is_locked() || it.has_results()),
+
             is_busy: found.as_ref().is_some_and(|it| is_busy(it, cx)),
         };
         if found.as_ref().is_some_and(|it| self.shows_conflict(id, key, it, cx)) {
@@ -320,7 +306,7 @@ impl Runner {
                 return observation;
             }
             let error = ItemError::TooLarge { limit_bytes: MAX_TRANSACTION_READ_BYTES };
-            self.fail_items_of(id, key, error, cx);
+            self.fail_items_of(id, key, error, |_| true, cx);
             return observation;
         }
         self.requeue(id, |member| member.runs_alone = true, cx);
@@ -376,15 +362,33 @@ impl Runner {
         is_needed
     }
 
-    /// Fails the transactions of an attempt that cannot use a key because of its value.
-    fn fail_items_of(&mut self, id: u64, key: &Key, error: ItemError, cx: &mut Context<'_>) {
+    /// Fails the selected transactions of an attempt if they use a key, because of its value.
+    fn fail_items_of(
+        &mut self,
+        id: u64,
+        key: &Key,
+        error: ItemError,
+        is_selected: impl Fn(&Member) -> bool,
+        cx: &mut Context<'_>,
+    ) {
+        let mut has_failed = false;
         for request in self.running.get(&id).map(|it| it.requests.clone()).unwrap_or_default() {
-            let member = self.members.get_mut(&request).filter(|it| it.keys.contains_key(key));
-            if member.is_some_and(|it| it.continue_with_marker(key, error)) {
+            let member = self.members.get_mut(&request);
+            let Some(member) = member.filter(|it| it.keys.contains_key(key) && is_selected(it))
+            else {
+                continue;
+            };
+            has_failed = true;
+            if member.continue_with_marker(key, error) {
                 self.wait(request, cx);
+            } else {
+                let reply = member.program.failure_at(key, error);
+                self.end(request, reply, cx);
             }
         }
-        self.fail_transactions_using(id, key, |it| it.program.failure_at(key, error), cx);
+        if has_failed {
+            self.members_left(id, cx);
+        }
     }
 
     /// Ends the transactions of an attempt that use a key. The others continue.
@@ -506,7 +510,7 @@ pub(super) fn has_recent_commit(record: &Record, cx: &Context<'_>) -> bool {
 /// Whether a version is from the last few seconds.
 fn is_recent(version: Version, cx: &Context<'_>) -> bool {
     let age_ms = cx.clock().now_ms(cx.now).saturating_sub(version.timestamp.wall_ms());
-    Duration::from_millis(age_ms) < cx.recent_rounds.retention()
+    Duration::from_millis(age_ms) < cx.recent_rounds.min_retention()
 }
 
 fn keys_of<'a>(mut members: impl Iterator<Item = &'a Member> + Clone) -> BTreeMap<Key, KeyUse> {

@@ -51,6 +51,10 @@ impl Delegated {
     pub(super) const fn may_commit(&self) -> bool {
         self.allowed.is_some()
     }
+
+    pub(super) fn open_since(&self) -> Option<Instant> {
+        self.allowed.as_ref().map(|_| self.sent)
+    }
 }
 
 /// After this time, an attempt is waiting for something other than the network.

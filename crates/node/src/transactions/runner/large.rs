@@ -11,7 +11,7 @@ use super::Runner;
 use crate::{
     context::Context,
     request::{TimeoutScale, report::Report},
-    transactions::{member::Place, resolver::Resolver},
+    transactions::resolver::Resolver,
 };
 
 /// Work on more than this many bytes is announced, with one timeout for each such amount.
@@ -61,27 +61,6 @@ impl Runner {
         }
     }
 
-    /// Ends a Redis transaction whose client has left, if it uses extra time only to wait for others. That client has probably timed
-    /// out and sent it again. One that is at work continues, or a client with a short timeout could never get it done.
-    pub(super) fn drop_if_waiting(
-        &mut self,
-        request: u64,
-        resolver: &Resolver,
-        cx: &mut Context<'_>,
-    ) {
-        let Some(member) = self.members.get(&request) else { return };
-        if member.program.redis().is_none() || !member.is_in_extra_time(cx) {
-            return;
-        }
-        match member.place {
-            Place::Waiting => {}
-            Place::Running { attempt } if self.is_blocked(attempt, member, resolver, cx) => {}
-            Place::Delegated { id } if !self.delegated[&id].may_commit() => self.withdraw(id, cx),
-            _ => return,
-        }
-        self.end_late(request, resolver, cx);
-    }
-
     /// Extends the default timeout of a transaction at its deadline, if one of its keys has a large root, or a lasting lock of a busy node.
     /// Returns whether it has time left.
     pub(super) fn waits_for_large_work(
@@ -125,8 +104,8 @@ mod tests {
         ItemAction, TransactionItem,
         api::delegation::Body,
         request::program::Program,
-        testing::{MS, Surroundings, id, key, record, version},
-        transactions::member::Member,
+        testing::{MS, Surroundings, id, key, version},
+        transactions::member::{Member, Place},
     };
 
     const TIMEOUT: Duration = Duration::from_millis(800);
@@ -164,46 +143,16 @@ mod tests {
     }
 
     #[test]
-    fn a_script_whose_client_has_left_ends_if_it_is_waiting_in_extra_time() {
-        for (scale, waited_ms, is_dropped) in [
-            (TimeoutScale::MAX, 800, true),
-            (TimeoutScale::MAX, 799, false),
-            (TimeoutScale::DEFAULT, 800, false),
-        ] {
+    fn an_abandoned_transaction_ends_unless_it_is_committing_and_then_never_runs_again() {
+        let committing = Place::Committing { reply: crate::Reply::Done, has_written: true };
+        for (place, ends_at_once) in [(Place::Waiting, true), (committing, false)] {
             let mut node = Surroundings::new(3);
             let mut runner = Runner::default();
-            add_script(&mut runner, Duration::ZERO, &mut node.context()).place = Place::Waiting;
-            runner.extend_timeout(1, scale, &mut node.context());
-            node.pass(MS * waited_ms);
-            runner.cancel(1, &Resolver::default(), &mut node.context());
-            assert_eq!(runner.members.is_empty(), is_dropped, "after {waited_ms} ms");
-        }
-    }
-
-    #[test]
-    fn only_an_abandoned_simple_request_yields_to_a_write_after_its_first_timeout() {
-        for (may_split, is_abandoned, written_ms, expected) in [
-            (true, true, 800, true),
-            (true, true, 799, false),
-            (true, false, 800, false),
-            (false, true, 800, false),
-        ] {
-            let mut node = Surroundings::new(3);
-            let mut runner = Runner::default();
-            let commands = vec![Command::new(["DEL", "a", "b"].map(Into::into).into()).unwrap()];
-            let operation =
-                MultiOperation::from_peer(scope(), commands, Vec::new(), None, may_split);
-            let program = Program::new(Body::Redis(operation.unwrap().into()));
-            runner.add_member(1, program, TIMEOUT, TimeoutScale::DEFAULT, &mut node.context());
-            if is_abandoned {
-                runner.cancel(1, &Resolver::default(), &mut node.context());
-            }
-            node.pass(MS * 5_000);
-            let replaced = [record(0), record(written_ms)];
-            assert_eq!(
-                runner.members[&1].undoes_later_write(replaced.iter(), &node.context()),
-                expected
-            );
+            add_script(&mut runner, MS * 1_000, &mut node.context()).place = place;
+            runner.abandon(1, &mut node.context());
+            assert_eq!(runner.members.is_empty(), ends_at_once);
+            runner.retry_after_abort(1, &mut node.context());
+            assert!(runner.members.is_empty());
         }
     }
 

@@ -20,7 +20,6 @@ use crate::{
     transactions::{
         member::{Member, Place},
         pass::{MemberResult, Run},
-        resolver::Resolver,
         waiting::is_large,
     },
 };
@@ -143,23 +142,10 @@ impl Runner {
     }
 
     /// Notes that the client of a transaction has left. A read-only one ends at once, so that others get its memory.
-    pub(in crate::transactions) fn cancel(
-        &mut self,
-        request: u64,
-        resolver: &Resolver,
-        cx: &mut Context<'_>,
-    ) {
-        if self.is_reader(request)
-            && !self.members[&request].program.may_write()
-            && let Some(member) = self.remove(request, cx)
-        {
-            self.leave_place(&member.place, cx);
-            return self.reply(request, Rejection::Cancelled.into(), cx);
+    pub(crate) fn cancel(&mut self, request: u64, cx: &mut Context<'_>) {
+        if self.is_reader(request) && !self.members[&request].program.may_write() {
+            self.abandon(request, cx);
         }
-        if let Some(member) = self.members.get_mut(&request) {
-            member.is_abandoned = true;
-        }
-        self.drop_if_waiting(request, resolver, cx);
     }
 
     /// Whether an attempt with locks may start for these transactions.
@@ -420,7 +406,7 @@ mod tests {
         };
         large.restart(2, *body, bytes, cx);
         assert_eq!(large.poll_ready(cx), None);
-        large.replied(1, Some(0), cx);
+        large.replied(1, 0, cx);
         assert_matches!(large.poll_ready(cx), Some((2, _)));
         assert_eq!(cx.memory.used_bytes(Share::Writes), 8 << 20);
     }

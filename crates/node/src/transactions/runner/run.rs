@@ -216,6 +216,13 @@ impl Runner {
             }
             RunVerdict::Again if has_new_keys => self.reserve_for_found_keys(id, cx),
             RunVerdict::Again => {}
+            RunVerdict::NeedsLocks
+                if self.members[&running.requests[0]].program.pipelined_reads().is_some() =>
+            {
+                let request = running.requests[0];
+                self.end_without_reads(request, cx);
+                self.members_left(id, cx);
+            }
             RunVerdict::NeedsLocks => {
                 let contended: Vec<_> = running.machine.keys_to_lock().cloned().collect();
                 let passes = running.machine.passes_with_changes();
@@ -273,13 +280,12 @@ impl Runner {
             self.extend_timeout(result.request, TimeoutScale::for_bytes(bytes), cx);
         }
         let running = &self.running[&id];
-        let is_too_late = |member: &Member| {
-            let replaced = run.writes.keys().filter_map(|key| running.values.get(key));
-            !member.has_time_to_commit(bytes, cx.requests.timeout, cx.now.instant)
-                || member.undoes_later_write(replaced, cx)
-        };
         if let [request] = running.requests[..]
-            && is_too_late(&self.members[&request])
+            && !self.members[&request].has_time_to_commit(
+                bytes,
+                cx.requests.timeout,
+                cx.now.instant,
+            )
         {
             let member = self.remove(request, cx).expect("it is open");
             self.members_left(id, cx);

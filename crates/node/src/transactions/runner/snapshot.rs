@@ -2,15 +2,19 @@
 //!
 //! This is an [attempt](super::attempt) without the state that each key needs for locks and retries, which would cost more than the
 //! reads. After a lock, a change or a failure, the transaction starts again as an attempt.
+//!
+//! Pipelined reads need only their order. Such a batch instead drops its commands from the first of those keys on.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
 use quorate_planted::planted;
 use quorate_record::{Key, Record, Timestamp, Version};
 
+use quorate_redis::Completion;
+
 use super::{Runner, attempt::has_recent_commit, memory::max_open_steps};
 use crate::{
-    MAX_TRANSACTION_READ_BYTES,
+    MAX_TRANSACTION_READ_BYTES, RedisReply,
     api::{
         delegation::MAX_DELEGATED_KEYS,
         peer::value_bytes,
@@ -44,6 +48,8 @@ pub(super) struct Snapshot {
     is_confirming: bool,
     /// Whether a read has found a lock or a change. The snapshot then only serves to choose the locks.
     has_conflict: bool,
+    /// For pipelined reads, the keys at which the batch must end.
+    unusable: BTreeSet<Key>,
     read_bytes: usize,
     epoch: u64,
 }
@@ -73,6 +79,7 @@ impl Runner {
                 open,
                 is_confirming: false,
                 has_conflict: false,
+                unusable: BTreeSet::new(),
                 read_bytes: 0,
                 epoch,
             },
@@ -87,6 +94,7 @@ impl Runner {
         let deadline = member.deadline;
         let header = |(key, _): &(Key, Record)| Header {
             scale: TimeoutScale::FIXED,
+            commit_time: Duration::ZERO,
             request: cx.fresh_id(),
             key: key.clone(),
             quorum,
@@ -117,13 +125,19 @@ impl Runner {
         };
         let index = usize::try_from(id - first_step).expect("it is an index");
         snapshot.open -= 1;
-        let can_continue = match outcome {
+        let mut can_continue = match outcome {
             Ok(StepReply::Found(found)) => {
                 cx.learn_size(&snapshot.reads[index].0, found.as_ref().map_or(0, value_bytes));
                 snapshot.note(index, found.unwrap_or_else(never_written))
             }
             _ => false,
         };
+        if (!can_continue || snapshot.has_conflict)
+            && self.members[&snapshot.request].program.pipelined_reads().is_some()
+        {
+            snapshot.exclude(index);
+            can_continue = true;
+        }
         let Snapshot { request, read_bytes, open, is_confirming, has_conflict, .. } = *snapshot;
         let may_lock_all =
             can_continue && has_conflict && should_skip_stages(&self.members[&request], cx);
@@ -138,7 +152,10 @@ impl Runner {
         if can_continue && (!self.hold_total(request, read_bytes, cx) || open > 0) {
             return None;
         }
-        let snapshot = self.snapshots.remove(&first_step).expect("it was found");
+        let mut snapshot = self.snapshots.remove(&first_step).expect("it was found");
+        if !self.drop_unusable(&mut snapshot, cx) {
+            return None;
+        }
         if can_continue && !is_confirming {
             self.read_all(Snapshot { is_confirming: true, ..snapshot }, cx);
             return None;
@@ -150,6 +167,25 @@ impl Runner {
             None => self.begin(vec![request], None, cx),
         }
         None
+    }
+
+    /// Cuts a batch of pipelined reads before the first key that it cannot use. Returns `false` if that has ended it.
+    fn drop_unusable(&mut self, snapshot: &mut Snapshot, cx: &mut Context<'_>) -> bool {
+        let unusable = mem::take(&mut snapshot.unusable);
+        if !unusable.is_empty() {
+            let member = self.members.get_mut(&snapshot.request).expect("it is open");
+            member.cut_reads(|key| unusable.contains(key));
+            snapshot.reads.retain(|(key, _)| member.keys.contains_key(key));
+        }
+        if snapshot.reads.is_empty() {
+            self.end_without_reads(snapshot.request, cx);
+        }
+        !snapshot.reads.is_empty()
+    }
+
+    /// Ends a batch of pipelined reads without a reply to any of them. Its connection then reads the first key by itself.
+    pub(super) fn end_without_reads(&mut self, request: u64, cx: &mut Context<'_>) {
+        self.end(request, RedisReply::unwritten(Completion::Applied(Vec::new())), cx);
     }
 
     /// Queues a reader for an attempt that locks all of its keys.
@@ -188,6 +224,20 @@ impl Snapshot {
     fn has_hot_keys(&self, cx: &Context<'_>) -> bool {
         let written = self.reads.iter().filter(|(_, it)| has_recent_commit(it, cx)).count();
         HOT_KEYS_DIVISOR * written >= self.reads.len()
+    }
+
+    /// Continues without one key, whose read has failed or found a conflict.
+    fn exclude(&mut self, index: usize) {
+        self.has_conflict = false;
+        planted!(
+            ReadBatchIgnoresChange,
+            if self.is_confirming {
+                return;
+            }
+        );
+        let (key, record) = &mut self.reads[index];
+        self.read_bytes -= value_bytes(&mem::replace(record, never_written()));
+        self.unusable.insert(key.clone());
     }
 
     /// Notes the result of a read, and any conflict. Returns `false` for a record that only an attempt can handle.

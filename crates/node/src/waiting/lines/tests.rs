@@ -1,7 +1,7 @@
 use std::assert_matches;
 
 use quorate_quorum::{GetError, GetReceipt};
-use quorate_redis::{Change, Command, Demand, Environment, Plan, ValueType};
+use quorate_redis::{Change, Command, Demand, Environment, Operation, ValueType};
 
 use super::*;
 use crate::{
@@ -129,7 +129,7 @@ fn unread(name: &str) -> WaitedKey {
 fn list(len: usize, ms: u64) -> Reply {
     let args = ["RPUSH", "q"].into_iter().chain(vec!["element"; len]).map(Into::into).collect();
     let record = Command::new(args).map_or(quorate_record::Record::tombstone(version(ms)), |it| {
-        let outcome = Plan::new(it).unwrap().operations()[0].apply(None, &Environment::new(0, 0));
+        let outcome = Operation::of_command(it).unwrap().apply(None, &Environment::new(0, 0));
         let Change::Put(value) = outcome.unwrap().change else { panic!("it pushes") };
         live(version(ms), value.bytes, None, value.media_type)
     });

@@ -49,7 +49,14 @@ fn transactions_are_read_back() {
     let scope = (Database::all().nth(3).unwrap(), Rights { prefix: "k".into(), may_write: false });
     let script = Command::new(["EVAL", "return", "1", "k"].map(Bytes::from).into()).unwrap();
     let watches = vec![(key(), Watch::Value(version()))];
-    let operation = MultiOperation::from_peer(scope, vec![script], watches, Some(4), true).unwrap();
+    let operation = MultiOperation::from_peer(
+        scope,
+        vec![script],
+        watches,
+        Some(4),
+        (quorate_redis::Grouping::Batch, vec![1]),
+    )
+    .unwrap();
     for body in [Body::Items(items.into()), Body::Redis(operation.into())] {
         let delegation = Delegation {
             id: 1,

@@ -4,7 +4,8 @@ use std::fmt;
 
 use quorate_redis::Reply;
 
-use super::{REGISTERS, log_name, queue_name, register_name, siblings_name};
+use super::{REGISTERS, log_name, order, queue_name, register_name, siblings_name};
+use crate::actors::redis_connection::is_ordered;
 
 /// One command, or one `MULTI`. Each value that it writes is its id and a comma.
 #[derive(Debug)]
@@ -22,14 +23,14 @@ pub(super) struct Request {
 
 #[derive(Debug)]
 pub(super) enum Call {
-    /// An `APPEND`, or a `MULTI` of several, which must never run key by key. It also sets the key with `siblings`, if there is one.
+    /// An `APPEND`, or a `MULTI` of several. It also sets the key with `siblings`, if there is one.
     Append {
         logs: Vec<usize>,
         siblings: Option<usize>,
     },
     /// A `GET` or an `MGET`.
     ReadLogs(Vec<usize>),
-    /// An `MSET` of all registers, which may run key by key.
+    /// An `MSET` of all registers.
     SetRegisters {
         siblings: Option<usize>,
     },
@@ -60,7 +61,37 @@ pub(super) fn all(requests: &[Request], logs: &[Vec<usize>]) -> Result<(), Strin
         Call::ReadRegister(register) => check_register_read(request, *register, requests),
         Call::SetRegisters { .. } | Call::SetRegister(_) => Ok(()),
         Call::Push => check_push(request, requests),
-    })
+    })?;
+    requests.iter().try_for_each(|request| check_follows_no_failure(request, requests))?;
+    order::check(requests, logs)
+}
+
+/// Checks that a request has replaced a key with siblings as its reply says, given the ids in the final value of each such key.
+pub(super) fn siblings(
+    request: &Request,
+    final_ids: impl Fn(usize) -> Vec<usize>,
+) -> Result<(), String> {
+    let (Call::Append { siblings: Some(key), .. } | Call::SetRegisters { siblings: Some(key) }) =
+        request.call
+    else {
+        return Ok(());
+    };
+    match (request.effect(), final_ids(key) == [request.id]) {
+        (Effect::Applied, false) => Err(format!("{request} has not replaced the siblings")),
+        (Effect::None, true) => Err(format!("{request} has replaced the siblings")),
+        _ => Ok(()),
+    }
+}
+
+/// In an ordered pipeline, nothing succeeds after an error.
+fn check_follows_no_failure(request: &Request, requests: &[Request]) -> Result<(), String> {
+    let has_failed = |it: &&Request| it.shares_pipeline(request) && it.effect() != Effect::Applied;
+    match requests[..request.id].iter().find(has_failed) {
+        Some(failed) if is_ordered(request.connection) && request.effect() == Effect::Applied => {
+            Err(format!("{request} has run after {failed}"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks a write that waits for the node: no push that announces it may have started.
@@ -195,21 +226,18 @@ impl Request {
         }
     }
 
-    pub(super) const fn writes_several_keys(&self) -> bool {
-        match &self.call {
-            Call::Append { logs, .. } => logs.len() > 1,
-            call => matches!(call, Call::SetRegisters { .. }),
-        }
+    fn shares_pipeline(&self, other: &Self) -> bool {
+        (self.connection, self.sent_us) == (other.connection, other.sent_us)
     }
-
-    /// Whether this request is a push, and `other` is an earlier string write in the same pipeline.
+    /// Whether this request is a push, and `other` is an earlier string write in the same unordered pipeline.
     fn announces(&self, other: &Self) -> bool {
         matches!(self.call, Call::Push)
             && matches!(
                 other.call,
                 Call::Append { .. } | Call::SetRegisters { .. } | Call::SetRegister(_)
             )
-            && (self.connection, self.sent_us) == (other.connection, other.sent_us)
+            && self.shares_pipeline(other)
+            && !is_ordered(self.connection)
             && other.id < self.id
     }
 
@@ -234,8 +262,13 @@ impl Request {
             && (is_earlier || self.reply.as_ref().is_some_and(|(_, at_us)| *at_us < other.sent_us))
     }
 
+    /// Like [`precedes`](Self::precedes), for requests that may have different keys.
+    pub(super) fn must_precede(&self, other: &Self) -> bool {
+        self.precedes(other) && (is_ordered(self.connection) || !self.shares_pipeline(other))
+    }
+
     /// The ids in each value that a read has returned; `None` if it has failed.
-    fn values(&self) -> Option<Vec<Vec<usize>>> {
+    pub(super) fn values(&self) -> Option<Vec<Vec<usize>>> {
         let value = |reply: &Reply| match reply {
             Reply::Bulk(bytes) => ids(bytes),
             _ => Vec::new(),
@@ -288,6 +321,20 @@ mod tests {
             let requests = pipeline([(append(&[0, 1]), reply)]);
             assert_eq!(logs.each_ref().map(|it| all(&requests, it).is_ok()), expected);
         }
+    }
+
+    #[test]
+    fn no_reader_sees_a_later_write_of_a_pipeline_without_an_earlier_one() {
+        let is_allowed = |seen: [&'static str; 2]| {
+            let mut requests = pipeline([(append(&[0]), Reply::OK), (append(&[1]), Reply::OK)]);
+            let reply = Reply::Array(seen.map(|it| Reply::Bulk(it.into())).into());
+            requests.push(Request {
+                reply: Some((reply, 9)),
+                ..Request::new(2, 3, Call::ReadLogs(vec![0, 1]), 0)
+            });
+            all(&requests, &[vec![0], vec![1]]).is_ok()
+        };
+        assert_eq!([["0,", "1,"], ["0,", ""], ["", "1,"]].map(is_allowed), [true, true, false]);
     }
 
     #[test]

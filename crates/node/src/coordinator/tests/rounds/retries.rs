@@ -145,6 +145,7 @@ fn a_late_copy_that_may_have_been_stored_keeps_the_outcome_unknown() {
     let first = case.add_and_take_back();
     let unknown = case.unknown();
     case.respond("n3", Ok(unknown.clone()));
+    case.surroundings.pass(1_000 * MS);
     case.respond_late(first, unknown);
     assert_eq!(outcome(&case.surroundings.replies()[0].1), Outcome::Indeterminate);
 }
@@ -165,6 +166,7 @@ fn a_retry_that_finds_the_results_replaced_adds_no_doubt_and_removes_none() {
             sender.respond_late(first, PeerResponse::Declined);
             assert_eq!(sender.copy().2.doubt, None);
         } else {
+            sender.surroundings.pass(1_000 * MS);
             let cx = &mut sender.surroundings.context();
             sender.coordinator.respond(
                 Waiter::Rounds(RoundsCall::Forward { id: first }),
