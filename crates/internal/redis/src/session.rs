@@ -101,7 +101,7 @@ pub enum Action {
     Close(Reply),
     /// Add a plan to the [`Pipeline`](crate::Pipeline).
     Run(Plan),
-    /// Read a key atomically, and pass its state to [`Session::watch`].
+    /// Read the [unread keys](Session::unread_watches) atomically, and pass their states to [`Session::watch_all`].
     Watch(Key),
     /// Execute a command that lists keys.
     Keyspace(KeyspaceCommand),

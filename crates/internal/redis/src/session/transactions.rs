@@ -57,13 +57,8 @@ impl Session {
         self.watches = Watches { is_incomplete: true, ..Watches::default() };
     }
 
-    /// Completes an [`Action::Watch`], and returns the reply. After an error, `EXEC` fails as if the
-    /// key had changed.
-    pub fn watch(&mut self, state: Result<Watch, Reply>) -> Reply {
-        self.watch_all(state.map(|it| vec![it]))
-    }
-
-    /// Like [`watch`](Self::watch), with the states of all [unread keys](Self::unread_watches).
+    /// Completes an [`Action::Watch`] with the states of all [unread keys](Self::unread_watches), and returns the reply. After an error,
+    /// `EXEC` fails as if a key had changed.
     pub fn watch_all(&mut self, states: Result<Vec<Watch>, Reply>) -> Reply {
         let Watches { keys, settled, .. } = &mut self.watches;
         let first = std::mem::replace(settled, keys.len());
