@@ -223,7 +223,7 @@ impl Driver {
         });
     }
 
-    /// Executes [`Mailbox::abandon`](crate::mailbox::Mailbox::abandon), here and at the neighbors.
+    /// Abandons the open commands of a client, on this node and on the other nodes of the process.
     pub(crate) fn abandon(&self, inbox: &Arc<Inbox>) {
         self.update(|state, now| {
             state.handover.iter_mut().for_each(|it| it.abandon(inbox));

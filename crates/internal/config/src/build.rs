@@ -235,7 +235,7 @@ fn read_network(fields: &mut Fields, config: &mut ClusterConfig, problems: &mut 
 /// Reads the settings of the Redis port.
 fn read_redis(fields: &mut Fields, config: &mut ClusterConfig, problems: &mut Problems) {
     fields.set("redis_allow_flush", &mut config.redis_allow_flush, problems, Ok);
-    // Files of 0.1 may have it. No request runs key by key any more.
+    // This setting has no effect. It is accepted so that configurations of 0.1 stay valid.
     fields.set("redis_split_transactions", &mut false, problems, Ok);
     fields.set("redis_ordered_pipelines", &mut config.redis_ordered_pipelines, problems, Ok);
     fields.set("redis_allow_scripts", &mut config.redis_allow_scripts, problems, Ok);

@@ -155,7 +155,7 @@ impl DataDir {
             {
                 Ok(())
             }
-            // A delete of several keys must first lock them. Coordinators let no other write lock a key on a full node.
+            // A delete of several keys must first lock them. Coordinators decide whether the transaction may add data.
             _ if is_short
                 && space.has_room_to_finish
                 && record.is_locked()

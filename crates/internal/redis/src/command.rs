@@ -102,7 +102,7 @@ impl Command {
             && count - self.named_keys().collect::<BTreeSet<_>>().len() > MAX_REPEATED_KEYS
     }
 
-    /// Whether the store executes it: it has keys, or is a script with its text.
+    /// Whether the store executes the command. This is true for commands with keys, and for scripts whose text is known.
     pub(crate) fn runs_in_store(&self) -> bool {
         self.spec.has_handler() || self.is_script()
     }

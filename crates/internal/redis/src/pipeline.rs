@@ -1,4 +1,4 @@
-//! The commands of one connection between their arrival and their replies (`docs/design/redis.md`).
+//! Schedules the commands of one connection, and orders their replies (`docs/design/redis.md`).
 
 pub(crate) mod blocked;
 mod failures;

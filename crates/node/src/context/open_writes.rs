@@ -29,7 +29,7 @@ struct Announcement {
 }
 
 impl Announcement {
-    /// The age of the oldest write that its node can have now. `None` once all writes from before its silence have ended.
+    /// An upper bound on the age of the node's oldest open write. Returns `None` if the announcement is older than any request can be.
     fn age_at(self, now: Instant) -> Option<Duration> {
         let silence = now.saturating_duration_since(self.at);
         (silence <= MAX_REQUEST_DURATION).then(|| (self.age + silence).min(MAX_REQUEST_DURATION))

@@ -156,7 +156,7 @@ impl Node {
                 self.shortages.restriction_of_effect(key, effect, Fullness::Full, cx)
                 && known.as_ref().is_none_or(|known| known.may_grow)
             {
-                // Owners accept the lock of an existing key on any full disk, and so do not stop a script that keeps adding to it.
+                // Owners lock existing keys even on a full disk, so the coordinator must stop a script that keeps growing one.
                 new.may_grow &= new.error.is_memory || program.may_use_reserves;
                 *known = Some(new);
             }

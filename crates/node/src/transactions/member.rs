@@ -209,7 +209,7 @@ impl Member {
         true
     }
 
-    /// Leaves a batch of [pipelined reads](Program::pipelined_reads) only the commands before the first of the selected keys.
+    /// Truncates a batch of [pipelined reads](Program::pipelined_reads) before the first command that uses a selected key.
     pub(super) fn cut_reads(&mut self, is_selected: impl Fn(&Key) -> bool) {
         let rest =
             self.program.pipelined_reads().expect("it is such a batch").before_key(is_selected);

@@ -109,7 +109,7 @@ impl<T> Pipeline<T> {
         }
     }
 
-    /// Ends a job, and lets these of its requests wait again.
+    /// Ends a job, and returns the given requests to the queue.
     pub(super) fn take_back(&mut self, members: &[u64]) {
         self.running -= 1;
         members.iter().for_each(|it| self.request_mut(*it).is_running = false);

@@ -10,7 +10,7 @@ use quorate_planted::planted;
 use super::{MAX_COMMANDS, Pipeline, State, unordered::Role};
 use crate::{Completion, Job, Reply, Work, retry::is_temporary};
 
-/// A job gets about as many requests as have returned this much before. With larger replies, it would often exceed a limit.
+/// The size of replies that a job aims at, estimated from the previous job. Larger jobs would often exceed the limit on replies.
 const TARGET_REPLY_BYTES: usize = 2 << 20;
 
 impl<T> Pipeline<T> {
@@ -29,7 +29,7 @@ impl<T> Pipeline<T> {
             }
             Completion::WatchFailed | Completion::Unknown(_) => false,
             Completion::Rejected(error) if is_temporary(error) => {
-                // The requests of one key share such a failure. Those of a transaction do so once their time is up.
+                // Any key can have failed a merged transaction, so its requests are retried in smaller jobs until their deadline.
                 let is_of_any_key = is_shared && matches!(job.work, Work::Transaction(_));
                 if !is_of_any_key || self.is_out_of_time(&job, now) {
                     return self.retry_or_fail(job, error.clone(), now);
@@ -79,7 +79,7 @@ impl<T> Pipeline<T> {
     fn succeed(&mut self, number: u64, mut replies: impl Iterator<Item = Reply>) {
         let plan = &mut self.request_mut(number).plan;
         let may_have_written = !plan.is_read_only();
-        // The role is lost with the steps, but only that of a single command is in question.
+        // `Role::of` cannot recognize a `MULTI` once its steps have been taken.
         let is_multi = plan.steps.is_some();
         let state = match plan.steps.take() {
             Some(steps) => State::Executed(steps, replies.collect()),

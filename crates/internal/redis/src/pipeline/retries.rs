@@ -125,7 +125,7 @@ impl<T> Pipeline<T> {
         due.into_iter().rev().for_each(|it| self.postpone(it.job));
     }
 
-    /// Fails the jobs that wait for another attempt, and allows no further ones.
+    /// Disables retries, and fails the jobs that are waiting for one.
     pub fn stop_retries(&mut self) {
         self.retries.is_enabled = false;
         for Paused { job, error, .. } in mem::take(&mut self.retries.paused) {

@@ -22,7 +22,7 @@ pub(super) struct Role {
     pub(super) announces: bool,
 }
 
-/// Where the writes of data are that precede a request.
+/// The location of the writes of data that precede a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EarlierData {
     None,

@@ -97,7 +97,7 @@ impl Connection<'_> {
         self.operations.abandon();
     }
 
-    /// A client whose timeout is too short for its command never gets that done, and sees no error that says why.
+    /// Logs the timeout that the client needs. With a shorter one its command never completes, and no error tells it why.
     fn log_timeout(&self, waited: Duration) {
         let mut needed = self.service.store.deadline(true).total();
         if waited > needed {

@@ -19,7 +19,7 @@ use crate::{
 
 /// In a larger cluster, each node keeps the window of one with this many nodes. All of them are then unlikely to fill it at once.
 const MAX_SHARES: usize = 24;
-/// It applies only if rounds are limited to a few operations, as in tests of a full list.
+/// The smallest window. It takes effect only if `round_operations` is far below its default.
 const MIN_WINDOW: usize = 8;
 
 /// The operations that wait for room in the windows of their keys.
