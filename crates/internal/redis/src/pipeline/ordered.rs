@@ -9,8 +9,8 @@ use super::{
     job::{MAX_JOB_BYTES, MAX_JOB_KEYS, Members},
 };
 
-/// Up to this many operations run one after the other, because that costs less than a transaction (`docs/performance.md`).
-const MAX_SEQUENTIAL: usize = 3;
+/// Up to this many operations run one after the other, because that costs less than a transaction (`docs/design/redis.md`).
+const MAX_SEQUENTIAL: usize = 6;
 
 impl<T> Pipeline<T> {
     pub(super) fn ordered_batch(&self) -> Option<Members> {

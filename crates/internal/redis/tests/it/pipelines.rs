@@ -85,7 +85,8 @@ fn waiting_requests_become_one_job_unless_they_are_few_operations() {
     for (lines, expected) in [
         ("SET a 1; GET b", "set | get"),
         ("INCR a; INCR a; MULTI; INCR a; EXEC; GET b", "incr+incr+incr | get"),
-        ("SET a 1; SET b 1; GET c; GET d", "set+set+get+get"),
+        ("SET a 1; SET b 1; GET c; GET d; GET e; GET f", "set | set | get | get | get | get"),
+        ("SET a 1; SET b 1; GET c; GET d; GET e; GET f; GET g", "set+set+get+get+get+get+get"),
         ("GET a; MSET a 1 b 1", "get+mset"),
         ("MSET a 1 b 1; SELECT 1; MSET a 1 b 1", "mset | mset"),
         ("MSET a 1 b 1; PUBLISH news a; MSET a 2 b 2", "mset | mset"),
@@ -128,13 +129,14 @@ fn the_requests_before_a_failure_succeed_and_those_after_it_do_not_run() {
 #[test]
 fn an_error_that_redis_gives_too_cancels_nothing() {
     let mut server = Server::default();
-    server.run("RPUSH l x; INCR l; SET a 1; SET b 1; SET c 1");
-    assert_eq!(server.values.len(), 4);
+    server.run("RPUSH l x; INCR l; SET a 1; SET b 1; SET c 1; SET d 1; SET e 1; SET f 1");
+    assert_eq!(server.values.len(), 7);
 }
 
 #[test]
 fn only_the_request_beyond_a_limit_gets_the_error_of_its_job() {
-    let mut server = receiving("SET a 1; SET b 1; SET c 1; SETRANGE d 100000000 x; SET e 1");
+    let mut server =
+        receiving("SET a 1; SET b 1; SET c 1; SETRANGE d 100000000 x; SET e 1; SET f 1; SET g 1");
     server.rounds();
     assert_eq!(server.replies[..3], [Reply::OK; 3]);
     assert!(server.replies[3].has_code("ERR") && is_cancelled(&server.replies[4]));
@@ -142,8 +144,8 @@ fn only_the_request_beyond_a_limit_gets_the_error_of_its_job() {
 
 #[test]
 fn a_batch_of_reads_that_ends_early_continues_with_the_rest() {
-    let mut server = receiving("GET a; GET b; GET c; STRLEN d; EXISTS e");
-    server.end(0, Completion::Applied(vec![Reply::Null; 3]));
+    let mut server = receiving("GET a; GET b; GET c; GET d; GET e; STRLEN f; EXISTS g");
+    server.end(0, Completion::Applied(vec![Reply::Null; 5]));
     assert_eq!(server.rounds(), "strlen | exists");
 }
 
