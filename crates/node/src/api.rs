@@ -40,9 +40,9 @@ pub use quorate_protocol::{
     UpdateError, UpdateReply, WatchCommand, WriteCommand, WriteReply,
 };
 pub(crate) use quorate_protocol::{
-    cluster_id, command, delegation, facts, history, idempotency, level, lists, operation, outcome,
-    peer, pubsub, read_batch, redis_call, reply, roots, siblings, staging, step, trace, tree_keys,
-    usage, watch, watch_position,
+    absent_deletes, cluster_id, command, delegation, facts, history, idempotency, level, lists,
+    operation, outcome, peer, pubsub, read_batch, redis_call, reply, roots, siblings, staging,
+    step, trace, tree_keys, usage, watch, watch_position,
 };
 
 pub(crate) use self::limits::TimesFull;

@@ -22,6 +22,7 @@
 //!
 //! See `docs/design/ring-and-quorums.md`.
 
+pub(crate) mod absent_deletes;
 pub(crate) mod by_node;
 pub(crate) mod clock;
 pub(crate) mod distances;
@@ -62,6 +63,7 @@ use crate::{
     PeerResponse, PutOutcome, Reply, RequestSettings, StoreOp,
     api::TimesFull,
     context::{
+        absent_deletes::AbsentDeletes,
         clock::{NodeClock, UnixTime},
         distances::Distances,
         health::Health,
@@ -96,6 +98,7 @@ pub(crate) struct Environment {
     pub(crate) recent_rounds: RecentRounds,
     pub(crate) memory: Ledger,
     pub(crate) pages: Pages,
+    pub(crate) absent_deletes: AbsentDeletes,
 }
 
 /// A part's access to the shared state, and to calls, store operations and timers.
@@ -119,6 +122,7 @@ pub(crate) struct Context<'a> {
     pub(crate) recent_rounds: &'a mut RecentRounds,
     pub(crate) memory: &'a mut Ledger,
     pub(crate) pages: &'a mut Pages,
+    pub(crate) absent_deletes: &'a mut AbsentDeletes,
     pub(crate) hedge: &'a mut HedgePolicy,
     pub(crate) counters: &'a mut Counters,
     times_full: &'a mut TimesFull,
@@ -144,6 +148,7 @@ impl Environment {
             recent_rounds: &mut self.recent_rounds,
             memory: &mut self.memory,
             pages: &mut self.pages,
+            absent_deletes: &mut self.absent_deletes,
             hedge: &mut self.hedge,
             counters: &mut self.counters,
             times_full: &mut self.times_full,

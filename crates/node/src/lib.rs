@@ -76,15 +76,16 @@ pub mod internal {
 
     pub use crate::{
         api::{
+            absent_deletes::{Archival, SKIPPED_DELETES_KEY},
             delegation::{
                 Body as TransactionBody, CommitProposal, Delegation, DelegationEnd,
                 DelegationOutcome, TransactionResult,
             },
             facts::{EraReport, HealthReport},
             history::{
-                HistoryCursor, HistoryRecords, HistoryRequest, HistoryResponse, HistoryStart,
-                LogHold, LogStatus, MAX_LOG_HOLD, MemberRole, Members, OpenWork, RecordPage,
-                RecordsRequest, put_history_record,
+                BACKUP_LOG_HOLD, HistoryCursor, HistoryRecords, HistoryRequest, HistoryResponse,
+                HistoryStart, LogHold, LogStatus, MAX_LOG_HOLD, MemberRole, Members, OpenWork,
+                RecordPage, RecordsRequest, put_history_record,
             },
             idempotency::{
                 DEFAULT_IDEMPOTENCY_TTL, IDEMPOTENCY_OPTION, IDEMPOTENCY_TTLS, IdempotencyKey,

@@ -109,6 +109,7 @@ macro_rules! fast_context {
     };
 }
 
+mod absent_deletes;
 mod background;
 mod commands;
 mod completions;
@@ -301,6 +302,7 @@ impl Node {
                 health: Health::new(id),
                 memory: Ledger::new(limits.request_bytes),
                 pages: Default::default(),
+                absent_deletes: Default::default(),
                 options,
                 requests,
                 limits,
@@ -480,6 +482,7 @@ impl Node {
             self.run_promises(now);
             self.run_transactions(now);
             self.run_trees(now);
+            self.report_skipped_deletes(now);
             self.run_startup(now);
             self.pubsub.run(context!(self, now));
             self.begin_step_reads(now);

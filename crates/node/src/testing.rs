@@ -104,6 +104,7 @@ impl Surroundings {
             epoch: CurrentEpoch::default(),
             distances: Distances::default(),
             pages: Default::default(),
+            absent_deletes: Default::default(),
             memory: crate::context::memory::Ledger::new(Limits::default().request_bytes),
             peers,
             clock,

@@ -34,7 +34,8 @@ mod flag {
     pub(super) const NAME: u8 = 1;
     pub(super) const OVER: u8 = 2;
     pub(super) const MEDIA_TYPE: u8 = 4;
-    pub(super) const ALL: u8 = NAME | OVER | MEDIA_TYPE;
+    pub(super) const ABSENT_SINCE: u8 = 8;
+    pub(super) const ALL: u8 = NAME | OVER | MEDIA_TYPE | ABSENT_SINCE;
 }
 
 /// The maximum encoded size of a version, including its length prefix.
@@ -60,6 +61,9 @@ pub struct Attributes {
     pub over: Vec<Version>,
     /// The media type that the client supplied with the value.
     pub media_type: Option<MediaType>,
+    /// For a [repeated delete](Record::repeated_delete), the version since which the key has been absent. It takes the room of `over`.
+    #[doc(hidden)]
+    pub absent_since: Option<Version>,
 }
 
 impl Attributes {
@@ -67,11 +71,12 @@ impl Attributes {
         let over = &self.over[..self.over.len().min(MAX_REPLACED)];
         let flags = [
             (self.name.is_some(), flag::NAME),
+            (self.absent_since.is_some(), flag::ABSENT_SINCE),
             (!over.is_empty(), flag::OVER),
             (self.media_type.is_some(), flag::MEDIA_TYPE),
         ];
         out.push(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum());
-        for version in self.name.iter().chain(over) {
+        for version in self.name.iter().chain(&self.absent_since).chain(over) {
             codec::encode_version_with_length(version, out);
         }
         if !over.is_empty() {
@@ -106,6 +111,9 @@ impl Attributes {
         };
         if flags & flag::NAME != 0 {
             attributes.name = Some(version()??);
+        }
+        if flags & flag::ABSENT_SINCE != 0 {
+            attributes.absent_since = Some(version()??);
         }
         if flags & flag::OVER != 0 {
             while let Some(version) = version()? {
@@ -300,7 +308,8 @@ mod tests {
                 let media_type = text.and_then(MediaType::new);
                 let plain = Record { expires_ms, ..Record::live(version(7), "meow") };
                 let over = over.clone();
-                let attributes = Attributes { name, over, media_type: media_type.clone() };
+                let attributes =
+                    Attributes { name, over, media_type: media_type.clone(), absent_since: None };
                 let record = plain.clone().with_attributes(&attributes);
                 assert_eq!(record.attributes(), attributes);
                 assert_eq!(record.name(), name.unwrap_or(version(7)));
@@ -334,7 +343,12 @@ mod tests {
     #[test]
     fn the_bytes_are_frozen_and_the_longest_value_has_room_for_them() {
         let media_type = MediaType::new("a/b");
-        let attributes = Attributes { name: Some(version(2)), over: vec![version(1)], media_type };
+        let attributes = Attributes {
+            name: Some(version(2)),
+            over: vec![version(1)],
+            media_type,
+            absent_since: None,
+        };
         let record = Record::live(version(7), "meow").with_attributes(&attributes);
         let version = |timestamp: u8| {
             let mut bytes = vec![19, timestamp];

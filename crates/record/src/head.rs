@@ -137,6 +137,7 @@ mod tests {
             name: Some(version(2)),
             over: (0..8).map(version).collect(),
             media_type: MediaType::new(&"x".repeat(255)),
+            absent_since: None,
         };
         let value = vec![7; 10_000];
         let plain = Record::live(version(9), value);

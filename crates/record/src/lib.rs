@@ -64,6 +64,7 @@ mod lock;
 mod media_type;
 mod node_id;
 mod record;
+mod repeated_delete;
 mod results;
 mod sharing;
 mod siblings;

@@ -13,7 +13,7 @@ use crate::{
 /// The flag that a lock adds to those of a record with results.
 pub(crate) const LOCKED: u64 = 0x0400 << 48;
 const LOCKED_VALUE: u64 = 0x9400 << 48;
-const LOCKED_ABSENT: u64 = 0xb400 << 48;
+pub(crate) const LOCKED_ABSENT: u64 = 0xb400 << 48;
 /// Those of a [sibling set](crate::SiblingSet) with a lock, with and without values.
 pub(crate) const LOCKED_SET: u64 = 0xc400 << 48;
 pub(crate) const LOCKED_EMPTY_SET: u64 = 0xe400 << 48;
@@ -235,20 +235,15 @@ impl Record {
             return SiblingSet::from(self).with_lock(version, lock.copied()).to_record();
         }
         let (written, media_type) = self.clone().into_written();
-        let attributes = Attributes { name: Some(written.version), over: Vec::new(), media_type };
+        let absent_since = self.absent_since();
+        let attributes =
+            Attributes { name: Some(written.version), over: Vec::new(), media_type, absent_since };
         Self { version, ..written }.with_lock_and_results(&attributes, lock, &[])
     }
 }
 
 #[doc(hidden)]
 impl RecordView<'_> {
-    /// Whether this is the lock of a key that has neither a value nor a stored delete.
-    #[must_use]
-    pub fn is_lock_of_new_key(&self) -> bool {
-        let value = self.value.filter(|_| self.expires_ms == Some(LOCKED_ABSENT));
-        value.and_then(|it| Attributes::decode(it)?.0.name).is_some_and(|it| it.is_buried())
-    }
-
     /// See [`Record::is_unfinished`].
     #[must_use]
     pub const fn is_unfinished(&self) -> bool {
@@ -348,7 +343,8 @@ mod tests {
         longest.version.writer.node = node;
         longest.holder.journal.node = node;
         let media_type = MediaType::new(&"x".repeat(255));
-        let attributes = Attributes { name: Some(longest.version), over: Vec::new(), media_type };
+        let attributes =
+            Attributes { name: Some(longest.version), media_type, ..Attributes::default() };
         let record = Record::live(version(7), vec![0; MAX_VALUE_BYTES]).with_lock_and_results(
             &attributes,
             Some(&longest),

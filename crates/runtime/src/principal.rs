@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_node::{
     Rejection, Scope,
-    internal::{IdempotencyKey, Sender},
+    internal::{IdempotencyKey, SKIPPED_DELETES_KEY, Sender},
 };
 use quorate_redis::TokenId;
 
@@ -126,7 +126,9 @@ impl Principal {
     pub fn allows(&self, scope: Scope<'_>) -> bool {
         match scope {
             Scope::ReadKey(key) => self.allows_key(key.as_bytes(), false),
-            Scope::ReadPrefix(prefix) => self.allows_key(prefix, false),
+            Scope::ReadPrefix(prefix) => {
+                self.allows_key(prefix, false) && prefix.starts_with(&self.key_prefix)
+            }
             Scope::WriteKey(key) => self.allows_key(key.as_bytes(), true),
             Scope::Items(items) => {
                 items.iter().all(|item| self.allows_key(item.key.as_bytes(), item.is_write()))
@@ -140,7 +142,9 @@ impl Principal {
     #[must_use]
     pub fn allows_key(&self, key: &[u8], is_write: bool) -> bool {
         let needed = if is_write { Role::Writer } else { Role::Reader };
-        self.role >= needed && (self.key_prefix.is_empty() || key.starts_with(&self.key_prefix))
+        // The undo of a team needs this key too, and it has no value.
+        let is_public = || !is_write && key == SKIPPED_DELETES_KEY;
+        self.role >= needed && (key.starts_with(&self.key_prefix) || is_public())
     }
 }
 

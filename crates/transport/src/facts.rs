@@ -9,8 +9,8 @@ use std::{num::NonZeroU32, time::Duration};
 
 use bytes::Bytes;
 use quorate_protocol::{
-    Claim, ClusterId, EraReport, Facts, Fullness, HealthReport, Instance, Level, Levels, MAX_ITEMS,
-    Process, Shortage, TraceId,
+    Archival, Claim, ClusterId, EraReport, Facts, Fullness, HealthReport, Instance, Level, Levels,
+    MAX_ITEMS, Process, Shortage, TraceId,
 };
 use quorate_record::{NodeId, internal::put_text};
 
@@ -39,6 +39,7 @@ mod tag {
     pub(super) const TRANSACTION_BYTES: u8 = 16;
     pub(super) const BUSY_FOR: u8 = 17;
     pub(super) const OLDEST_OPEN: u8 = 18;
+    pub(super) const ARCHIVAL: u8 = 19;
 }
 
 /// In the order of their codes.
@@ -112,6 +113,9 @@ pub(crate) fn encode_facts(facts: &Facts, out: &mut Vec<u8>) {
     }
     if let ms @ 1.. = facts.oldest_open_ms {
         entry(tag::OLDEST_OPEN, &ms.to_le_bytes());
+    }
+    if facts.archival != Archival::Never {
+        entry(tag::ARCHIVAL, &[u8::from(facts.archival == Archival::Active)]);
     }
     if let Some(known) = facts.known {
         entry(tag::KNOWN, &known.to_le_bytes());
@@ -188,6 +192,10 @@ fn parse(input: &mut Cursor<'_>) -> Option<Facts> {
                 facts.busy_ms = u16::from_le_bytes(content.array()?);
             }
             [tag::OLDEST_OPEN] => facts.oldest_open_ms = u16::from_le_bytes(content.array()?),
+            [tag::ARCHIVAL] => {
+                let is_active = content.array()? != [0];
+                facts.archival = if is_active { Archival::Active } else { Archival::Lapsed };
+            }
             [tag::KNOWN] => facts.known = Some(content.u64()?),
             [tag::WALL_CLOCK] => facts.wall_ms = Some(content.u64()?),
             [tag::EPOCH] => facts.epoch = Some(content.u64()?),

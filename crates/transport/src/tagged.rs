@@ -421,11 +421,16 @@ fn put_indexes(keys: &[KeyListEntry], is_wanted: fn(&KeyListEntry) -> bool, out:
 
 /// Appends one entry of a key listing. A tag after the version distinguishes a deleted key (0), a
 /// value whose client-visible version is the record's version (1), and a value with a different
-/// client-visible version, which follows (2). A locked key without a value has 3.
+/// client-visible version, which follows (2). A locked key without a value has 3, and a repeated delete has 4 and the time of
+/// the earlier one.
 fn put_listed(listed: &KeyListEntry, out: &mut Vec<u8>) {
     put_key(&listed.key, out);
     put_version(&listed.version, out);
     match &listed.name {
+        None if let Some(since) = listed.absent_since => {
+            out.push(4);
+            out.extend(since.bits().to_le_bytes());
+        }
         None => out.push(if listed.is_locked { 3 } else { 0 }),
         Some(name) if *name == listed.version => out.push(1),
         Some(name) => {
@@ -741,14 +746,16 @@ fn read_listed(input: &mut Cursor<'_>) -> Option<KeyListEntry> {
     let key = read_key(input)?;
     let version = read_version(input)?;
     let [state] = input.array()?;
+    let absent_since = if state == 4 { Some(Timestamp::from_bits(input.u64()?)) } else { None };
     let name = match state {
-        0 | 3 => None,
+        0 | 3 | 4 => None,
         1 => Some(version),
         2 => Some(read_version(input)?),
         _ => return None,
     };
     let mut entry = KeyListEntry::new(key, version, name, input.option(Cursor::u64)?);
     entry.is_locked = state == 3;
+    entry.absent_since = absent_since;
     Some(entry)
 }
 

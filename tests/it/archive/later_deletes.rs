@@ -1,13 +1,15 @@
 //! Deletes that clients make while `quorate undo` runs.
 
 use std::{
+    assert_matches,
     io::Read,
+    iter,
     process::{Command, Stdio},
     thread,
     time::Duration,
 };
 
-use quorate_client::{Client, ClientOptions};
+use quorate_client::{Client, ClientOptions, WatchEvent};
 use quorate_tests::{Cluster, captured_output, eventually, program, request_with};
 use serde_json::{Value, json};
 
@@ -111,8 +113,57 @@ fn undo_without_a_follower_predicts_unconfirmed_keys_and_restores_them_on_reques
 
 #[test]
 #[ignore = "slow"]
+fn undo_keeps_redis_deletes_of_absent_keys_and_watchers_do_not_see_them() {
+    let cluster = Cluster::of(3).redis().brief_write_grace().start();
+    let _follower = Follower::start(&cluster);
+    let node = cluster.node("n1");
+    let keys = ["once", "del", "getdel", "several", "script", "unrecorded"];
+    keys.iter().for_each(|key| _ = node.put(key, "good").expect_status(204));
+    wait_for_archive(&cluster, 0);
+    let from = next_second().to_string();
+    keys.iter().for_each(|key| _ = node.delete(key).expect_status(204));
+    let to = next_second().to_string();
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let client = Client::new([node.addr().to_string()], ClientOptions::default()).unwrap();
+    let mut watch = runtime.block_on(client.watch(b"new")).unwrap();
+    let mut watcher = cluster.node("n2").redis();
+    watcher.expect("WATCH del several new", "+OK");
+    node.redis().expect("DEL del; DEL del; DEL new; UNLINK several new", ":0");
+    node.redis().expect("GETDEL getdel", "nil");
+    node.redis().expect("EVAL return(redis.call('del','script')) 0", ":0");
+    watcher.expect("MULTI; SET newer 1; EXEC", "*1 +OK");
+    let mut events = iter::from_fn(|| runtime.block_on(watch.next())).map(Result::unwrap);
+    let change =
+        events.find(|it| matches!(it, WatchEvent::Put { .. } | WatchEvent::Deleted { .. }));
+    assert_matches!(change, Some(WatchEvent::Put { .. }));
+
+    let undo = |prefix, options: &[&str]| {
+        let args = ["undo", "--from", &from, "--to", &to, "--prefix", prefix, "archive"];
+        run(&cluster, &[&args, options].concat())
+    };
+    let predicted = run(&cluster, &["undo", "--dry-run", "--from", &from, "--to", &to, "archive"]);
+    assert_eq!(predicted.stdout.matches("changed again").count(), 4, "{predicted:?}");
+    assert_eq!(undo("once", &[]).code, Some(0));
+
+    // One transaction does not record this many deletes.
+    let absent: String = (0..1_025).map(|it| format!(" absent{it}")).collect();
+    node.redis().expect(&format!("DEL{absent}"), ":0");
+    let left = undo("unrecorded", &[]);
+    assert!(left.code == Some(1) && left.stdout.contains("an unrecorded DEL"), "{left:?}");
+    let restored =
+        run(&cluster, &["undo", "--restore-unconfirmed", "--from", &from, "--to", &to, "archive"]);
+    assert_eq!(
+        keys.map(|key| node.get(key).status),
+        [200, 404, 404, 404, 404, 200],
+        "{restored:?}"
+    );
+}
+
+#[test]
+#[ignore = "slow"]
 fn undo_restores_deleted_keys_while_a_node_is_low_on_memory() {
-    let builder = Cluster::of(1).field("max_memory_bytes", "32MiB").field("sync", "os");
+    let builder = Cluster::of(1).redis().field("max_memory_bytes", "32MiB").field("sync", "os");
     let cluster = builder.field("anti_entropy_interval_ms", 200).brief_write_grace().start();
     let _follower = Follower::start(&cluster);
     let node = cluster.node("n1");
@@ -152,6 +203,14 @@ fn undo_restores_deleted_keys_while_a_node_is_low_on_memory() {
         "{undone:?}"
     );
     assert_eq!(keys.map(|key| node.get(key).status), [200, 404]);
+    // With little memory, this is not recorded, so nothing proves any longer that a key was not deleted again.
+    let from = next_second().to_string();
+    node.delete("s-once").expect_status(204);
+    let to = next_second().to_string();
+    node.redis().expect("DEL s-once", ":0");
+    let left = run(&cluster, &["undo", "--from", &from, "--to", &to, "--prefix", "s-", "archive"]);
+    assert!(left.code == Some(1) && left.stderr.contains("--restore-unconfirmed"), "{left:?}");
+    node.get("s-once").expect_status(404);
     // This is much sooner than the 7 minutes of a cluster with room.
     node.delete("last").expect_status(204);
     eventually("the tombstone is purged", ARCHIVED_WITHIN, || node.held("last").is_none());

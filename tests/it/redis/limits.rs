@@ -62,7 +62,7 @@ fn a_client_that_exceeds_a_limit_does_not_affect_the_others() {
 }
 
 #[test]
-fn an_oversized_set_fails_alone_when_it_is_combined_with_others() {
+fn an_oversized_set_aborts_a_transaction_on_one_key() {
     let cluster = cluster_of(1).field("max_value_bytes", 1_024).start();
     let mut redis = cluster.node("n1").redis();
     let large = "v".repeat(1_025);
@@ -71,10 +71,9 @@ fn an_oversized_set_fails_alone_when_it_is_combined_with_others() {
             &format!("DEL cat; MULTI; SET cat {}; SET cat {}", values[0], values[1]),
             "+QUEUED",
         );
-        let replies = redis.run("EXEC").items;
-        let is_stored: Vec<bool> = replies.iter().map(|reply| reply.text == "OK").collect();
-        assert_eq!(is_stored, values.map(|value| value != large), "{replies:?}");
-        assert_eq!(redis.run("GET cat").text, "small");
+        let error = redis.run("EXEC");
+        assert!(String::from_utf8_lossy(&error.text).contains("1024"), "{error:?}");
+        redis.expect("GET cat", "nil");
     }
 }
 

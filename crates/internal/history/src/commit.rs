@@ -31,7 +31,8 @@ impl Commit {
         let Some(journal) = journal_of(record) else { return Vec::new() };
         let name = [key.as_bytes(), &journal.committed.to_le_bytes()].concat();
         let mut groups = BTreeMap::<u8, Vec<_>>::new();
-        for write in journal.writes.into_iter().filter(|it| !is_expiry(it.record.name())) {
+        let is_change = |it: &Record| !is_expiry(it.name()) && it.absent_since().is_none();
+        for write in journal.writes.into_iter().filter(|it| is_change(&it.record)) {
             groups.entry(write.group).or_default().push((write.key, write.record.name()));
         }
         let commit = |(group, writes)| Self {

@@ -52,6 +52,8 @@ pub enum Conflict {
     LostPage,
     /// It is absent, and the cluster has purged the tombstones that would show a delete after the archive's last second.
     Unconfirmed,
+    /// It is absent, and a node has not recorded a Redis delete of an absent key after the window.
+    SkippedDelete,
 }
 
 /// A key with its values before and after the window that is undone.

@@ -46,7 +46,10 @@ pub(crate) fn read_page(
         page.has_lost = start != LogStart::Since;
         return Ok(page);
     };
-    let entry = |it: StoredKey| KeyListEntry::new(it.key, it.version, it.name, it.expiry_ms);
+    let entry = |it: StoredKey| KeyListEntry {
+        absent_since: it.absent_since,
+        ..KeyListEntry::new(it.key, it.version, it.name, it.expiry_ms)
+    };
     let mut page = LogPage::new(cursor(found.next));
     page.records = found.records.into_iter().map(entry).collect();
     page.is_end = found.is_end;

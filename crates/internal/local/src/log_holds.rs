@@ -2,7 +2,7 @@
 
 use quorate_node::{
     NotesError,
-    internal::{LogHold, MAX_LOG_HOLD},
+    internal::{Archival, BACKUP_LOG_HOLD, LogHold, MAX_LOG_HOLD},
 };
 
 /// The first byte of notes that start with holds.
@@ -18,6 +18,8 @@ pub(crate) struct LogHolds {
     holds: Vec<Hold>,
     /// Whether there has ever been a hold. A follower can continue its chain after its hold has expired.
     pub(crate) was_followed: bool,
+    /// The time of the last call of [`expire`](Self::expire).
+    checked_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +67,7 @@ impl LogHolds {
     }
 
     pub(crate) fn expire(&mut self, wall_ms: u64) {
+        self.checked_ms = wall_ms;
         self.holds.retain(|it| wall_ms < it.until_ms);
         for hold in &mut self.holds {
             // The clock may have been ahead when the hold was renewed.
@@ -73,6 +76,18 @@ impl LogHolds {
             hold.end.take_if(|end| {
                 end.noticed_ms.get_or_insert(wall_ms).abs_diff(wall_ms) >= KEEPS_UP_MS
             });
+        }
+    }
+
+    pub(crate) fn archival(&self) -> Archival {
+        // The factor leaves room for the age of `checked_ms`.
+        let backups_end_ms = self.checked_ms + 2 * 1_000 * BACKUP_LOG_HOLD.as_secs();
+        if self.holds.iter().any(|it| it.until_ms > backups_end_ms) {
+            Archival::Active
+        } else if self.was_followed {
+            Archival::Lapsed
+        } else {
+            Archival::Never
         }
     }
 
@@ -104,7 +119,7 @@ impl LogHolds {
             let [follower, seq, until_ms] = fields.map(u64::from_le_bytes);
             Hold { follower, seq, until_ms, end: None }
         });
-        Ok((Self { holds: holds.collect(), was_followed: true }, rest))
+        Ok((Self { holds: holds.collect(), was_followed: true, checked_ms: 0 }, rest))
     }
 }
 

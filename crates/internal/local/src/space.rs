@@ -61,7 +61,9 @@ impl DataDir {
     #[must_use]
     pub fn last_usage(&self) -> Usage {
         let held_bytes = self.store().stats().live_bytes;
+        let archival = self.holds().archival();
         let mut space = self.space();
+        space.usage.archival = archival;
         space.reported = space.usage.shortage;
         space.usage.held_bytes = held_bytes;
         space.usage

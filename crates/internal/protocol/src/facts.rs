@@ -65,6 +65,9 @@ pub struct Facts {
     /// The age of the sender's oldest write that has no outcome yet, and may need its stored result. It is valid if `levels` is set.
     #[doc(hidden)]
     pub oldest_open_ms: u16,
+    /// Whether an archive follows the sender. It is valid if `levels` is set.
+    #[doc(hidden)]
+    pub archival: crate::Archival,
 }
 
 /// The facts about the era of trees that each node passes on, so that all learn them even while some are down.

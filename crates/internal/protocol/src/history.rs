@@ -13,6 +13,9 @@ use crate::LogCursor;
 /// The longest time for which a node keeps its log for a follower that has stopped reading.
 pub const MAX_LOG_HOLD: Duration = Duration::from_hours(1);
 
+/// The hold of a single backup. A longer one shows that the cluster has an archive.
+pub const BACKUP_LOG_HOLD: Duration = Duration::from_mins(1);
+
 /// A request of a follower to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HistoryRequest {

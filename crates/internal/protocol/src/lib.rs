@@ -19,6 +19,7 @@ macro_rules! name_variants {
     };
 }
 
+pub mod absent_deletes;
 pub mod bounded_add;
 pub mod cluster_id;
 pub mod command;
@@ -54,8 +55,8 @@ pub use quorate_antientropy::{Cell, GroupSketch, Overview, Sketch};
 pub use quorate_quorum::Condition;
 
 pub use self::{
-    bounded_add::*, cluster_id::*, command::*, delegation::*, envelope::*, facts::*, history::*,
-    idempotency::*, level::*, lists::*, operation::*, options::*, outcome::*, peer::*, pubsub::*,
-    read_batch::*, redis_call::*, reply::*, roots::*, siblings::*, staging::*, step::*, trace::*,
-    transaction::*, tree_keys::*, usage::*, watch::*, watch_position::*,
+    absent_deletes::*, bounded_add::*, cluster_id::*, command::*, delegation::*, envelope::*,
+    facts::*, history::*, idempotency::*, level::*, lists::*, operation::*, options::*, outcome::*,
+    peer::*, pubsub::*, read_batch::*, redis_call::*, reply::*, roots::*, siblings::*, staging::*,
+    step::*, trace::*, transaction::*, tree_keys::*, usage::*, watch::*, watch_position::*,
 };

@@ -66,6 +66,9 @@ pub struct KeyListEntry {
     /// Whether the value may be the root of a tree.
     #[doc(hidden)]
     pub may_be_root: bool,
+    /// In a page of a log, the time of an earlier delete that this record only repeats, or 0 if the key had no record.
+    #[doc(hidden)]
+    pub absent_since: Option<quorate_record::Timestamp>,
 }
 
 impl ListRequest {
@@ -121,7 +124,15 @@ impl KeyListEntry {
         name: Option<Version>,
         expiry_ms: Option<u64>,
     ) -> Self {
-        Self { key, version, name, expiry_ms, is_locked: false, may_be_root: true }
+        Self {
+            key,
+            version,
+            name,
+            expiry_ms,
+            is_locked: false,
+            may_be_root: true,
+            absent_since: None,
+        }
     }
 
     /// The entry that describes this record.

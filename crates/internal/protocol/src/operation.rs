@@ -198,6 +198,11 @@ impl KeyOperation {
             || self.redis().is_some_and(|it| it.replaces_value())
     }
 
+    /// Whether it is a Redis client's, and has a command that deletes the key.
+    pub fn has_redis_delete(&self) -> bool {
+        self.redis().is_some_and(|it| it.has_delete())
+    }
+
     /// Whether the operation leaves an absent key as it is, and its result then needs neither a record nor an interpreter.
     pub fn needs_value(&self) -> bool {
         match (&self.condition, self.redis()) {

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use quorate_quorum::{GetError, Outcome, PutError};
 use quorate_record::{Key, MediaType, Record};
 use quorate_redis::{
-    Change, Completion, Environment, Operation, Reply as RedisReply, Value, Waited, Watch, Workload,
+    Completion, Environment, Operation, Reply as RedisReply, Value, Waited, Watch, Workload,
 };
 
 use crate::{
@@ -160,7 +160,7 @@ impl RedisCall {
                 environment.aborts_at_other_key = true;
                 environment.now_ms = environment.now_ms.min(last_ms.unwrap_or(u64::MAX));
                 match (self.operation.apply(value, &environment), &self.no_space) {
-                    (Ok(outcome), Some(cause)) if outcome.change != Change::Keep => {
+                    (Ok(outcome), Some(cause)) if outcome.change.is_visible() => {
                         let rejection = Rejection::NoSpace(NoSpace::clone(cause));
                         Completion::Rejected(Self::error(&rejection.into()))
                     }

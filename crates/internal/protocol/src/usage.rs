@@ -4,6 +4,8 @@ use std::{fmt, num::NonZeroU32};
 
 use quorate_record::NodeId;
 
+use crate::Archival;
+
 /// How much of a node's disk or memory is in use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fullness {
@@ -84,6 +86,9 @@ pub struct Usage {
     /// Identifies the file system, so that a shared disk is counted once; `None` if unknown.
     #[doc(hidden)]
     pub disk_id: Option<NonZeroU32>,
+    /// Whether an archive follows the node. Peers learn this from its facts instead.
+    #[doc(hidden)]
+    pub archival: Archival,
 }
 
 /// A node's statistics for monitoring. The node only passes them on to its peers.
@@ -125,6 +130,7 @@ impl Usage {
             max_key_memory_bytes: None,
             shortage: Shortage::new(Fullness::Ample, Fullness::Ample),
             disk_id: None,
+            archival: Archival::Never,
         }
     }
 

@@ -39,6 +39,8 @@ pub(crate) struct KeyState {
     /// The value, which has not expired.
     value: Option<Value>,
     is_changed: bool,
+    /// Whether a command has deleted the key while it was absent.
+    is_deleted_again: bool,
     decoded: Option<Box<dyn decoded::Decoded>>,
     /// Whether `decoded` has changes that the bytes of `value` lack.
     has_stale_bytes: bool,
@@ -64,6 +66,7 @@ pub(crate) struct KeyState {
 struct Checkpoint {
     value: Option<Value>,
     is_changed: bool,
+    is_deleted_again: bool,
 }
 
 impl KeyState {
@@ -73,6 +76,7 @@ impl KeyState {
         Self {
             value,
             is_changed: false,
+            is_deleted_again: false,
             decoded: None,
             has_stale_bytes: false,
             reserved_bytes: 0,
@@ -181,12 +185,14 @@ impl KeyState {
     }
 
     fn checkpoint(&mut self) -> Checkpoint {
-        Checkpoint { value: self.encoded().cloned(), is_changed: self.is_changed }
+        let value = self.encoded().cloned();
+        Checkpoint { value, is_changed: self.is_changed, is_deleted_again: self.is_deleted_again }
     }
 
     fn roll_back(&mut self, to: Checkpoint) {
         self.replace(to.value);
         self.is_changed = to.is_changed;
+        self.is_deleted_again = to.is_deleted_again;
     }
 
     fn stored_bytes(&self) -> usize {
@@ -195,7 +201,13 @@ impl KeyState {
 
     pub(crate) fn into_change(mut self) -> Change {
         self.encoded();
-        if self.is_changed { self.value.map_or(Change::Delete, Change::Put) } else { Change::Keep }
+        if self.is_changed {
+            self.value.map_or(Change::Delete, Change::Put)
+        } else if self.is_deleted_again {
+            Change::DeleteAgain
+        } else {
+            Change::Keep
+        }
     }
 
     /// The bytes of the value, if it exists and has the expected type.
@@ -211,6 +223,17 @@ impl KeyState {
         self.is_changed = true;
         self.decoded = None;
         self.has_stale_bytes = false;
+    }
+
+    /// Deletes the key, and returns whether it had a value.
+    fn delete(&mut self) -> bool {
+        let exists = self.exists();
+        if exists {
+            self.replace(None);
+        } else {
+            self.is_deleted_again = true;
+        }
+        exists
     }
 
     fn expires_ms(&self) -> Option<u64> {

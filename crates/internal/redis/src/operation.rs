@@ -127,6 +127,16 @@ pub enum Change {
     Put(Value),
     /// The key is deleted.
     Delete,
+    /// A command has deleted the key, which was absent. That is no change for `WATCH`, but an undo must not restore the key.
+    DeleteAgain,
+}
+
+impl Change {
+    /// Whether clients can tell it from [`Keep`](Self::Keep).
+    #[must_use]
+    pub const fn is_visible(&self) -> bool {
+        matches!(self, Self::Put(_) | Self::Delete)
+    }
 }
 
 /// How an [`Operation`] has ended in the store.
@@ -306,6 +316,12 @@ impl Operation {
         self.commands.iter().any(Command::replaces_value)
     }
 
+    /// Whether a command gives [`Change::DeleteAgain`] for an absent key. Scripts do not count.
+    #[must_use]
+    pub fn has_delete(&self) -> bool {
+        self.commands.iter().any(|it| matches!(it.spec().name(), "del" | "unlink" | "getdel"))
+    }
+
     /// Whether a write may depend on the content of the value that the operation finds. On a key
     /// with siblings, such a write would discard the values that it has not seen.
     #[must_use]
@@ -420,7 +436,11 @@ impl Operation {
                 return keys::execute(&mut state, command).or_else(|error| {
                     match abort_for_size(&error).filter(|_| environment.aborts_at_other_key) {
                         Some(abort) => Err(abort),
-                        None => Ok(error.into_reply()),
+                        None => match error {
+                            // As on several keys, because Redis would have run the command.
+                            CommandError::SizeLimit(reply) if self.commands.len() > 1 => Err(reply),
+                            error => Ok(error.into_reply()),
+                        },
                     }
                 });
             }

@@ -5,6 +5,7 @@
 
 mod adopted;
 mod backlog;
+mod held_results;
 mod replies;
 #[cfg(test)]
 mod tests;
@@ -88,6 +89,7 @@ pub(crate) struct Routing {
     timers: BTreeSet<(Instant, Timer)>,
     internal: VecDeque<Internal>,
     pub(crate) outputs: VecDeque<Output>,
+    held_results: Option<held_results::HeldResults>,
     /// The open commands whose replies or messages need more than the default handling, by request id.
     deliveries: IdMap<Delivery>,
     /// 1, plus the number of times that incarnations of peers were persisted since the start. Every response carries it.
@@ -120,6 +122,7 @@ impl Routing {
             timers: BTreeSet::new(),
             internal: VecDeque::new(),
             outputs: VecDeque::new(),
+            held_results: None,
             deliveries: IdMap::default(),
             fence: 1,
             disputed: BTreeSet::new(),
@@ -352,6 +355,11 @@ impl Routing {
     }
 
     pub(crate) fn respond(&mut self, origin: Origin, response: PeerResponse) {
+        if let Some(held) = &mut self.held_results
+            && matches!(response, PeerResponse::Forwarded(_) | PeerResponse::Delegated(_))
+        {
+            return held.responses.push((origin, response));
+        }
         match origin {
             Origin::Own { call } => self.report(Internal::Response { call, response }),
             Origin::Peer { node, via, id, format } => {

@@ -103,6 +103,8 @@ pub(crate) enum StepWaiter {
     HeldWrite,
     /// A request of a flush, a sweep or a fetch.
     Tree,
+    /// The write that reports skipped deletes.
+    SkippedDeletes,
     /// A line of blocking commands. Each of its steps has an id of its own.
     Line,
     /// A write of one key with an idempotency key. Its only step is a transaction.

@@ -72,7 +72,9 @@ pub(super) struct Stream {
     first_floors: BTreeSet<Timestamp>,
     /// The newest reported version of recent keys, which suppresses the reports of their other owners. The second map is the
     /// previous generation.
-    recent: [BTreeMap<Key, Version>; 2],
+    recent: [BTreeMap<Key, Reported>; 2],
+    /// Whether `recent` has every key that the client has got a change of.
+    remembers_all: bool,
 }
 
 /// One node's log.
@@ -108,6 +110,7 @@ impl Stream {
             id,
             prefix,
             is_new: after.is_none(),
+            remembers_all: after.is_none(),
             position: after.unwrap_or(WatchPosition { epoch, ..WatchPosition::default() }),
             delivered: None,
             is_gone: false,
@@ -261,31 +264,43 @@ impl Stream {
     }
 
     fn report(&mut self, record: KeyListEntry, cx: &mut Context<'_>) {
-        let KeyListEntry { key, version, name, expiry_ms, .. } = record;
-        let mut reported = self.recent.iter().filter_map(|recent| recent.get(&key));
+        let KeyListEntry { key, version, name, expiry_ms, absent_since, .. } = record;
+        let reported = self.recent.iter().find_map(|recent| recent.get(&key)).copied();
         planted!(WatchReportsKeyOnce, {
-            if reported.clone().next().is_some() {
+            if reported.is_some() {
                 return;
             }
         });
         // A merge can change a sibling set without changing its version.
-        let is_known = |it: &Version| *it > version || (*it == version && !version.is_dot());
-        if reported.any(is_known)
+        let is_known =
+            |it: Reported| it.version > version || (it.version == version && !version.is_dot());
+        if reported.is_some_and(is_known)
+            || absent_since.is_some_and(|since| self.knows_absence(reported, since))
             || hidden_prefix(&self.prefix, &key).is_some()
             || quorate_record::internal::JournalId::is_key(&key)
         {
             return;
         }
         if cx.is_full(Capacity::RecentChanges, self.recent[0].len()) {
+            self.remembers_all &= self.recent[1].is_empty();
             self.recent[1] = mem::take(&mut self.recent[0]);
         }
         // The key shares memory with the whole response.
         let key = key.detached();
-        self.recent[0].insert(key.clone(), version);
+        let is_deleted = name.is_none();
+        self.recent[0].insert(key.clone(), Reported { version, is_deleted });
         let order = version;
         let version = name.unwrap_or(version);
-        let is_deleted = name.is_none();
         self.changes.push(KeyChange { key, version, order, is_deleted, expires_ms: expiry_ms });
+    }
+
+    /// Whether the client knows that a key has been absent `since` then. Otherwise it needs even a repeated delete, which may be the
+    /// only record of the earlier one, or may have replaced a failed write that a single log has reported.
+    fn knows_absence(&self, reported: Option<Reported>, since: Timestamp) -> bool {
+        match reported {
+            Some(it) => it.is_deleted && it.version.timestamp >= since,
+            None => self.remembers_all && (since == Timestamp::ZERO || since < self.position.since),
+        }
     }
 
     fn start_pass(&mut self) {
@@ -349,6 +364,13 @@ impl Stream {
 /// as reads do.
 fn needed_owners(cx: &Context<'_>) -> usize {
     cx.enough_owners().min(Quorum::majority(cx.ring.owners()))
+}
+
+/// The newest change of a key that a watch has reported.
+#[derive(Clone, Copy, Debug)]
+struct Reported {
+    version: Version,
+    is_deleted: bool,
 }
 
 impl Source {

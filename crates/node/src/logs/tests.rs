@@ -233,3 +233,29 @@ fn a_watched_replica_delays_purging_for_the_retention() {
     surroundings.pass(TIMEOUT);
     assert_eq!(reads.limit_report(report, TIMEOUT, false, &surroundings.context()), report);
 }
+
+#[test]
+fn a_repeated_delete_is_reported_only_if_the_client_may_not_know_that_its_key_is_absent() {
+    let repeated = |names: &[&str], ms| {
+        let entry = |name: &&str| KeyListEntry {
+            absent_since: Some(Timestamp::ZERO),
+            ..KeyListEntry::new(key(name), version(ms), None, None)
+        };
+        let mut changes = page(&[]);
+        changes.page.records = names.iter().map(entry).collect();
+        changes
+    };
+    let mut case = Case::open();
+    case.next().unwrap();
+    case.respond("n1", page(&[("failed", 1)]));
+    assert_eq!(case.reply(), Some(Ok(vec![key("failed").to_string()])));
+    case.respond("n2", repeated(&["failed", "never"], 2));
+    case.respond("n3", repeated(&["failed"], 3));
+    case.next().unwrap();
+    assert_eq!(case.reply(), Some(Ok(vec![key("failed").to_string()])));
+
+    case.resume();
+    case.respond("n1", repeated(&["never"], 4));
+    ["n2", "n3"].into_iter().for_each(|node| case.respond(node, page(&[])));
+    assert_eq!(case.reply(), Some(Ok(vec![key("never").to_string()])));
+}

@@ -225,6 +225,7 @@ impl Node {
             }
             StepWaiter::Tree => self.tree_request_ended(request, reply, now),
             StepWaiter::Idempotent(single) => self.idempotent_write_ended(request, single, reply),
+            StepWaiter::SkippedDeletes => self.skip_report_ended(request, &reply),
             StepWaiter::Line => self.line_step_ended(request, reply, now),
             StepWaiter::Poll => {
                 let steps = self.polls.step_ended(request, reply, context!(self, now));

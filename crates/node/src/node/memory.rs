@@ -155,7 +155,7 @@ impl Node {
         {
             // Admission would reject the same reviews in each survey, because the earlier ones have the slots.
             if self.environment.routing.delivery(request).waiter == Some(StepWaiter::Tree) {
-                self.begin_tree_request(request, body, now);
+                self.begin_own_request(request, body, now);
             } else {
                 self.admit(request, body, now);
             }

@@ -140,6 +140,7 @@ impl Node {
             era: Some(Box::new(self.trees.era.report())),
             max_transaction_bytes: NonZeroU32::new(u32::try_from(bytes).unwrap_or(u32::MAX)),
             busy_ms: u16::try_from(busy_for.as_millis()).unwrap_or(u16::MAX),
+            archival: self.environment.absent_deletes.archival_of(id),
             oldest_open_ms: u16::try_from(oldest_open.as_millis()).unwrap_or(u16::MAX),
             ..facts
         }
@@ -155,6 +156,8 @@ impl Node {
         let is_foreign = self.cluster_id().zip(facts.cluster).is_some_and(|(a, b)| a.excludes(b));
         if let Some(levels) = facts.levels.filter(|_| !is_foreign) {
             self.shortages.set(from, facts.shortage);
+            self.environment.absent_deletes.announce(from, facts.archival);
+            self.review_absent_deletes();
             let sizes = &mut self.environment.memory.transactions;
             sizes.announce(from, facts.max_transaction_bytes.map(|it| it.get() as usize));
             sizes.note_busy(from, now.instant + Duration::from_millis(facts.busy_ms.into()));

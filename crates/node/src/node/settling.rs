@@ -72,11 +72,12 @@ impl Node {
             self.handle_internal(next, now);
             self.begin_step_reads(now);
         }
-        let Environment { peers, epoch, .. } = &self.environment;
+        let Environment { peers, epoch, absent_deletes, .. } = &self.environment;
         let is_quiet = !self.parts_have_work
             && !self.promises.has_had_many_requests()
             && !self.large_requests.has_work(&self.environment.memory)
             && !peers.has_action()
+            && !absent_deletes.is_report_due(now.instant)
             && epoch.change.is_none();
         if self.admission.queued() > 0 || !is_quiet {
             self.settle(now);

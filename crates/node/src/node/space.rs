@@ -40,6 +40,8 @@ impl Node {
             self.review_transaction_limits();
             self.send_facts(now);
         }
+        self.environment.absent_deletes.announce(id, usage.archival);
+        self.review_absent_deletes();
     }
 
     /// Like [`submit`](Self::submit), for a write or an update. It may add data to nodes that are less full than `limit`.

@@ -50,8 +50,8 @@ impl Node {
         }
     }
 
-    /// Starts a [`Request::Key`], also after it has waited for memory.
-    pub(super) fn begin_tree_request(&mut self, request: u64, body: KeyRequest, now: Now) {
+    /// Starts a request of the node itself, such as a [`Request::Key`], whatever the load is.
+    pub(super) fn begin_own_request(&mut self, request: u64, body: KeyRequest, now: Now) {
         self.admission.admit_at_once(request);
         self.begin(request, body, now);
     }
@@ -70,7 +70,7 @@ impl Node {
                 Request::Key(id, _) | Request::List(id, _) if !self.environment.epoch.is_member => {
                     self.environment.routing.reply(id, Rejection::NotAMember.into());
                 }
-                Request::Key(id, body) => self.begin_tree_request(id, body, now),
+                Request::Key(id, body) => self.begin_own_request(id, body, now),
                 Request::List(id, list) => self.start_list(id, list, now),
                 Request::Step(step) => self.coordinate(now, |it, cx| it.start_tree_step(*step, cx)),
                 Request::ReadAgain { request, body, reply_bytes: 0 } => {

@@ -14,6 +14,7 @@ use crate::{
         roots::{has_full_root, must_wait_for_flush},
     },
     context::{
+        absent_deletes::DeleteRecorder,
         clock::UnixTime,
         pages::{PageAccess, PageFault, PageUsage, Validity},
     },
@@ -25,6 +26,7 @@ pub(crate) fn apply_with_pages(
     record: &mut Option<Record>,
     versions: (Version, Option<Version>),
     environment: &Environment<'_>,
+    deletes: &DeleteRecorder,
     (pages, usage): (&PageAccess, &mut PageUsage),
 ) -> Option<(Completion, bool)> {
     let must_flush_first = record.as_ref().is_some_and(|it| pages.must_flush_first(it));
@@ -34,7 +36,7 @@ pub(crate) fn apply_with_pages(
     }
     let mut new = record.clone();
     let (result, validity) =
-        pages.run(environment, usage, |it| apply(operation, &mut new, versions, it));
+        pages.run(environment, usage, |it| apply(operation, &mut new, versions, it, deletes));
     let must_wait = |old: &Record| {
         new.iter().any(|new| must_wait_for_flush(old, new, pages.full_root_bytes))
             || (must_flush_first && result.1 && new.iter().any(|it| pages.must_flush_first(it)))
@@ -61,13 +63,14 @@ pub(crate) fn apply(
     record: &mut Option<Record>,
     (version, latest): (Version, Option<Version>),
     environment: &Environment<'_>,
+    deletes: &DeleteRecorder,
 ) -> (Completion, bool) {
     let has_siblings = record.as_ref().is_some_and(|it| it.sibling_count() > 1);
     let newest = record.clone().map(Record::into_written).filter(|(it, _)| !it.is_absent());
     let name = newest.as_ref().map(|(newest, _)| newest.version);
-    // A lock that was released without a write has left the version of the last change in the tombstone.
-    let deleted = record.as_ref().filter(|it| operation.watch.is_some() && it.is_absent());
-    let latest = deleted.and_then(|it| it.attributes().name).or(latest);
+    // A repeated delete, and a lock that was released without a write, have left the version of the last change in the tombstone.
+    let deleted = record.as_ref().filter(|it| it.is_absent()).map(Record::attributes);
+    let latest = deleted.and_then(|it| it.absent_since.or(it.name)).or(latest);
     if operation.watch.is_some_and(|watch| !is_unchanged(watch, name, latest)) {
         return (Completion::WatchFailed, false);
     }
@@ -83,6 +86,10 @@ pub(crate) fn apply(
         Change::Keep => return (Completion::Applied(outcome.replies), false),
         Change::Put(new) => live(version, new.bytes, new.expires_ms, new.media_type),
         Change::Delete => Record::tombstone(version),
+        Change::DeleteAgain => match deletes.record(version, latest) {
+            Some(record) => record,
+            None => return (Completion::Applied(outcome.replies), false),
+        },
     });
     (Completion::Applied(outcome.replies), true)
 }

@@ -11,7 +11,7 @@ use crate::{
         roots::{adds_elements, root_value, tree_of, written_value},
         usage::NoSpace,
     },
-    context::Context,
+    context::{Context, absent_deletes::DeleteRecorder},
     request::{
         Action, KeyRequest,
         consumers::{MAX_NOTE_BYTES, is_note},
@@ -133,7 +133,8 @@ impl HeldWrite {
                 let mut environment =
                     redis_environment(None, cx.unix_time(1), cx.requests.max_value_bytes);
                 environment.limits = cx.transaction_limits();
-                redis::apply(commands, record, (version, None), &environment);
+                let deletes = DeleteRecorder::default();
+                redis::apply(commands, record, (version, None), &environment, &deletes);
             }
             None => _ = operation.apply(record, version),
         }

@@ -10,6 +10,7 @@ use crate::{
     KeyOperation, OperationResult, Refusal,
     api::peer::value_bytes,
     context::{
+        absent_deletes::DeleteRecorder,
         clock::UnixTime,
         pages::{PageAccess, PageUsage},
     },
@@ -48,6 +49,7 @@ pub(crate) struct Attempt {
     pub(crate) capacity: usize,
     pub(crate) time: UnixTime,
     pub(crate) max_value_bytes: usize,
+    pub(crate) records_absent_deletes: bool,
     /// Set during an evaluation with Redis commands, or of an oversized root.
     pub(crate) pages: Option<PageAccess>,
 }
@@ -66,6 +68,7 @@ pub(crate) struct Evaluation {
     pub(crate) pages: PageUsage,
     /// Whether operations were skipped because the key's root is full.
     pub(crate) waits_for_flush: bool,
+    pub(crate) has_skipped_delete: bool,
 }
 
 impl Attempt {
@@ -102,6 +105,7 @@ impl Attempt {
         let mut reply_bytes = 0;
         let mut usage = PageUsage::default();
         let mut waits_for_flush = false;
+        let deletes = DeleteRecorder::new(self.records_absent_deletes);
         for ((id, operation), before_last) in operations.zip((0..self.capacity as u64).rev()) {
             let has_many_pages = self.pages.as_ref().is_some_and(|it| usage.is_full(it));
             if !results.is_empty() && (has_many_pages || (environment.elapsed)() > ROUND_DURATION) {
@@ -150,6 +154,7 @@ impl Attempt {
                                 &mut record,
                                 (version, latest),
                                 &environment,
+                                &deletes,
                                 pages,
                             ) else {
                                 waits_for_flush = true;
@@ -198,7 +203,15 @@ impl Attempt {
             seen.filter(|version| **version == record.version).for_each(|version| *version = last);
             Record { version: last, ..record }
         });
-        Evaluation { version: last, record, lock, results, pages: usage, waits_for_flush }
+        Evaluation {
+            version: last,
+            record,
+            lock,
+            results,
+            pages: usage,
+            waits_for_flush,
+            has_skipped_delete: deletes.has_skipped(),
+        }
     }
 }
 
@@ -267,6 +280,7 @@ mod tests {
             capacity: 2,
             time,
             max_value_bytes: 9,
+            records_absent_deletes: false,
             pages: Some(cx.page_access(1)),
             absent_since: None,
         };

@@ -20,6 +20,7 @@ use crate::{
     },
     context::{
         Context,
+        absent_deletes::DeleteRecorder,
         clock::UnixTime,
         pages::{PageAccess, PageUsage, Validity},
     },
@@ -50,6 +51,7 @@ pub(crate) struct Pass {
     pub(super) writer: Writer,
     pub(crate) time: UnixTime,
     pub(super) max_value_bytes: usize,
+    pub(super) records_absent_deletes: bool,
     /// Whether the run computes [`WriteGroups`].
     pub(super) has_groups: bool,
     pub(super) pages: PageAccess,
@@ -74,6 +76,7 @@ pub(crate) struct Run {
     pub(super) groups: WriteGroups,
     pub(super) pages: PageUsage,
     pub(super) greatest: Timestamp,
+    pub(super) has_skipped_delete: bool,
 }
 
 // No reply to a transaction has a float that differs from itself.
@@ -84,6 +87,7 @@ pub(super) struct MemberResult {
     pub(super) request: u64,
     pub(super) reply: Reply,
     pub(super) has_written: bool,
+    pub(super) only_repeats_deletes: bool,
     pub(super) write_bytes: usize,
     /// See [`Effect::used`].
     pub(super) used: Vec<(Key, bool)>,
@@ -113,6 +117,7 @@ impl Pass {
             writer: cx.clock().writer(),
             time: cx.unix_time(Quorum::majority(cx.ring.owners())),
             max_value_bytes: cx.requests.max_value_bytes,
+            records_absent_deletes: cx.absent_deletes.are_recorded(cx.now.instant),
             pages: cx.page_access(attempt),
             page_out_bytes: cx.page_out_bytes(),
             transaction_bytes: cx
@@ -149,7 +154,8 @@ impl Pass {
 
     /// Runs the transactions in order. Those that are not quick need the interpreter and the clocks of a `worker`.
     pub(crate) fn run(&self, worker: Option<&Environment<'_>>) -> Run {
-        let mut values = Values::new(&self.values, self.greatest, self.writer, self.time);
+        let deletes = DeleteRecorder::new(self.records_absent_deletes);
+        let mut values = Values::new(&self.values, self.greatest, self.writer, self.time, &deletes);
         let expiring = |has_expired| {
             let expiry_ms = |key: &Key| self.values[key].visible_expiry_ms();
             self.expiring
@@ -215,6 +221,8 @@ impl Pass {
             let Effect { reply, writes, used } = effect;
             let request = *request;
             let has_written = !writes.is_empty();
+            let only_repeats_deletes =
+                has_written && writes.values().all(|it| it.absent_since().is_some());
             let write_bytes = size_bytes(writes.iter());
             let spared_bytes = self.spared_bytes(program, &writes);
             if spared_bytes > 0 {
@@ -247,6 +255,7 @@ impl Pass {
                     request,
                     reply,
                     has_written,
+                    only_repeats_deletes,
                     write_bytes,
                     used,
                     times_us,
@@ -256,6 +265,7 @@ impl Pass {
             }
         }
         (run.writes, run.greatest) = values.into_writes();
+        run.has_skipped_delete = deletes.has_skipped();
         planted!(
             ExpiredLeftByCommit,
             run.writes

@@ -6,7 +6,7 @@ use quorate_record::{Key, Record, Timestamp, Version, Writer};
 
 use crate::{
     api::{peer::value_bytes, step::LockedWrite},
-    context::clock::UnixTime,
+    context::{absent_deletes::DeleteRecorder, clock::UnixTime},
 };
 
 /// The writes of one transaction or of several, each with the version that clients see.
@@ -21,6 +21,7 @@ pub(super) struct Values<'a> {
     /// The size of `writes` in a journal.
     write_bytes: usize,
     pub(super) time: UnixTime,
+    pub(super) deletes: &'a DeleteRecorder,
     writer: Writer,
     /// At least the timestamp of every record that was read or written.
     greatest: Timestamp,
@@ -33,8 +34,9 @@ impl<'a> Values<'a> {
         greatest: Timestamp,
         writer: Writer,
         time: UnixTime,
+        deletes: &'a DeleteRecorder,
     ) -> Self {
-        Self { read, writes: Writes::new(), write_bytes: 0, time, writer, greatest }
+        Self { read, writes: Writes::new(), write_bytes: 0, time, deletes, writer, greatest }
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<&Record> {

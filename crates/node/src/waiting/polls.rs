@@ -197,7 +197,10 @@ impl Poll {
         let is_version_known = matches!(self.known, Condition::AnyOf(_));
         let found = found.filter(|record| !record.is_absent() || is_version_known);
         let name = found.map(|record| record.attributes().name.unwrap_or(record.version));
+        // A client that has seen an earlier repeated delete is woken once.
+        let absent_since = found.and_then(Record::absent_since);
         self.known.holds(name.as_ref())
+            || absent_since.is_some_and(|it| self.known.holds(Some(&it)))
     }
 
     /// Waits for a newer record than `found`, or until it expires.

@@ -268,12 +268,12 @@ impl Core {
     /// The record in a frame, if its key starts with `prefix`.
     fn change(&self, payload: &[u8], prefix: &[u8]) -> Option<StoredKey> {
         let head = decode_record_head(payload).ok().filter(|head| head.key.starts_with(prefix))?;
+        let absent = head.name.is_none().then(|| decode_record_view(payload).ok()).flatten();
         // This would look like a delete. Any other lock may be the only record of the write before it.
-        if head.name.is_none()
-            && decode_record_view(payload).is_ok_and(|it| it.is_lock_of_new_key())
-        {
+        if absent.as_ref().is_some_and(|it| it.is_lock_of_new_key()) {
             return None;
         }
+        let earlier_delete = absent.and_then(|it| it.earlier_delete());
         // The value of a key that is no longer in the index was deleted, and its tombstone may be gone from the log.
         let is_lasting = head.name.is_some() && head.expiry_ms.is_none();
         // A record that is newer than the index was discarded with its range, and would hide the current one from a watcher.
@@ -288,6 +288,8 @@ impl Core {
             key,
             version: head.version,
             name: head.name,
+            absent_since: earlier_delete
+                .map(|it| if it.is_buried() { Timestamp::ZERO } else { it.timestamp }),
             expiry_ms: head.expiry_ms,
             is_locked: false,
             format: FormatByte::Unknown,

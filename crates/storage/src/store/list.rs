@@ -3,7 +3,7 @@
 use std::{io, sync::PoisonError};
 
 use quorate_record::{
-    Key, MAX_HEAD_BYTES, Version, decode_record_head,
+    Key, MAX_HEAD_BYTES, Timestamp, Version, decode_record_head,
     internal::{FormatByte, decode_head_and_format},
 };
 
@@ -45,6 +45,9 @@ pub struct StoredKey {
     /// The first byte of the value, if that has a media type.
     #[doc(hidden)]
     pub format: FormatByte,
+    /// In [changes](crate::Store::changes), the time of an earlier delete that this record only repeats, or 0 if the key had no record.
+    #[doc(hidden)]
+    pub absent_since: Option<Timestamp>,
 }
 
 /// The maximum size of the live records for which the key listing index is built ahead of time.
@@ -295,7 +298,7 @@ impl Core {
             let version = head.version;
             let name = head.name;
             let expiry_ms = head.expiry_ms;
-            Ok(StoredKey { key, version, name, expiry_ms, is_locked, format })
+            Ok(StoredKey { key, version, name, expiry_ms, is_locked, format, absent_since: None })
         })
     }
 }

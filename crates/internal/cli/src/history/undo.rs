@@ -38,6 +38,8 @@ struct Totals {
     has_left_group: bool,
     #[serde(skip)]
     unconfirmed: u64,
+    #[serde(skip)]
+    has_skipped_delete: bool,
 }
 
 pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
@@ -155,6 +157,12 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
                 totals.unconfirmed,
                 if args.dry_run { "would be" } else { "were" }
             ));
+        }
+        if totals.has_skipped_delete {
+            note(
+                "after the window, a Redis DEL of an absent key was not recorded, so any deleted key may have been deleted again on \
+                 purpose; to restore such keys anyway, add --restore-unconfirmed\n",
+            );
         }
         print(summary(totals, args))?;
         Ok(if totals.conflicts > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
@@ -282,6 +290,7 @@ const fn reason_of(conflict: Conflict) -> &'static str {
         Conflict::GroupTooLarge => "group too large for one transaction",
         Conflict::NotArchived => "expired or deleted after the archive's last second",
         Conflict::Unconfirmed => "perhaps deleted after the archive's last second",
+        Conflict::SkippedDelete => "perhaps deleted by an unrecorded DEL",
         Conflict::DeletedMeanwhile => "deleted during the undo",
         Conflict::UnknownOutcome => "changed again, perhaps after it was undone",
     }
@@ -305,6 +314,8 @@ impl Totals {
             UndoOutcome::Unchanged => &mut self.unchanged,
             UndoOutcome::Conflict(_) | UndoOutcome::Blocked(..) => {
                 self.unconfirmed += u64::from(undone.is_unconfirmed());
+                self.has_skipped_delete |=
+                    undone.outcome == UndoOutcome::Conflict(Conflict::SkippedDelete);
                 self.has_left_group |= undone.group.is_some();
                 &mut self.conflicts
             }

@@ -1,5 +1,6 @@
 //! Recognizes the deletes that clients have made after the window of an undo.
 
+use quorate_protocol::SKIPPED_DELETES_MARGIN;
 use quorate_record::{Timestamp, Version};
 
 use crate::commit::is_expiry;
@@ -21,6 +22,14 @@ impl LaterDeletes {
     #[must_use]
     pub fn follows_window(self, version: Version) -> bool {
         version.timestamp >= self.window_end
+    }
+
+    /// Whether a report of skipped deletes with this version may stand for such a delete.
+    #[must_use]
+    pub const fn may_be_skipped(self, report: Version) -> bool {
+        let covered_until_ms =
+            report.timestamp.wall_ms() + 1_000 * SKIPPED_DELETES_MARGIN.as_secs();
+        covered_until_ms >= self.window_end.wall_ms()
     }
 
     /// Whether the tombstone with this client-visible version is such a delete.

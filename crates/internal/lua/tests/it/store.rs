@@ -47,7 +47,7 @@ impl Store {
         match outcome.change {
             Change::Put(value) => drop(self.0.insert(key, value)),
             Change::Delete => drop(self.0.remove(&key)),
-            Change::Keep => {}
+            Change::Keep | Change::DeleteAgain => {}
         }
         outcome.replies.remove(0)
     }

@@ -58,11 +58,7 @@ pub(crate) fn memory_usage(state: &mut KeyState, args: &[Bytes]) -> Result<Reply
 }
 
 pub(crate) fn del(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
-    let exists = state.value.is_some();
-    if exists {
-        state.replace(None);
-    }
-    Ok(Reply::flag(exists))
+    Ok(Reply::flag(state.delete()))
 }
 
 pub(crate) fn persist(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {

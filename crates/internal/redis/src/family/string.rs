@@ -172,9 +172,9 @@ pub(crate) fn getset(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Comm
 }
 
 pub(crate) fn getdel(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, CommandError> {
-    let Some(string) = load(state)? else { return Ok(Reply::Null) };
-    state.replace(None);
-    Ok(Reply::Bulk(string))
+    let string = load(state)?;
+    state.delete();
+    Ok(string.map_or(Reply::Null, Reply::Bulk))
 }
 
 pub(crate) fn getex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, CommandError> {

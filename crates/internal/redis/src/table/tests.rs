@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::{Change, Command, Environment, Operation, integer, unsupported::FEATURES};
+use crate::{Command, Environment, Operation, integer, unsupported::FEATURES};
 
 /// The rows of the first table after a heading of the manual.
 fn manual_rows(heading: &str) -> Vec<&'static str> {
@@ -72,6 +72,6 @@ fn the_table_knows_which_commands_create_a_key() {
         }
         let operation = Operation::new("1".into(), vec![Command::new(args).unwrap()]).unwrap();
         let outcome = operation.apply(None, &Environment::new(0, 0)).unwrap();
-        assert_eq!(operation.may_create(), outcome.change != Change::Keep, "{spec:?}");
+        assert_eq!(operation.may_create(), outcome.change.is_visible(), "{spec:?}");
     }
 }

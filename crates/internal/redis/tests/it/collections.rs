@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::Index};
 use quorate_record::MediaType;
-use quorate_redis::Value;
+use quorate_redis::{Command, Environment, Operation, Value};
 
-use crate::store::Store;
+use crate::{frame::words, store::Store};
 
 /// For each type: its name, a command that creates a value, the golden bytes, and a read.
 const GOLDEN: [(&str, &str, &[u8], &str); 4] = [
@@ -130,22 +130,10 @@ fn a_small_reply_does_not_keep_a_large_value_in_memory() {
 }
 
 #[test]
-fn a_transaction_keeps_the_writes_before_and_after_one_that_does_not_fit() {
-    let mut store = Store::default();
+fn a_write_that_does_not_fit_aborts_its_transaction() {
     let large = "x".repeat(600 << 10);
-    for line in [
-        "MULTI",
-        "RPUSH k a",
-        &format!("RPUSH k {large}"),
-        "EXPIRE k 9",
-        &format!("RPUSH k b {large}"),
-        "RPUSH k c",
-    ] {
-        store.run(line);
-    }
-    assert!(store.run("EXEC").contains("collection would exceed"));
-    assert_eq!(
-        [store.run("LLEN k"), store.run("LPOS k c"), store.run("TTL k")],
-        [":3", ":2", ":9"]
-    );
+    let push = |value: &str| Command::new(words(&format!("RPUSH k {value}"))).unwrap();
+    let operation = Operation::new("k".into(), ["a", &large, &large].map(push).into()).unwrap();
+    let error = operation.apply(None, &Environment::new(0, 0)).unwrap_err();
+    assert!(format!("{error:?}").contains("collection would exceed"), "{error:?}");
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_redis::{
-    Change, Command, Completion, Environment, ErrorKind, Operation, Reply, Script, ScriptEngine,
+    Command, Completion, Environment, ErrorKind, Operation, Reply, Script, ScriptEngine,
     decode_completion, encode_completion,
 };
 
@@ -38,7 +38,7 @@ fn has_written(rest: &str) -> bool {
     let mut environment = Environment::new(0, 0);
     environment.scripts = Some(&Commands);
     environment.max_value_bytes = 100;
-    operation.apply(None, &environment).unwrap().change != Change::Keep
+    operation.apply(None, &environment).unwrap().change.is_visible()
 }
 
 #[test]

@@ -264,7 +264,7 @@ impl Server {
         match change {
             Change::Put(value) => drop(self.values.insert(key, value)),
             Change::Delete => drop(self.values.remove(&key)),
-            Change::Keep => {}
+            Change::Keep | Change::DeleteAgain => {}
         }
     }
 }

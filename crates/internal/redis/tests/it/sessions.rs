@@ -4,8 +4,8 @@ use std::{assert_matches, time::Duration};
 
 use bytes::Bytes;
 use quorate_redis::{
-    Action, Change, Command, Environment, Host, Operation, Reply, Rights, Script, ScriptEngine,
-    ServerInfo, Session, Value, Watch,
+    Action, Command, Environment, Host, Operation, Reply, Rights, Script, ScriptEngine, ServerInfo,
+    Session, Value, Watch,
 };
 
 use crate::frame::words;
@@ -193,7 +193,7 @@ fn a_script_writes_nothing_if_it_exceeds_a_limit_or_its_rights() {
         operation.forbids_writes = forbids_writes;
         let outcome = operation.apply(None, &environment).unwrap();
         assert!(outcome.replies[0].has_code(code), "{body}: {outcome:?}");
-        assert_eq!(outcome.change != Change::Keep, is_written, "{body}");
+        assert_eq!(outcome.change.is_visible(), is_written, "{body}");
     }
 }
 
@@ -206,9 +206,8 @@ fn an_operation_is_bounded_in_its_value_its_replies_and_its_time() {
     let large = Some(Value::new(vec![0; 3 << 20].into(), None, None));
     let mut environment = Environment::new(0, 0);
     environment.max_value_bytes = 4;
-    let outcome = operation(&["APPEND k abc", "APPEND k de"]).apply(None, &environment).unwrap();
-    assert_eq!(outcome.replies[1], Reply::value_too_large(5, 4));
-    assert_eq!(outcome.change, Change::Put(Value::new("abc".into(), None, None)));
+    let outcome = operation(&["APPEND k abc", "APPEND k de"]).apply(None, &environment);
+    assert_eq!(outcome, Err(Reply::value_too_large(5, 4)));
 
     let replies = operation(&["EXPIRE k 5"]).apply(large.clone(), &environment).unwrap().replies;
     assert_eq!(replies, [Reply::Integer(1)], "the value does not grow");

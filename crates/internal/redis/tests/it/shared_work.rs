@@ -27,7 +27,7 @@ fn apply(operation: &Operation, value: &mut Option<Value>, max_value_bytes: usiz
     match outcome.change {
         Change::Put(new) => *value = Some(new),
         Change::Delete => *value = None,
-        Change::Keep => {}
+        Change::Keep | Change::DeleteAgain => {}
     }
     outcome.replies
 }
@@ -106,9 +106,18 @@ proptest! {
         let lines = lines.iter().map(|(line, number)| line.replace('#', &number.to_string()));
         let mut together = None;
         let mut alone = None;
-        let replies = apply(&operation(lines.clone()), &mut together, max_value_bytes);
-        let one_by_one = lines.flat_map(|line| apply(&operation([line]), &mut alone, max_value_bytes));
-        prop_assert_eq!(replies, one_by_one.collect::<Vec<_>>());
+        let mut fitting = Vec::new();
+        let mut one_by_one = Vec::new();
+        for line in lines {
+            let replies = apply(&operation([&line]), &mut alone, max_value_bytes);
+            // Together with others, a command that fails at a size limit would abort them all.
+            let is_too_large = |it: &str| it.contains("max_value_bytes") || it.contains("would exceed");
+            if line.starts_with("EVAL") || !is_too_large(&format!("{replies:?}")) {
+                fitting.push(line);
+                one_by_one.extend(replies);
+            }
+        }
+        prop_assert_eq!(apply(&operation(fitting), &mut together, max_value_bytes), one_by_one);
         prop_assert_eq!(together, alone);
     }
 }

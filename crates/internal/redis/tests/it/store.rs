@@ -105,14 +105,12 @@ impl Store {
             })
         };
         let outcome = self.with_pages(self.now_ms, |it| operation.apply(&current, it));
-        // This aborts a transaction, although Redis rejects only the command if the offset is beyond its own limit too.
-        if matches!(&outcome.replies, Err(Reply::Error(it)) if it.ends_with(b"(proto-max-bulk-len)"))
-        {
+        if outcome.replies.as_ref().is_err_and(exceeds_redis_limit) {
             let one_by_one = operation.commands().iter().map(|it| vec![it.clone()]);
             return one_by_one.flat_map(|it| self.apply_all(it)).collect();
         }
         for (key, change) in outcome.keys {
-            self.writes += 1;
+            self.writes += usize::from(change.is_visible());
             match change {
                 Change::Put(mut value) => {
                     self.pages.iter_mut().for_each(|it| it.flush(&mut value));
@@ -123,6 +121,7 @@ impl Store {
                     assert!(access(&key).may_grow || renames || !is_new, "{operation:?}");
                 }
                 Change::Delete => drop(self.values.remove(&name(&key))),
+                Change::DeleteAgain => {}
                 Change::Keep => panic!("only a script finds keys"),
             }
         }
@@ -137,9 +136,13 @@ impl Store {
         assert_eq!(received.as_ref(), Ok(operation));
 
         let environment = Environment::new(self.now_ms, self.seed);
-        let outcome = self
-            .with_pages(self.now_ms, |it| operation.apply(self.values.get(&key).cloned(), it))
-            .unwrap();
+        let outcome =
+            self.with_pages(self.now_ms, |it| operation.apply(self.values.get(&key).cloned(), it));
+        if outcome.as_ref().is_err_and(exceeds_redis_limit) {
+            let alone = |it: &Command| Operation::new(key.clone(), vec![it.clone()]).unwrap();
+            return operation.commands().iter().flat_map(|it| self.apply(&alone(it))).collect();
+        }
+        let outcome = outcome.unwrap();
         if operation.is_blind_write() {
             assert_eq!(outcome, operation.apply(None, &environment).unwrap());
         }
@@ -164,15 +167,20 @@ impl Store {
         if operation.is_read_only() || has_failed {
             assert_eq!(outcome.change, Change::Keep);
         }
-        self.writes += usize::from(outcome.change != Change::Keep);
+        self.writes += usize::from(outcome.change.is_visible());
         match outcome.change {
             Change::Put(mut value) => {
                 self.pages.iter_mut().for_each(|it| it.flush(&mut value));
                 self.values.insert(key, value);
             }
             Change::Delete => drop(self.values.remove(&key)),
-            Change::Keep => {}
+            Change::Keep | Change::DeleteAgain => {}
         }
         outcome.replies
     }
+}
+
+/// Such an error aborts a transaction, although Redis rejects only the command if the offset is beyond its own limit too.
+fn exceeds_redis_limit(error: &Reply) -> bool {
+    matches!(error, Reply::Error(it) if it.ends_with(b"(proto-max-bulk-len)"))
 }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use quorate_node::{Command, KeyChange, Rejection, Reply, WatchCommand, WatchPosition};
-use quorate_record::{Key, Timestamp, Version};
+use quorate_record::{Key, Timestamp, Version, internal::JournalId};
 
 use super::Actor;
 use crate::{CommandResult, Deadline, Random, World, exceptions::streams::LostPosition};
@@ -251,12 +251,18 @@ impl Watcher {
     /// A change since the start of the watch that has not been reported: the record that the owners hold, or else the last
     /// acknowledged write, which has been purged.
     fn untold(&self, world: &World) -> Option<(Key, Version)> {
-        let keys = world.newest_versions().into_keys();
+        let keys = world.newest_versions().into_keys().filter(|key| !JournalId::is_key(key));
         keys.filter(|key| key.as_bytes().starts_with(&self.command.prefix)).find_map(|key| {
             let is_new = |version: &Version| Some(version) > self.before.get(&key);
             let mut told = self.told.get(&key).into_iter().flatten();
             let missed = match world.record(world.owners_of(&key)[0], &key) {
                 Some(record) if record.version.is_buried() || !is_new(&record.version) => None,
+                // A repeated delete is no change, so the watcher only has to know that the key is absent.
+                Some(record) if let Some(since) = record.absent_since() => {
+                    let was_never_there = since.is_buried() || !is_new(&since);
+                    let knows = self.last.get(&key).map_or(was_never_there, |it| it.is_deleted);
+                    (!knows).then_some(record.version)
+                }
                 Some(record) => {
                     let is_deleted = record.is_tombstone();
                     let last = if is_deleted { record.version } else { record.name() };

@@ -135,6 +135,14 @@ pub(super) fn profiles() -> Vec<Profile> {
             )
         },
         Profile {
+            operations: 20..=40,
+            ..with_all_faults(
+                "pipelines-archived",
+                "the profile pipelines with prefix watches and a follower, so that deletes of absent keys are recorded",
+                &[],
+            )
+        },
+        Profile {
             nodes: &[3, 3, 5],
             operations: 10..=20,
             ..deployed(
@@ -246,6 +254,7 @@ pub(super) fn settings(name: &str) -> Option<Settings> {
         {
             "-limits" => Settings { has_small_limits: true, ..usual },
             "-shortages" => Settings { has_sick_disks: true, has_little_memory: true, ..usual },
+            "-archived" => Settings { has_follower: true, has_watchers: true, ..usual },
             "-layouts" => with_layouts,
             "-suspensions" => {
                 Settings { suspends: true, has_local_quorums: mixes_modes, ..with_layouts }

@@ -32,8 +32,6 @@ use crate::{
 /// Shorter than for an archive, because a snapshot has to wait for four passes.
 const PASS_INTERVAL: Duration = Duration::from_millis(200);
 const FILE_BYTES: usize = 8 << 20;
-/// The nodes keep their logs for this long after the backup has ended.
-const HOLD: Duration = Duration::from_secs(60);
 /// The snapshot fails if it cannot read enough logs to begin within this time after its first failed pass. That pass may
 /// have waited for addresses that the next one avoids.
 const START_PATIENCE: Duration = Duration::from_secs(1);
@@ -108,7 +106,7 @@ impl Snapshot {
             pass_interval: PASS_INTERVAL,
             file_interval: Duration::ZERO,
             file_bytes: FILE_BYTES,
-            hold: HOLD,
+            hold: quorate_protocol::BACKUP_LOG_HOLD,
             ..FollowerOptions::new(RandomState::new().hash_one(directory))
         };
         let exported = Cell::default();

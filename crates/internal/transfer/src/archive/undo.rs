@@ -247,6 +247,9 @@ impl Undo {
         if self.restores_unconfirmed && !may_postpone {
             self.absent.accept_unconfirmed();
         }
+        if !self.restores_unconfirmed {
+            self.absent.look_for_skipped_delete(client).await?;
+        }
         let singles = self.next_singles()?;
         let mut undone = Vec::new();
         if singles.is_empty() {
@@ -421,12 +424,13 @@ async fn undo_single(
 ) -> Result<UndoOutcome, TransferError> {
     let current = read_current(client, change, read, Consistency::Quorum).await?;
     let outcome = change.decide(&current, clock.now_ms());
-    if mode == UndoMode::Check
-        && outcome == UndoOutcome::Restored
-        && current.is_empty()
-        && absent.would_leave(client, &[&change.key]).await
-    {
-        return Ok(UndoOutcome::Conflict(Conflict::Unconfirmed));
+    if outcome == UndoOutcome::Restored && current.is_empty() {
+        if absent.has_skipped_delete() {
+            return Ok(UndoOutcome::Conflict(Conflict::SkippedDelete));
+        }
+        if mode == UndoMode::Check && absent.would_leave(client, &[&change.key]).await {
+            return Ok(UndoOutcome::Conflict(Conflict::Unconfirmed));
+        }
     }
     if mode != UndoMode::Write || !matches!(outcome, UndoOutcome::Restored | UndoOutcome::Deleted) {
         return Ok(outcome);

@@ -71,6 +71,7 @@ pub(crate) fn is_ledger_data(key: &Key, value: &[u8]) -> bool {
         None if is_team_record(key.as_bytes()) => true,
         None if quorate_protocol::serves_trees(key) => true,
         None if quorate_protocol::is_marker(key) => true,
+        None if key.as_bytes() == quorate_protocol::SKIPPED_DELETES_KEY => true,
         None if matches!(name, Some(LEASE_NAME | LAST_CHANGE_NAME | LAST_SOURCE_NAME)) => true,
         None if [ONCE_PREFIX, STOPPING_PREFIX].iter().any(|it| key.as_bytes().starts_with(it)) => {
             true

@@ -59,6 +59,11 @@ impl Routing {
     /// Replies to a command, or to one step of it.
     #[inline]
     pub(crate) fn reply(&mut self, request: u64, reply: Reply) {
+        if let Some(held) = &mut self.held_results
+            && matches!(reply, Reply::Redis(_))
+        {
+            return held.replies.push((request, reply));
+        }
         let reply = Box::new(reply);
         let delivery = if self.has_deliveries() { self.deliveries.get(&request) } else { None };
         match delivery.and_then(|it| it.waiter) {

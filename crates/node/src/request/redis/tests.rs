@@ -67,13 +67,39 @@ fn a_watched_value_must_have_the_same_version() {
         let mut record = Some(Record::live(version(1), "5"));
         watched.watch = Some(Watch::Value(seen));
         let versions = (version(9), Some(version(1)));
-        let (completion, is_changed) =
-            apply(&watched, &mut record, versions, &Environment::new(0, 0));
+        let (completion, is_changed) = apply(
+            &watched,
+            &mut record,
+            versions,
+            &Environment::new(0, 0),
+            &DeleteRecorder::default(),
+        );
         assert_eq!(
             (is_changed, completion == Completion::WatchFailed),
             (has_written, !has_written)
         );
     }
+}
+
+#[test]
+fn a_repeated_delete_fails_a_watch_only_if_a_value_has_come_and_gone() {
+    let recorder = DeleteRecorder::new(true);
+    let mut record = Some(Record::tombstone(version(2)));
+    let mut run = |operation: &Operation, at| {
+        let versions = (version(at), record.as_ref().map(|it| it.version));
+        apply(operation, &mut record, versions, &Environment::new(0, 0), &recorder)
+    };
+    let mut watched = operation("EXISTS k");
+    watched.watch = Some(Watch::Absent { tombstone: Some(version(2)), since_ms: 0 });
+    let zero = Completion::Applied(vec![RedisReply::Integer(0)]);
+    for at in [3, 4] {
+        assert_eq!(run(&operation("DEL k"), at), (zero.clone(), true));
+        assert_eq!(run(&watched, at).0, zero);
+    }
+    for (line, at) in [("INCR k", 5), ("DEL k", 6), ("GETDEL k", 7)] {
+        assert!(run(&operation(line), at).1);
+    }
+    assert_eq!(run(&watched, 8).0, Completion::WatchFailed);
 }
 
 #[test]

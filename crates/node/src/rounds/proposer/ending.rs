@@ -132,6 +132,9 @@ impl Proposer {
             // The owners have found the shared condition false, so the round has had no promise to evaluate under.
             SwapOutcome::Refused(found) => {
                 let current = found.and_then(|found| found.name.map(|_| found.payload.name()));
+                if self.queues.open(&members).any(|(_, it)| it.operation.has_redis_delete()) {
+                    cx.note_skipped_delete();
+                }
                 let now_ms = cx.clock().unix_ms(cx.now);
                 let result = |(id, it): (u64, &PendingOperation)| {
                     (id, Ok(it.operation.result_without_promise(current, now_ms)))

@@ -216,6 +216,7 @@ fn stored_form(
     }
     // Locking and unlocking keep the version that clients see, even that of an absent key.
     attributes.name = attributes.name.or_else(|| content.as_ref()?.attributes().name);
+    attributes.absent_since = content.as_ref().and_then(Record::absent_since);
     let mut names_absent_key = is_rewrite;
     planted!(RewriteRenamesAbsent, names_absent_key = false);
     if names_absent_key && attributes.name.is_none() {

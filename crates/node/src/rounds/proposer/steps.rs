@@ -71,9 +71,11 @@ impl Proposer {
         self.counters.rounds += 1;
         self.counters.operations += members.len() as u64;
         let open = self.queues.open(&members).map(|(_, pending)| pending);
+        let writes_absent_key = cx.absent_deletes.are_recorded(cx.now.instant)
+            && open.clone().any(|it| it.operation.has_redis_delete());
         // An operation that may have taken effect could fail on its own value.
         let condition = shared_condition(open.clone().map(|it| &it.operation))
-            .filter(|_| !open.clone().any(PendingOperation::is_in_doubt));
+            .filter(|_| !writes_absent_key && !open.clone().any(PendingOperation::is_in_doubt));
         let gives_way = open.clone().all(PendingOperation::can_give_way)
             && preference.preferred(&key, cx) != cx.id;
         // An unlock gets the first of the reserved versions.
@@ -156,6 +158,7 @@ impl Proposer {
             pages: None,
             time: cx.unix_time(Quorum::majority(cx.ring.owners())),
             max_value_bytes: cx.requests.max_value_bytes,
+            records_absent_deletes: cx.absent_deletes.are_recorded(cx.now.instant),
         };
         if let Some(deadline) = self.queues.latest_deadline(&late) {
             // A later attempt must not fail these operations on the condition of the others.
@@ -276,6 +279,9 @@ impl Proposer {
         cx: &mut Context<'_>,
     ) {
         let Purpose::Round(round) = &mut swapping.purpose else { return };
+        if evaluation.has_skipped_delete {
+            cx.note_skipped_delete();
+        }
         let mut unstored = self.list_results(round, &evaluation);
         planted!(UnstoredReplyNotSent, unstored.clear());
         if unstored.is_empty() {

@@ -20,6 +20,9 @@ use crate::{
     transactions::values::{Values, Writes, size_bytes},
 };
 
+/// A transaction that deletes more absent keys records none of them. It would otherwise run much longer than its client expects.
+const MAX_REPEATED_DELETES: usize = 1_024;
+
 /// The size of the writes that is known before the operation runs.
 pub(crate) fn write_bytes(operation: &MultiOperation) -> usize {
     let written = operation.keys().iter().filter(|(_, access)| access.expects_write);
@@ -40,7 +43,7 @@ fn moved_homes(
     planted!(RenameLeavesHome, return Vec::new());
     let new_tree =
         |change: &Change| if let Change::Put(new) = change { tree_of(new) } else { None };
-    let written = || changes.iter().filter(|it| it.1 != Change::Keep);
+    let written = || changes.iter().filter(|it| it.1.is_visible());
     let moved = written().filter_map(|(key, change)| {
         new_tree(change).filter(|it| current(key).as_ref().and_then(tree_of) != Some(*it))
     });
@@ -83,6 +86,28 @@ pub(crate) fn explain_write_limit(reply: &mut Reply, limits: TransactionLimits) 
     }
 }
 
+/// The records for the deletes of these absent keys. There are none if they are skipped, as when they do not fit beside `writes`.
+fn repeated_deletes(
+    keys: &[Key],
+    writes: &Writes,
+    values: &Values<'_>,
+    limits: TransactionLimits,
+) -> Writes {
+    let record = |key: &Key| {
+        let last_change = values.get(key).map(Record::last_change);
+        Some((key.clone(), values.deletes.record(values.next_version(), last_change)?))
+    };
+    if keys.len() <= MAX_REPEATED_DELETES {
+        let records: Writes = keys.iter().map_while(record).collect();
+        let fits = || size_bytes(records.iter().chain(writes)) <= limits.write_bytes();
+        if records.is_empty() || fits() {
+            return records;
+        }
+    }
+    values.deletes.skip();
+    Writes::new()
+}
+
 pub(super) fn run(
     operation: &MultiOperation,
     values: &Values<'_>,
@@ -95,7 +120,7 @@ pub(super) fn run(
         planted!(TransactionIgnoresWatch, return false);
         let latest = values.get(key);
         let name = latest.filter(|it| !it.is_absent()).map(Record::name);
-        !is_unchanged(*watch, name, latest.map(Record::name))
+        !is_unchanged(*watch, name, latest.map(Record::last_change))
     };
     if operation.watches().iter().any(has_changed) {
         return Effect::none(RedisReply::unwritten(Completion::WatchFailed));
@@ -109,15 +134,26 @@ pub(super) fn run(
         used.push((home.clone(), true));
         writes.insert(home, record);
     }
+    let mut absent_keys = Vec::new();
     for (key, change) in outcome.keys {
-        used.push((key.clone(), change != Change::Keep));
         let record = match change {
-            Change::Keep => continue,
+            Change::Keep => {
+                used.push((key, false));
+                continue;
+            }
+            Change::DeleteAgain => {
+                absent_keys.push(key);
+                continue;
+            }
             Change::Put(new) => live(version, new.bytes, new.expires_ms, new.media_type),
             Change::Delete => Record::tombstone(version),
         };
+        used.push((key.clone(), true));
         writes.insert(key, record);
     }
+    let repeated = repeated_deletes(&absent_keys, &writes, values, environment.limits);
+    used.extend(absent_keys.into_iter().map(|key| (key, !repeated.is_empty())));
+    writes.extend(repeated);
     let discards_siblings = |key: &Key| {
         values.get(key).is_some_and(|it| it.sibling_count() > 1) && operation.edits_value_of(key)
     };

@@ -465,7 +465,7 @@ impl Running {
             self.greatest = locks.max().unwrap_or(self.greatest);
         });
         if record.is_absent() {
-            record = Record::tombstone(record.name());
+            record = record.to_bare_tombstone();
         } else if !self.keys.get(key).is_some_and(|it| it.reads_value) {
             record = Record { value: Some(Bytes::new()), ..record.as_written() };
         }

@@ -173,8 +173,9 @@ impl Runner {
         }
         let max_keys = cx.transaction_limits().keys();
         let mut has_new_keys = false;
-        for MemberResult { request, used, times_us, .. } in &run.results {
+        for MemberResult { request, used, times_us, only_repeats_deletes, .. } in &run.results {
             let member = self.members.get_mut(request).expect("it is open");
+            member.only_repeats_deletes = *only_repeats_deletes;
             if member.note_used(used, max_keys) {
                 member.note_discovery(times_us);
                 let needed = TimeoutScale::for_keys(member.keys.len());
@@ -199,6 +200,9 @@ impl Runner {
         match running.machine.ran(used) {
             RunVerdict::Valid => {
                 cx.note_lost_page(&run.pages);
+                if run.has_skipped_delete {
+                    cx.note_skipped_delete();
+                }
                 if run.pages.has_too_many
                     && let [MemberResult { request, .. }] = run.results[..]
                     && let Some(operation) = self.members[&request].program.redis()

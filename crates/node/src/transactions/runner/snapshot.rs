@@ -202,7 +202,7 @@ impl Runner {
         let Snapshot { request, reads, epoch, .. } = snapshot;
         let programs = vec![(request, Arc::clone(&self.members[&request].program))];
         let visible = |(key, it): (Key, Record)| {
-            (key, if it.is_absent() { Record::tombstone(it.name()) } else { it })
+            (key, if it.is_absent() { it.to_bare_tombstone() } else { it })
         };
         let pass = Pass::new(0, programs, Arc::new(reads.into_iter().map(visible).collect()), cx);
         // A version does not show that its value has expired since the first read.

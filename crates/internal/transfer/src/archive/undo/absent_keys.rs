@@ -3,6 +3,8 @@
 //! A restore requires that its key has been absent since the end of the archive. Once the cluster has purged later tombstones, that
 //! condition fails, and only a later end of the archive can satisfy it. The deletes until then come from the archive.
 //!
+//! Neither shows a Redis delete of an absent key that a node has skipped, so after one of those nothing is proved.
+//!
 //! If the operator accepts unconfirmed keys, a restore requires only that the key is absent. The deletes that the archive
 //! shows afterward are repeated.
 
@@ -14,6 +16,7 @@ use std::{
 
 use quorate_client::{BatchItem, BatchResult, Client, Consistency, TransactionError};
 use quorate_history::{Conflict, KeyChange, LaterDeletes, UndoOutcome};
+use quorate_protocol::SKIPPED_DELETES_KEY;
 use quorate_record::{Key, Timestamp, Version};
 
 use super::{STEP_KEYS, UndoneKey};
@@ -22,7 +25,7 @@ use crate::{
     archive::{Archive, ArchiveError, Selection, versions::each_version},
     error::failed,
     key_write::{Expected, KeyWrite},
-    patience::{patiently, write_options},
+    patience::{patiently, read_stored, write_options},
 };
 
 /// The absent keys that an undo restores. Clones share them.
@@ -42,6 +45,7 @@ struct State {
     /// The restores without a condition on the time.
     restored: BTreeMap<Key, Restore>,
     accepts_unconfirmed: bool,
+    has_skipped_delete: bool,
 }
 
 /// The write that has restored an absent key.
@@ -59,6 +63,7 @@ impl AbsentKeys {
             changed: BTreeSet::new(),
             restored: BTreeMap::new(),
             accepts_unconfirmed: false,
+            has_skipped_delete: false,
         };
         Self { deletes: LaterDeletes::new(window_end), state: Arc::new(state.into()) }
     }
@@ -82,6 +87,23 @@ impl AbsentKeys {
 
     pub(super) fn accepts_unconfirmed(&self) -> bool {
         self.lock().accepts_unconfirmed
+    }
+
+    /// Reads whether a node has skipped a delete after the window.
+    pub(super) async fn look_for_skipped_delete(
+        &self,
+        client: &Client,
+    ) -> Result<(), TransferError> {
+        let key = Key::new(SKIPPED_DELETES_KEY).expect("it is short");
+        let reports = read_stored(client, &key, Consistency::Quorum).await?;
+        self.lock().has_skipped_delete |=
+            reports.iter().any(|it| self.deletes.may_be_skipped(it.version));
+        Ok(())
+    }
+
+    /// Whether a client may have deleted any absent key without a trace.
+    pub(super) fn has_skipped_delete(&self) -> bool {
+        self.lock().has_skipped_delete
     }
 
     /// Whether a restore of these absent keys would be unconfirmed. Also `false` if the cluster does not tell, because a dry run must

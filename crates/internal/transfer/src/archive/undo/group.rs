@@ -91,7 +91,14 @@ impl Group {
     }
 
     fn verdict(&self, members: &[GroupMember]) -> GroupVerdict {
-        GroupVerdict::new(members, self.unselected.as_ref())
+        let is_unprovable =
+            || self.absent.has_skipped_delete() && members.iter().any(is_absent_and_restored);
+        match GroupVerdict::new(members, self.unselected.as_ref()) {
+            GroupVerdict::Undo if is_unprovable() => {
+                GroupVerdict::Conflict(Conflict::SkippedDelete)
+            }
+            verdict => verdict,
+        }
     }
 
     async fn is_unconfirmed(&self, client: &Client, members: &[GroupMember]) -> bool {

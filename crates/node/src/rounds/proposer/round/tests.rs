@@ -30,6 +30,7 @@ fn evaluated(operations: &[KeyOperation], found: Option<Record>, ms: u64) -> Eva
         capacity: 10,
         time,
         max_value_bytes: 100,
+        records_absent_deletes: false,
         absent_since: None,
     };
     attempt.evaluate((0..).zip(operations), None)
