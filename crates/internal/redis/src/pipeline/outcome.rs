@@ -8,7 +8,11 @@ use std::time::Instant;
 use quorate_planted::planted;
 
 use super::{MAX_COMMANDS, Pipeline, State, unordered::Role};
-use crate::{Completion, Job, Reply, Work, retry::is_temporary};
+use crate::{Command, Completion, Job, Reply, Work, error, retry::is_temporary};
+
+/// Unlike [`Reply::NO_MEMORY`], this is retried: a pop holds no memory between its attempts, and an error would end its worker.
+const POP_LACKS_MEMORY: Reply =
+    error::fixed("TRYAGAIN overloaded: the memory for this queue did not become free in time");
 
 /// The size of replies that a job aims at, estimated from the previous job. Larger jobs would often exceed the limit on replies.
 const TARGET_REPLY_BYTES: usize = 2 << 20;
@@ -21,6 +25,13 @@ impl<T> Pipeline<T> {
                 completion = Completion::Rejected(Reply::error("TRYAGAIN", "unknown"));
             }
         });
+        let commands = job.work.commands();
+        if matches!(&completion, Completion::Rejected(error) if *error == Reply::NO_MEMORY)
+            && !commands.is_empty()
+            && commands.iter().all(Command::is_pop)
+        {
+            completion = Completion::Rejected(POP_LACKS_MEMORY);
+        }
         let is_shared = job.members.len() > 1;
         let runs_again = match &completion {
             Completion::Applied(_) => {

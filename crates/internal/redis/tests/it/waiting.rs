@@ -275,6 +275,16 @@ fn lasting_trouble_is_reported_at_once_until_it_has_stopped() {
 }
 
 #[test]
+fn a_pop_that_has_waited_for_memory_in_vain_gets_another_attempt() {
+    let mut connection = Connection::new(true);
+    connection.send("LPOP a");
+    let attempt = connection.pipeline.next_job().unwrap();
+    assert!(!connection.end(attempt, Completion::Rejected(Reply::NO_MEMORY)));
+    connection.sleep();
+    assert!(connection.pipeline.next_job().is_some());
+}
+
+#[test]
 fn each_mention_of_a_stream_keeps_its_own_id() {
     let mut store = Store::default();
     store.run("XADD log 1-1 a b");
