@@ -125,10 +125,12 @@ impl Principal {
     #[must_use]
     pub fn allows(&self, scope: Scope<'_>) -> bool {
         match scope {
-            Scope::ReadKey(key) => self.allows_key(key.as_bytes(), false),
-            Scope::ReadPrefix(prefix) => {
-                self.allows_key(prefix, false) && prefix.starts_with(&self.key_prefix)
+            // An undo with a prefix token must read this key too. Its value is empty.
+            Scope::ReadKey(key) if key.as_bytes() == SKIPPED_DELETES_KEY => {
+                self.role >= Role::Reader
             }
+            Scope::ReadKey(key) => self.allows_key(key.as_bytes(), false),
+            Scope::ReadPrefix(prefix) => self.allows_key(prefix, false),
             Scope::WriteKey(key) => self.allows_key(key.as_bytes(), true),
             Scope::Items(items) => {
                 items.iter().all(|item| self.allows_key(item.key.as_bytes(), item.is_write()))
@@ -142,9 +144,7 @@ impl Principal {
     #[must_use]
     pub fn allows_key(&self, key: &[u8], is_write: bool) -> bool {
         let needed = if is_write { Role::Writer } else { Role::Reader };
-        // The undo of a team needs this key too, and it has no value.
-        let is_public = || !is_write && key == SKIPPED_DELETES_KEY;
-        self.role >= needed && (key.starts_with(&self.key_prefix) || is_public())
+        self.role >= needed && key.starts_with(&self.key_prefix)
     }
 }
 
