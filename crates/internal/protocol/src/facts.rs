@@ -65,7 +65,7 @@ pub struct Facts {
     /// The age of the sender's oldest write that has no outcome yet, and may need its stored result. It is valid if `levels` is set.
     #[doc(hidden)]
     pub oldest_open_ms: u16,
-    /// Whether an archive follows the sender. It is valid if `levels` is set.
+    /// Whether the sender's log is being archived. Ignored unless `levels` is set.
     #[doc(hidden)]
     pub archival: crate::Archival,
 }

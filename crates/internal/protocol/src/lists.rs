@@ -66,7 +66,7 @@ pub struct KeyListEntry {
     /// Whether the value may be the root of a tree.
     #[doc(hidden)]
     pub may_be_root: bool,
-    /// In a page of a log, the time of an earlier delete that this record only repeats, or 0 if the key had no record.
+    /// For a repeated delete in a log page, the time of the original delete. Zero if the key had no record.
     #[doc(hidden)]
     pub absent_since: Option<quorate_record::Timestamp>,
 }

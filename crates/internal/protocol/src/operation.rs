@@ -198,7 +198,7 @@ impl KeyOperation {
             || self.redis().is_some_and(|it| it.replaces_value())
     }
 
-    /// Whether it is a Redis client's, and has a command that deletes the key.
+    /// Whether this is a Redis operation that contains a delete command.
     pub fn has_redis_delete(&self) -> bool {
         self.redis().is_some_and(|it| it.has_delete())
     }

@@ -86,7 +86,7 @@ pub struct Usage {
     /// Identifies the file system, so that a shared disk is counted once; `None` if unknown.
     #[doc(hidden)]
     pub disk_id: Option<NonZeroU32>,
-    /// Whether an archive follows the node. Peers learn this from its facts instead.
+    /// Whether the node's log is being archived. Peers receive this in the node's facts, not in its usage.
     #[doc(hidden)]
     pub archival: Archival,
 }

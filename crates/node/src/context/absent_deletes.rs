@@ -11,18 +11,18 @@ use quorate_record::{NodeId, Record, Timestamp, Version};
 use super::Context;
 use crate::api::absent_deletes::{Archival, SKIPPED_DELETES_MARGIN};
 
-/// A report stands for the skips within this time. The other half of the margin is for the differences between clocks.
+/// A report covers the deletes that are skipped within this time. The other half of the margin allows for clock skew.
 const COVER: Duration = SKIPPED_DELETES_MARGIN.checked_div(2).expect("it is not 0");
 /// While skips continue, the next report begins after this time, so that no reply has to wait for it.
 const RENEWAL: Duration = COVER.checked_div(2).expect("it is not 0");
-/// How long a node records nothing after recording has made a request time out.
+/// How long recording is disabled after it has caused a request to time out.
 const CONTENTION_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct AbsentDeletes {
     /// The latest announcement of each node, including this one.
     nodes: BTreeMap<NodeId, Archival>,
-    /// The greatest of those, without the nodes that are down. A node that has just joined or returned has not been read yet.
+    /// The highest state among the nodes that are up. This node's own is not enough, because it may have only just joined.
     cluster: Archival,
     has_room: bool,
     paused_at: Option<Instant>,
@@ -93,7 +93,7 @@ impl AbsentDeletes {
 }
 
 impl Context<'_> {
-    /// Notes that a delete was not recorded. Call this before its reply, which must not outlive the report in a crash.
+    /// Notes that a delete was not recorded. Call this before replying, so that the reply can wait until the report is durable.
     pub(crate) fn note_skipped_delete(&mut self) {
         if self.absent_deletes.note_skip(self.now.instant) {
             self.routing.hold_results();

@@ -45,7 +45,7 @@ pub struct StoredKey {
     /// The first byte of the value, if that has a media type.
     #[doc(hidden)]
     pub format: FormatByte,
-    /// In [changes](crate::Store::changes), the time of an earlier delete that this record only repeats, or 0 if the key had no record.
+    /// For a repeated delete in [changes](crate::Store::changes), the time of the original delete. Zero if the key had no record.
     #[doc(hidden)]
     pub absent_since: Option<Timestamp>,
 }

@@ -3,7 +3,7 @@
 //! A restore requires that its key has been absent since the end of the archive. Once the cluster has purged later tombstones, that
 //! condition fails, and only a later end of the archive can satisfy it. The deletes until then come from the archive.
 //!
-//! Neither shows a Redis delete of an absent key that a node has skipped, so after one of those nothing is proved.
+//! A delete that a node has skipped appears in neither the archive nor a tombstone. After one, no absent key is safe to restore.
 //!
 //! If the operator accepts unconfirmed keys, a restore requires only that the key is absent. The deletes that the archive
 //! shows afterward are repeated.
