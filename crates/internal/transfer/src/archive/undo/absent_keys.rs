@@ -14,7 +14,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use quorate_client::{BatchItem, BatchResult, Client, Consistency, TransactionError};
+use quorate_client::{BatchItem, BatchResult, Client, ClientError, Consistency, TransactionError};
 use quorate_history::{Conflict, KeyChange, LaterDeletes, UndoOutcome};
 use quorate_protocol::SKIPPED_DELETES_KEY;
 use quorate_record::{Key, Timestamp, Version};
@@ -25,7 +25,7 @@ use crate::{
     archive::{Archive, ArchiveError, Selection, versions::each_version},
     error::failed,
     key_write::{Expected, KeyWrite},
-    patience::{patiently, read_stored, write_options},
+    patience::{batch_read, patiently, write_options},
 };
 
 /// The absent keys that an undo restores. Clones share them.
@@ -95,9 +95,17 @@ impl AbsentKeys {
         client: &Client,
     ) -> Result<(), TransferError> {
         let key = Key::new(SKIPPED_DELETES_KEY).expect("it is short");
-        let reports = read_stored(client, &key, Consistency::Quorum).await?;
+        // Only a batch lets a token with a prefix read this key.
+        let read = || async {
+            let read = batch_read(client, std::slice::from_ref(&key)).await.pop().flatten();
+            read.ok_or_else(|| ClientError::Unavailable {
+                detail: "the read has failed".into(),
+                acks: None,
+            })
+        };
+        let report = patiently(read).await.map_err(|source| failed("read", &key, source))?;
         self.lock().has_skipped_delete |=
-            reports.iter().any(|it| self.deletes.may_be_skipped(it.version));
+            report.version.is_some_and(|it| self.deletes.may_be_skipped(it));
         Ok(())
     }
 
