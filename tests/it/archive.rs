@@ -466,6 +466,10 @@ fn an_undo_that_cannot_take_its_lock_changes_nothing() {
     let message = "nothing was changed: cannot take the cluster's lock";
     assert!(stopped.code == Some(1) && stopped.stderr.contains(message), "{stopped:?}");
     assert_eq!(value(), "mistake");
+    let window = ["undo", "archive", "--from", &from, "--to", &to, "--dry-run"];
+    let predicted =
+        run(&cluster, &[&window[..], &["--prefix", "shop/", "--token", "shop"]].concat());
+    assert!(predicted.stdout.contains("would restore 1 keys"), "{predicted:?}");
     assert_eq!(undo("all").code, Some(0));
     assert_eq!(value(), "meow");
     follower.stop();

@@ -131,6 +131,10 @@ fn undo_keeps_redis_deletes_of_absent_keys_and_watchers_do_not_see_them() {
     watcher.expect("WATCH del several new", "+OK");
     node.redis().expect("DEL del; DEL del; DEL new; UNLINK several new", ":0");
     node.redis().expect("GETDEL getdel", "nil");
+    // This is more than one transaction records, but they are separate requests.
+    let deletes: Vec<_> =
+        (0..300).map(|it| vec!["DEL".into(), format!("absent{it}").into()]).collect();
+    assert!(node.redis().pipeline(&deletes).iter().all(|it| it.text == "0"));
     node.redis().expect("EVAL return(redis.call('del','script')) 0", ":0");
     watcher.expect("MULTI; SET newer 1; EXEC", "*1 +OK");
     let mut events = iter::from_fn(|| runtime.block_on(watch.next())).map(Result::unwrap);
@@ -147,7 +151,7 @@ fn undo_keeps_redis_deletes_of_absent_keys_and_watchers_do_not_see_them() {
     assert_eq!(undo("once", &[]).code, Some(0));
 
     // One transaction does not record this many deletes.
-    let absent: String = (0..1_025).map(|it| format!(" absent{it}")).collect();
+    let absent: String = (0..65).map(|it| format!(" absent{it}")).collect();
     node.redis().expect(&format!("DEL{absent}"), ":0");
     let left = undo("unrecorded", &[]);
     assert!(left.code == Some(1) && left.stdout.contains("an unrecorded DEL"), "{left:?}");

@@ -15,8 +15,6 @@ use crate::api::absent_deletes::{Archival, SKIPPED_DELETES_MARGIN};
 const COVER: Duration = SKIPPED_DELETES_MARGIN.checked_div(2).expect("it is not 0");
 /// While skips continue, the next report begins after this time, so that no reply has to wait for it.
 const RENEWAL: Duration = COVER.checked_div(2).expect("it is not 0");
-/// How long recording is disabled after it has caused a request to time out.
-const CONTENTION_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct AbsentDeletes {
@@ -25,7 +23,7 @@ pub(crate) struct AbsentDeletes {
     /// The highest state among the nodes that are up. This node's own is not enough, because it may have only just joined.
     cluster: Archival,
     has_room: bool,
-    paused_at: Option<Instant>,
+
     needs_report: bool,
     /// The start of the report that is being written.
     open: Option<Instant>,
@@ -55,14 +53,8 @@ impl AbsentDeletes {
         self.has_room = has_room;
     }
 
-    pub(crate) fn are_recorded(&self, now: Instant) -> bool {
-        let is_paused = self.paused_at.is_some_and(|at| now < at + CONTENTION_PAUSE);
-        self.cluster == Archival::Active && self.has_room && !is_paused
-    }
-
-    /// Stops recording for a while, so that the retry of a delete needs no locks.
-    pub(crate) const fn pause(&mut self, now: Instant) {
-        self.paused_at = Some(now);
+    pub(crate) fn are_recorded(&self) -> bool {
+        self.cluster == Archival::Active && self.has_room
     }
 
     /// Returns whether the reply must wait for a report. It does not while reports fail, because that would stall every delete.
@@ -113,6 +105,10 @@ impl DeleteRecorder {
         Self { records, has_skipped: Cell::new(false) }
     }
 
+    pub(crate) const fn is_recording(&self) -> bool {
+        self.records
+    }
+
     /// The record to write for a key that has been absent since `last_change`; `None` if the delete is skipped.
     pub(crate) fn record(&self, version: Version, last_change: Option<Version>) -> Option<Record> {
         if !self.records {
@@ -146,12 +142,8 @@ mod tests {
             [(true, true, true), (true, false, false), (false, true, false)]
         {
             deletes.review(|node| is_n2_up || node == id("n1"), has_room);
-            assert_eq!(deletes.are_recorded(origin()), expected);
+            assert_eq!(deletes.are_recorded(), expected);
         }
-        deletes.review(|_| true, true);
-        deletes.pause(origin());
-        let times = [origin(), origin() + CONTENTION_PAUSE];
-        assert_eq!(times.map(|at| deletes.are_recorded(at)), [false, true]);
     }
 
     #[test]

@@ -63,8 +63,6 @@ pub(super) struct Member {
     pub(super) failure: Option<StepFailure>,
     /// Whether a step of one of its attempts has met a concurrent lock or write.
     pub(super) has_conflict: bool,
-    /// Whether its last run has written nothing but repeated deletes, so that it would otherwise need no locks.
-    pub(super) only_repeats_deletes: bool,
     /// Whether its client has given up during its commit. It does not run again if that is aborted.
     pub(super) is_abandoned: bool,
     /// How often it has been sent to a delegate.
@@ -123,7 +121,7 @@ impl Member {
             deleted_pages: Vec::new(),
             failure: None,
             has_conflict: false,
-            only_repeats_deletes: false,
+
             is_abandoned: false,
             delegations: 0,
             discoveries: 0,

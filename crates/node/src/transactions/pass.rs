@@ -87,7 +87,7 @@ pub(super) struct MemberResult {
     pub(super) request: u64,
     pub(super) reply: Reply,
     pub(super) has_written: bool,
-    pub(super) only_repeats_deletes: bool,
+
     pub(super) write_bytes: usize,
     /// See [`Effect::used`].
     pub(super) used: Vec<(Key, bool)>,
@@ -117,7 +117,7 @@ impl Pass {
             writer: cx.clock().writer(),
             time: cx.unix_time(Quorum::majority(cx.ring.owners())),
             max_value_bytes: cx.requests.max_value_bytes,
-            records_absent_deletes: cx.absent_deletes.are_recorded(cx.now.instant),
+            records_absent_deletes: cx.absent_deletes.are_recorded(),
             pages: cx.page_access(attempt),
             page_out_bytes: cx.page_out_bytes(),
             transaction_bytes: cx
@@ -221,8 +221,7 @@ impl Pass {
             let Effect { reply, writes, used } = effect;
             let request = *request;
             let has_written = !writes.is_empty();
-            let only_repeats_deletes =
-                has_written && writes.values().all(|it| it.absent_since().is_some());
+
             let write_bytes = size_bytes(writes.iter());
             let spared_bytes = self.spared_bytes(program, &writes);
             if spared_bytes > 0 {
@@ -255,7 +254,7 @@ impl Pass {
                     request,
                     reply,
                     has_written,
-                    only_repeats_deletes,
+
                     write_bytes,
                     used,
                     times_us,

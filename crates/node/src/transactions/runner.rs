@@ -298,10 +298,6 @@ impl Runner {
         }
         cx.clear_timer(member.deadline, TransactionsTimer::Transaction(request));
         self.waiting.remove(request, &member);
-        if member.only_repeats_deletes && cx.now.instant >= member.arrived + member.timeout * 3 / 4
-        {
-            cx.absent_deletes.pause(cx.now.instant);
-        }
         if matches!(member.place, Place::Queued | Place::Reading { .. } | Place::Running { .. }) {
             cx.memory.release((Share::Readers, request));
         }

@@ -3,13 +3,14 @@
 use quorate_planted::planted;
 use quorate_record::{Key, Record};
 use quorate_redis::{
-    Change, Completion, Environment, MultiOperation, TransactionLimits, Value, Watch,
+    Change, Completion, Environment, Grouping, MultiOperation, TransactionLimits, Value, Watch,
 };
 
 use super::Effect;
 use crate::{
     RedisReply, Reply,
     api::{
+        delegation::MAX_DELEGATED_KEYS,
         operation::live,
         reply::aborted,
         roots::{tree_of, written_value},
@@ -20,8 +21,9 @@ use crate::{
     transactions::values::{Values, Writes, size_bytes},
 };
 
-/// A transaction that deletes more absent keys records none of them. It would otherwise run much longer than its client expects.
-const MAX_REPEATED_DELETES: usize = 1_024;
+/// A request that deletes more absent keys records none of them. Recording locks the keys, and only transactions of this size can
+/// be delegated. Larger ones that overlap would take turns across nodes, and make small ones time out.
+const MAX_REPEATED_DELETES: usize = MAX_DELEGATED_KEYS;
 
 /// The size of the writes that is known before the operation runs.
 pub(crate) fn write_bytes(operation: &MultiOperation) -> usize {
@@ -150,6 +152,14 @@ pub(super) fn run(
         };
         used.push((key.clone(), true));
         writes.insert(key, record);
+    }
+    let is_batch = operation.grouping() == Grouping::Batch;
+    if is_batch && values.deletes.is_recording() && absent_keys.len() > MAX_REPEATED_DELETES {
+        // The connection runs the requests of an aborted batch again, in smaller jobs.
+        used.extend(absent_keys.into_iter().map(|key| (key, false)));
+        let error =
+            quorate_redis::Reply::error("TRYAGAIN", "the batch deletes too many absent keys");
+        return Effect { used, ..Effect::none(aborted(error)) }.without_writes();
     }
     let repeated = repeated_deletes(&absent_keys, &writes, values, environment.limits);
     used.extend(absent_keys.into_iter().map(|key| (key, !repeated.is_empty())));

@@ -173,9 +173,8 @@ impl Runner {
         }
         let max_keys = cx.transaction_limits().keys();
         let mut has_new_keys = false;
-        for MemberResult { request, used, times_us, only_repeats_deletes, .. } in &run.results {
+        for MemberResult { request, used, times_us, .. } in &run.results {
             let member = self.members.get_mut(request).expect("it is open");
-            member.only_repeats_deletes = *only_repeats_deletes;
             if member.note_used(used, max_keys) {
                 member.note_discovery(times_us);
                 let needed = TimeoutScale::for_keys(member.keys.len());
