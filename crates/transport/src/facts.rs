@@ -43,6 +43,10 @@ mod tag {
 }
 
 /// In the order of their codes.
+const ARCHIVAL: [Archival; 4] =
+    [Archival::Never, Archival::Lapsed, Archival::Active, Archival::Paused];
+
+/// In the order of their codes.
 const FULLNESS: [Fullness; 4] =
     [Fullness::Ample, Fullness::Low, Fullness::Full, Fullness::Exhausted];
 
@@ -115,7 +119,7 @@ pub(crate) fn encode_facts(facts: &Facts, out: &mut Vec<u8>) {
         entry(tag::OLDEST_OPEN, &ms.to_le_bytes());
     }
     if facts.archival != Archival::Never {
-        entry(tag::ARCHIVAL, &[u8::from(facts.archival == Archival::Active)]);
+        entry(tag::ARCHIVAL, &[facts.archival as u8]);
     }
     if let Some(known) = facts.known {
         entry(tag::KNOWN, &known.to_le_bytes());
@@ -193,8 +197,8 @@ fn parse(input: &mut Cursor<'_>) -> Option<Facts> {
             }
             [tag::OLDEST_OPEN] => facts.oldest_open_ms = u16::from_le_bytes(content.array()?),
             [tag::ARCHIVAL] => {
-                let is_active = content.array()? != [0];
-                facts.archival = if is_active { Archival::Active } else { Archival::Lapsed };
+                let [code] = content.array()?;
+                facts.archival = *ARCHIVAL.get(usize::from(code))?;
             }
             [tag::KNOWN] => facts.known = Some(content.u64()?),
             [tag::WALL_CLOCK] => facts.wall_ms = Some(content.u64()?),

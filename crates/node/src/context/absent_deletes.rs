@@ -23,7 +23,8 @@ pub(crate) struct AbsentDeletes {
     /// The highest state among the nodes that are up. This node's own is not enough, because it may have only just joined.
     cluster: Archival,
     has_room: bool,
-
+    /// When this node last skipped a delete for its size.
+    paused_at: Option<Instant>,
     needs_report: bool,
     /// The start of the report that is being written.
     open: Option<Instant>,
@@ -42,8 +43,13 @@ impl AbsentDeletes {
         self.nodes.insert(node, archival);
     }
 
-    pub(crate) fn archival_of(&self, node: NodeId) -> Archival {
-        self.nodes.get(&node).copied().unwrap_or_default()
+    /// The state that this node announces.
+    pub(crate) fn announcement(&self, id: NodeId, now: Instant) -> Archival {
+        if self.is_paused(now) {
+            Archival::Paused
+        } else {
+            self.nodes.get(&id).copied().unwrap_or_default()
+        }
     }
 
     /// Follows the announcements of the nodes that are up. `has_room` is whether all of them have room for tombstones.
@@ -53,8 +59,20 @@ impl AbsentDeletes {
         self.has_room = has_room;
     }
 
-    pub(crate) fn are_recorded(&self) -> bool {
-        self.cluster == Archival::Active && self.has_room
+    pub(crate) fn are_recorded(&self, now: Instant) -> bool {
+        self.cluster == Archival::Active && self.has_room && !self.is_paused(now)
+    }
+
+    /// Stops recording on all nodes, after a delete was too large for it. Undo needs consent until the report's margin has passed
+    /// anyway. And further records would keep changing the keys of large deletes, which would then lock them.
+    pub(crate) fn pause(&mut self, now: Instant) {
+        if self.cluster >= Archival::Active {
+            self.paused_at = Some(now);
+        }
+    }
+
+    fn is_paused(&self, now: Instant) -> bool {
+        self.paused_at.is_some_and(|at| now < at + SKIPPED_DELETES_MARGIN)
     }
 
     /// Returns whether the reply must wait for a report. It does not while reports fail, because that would stall every delete.
@@ -98,11 +116,12 @@ impl Context<'_> {
 pub(crate) struct DeleteRecorder {
     records: bool,
     has_skipped: Cell<bool>,
+    has_skipped_large: Cell<bool>,
 }
 
 impl DeleteRecorder {
     pub(crate) const fn new(records: bool) -> Self {
-        Self { records, has_skipped: Cell::new(false) }
+        Self { records, has_skipped: Cell::new(false), has_skipped_large: Cell::new(false) }
     }
 
     pub(crate) const fn is_recording(&self) -> bool {
@@ -112,15 +131,21 @@ impl DeleteRecorder {
     /// The record to write for a key that has been absent since `last_change`; `None` if the delete is skipped.
     pub(crate) fn record(&self, version: Version, last_change: Option<Version>) -> Option<Record> {
         if !self.records {
-            self.skip();
+            self.has_skipped.set(true);
             return None;
         }
         let never = Version::buried(Timestamp::ZERO);
         Some(Record::repeated_delete(version, last_change.unwrap_or(never)))
     }
 
-    pub(crate) fn skip(&self) {
+    /// Skips deletes that are too many or too large for their transaction.
+    pub(crate) fn skip_large(&self) {
         self.has_skipped.set(true);
+        self.has_skipped_large.set(true);
+    }
+
+    pub(crate) const fn has_skipped_large(&self) -> bool {
+        self.has_skipped_large.get()
     }
 
     pub(crate) const fn has_skipped(&self) -> bool {
@@ -142,7 +167,24 @@ mod tests {
             [(true, true, true), (true, false, false), (false, true, false)]
         {
             deletes.review(|node| is_n2_up || node == id("n1"), has_room);
-            assert_eq!(deletes.are_recorded(), expected);
+            assert_eq!(deletes.are_recorded(origin()), expected);
+        }
+    }
+
+    #[test]
+    fn a_large_delete_pauses_recording_on_its_node_and_on_the_peers() {
+        let start = origin();
+        let [mut own, mut peer] = ["n1", "n2"].map(|node| {
+            let mut deletes = AbsentDeletes::default();
+            deletes.announce(id(node), Archival::Active);
+            deletes.review(|_| true, true);
+            deletes
+        });
+        own.pause(start);
+        for (now, expected) in [(start, false), (start + SKIPPED_DELETES_MARGIN, true)] {
+            peer.announce(id("n1"), own.announcement(id("n1"), now));
+            peer.review(|_| true, true);
+            assert_eq!([own.are_recorded(now), peer.are_recorded(now)], [expected; 2]);
         }
     }
 

@@ -140,7 +140,7 @@ impl Node {
             era: Some(Box::new(self.trees.era.report())),
             max_transaction_bytes: NonZeroU32::new(u32::try_from(bytes).unwrap_or(u32::MAX)),
             busy_ms: u16::try_from(busy_for.as_millis()).unwrap_or(u16::MAX),
-            archival: self.environment.absent_deletes.archival_of(id),
+            archival: self.environment.absent_deletes.announcement(id, now.instant),
             oldest_open_ms: u16::try_from(oldest_open.as_millis()).unwrap_or(u16::MAX),
             ..facts
         }

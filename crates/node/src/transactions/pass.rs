@@ -77,6 +77,7 @@ pub(crate) struct Run {
     pub(super) pages: PageUsage,
     pub(super) greatest: Timestamp,
     pub(super) has_skipped_delete: bool,
+    pub(super) has_skipped_large_delete: bool,
 }
 
 // No reply to a transaction has a float that differs from itself.
@@ -117,7 +118,7 @@ impl Pass {
             writer: cx.clock().writer(),
             time: cx.unix_time(Quorum::majority(cx.ring.owners())),
             max_value_bytes: cx.requests.max_value_bytes,
-            records_absent_deletes: cx.absent_deletes.are_recorded(),
+            records_absent_deletes: cx.absent_deletes.are_recorded(cx.now.instant),
             pages: cx.page_access(attempt),
             page_out_bytes: cx.page_out_bytes(),
             transaction_bytes: cx
@@ -265,6 +266,7 @@ impl Pass {
         }
         (run.writes, run.greatest) = values.into_writes();
         run.has_skipped_delete = deletes.has_skipped();
+        run.has_skipped_large_delete = deletes.has_skipped_large();
         planted!(
             ExpiredLeftByCommit,
             run.writes

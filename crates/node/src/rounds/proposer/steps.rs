@@ -71,7 +71,7 @@ impl Proposer {
         self.counters.rounds += 1;
         self.counters.operations += members.len() as u64;
         let open = self.queues.open(&members).map(|(_, pending)| pending);
-        let writes_absent_key = cx.absent_deletes.are_recorded()
+        let writes_absent_key = cx.absent_deletes.are_recorded(cx.now.instant)
             && open.clone().any(|it| it.operation.has_redis_delete());
         // An operation that may have taken effect could fail on its own value.
         let condition = shared_condition(open.clone().map(|it| &it.operation))
@@ -158,7 +158,7 @@ impl Proposer {
             pages: None,
             time: cx.unix_time(Quorum::majority(cx.ring.owners())),
             max_value_bytes: cx.requests.max_value_bytes,
-            records_absent_deletes: cx.absent_deletes.are_recorded(),
+            records_absent_deletes: cx.absent_deletes.are_recorded(cx.now.instant),
         };
         if let Some(deadline) = self.queues.latest_deadline(&late) {
             // A later attempt must not fail these operations on the condition of the others.

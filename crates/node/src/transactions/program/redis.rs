@@ -99,15 +99,12 @@ fn repeated_deletes(
         let last_change = values.get(key).map(Record::last_change);
         Some((key.clone(), values.deletes.record(values.next_version(), last_change)?))
     };
-    if keys.len() <= MAX_REPEATED_DELETES {
-        let records: Writes = keys.iter().map_while(record).collect();
-        let fits = || size_bytes(records.iter().chain(writes)) <= limits.write_bytes();
-        if records.is_empty() || fits() {
-            return records;
-        }
+    let records: Writes = keys.iter().map_while(record).collect();
+    if !records.is_empty() && size_bytes(records.iter().chain(writes)) > limits.write_bytes() {
+        values.deletes.skip_large();
+        return Writes::new();
     }
-    values.deletes.skip();
-    Writes::new()
+    records
 }
 
 pub(super) fn run(
@@ -153,15 +150,19 @@ pub(super) fn run(
         used.push((key.clone(), true));
         writes.insert(key, record);
     }
-    let is_batch = operation.grouping() == Grouping::Batch;
-    if is_batch && values.deletes.is_recording() && absent_keys.len() > MAX_REPEATED_DELETES {
+    let has_too_many = absent_keys.len() > MAX_REPEATED_DELETES;
+    let repeated = if has_too_many && operation.grouping() != Grouping::Batch {
+        values.deletes.skip_large();
+        Writes::new()
+    } else if has_too_many && values.deletes.is_recording() {
         // The connection runs the requests of an aborted batch again, in smaller jobs.
         used.extend(absent_keys.into_iter().map(|key| (key, false)));
         let error =
             quorate_redis::Reply::error("TRYAGAIN", "the batch deletes too many absent keys");
         return Effect { used, ..Effect::none(aborted(error)) }.without_writes();
-    }
-    let repeated = repeated_deletes(&absent_keys, &writes, values, environment.limits);
+    } else {
+        repeated_deletes(&absent_keys, &writes, values, environment.limits)
+    };
     used.extend(absent_keys.into_iter().map(|key| (key, !repeated.is_empty())));
     writes.extend(repeated);
     let discards_siblings = |key: &Key| {

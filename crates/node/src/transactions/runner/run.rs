@@ -202,6 +202,9 @@ impl Runner {
                 if run.has_skipped_delete {
                     cx.note_skipped_delete();
                 }
+                if run.has_skipped_large_delete {
+                    cx.absent_deletes.pause(cx.now.instant);
+                }
                 if run.pages.has_too_many
                     && let [MemberResult { request, .. }] = run.results[..]
                     && let Some(operation) = self.members[&request].program.redis()
