@@ -42,6 +42,14 @@ impl CommandError {
         | Self::Other(reply)) = self;
         reply
     }
+
+    /// The reply of one of `count` commands that run together. A size limit aborts them all, because Redis would have run the command.
+    pub(crate) fn into_reply_among(self, count: usize) -> Result<Reply, Reply> {
+        match self {
+            Self::SizeLimit(reply) if count > 1 => Err(reply),
+            error => Ok(error.into_reply()),
+        }
+    }
 }
 
 impl From<Reply> for CommandError {

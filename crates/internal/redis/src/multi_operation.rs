@@ -10,8 +10,7 @@ use quorate_record::Key;
 
 use self::{all_keys::AllKeys, listings::Listing};
 use crate::{
-    Change, Command, Database, Environment, ErrorKind, Family, Reply, Script, Value, Watch,
-    error::{self, CommandError},
+    Change, Command, Database, Environment, ErrorKind, Family, Reply, Script, Value, Watch, error,
     family::script::{self, ScriptKeys},
     operation::{ReplyLimit, run_commands},
     script_texts::ScriptTexts,
@@ -354,8 +353,7 @@ impl MultiOperation {
             match result {
                 _ if keys.is_too_large() => Err(Self::TOO_LARGE),
                 Ok(reply) if !keys.keep(&reply) => Err(error::RESULT_TOO_LARGE),
-                Err(CommandError::SizeLimit(reply)) if self.commands.len() > 1 => Err(reply),
-                result => Ok(result.unwrap_or_else(CommandError::into_reply)),
+                result => result.or_else(|it| it.into_reply_among(self.commands.len())),
             }
         });
         let replies = keys.unlisted().map_or(replies, Err);

@@ -436,11 +436,7 @@ impl Operation {
                 return keys::execute(&mut state, command).or_else(|error| {
                     match abort_for_size(&error).filter(|_| environment.aborts_at_other_key) {
                         Some(abort) => Err(abort),
-                        None => match error {
-                            // As on several keys, because Redis would have run the command.
-                            CommandError::SizeLimit(reply) if self.commands.len() > 1 => Err(reply),
-                            error => Ok(error.into_reply()),
-                        },
+                        None => error.into_reply_among(self.commands.len()),
                     }
                 });
             }
@@ -456,7 +452,7 @@ impl Operation {
                 {
                     Err(TOO_SLOW_FOR_ONE_KEY)
                 }
-                (result, _) => Ok(result.unwrap_or_else(CommandError::into_reply)),
+                (result, _) => result.or_else(|it| it.into_reply_among(self.commands.len())),
             }
         })
         .map_err(|error| {

@@ -19,11 +19,12 @@ fn operation(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Operation {
     Operation::new("k".into(), lines.into_iter().map(|it| command(it.as_ref())).collect()).unwrap()
 }
 
+fn environment(max_value_bytes: usize) -> Environment<'static> {
+    Environment { scripts: Some(&Commands), max_value_bytes, ..Environment::new(0, 0) }
+}
+
 fn apply(operation: &Operation, value: &mut Option<Value>, max_value_bytes: usize) -> Vec<Reply> {
-    let mut environment = Environment::new(0, 0);
-    environment.scripts = Some(&Commands);
-    environment.max_value_bytes = max_value_bytes;
-    let outcome = operation.apply(value.clone(), &environment).unwrap();
+    let outcome = operation.apply(value.clone(), &environment(max_value_bytes)).unwrap();
     match outcome.change {
         Change::Put(new) => *value = Some(new),
         Change::Delete => *value = None,
@@ -91,6 +92,12 @@ fn a_script_that_is_undone_keeps_the_random_choices_and_the_large_writes_before_
     }
 }
 
+#[test]
+fn a_script_that_fails_at_a_size_limit_aborts_the_other_commands_of_its_key() {
+    let outcome = operation(["INCR k", "EVAL APPEND k 12345"]).apply(None, &environment(4));
+    assert_eq!(outcome, Err(Reply::value_too_large(6, 4)));
+}
+
 proptest! {
     #[test]
     fn commands_have_the_same_effect_together_as_one_by_one(
@@ -109,10 +116,14 @@ proptest! {
         let mut fitting = Vec::new();
         let mut one_by_one = Vec::new();
         for line in lines {
+            // Together with others, a command that fails at a size limit aborts them all.
+            let pair = operation([&line[..], "PTTL k"]);
+            let is_aborted = pair.apply(alone.clone(), &environment(max_value_bytes)).is_err();
+            let before = alone.clone();
             let replies = apply(&operation([&line]), &mut alone, max_value_bytes);
-            // Together with others, a command that fails at a size limit would abort them all.
-            let is_too_large = |it: &str| it.contains("max_value_bytes") || it.contains("would exceed");
-            if line.starts_with("EVAL") || !is_too_large(&format!("{replies:?}")) {
+            if is_aborted {
+                prop_assert!(matches!(replies[0], Reply::Error(_)) && alone == before);
+            } else {
                 fitting.push(line);
                 one_by_one.extend(replies);
             }
