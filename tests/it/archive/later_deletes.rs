@@ -131,7 +131,7 @@ fn undo_keeps_redis_deletes_of_absent_keys_and_watchers_do_not_see_them() {
     watcher.expect("WATCH del several new", "+OK");
     node.redis().expect("DEL del; DEL del; DEL new; UNLINK several new", ":0");
     node.redis().expect("GETDEL getdel", "nil");
-    // This is more than one transaction records, but they are separate requests.
+    // A pipeline is recorded in full, even if it exceeds the limit for one request.
     let deletes: Vec<_> =
         (0..300).map(|it| vec!["DEL".into(), format!("absent{it}").into()]).collect();
     assert!(node.redis().pipeline(&deletes).iter().all(|it| it.text == "0"));

@@ -18,6 +18,6 @@ pub enum Archival {
     Lapsed,
     /// A follower holds the log.
     Active,
-    /// Like `Active`, but the node has just skipped a large delete, so no node records deletes. Only facts have this state.
+    /// A follower holds the log, but recording is paused because the node has just skipped a large delete. Used only in facts.
     Paused,
 }

@@ -63,8 +63,10 @@ impl AbsentDeletes {
         self.cluster == Archival::Active && self.has_room && !self.is_paused(now)
     }
 
-    /// Stops recording on all nodes, after a delete was too large for it. Undo needs consent until the report's margin has passed
-    /// anyway. And further records would keep changing the keys of large deletes, which would then lock them.
+    /// Pauses recording on all nodes after a large delete was skipped.
+    ///
+    /// Otherwise small deletes would keep rewriting the keys that large ones read, and force those to take locks. The pause lasts
+    /// for the margin of the report, during which `undo` already requires `--restore-unconfirmed`.
     pub(crate) fn pause(&mut self, now: Instant) {
         if self.cluster >= Archival::Active {
             self.paused_at = Some(now);

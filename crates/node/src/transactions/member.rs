@@ -121,7 +121,6 @@ impl Member {
             deleted_pages: Vec::new(),
             failure: None,
             has_conflict: false,
-
             is_abandoned: false,
             delegations: 0,
             discoveries: 0,

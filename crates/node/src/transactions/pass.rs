@@ -88,7 +88,6 @@ pub(super) struct MemberResult {
     pub(super) request: u64,
     pub(super) reply: Reply,
     pub(super) has_written: bool,
-
     pub(super) write_bytes: usize,
     /// See [`Effect::used`].
     pub(super) used: Vec<(Key, bool)>,
@@ -222,7 +221,6 @@ impl Pass {
             let Effect { reply, writes, used } = effect;
             let request = *request;
             let has_written = !writes.is_empty();
-
             let write_bytes = size_bytes(writes.iter());
             let spared_bytes = self.spared_bytes(program, &writes);
             if spared_bytes > 0 {
@@ -255,7 +253,6 @@ impl Pass {
                     request,
                     reply,
                     has_written,
-
                     write_bytes,
                     used,
                     times_us,
