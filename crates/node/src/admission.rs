@@ -11,6 +11,7 @@
 //! | `space` | rejects writes while an owner is short of disk or memory |
 //! | `memory` | makes requests with large values wait for their memory |
 //! | `limiter`, `queue` | adapt the number of slots to latency, and hold the requests beyond it |
+//! | `recent` | estimates each token's share of the open requests |
 //!
 //! `background` throttles background work to protect the latency of clients.
 //!
@@ -28,6 +29,7 @@ mod background;
 mod limiter;
 pub(crate) mod memory;
 mod queue;
+mod recent;
 pub(crate) mod rules;
 pub(crate) mod space;
 pub(crate) mod startup;
@@ -44,6 +46,7 @@ use quorate_record::{Key, NodeId};
 use self::{
     limiter::Limiter,
     queue::{QueueUsage, Queued},
+    recent::RecentRequests,
 };
 use crate::{
     Capacity, Limits, NodeOptions, Refusal,
@@ -88,6 +91,7 @@ pub(crate) struct Admission {
     queue: QueueUsage,
     /// The number of running scripts that have given up their slots.
     slow_scripts: Holdings,
+    recent: RecentRequests,
     waits: Histogram,
     /// The running requests with a script, and when each gives up its slot; `None` once it has.
     scripts: IdMap<Option<Instant>>,
@@ -104,6 +108,7 @@ impl Admission {
             slots: Permits::default(),
             queue: QueueUsage::default(),
             slow_scripts: Holdings::default(),
+            recent: RecentRequests::default(),
             waits: Histogram::default(),
             scripts: IdMap::default(),
             background_until: None,
@@ -198,11 +203,12 @@ impl Admission {
         if open < options.max_requests {
             return true;
         }
-        // Requests stay open after their replies. Those are attributed in proportion to the others.
         let known = [&self.slots.held, &self.queue.requests, &self.slow_scripts];
         let own: usize = known.iter().map(|it| it.of(holder)).sum();
-        let held = (open * own).checked_div(known.iter().map(|it| it.total()).sum());
-        Quota::above(options.max_requests).check(open + 1, held.unwrap_or(open) + 1).is_ok()
+        let others = open.saturating_sub(known.iter().map(|it| it.total()).sum());
+        // Admitted requests open further operations, which would use up a fixed reserve.
+        own + self.recent.share_of(holder, others)
+            < self.slots.held.assured(options.max_requests, holder)
     }
 
     /// Queues a request and sets the end of its wait, or rejects it.
@@ -265,14 +271,21 @@ impl Admission {
     }
 
     /// Admits as many of `reads` as may start now, and returns their number. The others go to [`admit`](Self::admit).
-    pub(crate) fn admit_many(&mut self, reads: &[(u64, Key)], now: Instant) -> usize {
+    pub(crate) fn admit_many(
+        &mut self,
+        reads: &[(u64, Key)],
+        options: &NodeOptions,
+        now: Instant,
+    ) -> usize {
         if self.queued() > 0 {
             return 0;
         }
         let free = self.limiter.limit_at(now).saturating_sub(self.limiter.running());
         let admitted = &reads[..free.min(reads.len())];
         for alike in admitted.chunk_by(|(a, _), (b, _)| Sender::of(*a) == Sender::of(*b)) {
-            self.slots.held.add(holder_of(alike[0].0, false), alike.len());
+            let holder = holder_of(alike[0].0, false);
+            self.slots.held.add(holder, alike.len());
+            self.recent.add(holder, alike.len(), options.max_requests);
         }
         self.limiter.entered(admitted.len());
         admitted.iter().for_each(|_| self.waits.add(Duration::ZERO));
@@ -357,6 +370,7 @@ impl Admission {
         cx: &mut Context<'_>,
     ) {
         self.limiter.entered(1);
+        self.recent.add(holder_of(request, body.has_script()), 1, cx.options.max_requests);
         self.waits.add(waited);
         if body.has_script() {
             let at = cx.now.instant + cx.options.target_latency / 2;

@@ -136,6 +136,26 @@ fn a_full_queue_delays_neither_other_tokens_nor_the_small_requests_beside_script
 }
 
 #[test]
+fn requests_that_stay_open_after_their_replies_count_against_their_own_token() {
+    let mut surroundings = Surroundings::new(3);
+    let mut admission = Admission::new(&NodeOptions::default(), &Limits::default());
+    surroundings.options().max_requests = 32;
+    let cx = &mut surroundings.context();
+    for request in 0..32 {
+        assert!(admission.admit(request, read(), 0, cx).is_some());
+        admission.left(request);
+    }
+    let light = Sender::with_token(b"light");
+    // Transactions can open far more operations than the limit.
+    for (number, open) in [(0, 32), (1, 64)] {
+        assert!(admission.admit(99, read(), open, cx).is_none());
+        assert!(admission.admit(light.id(number), read(), open, cx).is_some());
+    }
+    let admitted = (2..32).filter(|it| admission.admit(light.id(*it), read(), 64, cx).is_some());
+    assert!(admitted.count() < 4, "the light token has a share too");
+}
+
+#[test]
 fn the_items_of_a_batch_wait_with_their_whole_timeout_while_new_batches_are_rejected() {
     let mut surroundings = Surroundings::new(3);
     let mut admission = admission(&mut surroundings, 2);

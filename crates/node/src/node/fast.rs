@@ -44,7 +44,8 @@ impl Node {
         {
             let room = self.environment.options.max_requests.saturating_sub(self.open_requests());
             let wanted = reads.len().min(MAX_BATCHED_READS).min(room);
-            match self.admission.admit_many(&reads.as_slice()[..wanted], now.instant) {
+            let limits = &self.environment.options;
+            match self.admission.admit_many(&reads.as_slice()[..wanted], limits, now.instant) {
                 0 => break,
                 admitted => {
                     let admitted = reads.by_ref().take(admitted);
