@@ -17,8 +17,8 @@ use std::{
 
 use quorate_client::{Client, ClientError, ClientOptions, GetOptions, PutOptions};
 use quorate_tests::{
-    Cluster, PATIENCE, Reply, eventually, exchange, free_ports, request, request_with,
-    show_last_lines, signal,
+    Cluster, PATIENCE, Reply, ReservedCore, eventually, exchange, free_ports, request,
+    request_with, show_last_lines, signal,
 };
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -273,6 +273,7 @@ fn a_proxy_forwards_the_largest_requests_conditions_and_long_polls() {
 #[test]
 #[ignore = "slow"]
 fn a_proxy_forwards_all_keys_and_no_paths_of_peers_or_operators() {
+    let _core = ReservedCore::wait();
     let cluster = Cluster::of(3).start();
     for kind in installed() {
         let proxy = kind.start(&addrs(&cluster));
@@ -297,8 +298,6 @@ fn a_proxy_forwards_all_keys_and_no_paths_of_peers_or_operators() {
         }
         assert_eq!(proxy.call("PUT", "/kv/empty", "").status, 204);
         assert_eq!(proxy.call("GET", "/kv/empty", "").status, 200);
-        let large = "x".repeat(8 << 20);
-        assert_eq!(proxy.call("PUT", "/kv/large", &large).status, 204);
 
         assert_eq!(proxy.call("GET", "/health", "").status, 200);
         for path in [
@@ -322,6 +321,8 @@ fn a_proxy_forwards_all_keys_and_no_paths_of_peers_or_operators() {
                 assert!(closed.contains(&status), "{kind:?} {method} {path}: {status}");
             }
         }
+        // This comes last, because it can delay the proxy's health checks on a busy machine.
+        assert_eq!(proxy.call("PUT", "/kv/large", &"x".repeat(8 << 20)).status, 204);
     }
 }
 

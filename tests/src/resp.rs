@@ -178,6 +178,14 @@ impl<S: Read + Write> Connection<S> {
         Frame::read(&mut self.0)
     }
 
+    /// Reads the next reply.
+    ///
+    /// # Errors
+    /// If the connection fails or times out.
+    pub fn try_reply(&mut self) -> io::Result<Frame> {
+        Frame::try_read(&mut self.0)
+    }
+
     /// Waits until the server closes the connection.
     ///
     /// # Panics

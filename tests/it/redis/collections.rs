@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_tests::{
-    Cluster, Node, PATIENCE, eventually,
+    Cluster, Node, PATIENCE, ReservedCore, eventually,
     resp::{Connection, words},
 };
 
@@ -42,6 +42,7 @@ fn cluster_with_queue() -> Cluster {
 #[test]
 #[ignore = "slow"]
 fn a_large_list_survives_a_crash_of_all_nodes() {
+    let _core = ReservedCore::wait();
     let mut cluster = cluster_with_queue();
     cluster.kill_all();
     cluster.start_all();
@@ -62,6 +63,7 @@ fn a_large_list_survives_a_crash_of_all_nodes() {
 #[test]
 #[ignore = "slow"]
 fn the_pages_of_a_list_are_deleted_with_its_elements() {
+    let _core = ReservedCore::wait();
     let cluster = cluster_with_queue();
     let node = cluster.node("n3");
     let mut redis = node.redis();

@@ -10,7 +10,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use quorate_tests::{
-    Cluster, Finished, Node, PATIENCE, eventually, request_with,
+    Cluster, Finished, Node, PATIENCE, ReservedCore, eventually, request_with,
     resp::{Connection, words},
     run_in,
 };
@@ -136,6 +136,7 @@ fn lose_leaf(cluster: &mut Cluster) {
 #[test]
 #[ignore = "slow"]
 fn a_script_changes_more_small_hashes_than_a_transaction_can_read_or_write_whole() {
+    let _core = ReservedCore::wait();
     let cluster = cluster(3).start();
     let mut redis = cluster.node("n1").redis();
     let script = "for _, job in ipairs(redis.call('LRANGE', KEYS[1], 0, -1)) do \

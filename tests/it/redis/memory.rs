@@ -1,13 +1,17 @@
 //! Requests that need much memory, on a node that has little.
 
+use std::time::Duration;
+
 use quorate_tests::{
-    Cluster, ReservedCore,
+    Cluster, ReservedCore, now,
     resp::{multibulk, words},
 };
 
 use super::cluster_of;
 
 const LIMIT_MIB: usize = 320;
+/// A subscriber that reads nothing for this long may be disconnected.
+const MAX_STALL: Duration = Duration::from_secs(1);
 
 fn start() -> Cluster {
     cluster_of(1).field("max_memory_bytes", LIMIT_MIB << 20).field("timeout_ms", 60_000).start()
@@ -112,13 +116,20 @@ fn subscribers_without_a_backlog_get_more_large_messages_than_their_share_holds(
     let cluster = start();
     let node = cluster.node("n1");
     let payload = "x".repeat(4 << 20);
-    let mut subscribers: Vec<_> = (0..7).map(|_| node.redis()).collect();
-    for (number, redis) in subscribers.iter_mut().enumerate() {
-        redis.run(&format!("SUBSCRIBE {number}"));
+    let publish_to_new_subscriber = |number: usize| {
+        let mut subscriber = node.redis();
+        subscriber.run(&format!("SUBSCRIBE {number}"));
+        let published = now();
         assert_eq!(node.redis().call(&["PUBLISH", &number.to_string(), &payload]).text, "1");
-    }
-    for mut redis in subscribers {
-        assert_eq!(redis.reply().items[2].text.len(), payload.len());
+        (subscriber, published)
+    };
+    let subscribers: Vec<_> = (0..7).map(publish_to_new_subscriber).collect();
+    // On a busy machine, the first ones have stalled by now.
+    for (mut subscriber, published) in subscribers.into_iter().rev() {
+        match subscriber.try_reply() {
+            Ok(message) => assert_eq!(message.items[2].text.len(), payload.len()),
+            Err(error) => assert!(now() >= published + MAX_STALL, "disconnected early: {error}"),
+        }
     }
 }
 

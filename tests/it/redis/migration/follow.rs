@@ -7,7 +7,9 @@ use std::{
     thread,
 };
 
-use quorate_tests::{Cluster, PATIENCE, Relay, eventually, eventually_some, program, signal};
+use quorate_tests::{
+    Cluster, PATIENCE, Relay, ReservedCore, eventually, eventually_some, program, signal,
+};
 use rustix::process::Signal;
 use tempfile::NamedTempFile;
 
@@ -316,6 +318,7 @@ fn keys_that_expire_and_writes_outside_the_scope_do_not_count_as_writers() {
 #[test]
 #[ignore = "slow"]
 fn writers_are_found_even_if_their_keys_are_short_lived_or_look_evicted() {
+    let _core = ReservedCore::wait();
     let next = "local n = redis.call('INCR', 'n') redis.call('SELECT', 0)";
     let evict = "redis.call('SELECT', 1) redis.call('SET', n, string.rep('x', 20000), 'EX', 999)";
     for (statement, database, key) in [
@@ -346,6 +349,7 @@ fn writers_are_found_even_if_their_keys_are_short_lived_or_look_evicted() {
 #[test]
 #[ignore = "slow"]
 fn evictions_and_the_namesake_of_a_large_collection_do_not_count_as_writers() {
+    let _core = ReservedCore::wait();
     let Some((redis, cluster)) = pair("--maxmemory-policy volatile-random") else { return };
     redis.repeat(6_000, "redis.call('RPUSH', 'large', string.rep('x', 1000))");
     redis.repeat(2_000, "redis.call('SET', i, string.rep('x', 1000), 'EX', 999)");
