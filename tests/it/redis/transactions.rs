@@ -35,6 +35,25 @@ fn watched_and_written_keys_are_limited_by_their_bytes() {
 }
 
 #[test]
+fn values_that_are_replaced_or_deleted_do_not_count_as_read() {
+    let cluster =
+        cluster_of(1).field("timeout_ms", 10_000).field("max_transaction_bytes", "8MiB").start();
+    let mut redis = cluster.node("n1").redis();
+    let value = "v".repeat(2 << 20);
+    let each = |text: &str| (0..9).map(|it| text.replace('#', &it.to_string())).collect::<String>();
+    for (request, reply, length) in [
+        (format!("MSET{}", each(" k# v")), "+OK", ":1"),
+        (format!("MULTI{}; EXEC; GET k0", each("; SET k# v XX KEEPTTL")), "$v", ":1"),
+        (format!("DEL{}", each(" k#")), ":9", ":0"),
+    ] {
+        (0..9).for_each(|it| redis.expect(&format!("SET k{it} {value}"), "+OK"));
+        redis.expect(&format!("MULTI{}; EXEC", each("; SET k# v GET")), TOO_LARGE);
+        redis.expect(&request, reply);
+        redis.expect("STRLEN k8", length);
+    }
+}
+
+#[test]
 fn a_simple_multi_is_aborted_at_a_size_limit() {
     let cluster = cluster_of(1).field("max_value_bytes", 1_024).start();
     let mut redis = cluster.node("n1").redis();

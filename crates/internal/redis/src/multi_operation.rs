@@ -11,7 +11,10 @@ use quorate_record::Key;
 use self::{all_keys::AllKeys, listings::Listing};
 use crate::{
     Change, Command, Database, Environment, ErrorKind, Family, Reply, Script, Value, Watch, error,
-    family::script::{self, ScriptKeys},
+    family::{
+        script::{self, ScriptKeys},
+        string,
+    },
     operation::{ReplyLimit, run_commands},
     script_texts::ScriptTexts,
     workload::{TokenId, Workload},
@@ -68,7 +71,7 @@ pub struct KeyAccess {
     pub expects_write: bool,
     /// Whether they may create it, or make its value larger. That does not include scripts, nor `RENAME`, which frees as much.
     pub may_grow: bool,
-    /// Whether they read or replace its value, which then counts toward the limits. A lock stores the value again.
+    /// Whether they depend on the bytes of its value, which then count toward the limits.
     pub reads_value: bool,
     /// The size of the last string to which one of them sets it.
     pub set_bytes: usize,
@@ -367,7 +370,12 @@ impl Scope {
         let spec = command.spec();
         let name = command.spec().name();
         let may_write = spec.is_write() && self.rights.may_write;
-        let reads_value = !matches!(name, "exists" | "touch" | "msetnx");
+        let reads_value = match name {
+            "exists" | "touch" | "del" | "unlink" => false,
+            "mset" | "msetnx" | "setex" | "psetex" | "setnx" => false,
+            "set" => string::returns_old_value(&command.args()[2..]),
+            _ => true,
+        };
         for (index, key) in command.stored_keys(self.database).enumerate() {
             // Each of the keys that a `DEL` or a pop names is often absent, and is then not written.
             let (expects_write, may_grow) = match name {

@@ -66,6 +66,12 @@ impl TransactionSizes {
         limits
     }
 
+    /// Whether the values that an operation only replaces or deletes count as read. Their locks store them again, and must not use up
+    /// the reserve of a disk.
+    pub(crate) fn counts_replaced_values(&self, operation: &MultiOperation) -> bool {
+        self.is_disk_low && !operation.is_read_only()
+    }
+
     /// How much longer a node expects to work on a large transaction.
     pub(crate) fn busy_for(&self, node: NodeId, now: Instant) -> Duration {
         let until = self.busy_until.get(&node);

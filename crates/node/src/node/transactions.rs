@@ -116,10 +116,11 @@ impl Node {
         let value_bytes = |(key, _): &(Key, _)| {
             sizes.stored_bytes(key).saturating_sub(key.as_bytes().len() + RECORD_OVERHEAD_BYTES)
         };
+        let counts_all = self.environment.memory.transactions.counts_replaced_values(operation);
+        let counted = operation.keys().iter().filter(|it| it.1.reads_value || counts_all);
         sizes.has_large_values()
             && operation.passes_over_values() == Some(0)
-            && operation.keys().iter().filter(|it| it.1.reads_value).map(value_bytes).sum::<usize>()
-                > self.transaction_limits().read_bytes()
+            && counted.map(value_bytes).sum::<usize>() > self.transaction_limits().read_bytes()
     }
 
     pub(super) fn submit_program(&mut self, request: u64, mut body: KeyRequest, now: Now) -> bool {

@@ -145,6 +145,13 @@ impl Runner {
         self.last_age = age;
         let mut member = Member::new(program, age, timeout, scale, cx.now.instant);
         self.written_keys.predict(&member.program, &mut member.keys);
+        if member
+            .program
+            .redis()
+            .is_some_and(|it| cx.memory.transactions.counts_replaced_values(it))
+        {
+            member.keys.values_mut().for_each(|it| it.reads_value = true);
+        }
         cx.set_timer(member.deadline, TransactionsTimer::Transaction(request));
         member.place = Place::Queued;
         self.members.entry(request).insert_entry(member).into_mut()

@@ -84,6 +84,11 @@ pub(crate) fn is_blind_set(args: &[Bytes]) -> bool {
         .is_ok_and(|options| options.must_exist.is_none() && !options.get && !options.keep_ttl)
 }
 
+/// Whether a `SET` with these arguments after the key has `GET`.
+pub(crate) fn returns_old_value(args: &[Bytes]) -> bool {
+    Options::parse(&args[1..], true).is_ok_and(|options| options.get)
+}
+
 /// Whether a `SET` with these arguments after the key sets an expiry.
 pub(crate) fn has_expiry(args: &[Bytes]) -> bool {
     Options::parse(&args[1..], true).is_ok_and(|options| options.expiry.is_some())

@@ -56,6 +56,8 @@ pub(super) struct Running {
     /// The values that were read last.
     pub(super) values: Arc<BTreeMap<Key, Record>>,
     read_bytes: usize,
+    /// The size of the values that its steps have moved, although no command needs them. No limit applies to that.
+    pub(super) unread_bytes: usize,
     /// The timestamp of the newest record that it has read.
     pub(super) greatest: Timestamp,
     pub(super) window: StepWindow,
@@ -113,6 +115,7 @@ impl Runner {
             values: Arc::default(),
             window: StepWindow::default(),
             read_bytes: 0,
+            unread_bytes: 0,
             greatest: Timestamp::ZERO,
             read_time: None,
             began: cx.now.instant,
@@ -210,7 +213,10 @@ impl Runner {
             self.reserve_large_values(id, cx);
         }
         let event = match outcome {
-            Ok(StepReply::Applied(StepResult::Locked(lock))) => AttemptEvent::Locked(lock),
+            Ok(StepReply::Applied(StepResult::Locked(lock))) => {
+                self.note_unread_value(id, &key, cx.large_bytes(&key), cx);
+                AttemptEvent::Locked(lock)
+            }
             Ok(StepReply::Applied(StepResult::Unlocked)) => AttemptEvent::Yielded,
             Ok(StepReply::Found(found)) => {
                 if found.as_ref().is_some_and(Record::is_sibling_set) {
@@ -222,6 +228,7 @@ impl Runner {
                         cx,
                     );
                 }
+                self.note_unread_value(id, &key, found.as_ref().map_or(0, value_bytes), cx);
                 AttemptEvent::Read(self.note_read(id, &key, found, cx))
             }
             Ok(StepReply::Applied(other)) => {
@@ -238,7 +245,8 @@ impl Runner {
             running.window.step_ended(&key);
             if !matches!(event, AttemptEvent::Abandoned) {
                 running.progressed = cx.now.instant;
-                if is_large(running.keys.len())
+                if (is_large(running.keys.len())
+                    || running.unread_bytes > MAX_TRANSACTION_READ_BYTES)
                     && let [request] = running.requests[..]
                     && let Some(member) = self.members.get_mut(&request)
                 {

@@ -26,6 +26,34 @@ impl Runner {
         }
     }
 
+    /// Gives an attempt time for a value that it replaces or deletes. Its lock stores that value again, and its pass reads it.
+    pub(super) fn note_unread_value(
+        &mut self,
+        id: u64,
+        key: &Key,
+        bytes: usize,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(running) = self.running.get_mut(&id).filter(|_| bytes > 0) else { return };
+        // Repeated passes are contention, which must not earn time.
+        if running.values.contains_key(key) || running.keys.get(key).is_none_or(|it| it.reads_value)
+        {
+            return;
+        }
+        running.unread_bytes += bytes;
+        let total_bytes = running.unread_bytes;
+        if total_bytes <= LARGE_WORK_BYTES {
+            return;
+        }
+        let takes_locks = running.holder.is_some();
+        for request in running.requests.clone() {
+            self.extend_timeout(request, TimeoutScale::for_bytes(total_bytes), cx);
+        }
+        if takes_locks {
+            self.note_work(total_bytes, cx);
+        }
+    }
+
     /// Gives more time to an attempt whose commands are still running, if the limits allow them more than the usual CPU time.
     pub(super) fn review_long_run(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(running) = self.running.get(&id) else { return };
@@ -140,6 +168,26 @@ mod tests {
         }
         assert!(member.use_commit_time(1, &mut node.context()));
         assert_eq!(member.deadline - first_deadline, MS * 1_000);
+    }
+
+    #[test]
+    fn deleted_values_count_as_read_only_while_a_disk_is_low() {
+        for (name, is_disk_low, counts) in
+            [("DEL", false, false), ("DEL", true, true), ("EXISTS", true, false)]
+        {
+            let mut node = Surroundings::new(3);
+            let cx = &mut node.context();
+            cx.memory.transactions.is_disk_low = is_disk_low;
+            let command = Command::new([name, "a", "b"].map(Into::into).to_vec()).unwrap();
+            let operation = MultiOperation::new(scope(), vec![command], Vec::new());
+            let program = Program::new(Body::Redis(operation.into()));
+            let mut runner = Runner::default();
+            let member = runner.add_member(1, program, TIMEOUT, TimeoutScale::DEFAULT, cx);
+            assert!(
+                member.keys.values().all(|it| it.reads_value == counts),
+                "{name} {is_disk_low}"
+            );
+        }
     }
 
     #[test]
