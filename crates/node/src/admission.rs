@@ -206,7 +206,7 @@ impl Admission {
         let known = [&self.slots.held, &self.queue.requests, &self.slow_scripts];
         let own: usize = known.iter().map(|it| it.of(holder)).sum();
         let others = open.saturating_sub(known.iter().map(|it| it.total()).sum());
-        // Admitted requests open further operations, which would use up a fixed reserve.
+        // A fixed reserve is not enough: admitted transactions can exhaust it with their per-key operations.
         own + self.recent.share_of(holder, others)
             < self.slots.held.assured(options.max_requests, holder)
     }

@@ -124,7 +124,7 @@ fn subscribers_without_a_backlog_get_more_large_messages_than_their_share_holds(
         (subscriber, published)
     };
     let subscribers: Vec<_> = (0..7).map(publish_to_new_subscriber).collect();
-    // On a busy machine, the first ones have stalled by now.
+    // On a busy machine, the first subscribers may already have exceeded the stall timeout.
     for (mut subscriber, published) in subscribers.into_iter().rev() {
         match subscriber.try_reply() {
             Ok(message) => assert_eq!(message.items[2].text.len(), payload.len()),

@@ -1,4 +1,4 @@
-//! Estimates whose requests are open, beyond those that admission counts.
+//! Estimates each token's share of the open requests that hold no admission slot.
 //!
 //! A request stays open after its reply until a slow replica has responded, and a transaction opens an operation per key. Neither
 //! knows its token. So they are attributed to the holders of the latest requests, in proportion.
@@ -13,7 +13,7 @@ pub(super) struct RecentRequests {
 }
 
 impl RecentRequests {
-    /// Counts requests of `holder`, and remembers at least the latest `kept` of all holders.
+    /// Records `count` admitted requests of `holder`. The history covers at least the last `kept` requests.
     #[inline]
     pub(super) fn add(&mut self, holder: Holder, count: usize, kept: usize) {
         if self.current.total() >= kept {
@@ -22,7 +22,7 @@ impl RecentRequests {
         self.current.add(holder, count);
     }
 
-    /// The part of `open` requests that is attributed to `holder`.
+    /// Estimates how many of `open` requests belong to `holder`.
     pub(super) fn share_of(&self, holder: Holder, open: usize) -> usize {
         let own = self.current.of(holder) + self.previous.of(holder);
         let total = self.current.total() + self.previous.total();

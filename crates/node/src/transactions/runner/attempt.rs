@@ -56,7 +56,7 @@ pub(super) struct Running {
     /// The values that were read last.
     pub(super) values: Arc<BTreeMap<Key, Record>>,
     read_bytes: usize,
-    /// The size of the values that its steps have moved, although no command needs them. No limit applies to that.
+    /// Bytes transferred for values that no command reads. They extend the timeout, but do not count toward the read limit.
     pub(super) unread_bytes: usize,
     /// The timestamp of the newest record that it has read.
     pub(super) greatest: Timestamp,
